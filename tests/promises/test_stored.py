@@ -31,7 +31,8 @@ def test_what_was_stored_is_worked_off(program: Path) -> None:
     with embedded.folder() as home:
         shutil.copytree(program.parent, home)
         run = subprocess.run(
-            [sys.executable, "-W", "error", str(program), "read"],
+            [sys.executable, "-W", "error", program.name, "read"],
+            cwd=home,  # as when it was written: a script is named by its path from here
             env=os.environ | {"ECHOMQ_HOME": str(home)},
             capture_output=True,
             text=True,
