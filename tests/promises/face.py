@@ -75,7 +75,8 @@ INNER = {
     *("ActiveJobs", "Backend", "BlockingConnection", "Connections", "DrainOptions", "Envelope", "MessageBuffer"),
     *("PoolMember", "ResultWaiter", "ScenarioQueue", "SendOptions", "ServerUnderTest", "Sharer"),
 }
-"""Classes that no module exports, whose values EchoMQ alone makes and takes: what wants or gives one is no promise."""
+"""Classes that no module exports, whose values EchoMQ alone makes. Their members are no promise. What gives such a
+value is one, and so is what wants it, unless a program has no way to get it."""
 
 Face = dict[str, str]
 """What is promised, each with its parameters where it can be called."""
@@ -110,14 +111,17 @@ def things() -> Iterator[tuple[str, Any, list[Member]]]:
     modules = [importlib.import_module(name) for name in MODULES]
     found = [(f"{module.__name__}.{name}", getattr(module, name)) for module in modules for name in module.__all__]
     known = {thing for _, thing in found if isinstance(thing, type)}
+    members: dict[str, list[Member]] = {}
     for name, thing in found:
-        members = []
-        for member in _members(name, thing):
-            if INNER.isdisjoint(each.__name__ for each in (member.takes | member.gives) - known):
-                members.append(member)
-                found += [(RENAMED.get(each.__name__, each.__name__), each) for each in member.gives - known]
-                known |= member.gives
-        yield name, thing, members
+        members[name] = list(_members(name, thing))
+        for member in members[name]:
+            handed = member.gives - known
+            found += [
+                (RENAMED.get(each.__name__, each.__name__), each) for each in handed if each.__name__ not in INNER
+            ]
+            known |= handed
+    for name, thing in found:
+        yield name, thing, [m for m in members[name] if INNER.isdisjoint(each.__name__ for each in m.takes - known)]
 
 
 def _modules() -> Iterator[tuple[str, str]]:

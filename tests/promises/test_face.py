@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import pytest
 
+import echomq
 from promises.face import broken, face, read
 
 
@@ -56,3 +57,12 @@ def test_a_name_that_is_gone_is_a_breach() -> None:
 )
 def test_less_is_a_breach(before: str, after: str) -> None:
     assert broken({"f": before}, {"f": after})
+
+
+def test_what_hands_out_an_inner_value_is_promised_with_what_takes_it_back() -> None:
+    assert {"echomq.EchoMQ.ground", "echomq.EchoMQ.exchange"} <= face().keys()
+    mq = echomq.EchoMQ()
+    ground, other = mq.ground, echomq.EchoMQ().ground
+    assert (ground.aside, ground.moved) == ("", None)
+    assert mq.exchange(ground=other) is ground
+    assert mq.ground is other

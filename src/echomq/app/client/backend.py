@@ -55,3 +55,7 @@ class Backend:
     eager: ServerStandIn | None = None
     """Replaces the server in eager mode."""
     server_clock: ServerClock = field(default_factory=ServerClock, init=False, compare=False)
+
+    # Former names, kept for the programs that use them.
+    aside = property(lambda self: self.test_prefix)
+    moved = property(lambda self: self.server_override)

@@ -391,6 +391,11 @@ class JobFunction(BoundJob[P, R]):
         codec, max_bytes = mq.codecs.first, mq.max_payload
         return encoding.encode(self.arguments, sent_args, sent_kwargs, more, codec=codec, max_bytes=max_bytes), found
 
+    # Former names, kept for the programs that use them.
+    keeps = keeps_result
+    promised = encode_with_placeholders
+    stamped = with_hook_meta
+
 
 class PlainJob(JobFunction[P, R]):
     """A job whose function is plain; a worker runs it in a thread."""

@@ -154,6 +154,8 @@ class SharedConcurrency:
             if self._left <= 0:
                 self.spent.fire()
 
+    landed = claim_returned  # its former name
+
     def changed(self, member: Sharer) -> None:
         """Wake the consumers that can use capacity which `member` has freed or no longer wants."""
         if self._alone is not None and self._alone.member is member:
