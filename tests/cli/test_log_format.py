@@ -16,7 +16,7 @@ import pytest
 
 import echomq
 from echomq import EchoMQ
-from echomq.cli.log_format import Format, JsonFormatter, Level, TextFormatter, configure, without_secrets
+from echomq.cli.log_format import Format, JsonFormatter, Level, TextFormatter, configure
 from support.servers import Server, free_port
 from support.subprocesses import cli
 
@@ -146,21 +146,6 @@ def test_no_password_is_shown_when_the_server_refuses_it(start_server, tmp_path:
 
 
 # The formatters
-
-
-@pytest.mark.parametrize(
-    ("text", "shown"),
-    [
-        ("no url", "no url"),
-        ("redis://:pw@host", "redis://***@host"),
-        ("a valkeys://u:p@ss@h:1/0?db=1 b", "a valkeys://***@h:1/0?db=1 b"),
-        ("https://host/path?mail=a:b@c", "https://host/path?mail=a:b@c"),
-        ("redis://user@host", "redis://user@host"),
-        ('{"url":"redis://host:1","to":"a@b"}', '{"url":"redis://host:1","to":"a@b"}'),
-    ],
-)
-def test_credentials_of_a_url_are_left_out(text: str, shown: str) -> None:
-    assert without_secrets(text) == shown
 
 
 def record(**extra: Any) -> logging.LogRecord:

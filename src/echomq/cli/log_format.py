@@ -18,6 +18,7 @@ from typing import Final, TypeAlias
 
 from echomq.app.control_characters import escaped, escaped_json
 from echomq.app.disabled_loggers import enable_loggers
+from echomq.identity.url_passwords import without_passwords
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -27,7 +28,6 @@ ExcInfo: TypeAlias = tuple[type[BaseException], BaseException, TracebackType | N
 
 _STANDARD_FIELDS: Final = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 """The attributes that every record has. Any others came from `extra`."""
-_SECRET: Final = re.compile(r"""(\w[\w+.-]*://)[^\s/"']*:[^\s/"']*@""")
 _UNINDENTED: Final = re.compile(r"\n(?=\S)")
 _INSTALLED: Final = re.compile(
     rf"[/\\](site|dist)-packages[/\\]|^{re.escape(f'{Path(threading.__file__).parent}{os.sep}')}"
@@ -76,7 +76,7 @@ class TextFormatter(_Formatter):
     def format(self, record: logging.LogRecord) -> str:
         text = super().format(_formattable(record))
         trace = getattr(record, "traceback", None)
-        text = without_secrets(escaped(f"{text}\n{trace}" if trace else text))
+        text = without_passwords(escaped(f"{text}\n{trace}" if trace else text))
         return _UNINDENTED.sub("\n  ", text)
 
 
@@ -110,7 +110,7 @@ class JsonFormatter(_Formatter):
             text = self._encode(fields).decode()
         except Exception:  # noqa: BLE001  (a user's record can contain anything)
             text = self._encode({_unicode(str(name)): self._plain(value) for name, value in fields.items()}).decode()
-        return without_secrets(escaped_json(text))
+        return without_passwords(escaped_json(text))
 
     def _plain(self, value: object) -> object:
         """Return the value if it can be encoded, otherwise a text version of it."""
@@ -148,11 +148,6 @@ def _safe_repr(value: object) -> str:
         return ascii(value)
     except Exception as error:  # noqa: BLE001  (as above)
         return f"<{type(value).__name__}, whose text raised {type(error).__name__}>"
-
-
-def without_secrets(text: str) -> str:
-    """Mask the user and password of every URL in the text."""
-    return _SECRET.sub(r"\1***@", text) if "://" in text else text
 
 
 class _QuietLibraries(logging.Filter):

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 import typer
 
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.url_passwords import without_passwords
 from echomq.protocol.errors import EchoMQError
 from echomq.protocol.validation import MAX_MS
 
@@ -143,6 +144,8 @@ def queue_name(given: str | list[str] | None) -> str | list[str] | None:
 
     for name in [given] if isinstance(given, str) else given or ():
         check_queue(name)
+        if without_passwords(name) != name:
+            raise InvalidInputError(f"{name!r:.200} is a URL, not a queue: give the server with --url")
     return given
 
 

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from echomq.app.control_characters import escaped
 from echomq.app.did_you_mean import nearest
+from echomq.identity.url_passwords import without_passwords
 
 __all__ = ["fail", "sentence"]
 
@@ -87,8 +88,18 @@ def _name(param: Any) -> str:
 
 def fail(sentence: str, code: int, error: Exception | None = None, *, machine: bool = False) -> None:
     """Print an error to stderr and exit. With `machine`, also print it to stdout as a line of JSON."""
+    sentence = _without_typed_passwords(sentence)
     if machine:
         kind = type(error).__name__
         print(json.dumps({"error": sentence, "kind": kind, "exit_code": code}), flush=True)
     print(f"echomq: {escaped(sentence)}", file=sys.stderr)
     raise SystemExit(code)
+
+
+def _without_typed_passwords(sentence: str) -> str:
+    """Hide the passwords on the command line, also where a sentence quotes only a part of their URL."""
+    for word in sys.argv[1:]:
+        if secret := word.partition("://")[2].rpartition("@")[0]:
+            for quoted in (secret, repr(secret)[1:-1], repr(f'"{secret}')[2:-1]):
+                sentence = sentence.replace(f"/{quoted}@", "/***@")
+    return without_passwords(sentence)

@@ -111,6 +111,8 @@ def _importable(module: ModuleType) -> str | None:
 
 def load_app(target: str) -> App:
     """Import the app that `target` names. The current directory is searched too."""
+    if "://" in target:
+        raise InvalidInputError(f"{target!r} is a URL, not MODULE:OBJECT as in tasks:mq: give the server with --url")
     name, colon, path = target.partition(":")
     if "/" in name or name.endswith(".py"):
         dotted = name.removesuffix(".py").removeprefix("./").strip("/").replace("/", ".")
