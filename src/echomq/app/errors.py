@@ -9,7 +9,9 @@ from echomq.app.control_characters import escaped
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.protocol.replies import State
 
-_FRAMES: Final = re.compile(r'\n(?=  File "|\.\.\.)')
+_FRAMES: Final = re.compile(
+    r'\n(?=  File "|\.\.\.|  \.\.\. outer calls |(?:  \+ Exception Group )?Traceback \(most recent call last\):\n)'
+)
 
 
 class JobDefinitionError(InvalidInputError):
@@ -74,7 +76,8 @@ class JobFailed(ResultError):  # noqa: N818  (the word that the field uses, as i
     """The job is dead: it ran out of attempts or was discarded.
 
     `id`, `name` and `queue` identify the job, and `attempt` is the number of its last attempt. `error` is the stored
-    reason (an exception's type and message). `traceback` is the worker's traceback as text, also attached as a note.
+    reason (an exception's type and message). `traceback` is the worker's traceback as text, with any causes and
+    sub-exceptions. It is also attached as a note.
     """
 
     def __init__(self, job_id: str, name: str, queue: str, attempt: int, reason: str) -> None:

@@ -2,18 +2,29 @@
 
 from __future__ import annotations
 
+import re
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from itertools import groupby
 from types import TracebackType
 from typing import Any, Final
 
+from echomq.identity.url_passwords import without_passwords
+
 MAX_TEXT: Final = 8 * 1024
-"""Bytes of a failure's text that are kept in the row: the message and the end of the traceback."""
+"""Bytes of a failure's text that are kept in the row: the message and the traceback."""
 
 LINE: Final = 200
 """The most characters of external text to quote in a log line."""
 
 _MAX_MESSAGE: Final = 2 * 1024
+
+_DETAIL: Final = ((30, _MAX_MESSAGE), (10, 1_024), (3, 512), (1, 256))
+"""The calls of each exception and the bytes of each message to keep, tried in turn until the text fits."""
+_CALL: Final = re.compile(r'([ |]+)File ".*", line ')
+_HEADING: Final = "(most recent call last):\n"
+_CUT: Final = "\n... the middle is left out ...\n"
 
 # The built-in descriptors, which bypass any property that a subclass defines.
 _TRACEBACK: Final[Any] = BaseException.__dict__["__traceback__"]
@@ -22,27 +33,61 @@ _QUALNAME: Final[Any] = type.__dict__["__qualname__"]
 
 def shortened(text: str, limit: int = MAX_TEXT) -> str:
     """Truncate `text` to `limit` bytes."""
-    data = text.encode("utf-8", "backslashreplace")
+    data = _encoded(text)
     if len(data) <= limit:
         return text
     return data[: limit - 3].decode("utf-8", "ignore") + "..."
 
 
 def failure_text(error: BaseException, message_limit: int = _MAX_MESSAGE) -> str:
-    """Return `TypeName: message` and the end of the traceback, in at most `MAX_TEXT` bytes.
+    """Return `TypeName: message` and the traceback, in at most `MAX_TEXT` bytes and without the passwords of URLs.
 
     This works even if inspecting the exception raises.
     """
     name = _name(error)
-    message = _read(lambda: _plain(str(error)), "text")
-    head = shortened(f"{name}: {message}" if message else name, message_limit)
-    # Frames only: the message is in `head` already and may be huge. The innermost frames matter most.
-    frames = _read(lambda: "".join(traceback.format_tb(traceback_of(error), limit=-30)), "traceback")
-    room = MAX_TEXT - len(head.encode("utf-8", "backslashreplace")) - len("\n...")
-    data = frames.encode("utf-8", "backslashreplace")
-    if len(data) > room:
-        frames = "..." + data[-room:].decode("utf-8", "ignore")
-    return f"{head}\n{frames}".rstrip()
+    message = _read(lambda: without_passwords(_plain(str(error))), "text")
+    return with_traceback(shortened(f"{name}: {message}" if message else name, message_limit), error)
+
+
+def with_traceback(head: str, error: BaseException) -> str:
+    """Return `head`, and below it the error's calls, causes, notes and sub-exceptions."""
+    head = shortened(head, _MAX_MESSAGE)
+    room = MAX_TEXT - len(_encoded(head)) - len("\n")
+    return f"{head}\n{_read(lambda: _fitted(_pieces(error), room), 'traceback')}".rstrip()
+
+
+def _pieces(error: BaseException) -> list[str]:
+    """Return what Python prints, a call or a message at a time. Of a lone exception, only the calls."""
+    # A user's class may raise anything; its calls can still be read.
+    with suppress(BaseException):
+        whole = traceback.TracebackException(type(error), error, traceback_of(error), lookup_lines=False, compact=True)
+        if whole.__cause__ or whole.__context__ or whole.exceptions or getattr(error, "__notes__", None):
+            pieces = list(whole.format())
+            # `split_traceback` finds the end of the message by this line.
+            return pieces if pieces[0].endswith(_HEADING) else [f"Traceback {_HEADING}", *pieces]
+    return traceback.format_tb(traceback_of(error))
+
+
+def _fitted(pieces: list[str], room: int) -> str:
+    """Fit a traceback into `room` bytes. Outer calls go first, so that each exception is at least named."""
+    pieces = [without_passwords(_plain(piece)) for piece in pieces]
+    data = b""
+    for calls, limit in _DETAIL:
+        data = _encoded("".join(_abridged(pieces, calls, limit)))
+        if len(data) <= room:
+            return data.decode()
+    half = (room - len(_CUT)) // 2
+    return data[:half].decode("utf-8", "ignore") + _CUT + data[-half:].decode("utf-8", "ignore")
+
+
+def _abridged(pieces: list[str], calls: int, limit: int) -> Iterator[str]:
+    """Keep each exception's innermost `calls`, and `limit` bytes of each piece."""
+    for indent, run in groupby(pieces, lambda piece: (call := _CALL.match(piece)) and call[1]):
+        kept = list(run)
+        if indent is not None and len(kept) > calls:
+            yield f"{indent}... outer calls left out: {len(kept) - calls:,}\n"
+            kept = kept[-calls:]
+        yield from (shortened(piece.removesuffix("\n"), limit) + "\n" for piece in kept)
 
 
 def traceback_of(error: BaseException) -> TracebackType | None:
@@ -59,7 +104,11 @@ def one_line(about: object, limit: int = LINE) -> str:
 
 def _plain(text: str) -> str:
     """Return an exact `str` of valid Unicode. An error may quote a file name that contains surrogates."""
-    return str.__str__(text).encode("utf-8", "backslashreplace").decode()
+    return _encoded(str.__str__(text)).decode()
+
+
+def _encoded(text: str) -> bytes:
+    return text.encode("utf-8", "backslashreplace")
 
 
 def _name(error: BaseException) -> str:

@@ -13,7 +13,7 @@ from echomq.protocol.backoff import Exponential, Fixed, Jitter, delay_ms
 from echomq.protocol.errors import JobCancelledError
 from echomq.protocol.replies import Claimed
 from echomq.runtime.cancellation import LOST, current
-from echomq.runtime.error_text import failure_text, traceback_of
+from echomq.runtime.error_text import failure_text, traceback_of, with_traceback
 from echomq.runtime.outcomes import RELEASED, Bury, Later, Outcome, Retry
 
 log: Final = logging.getLogger("echomq.worker")
@@ -49,7 +49,7 @@ def _requested_outcome(error: BaseException) -> Outcome | None:
     if isinstance(error, Snooze):
         return Later(error.delay_ms)
     if isinstance(error, Discard):
-        return Bury(f"discarded: {error.reason}")
+        return _buried(f"discarded: {error.reason}", error)
     if isinstance(error, Cancelled | JobCancelledError):
         return _cancelled(error)
     return None
@@ -60,7 +60,12 @@ def _cancelled(error: Exception) -> Outcome:
     if token is not None and token.reason == LOST:
         return RELEASED  # a lost lease, not a cancel request: the server refuses this, and the new owner settles
     reason = str(error)
-    return Bury(reason if reason.startswith("cancelled") else f"cancelled: {reason}")
+    return _buried(reason if reason.startswith("cancelled") else f"cancelled: {reason}", error)
+
+
+def _buried(reason: str, error: Exception) -> Bury:
+    """A job that ends itself stores just its reason, unless it names a cause with `from`."""
+    return Bury(reason if error.__cause__ is None else with_traceback(reason, error))
 
 
 def _backoff_ms(job: JobFunction[..., Any], envelope: Envelope, failures: int) -> int:

@@ -70,7 +70,10 @@ def start_for_process(context: JobContext, timeout_ms: int | None, *, is_corouti
 
 
 def coroutine_error(context: JobContext, raised: BaseException) -> TimeoutError:
-    return TimeoutError(f"not done after {context.limit_ms} ms").with_traceback(traceback_of(raised))
+    """Return the error of a coroutine that timed out. Its context shows where it was, or what it raised meanwhile."""
+    error = TimeoutError(f"not done after {context.limit_ms} ms").with_traceback(traceback_of(raised))
+    error.__context__ = (raised.__cause__ or raised) if type(raised) is TimeoutError else raised
+    return error
 
 
 def abandoned_error(context: JobContext) -> TimeoutError:

@@ -30,6 +30,9 @@ PLACES: Final = ("active", "pending", "lane", "scheduled", "dead", "awaiting_chi
 SCAN: Final = 10_000
 """How many jobs are looked at before a search reports back."""
 
+_WHOLE_ERROR: Final = 8 * 1024
+"""The longest error that a worker stores. Causes may stand at its very end."""
+
 _STEP: Final = 100
 _MIN_COST: Final = 10
 """A call counts as at least so many jobs, so that a search through empty places reports back as well."""
@@ -174,7 +177,8 @@ class Search:
 
     def _read(self, count: int) -> Plan[Batch]:
         queue, place, reverse = self._queue, PLACES[self._place], self._query.reverse
-        cut = queue_view.LONG if self._query.text is None else MAX_PAYLOAD
+        cut = queue_view.LONG if self._query.error is None else _WHOLE_ERROR
+        cut = cut if self._query.text is None else MAX_PAYLOAD
         if place == "awaiting_children":
             return (yield from job_walk.parents(queue, self._mark, count=count, cut=cut))
         if place == "failing":

@@ -36,8 +36,8 @@ class Failure(msgspec.Struct, frozen=True, tag_field="type", tag="failure"):
     """A failed attempt or a dead job: the argument of an `on_failure` or `on_dead` callback.
 
     `attempt` is the number of the failed attempt, or 0 if none had started. `error` is the exception's type, message
-    and end of traceback, or the reason the job died. Unless `dead`, the job runs again `retry_in_ms` after being
-    settled. `args` and `kwargs` are plain JSON values, or None if too large.
+    and traceback with any causes, or the reason the job died. Unless `dead`, the job runs again `retry_in_ms` after
+    being settled. `args` and `kwargs` are plain JSON values, or None if too large.
     """
 
     id: str
