@@ -153,6 +153,47 @@ def test_an_asgi_path_may_have_any_part_of_the_prefix(mq, path):
     assert "/ops/q/workers" in links(reply)
 
 
+@pytest.mark.parametrize(("prefix", "left_on"), [("/ops/q", ""), ("/ops/q/", "/ops/q"), ("/jobs", "")])
+def test_a_mount_that_does_not_tell_its_prefix_is_given_one(mounted, prefix, left_on):
+    ask = mounted(prefix=prefix)
+    reply = ask(f"{left_on}/jobs/")
+    assert b"<title>Jobs" in reply.body
+    assert f"{prefix.rstrip('/')}/static/dash.css" in links(reply)
+    assert ask(f"{left_on}/static/dash.css/").status == 200
+
+
+@pytest.mark.parametrize("prefix", ["queue", "//a.example", "/q?x", 1])
+def test_a_prefix_is_a_path(mounted, prefix):
+    with pytest.raises(InvalidInputError, match="prefix must be the path"):
+        mounted(prefix=prefix)
+
+
+def test_a_chunked_form_is_read_only_if_the_web_server_finds_its_end(mq):
+    pages = dashboard_wsgi(mq, allow=anybody)
+
+    def chunked(terminated, **more):
+        def app(environ, start_response):
+            return pages(environ | {"CONTENT_LENGTH": "", "wsgi.input_terminated": terminated}, start_response)
+
+        return by_wsgi(app, **pausing("mail") | more, headers={"Transfer-Encoding": "chunked"}).status
+
+    assert (chunked(False), chunked(True, body=b"&" * 2 * MAX_FORM_BYTES), paused(mq)) == (400, 413, False)
+    assert (chunked(True), paused(mq)) == (303, True)
+
+
+@pytest.mark.parametrize("field", ["text=", "text=+", "error=", "queue=+", "name=", "lane=", "state=", "job="])
+def test_an_empty_filter_changes_nothing(mounted, mq, field):
+    assert mounted()("/act", method="POST", body=f"do=remove&count=1&{field}".encode()).status == 400
+    assert mq.inspect.jobs().count() == 1
+
+
+@pytest.mark.parametrize("blank", [{"text": ""}, {"error": " "}, {"name": ""}])
+def test_an_empty_filter_changes_nothing_in_python_either(mq, blank):
+    with pytest.raises(InvalidInputError, match="is empty"):
+        mq.inspect.jobs(**blank).remove()
+    assert mq.inspect.jobs().count() == 1
+
+
 def test_asgi_takes_lifespan_events_and_no_websocket(mq):
     app = dashboard(mq, allow=anybody)
     sent = exchange(app, {"type": "lifespan"}, {"type": "lifespan.startup"}, {"type": "lifespan.shutdown"})

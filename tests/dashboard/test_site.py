@@ -320,6 +320,35 @@ def test_masked_arguments_are_neither_shown_nor_searched(mq: EchoMQ, send: Any, 
     assert [len(show(mq, "jobs?text=secret", mask=each).boxes) for each in (None, mask)] == [3, 0]
 
 
+def test_the_mask_covers_what_a_callback_is_told_about_its_job(mq: EchoMQ) -> None:
+    @mq.job(name="page", result_ttl=600, keep_info=True)
+    def page(failure: Any) -> Any:
+        return {"seen": [failure]}
+
+    @mq.job(name="alert", max_attempts=1, on_dead=page)
+    def alert(record: Any) -> None:
+        raise OSError
+
+    @mq.job(name="charge", max_attempts=1, on_dead=alert, on_success=alert)
+    def charge(to: str, card: str) -> str:
+        return {"ada": card}[to]
+
+    def mask(name: str, value: Any) -> object:
+        return "***" if name == "card" or (name, value) == ("result", "secret") else value
+
+    charge.enqueue("ada", "secret")
+    charge.options(meta={"card": "secret"}).enqueue("bob", card="secret")
+    Worker(mq, burst=True).run()
+    record = {"type": "failure", "id": "", "name": "unknown", "queue": "", "args": ["secret"], "kwargs": {}}
+    nested = page.enqueue(record | {"name": "alert", "args": [record]})
+    Worker(mq, burst=True).run()
+    for path in ["jobs", *(f"job?id={each}" for each in (*left(mq, "dead"), nested.id))]:
+        assert "secret" in show(mq, path).source
+        assert "secret" not in show(mq, path, mask=mask).source
+    shown = "".join(show(mq, f"job?id={each}", mask=mask).text for each in left(mq, "dead"))
+    assert '"result": "***", "args": ["ada", "***"]' in shown
+
+
 class Backwards:
     name = "backwards"
 

@@ -15,6 +15,7 @@ from urllib.parse import parse_qs
 from echomq.app.echomq import EchoMQ
 from echomq.dashboard.page_context import Mask
 from echomq.dashboard.request_response import Request
+from echomq.dashboard.routes import PAGES
 from echomq.dashboard.site import Site
 from echomq.dashboard.visitor import Visitor, host_name, is_cross_origin, name_in_log
 from echomq.identity.errors import InvalidInputError
@@ -55,7 +56,15 @@ def refused(status: int, sentence: str, headers: Mapping[str, str] | None = None
 class AccessControl:
     """The part that ASGI and WSGI share. An adapter asks for a `refusal`, and only then reads the body to `answer`."""
 
-    def __init__(self, mq: EchoMQ, allow: object, mask: Mask | None, decode: bool, hosts: Iterable[str] | None) -> None:
+    def __init__(
+        self,
+        mq: EchoMQ,
+        allow: object,
+        mask: Mask | None,
+        decode: bool,
+        hosts: Iterable[str] | None,
+        prefix: str | None,
+    ) -> None:
         if not isinstance(mq, EchoMQ):
             raise InvalidInputError(f"the dashboard needs your app, an EchoMQ, not a {type(mq).__name__}")
         if not callable(allow):
@@ -64,6 +73,9 @@ class AccessControl:
             )
         if mask is not None and not callable(mask):
             raise InvalidInputError(f"mask must be a function of an argument's name and value, not {mask!r:.200}")
+        if prefix is not None and not (isinstance(prefix, str) and _is_path(prefix)):
+            raise InvalidInputError(f"prefix must be the path of the dashboard, as in '/queue', not {prefix!r:.200}")
+        self._prefix = None if prefix is None else prefix.rstrip("/")
         self._hosts = None if hosts is None else _host_names(hosts)
         self._site = Site(mq, mask=mask, decode=flag("decode", decode))
 
@@ -91,19 +103,35 @@ class AccessControl:
         """Answer a request that was not refused. It blocks."""
         if len(form) > MAX_FORM_BYTES:
             return refused(413, "Nothing was changed: the form is larger than 1 MiB.")
+        if self._prefix is not None:
+            is_below = prefix or path.strip("/") in PAGES  # the prefix may be a page's name too
+            prefix, path = self._prefix, path if is_below else below(self._prefix, f"/{path.lstrip('/')}")
+        # Some mounts end every path with a slash.
+        path = path.rstrip("/")
         if method != "POST" and path in _static_files():
             return _static(path, visitor.headers)
         request = Request(
             method="POST" if method == "POST" else "GET",
             path=path or "/",
-            query=parse_qs(query.decode(errors="replace")),
-            form=parse_qs(form.decode(errors="replace")),
+            query=parse_qs(query.decode(errors="replace"), keep_blank_values=method == "POST"),
+            form=parse_qs(form.decode(errors="replace"), keep_blank_values=True),
             prefix=_public_prefix(prefix, visitor.headers),
             may_write=access == "write",
             who=name_in_log(visitor),
         )
         page = self._site.respond(request)
         return _answer(page.status, page.body, page.content_type, {"Location": page.location} if page.location else {})
+
+
+def below(prefix: str, path: str) -> str:
+    """Take the prefix off a path. Behind a proxy, the path may begin with only its last segments, or with none."""
+    while prefix and not f"{path}/".startswith(f"{prefix}/"):
+        prefix = "".join(prefix[1:].partition("/")[1:])
+    return path.removeprefix(prefix)
+
+
+def _is_path(prefix: str) -> bool:
+    return re.fullmatch(r"(/[^/?#\\]+)*/?", prefix) is not None and prefix.isprintable()
 
 
 def _host_names(hosts: Iterable[str]) -> frozenset[str]:

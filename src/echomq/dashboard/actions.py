@@ -62,6 +62,7 @@ _DONE: Final = {
 
 def ask(visit: Visit) -> Page:
     """Say what a change would do, and to how many jobs."""
+    _check_filter(visit)
     do, name = visit.param("do"), short(visit.param("name"))
     if do == "run-schedule":
         text = html("<p>This sends one extra job now. The next run stays as it is.</p>")
@@ -93,6 +94,7 @@ def ask(visit: Visit) -> Page:
 
 def act(visit: Visit) -> str:
     """Make a change, log it, and return the address to go on to."""
+    _check_filter(visit)
     do = visit.param("do")
     if do not in _DONE:
         raise InvalidInputError(f"there is no action {do!r:.60}; there are: {', '.join(_DONE)}")
@@ -119,6 +121,15 @@ def said(visit: Visit) -> Html:
         return Html()
     text = done.format(counted(int(count), "job")) if int(count) else "Nothing changed: it is gone, or done already."
     return html('<p class="note said">{}</p>', text)
+
+
+def _check_filter(visit: Visit) -> None:
+    """The buttons leave out what is not set, so an empty field here is a mistake."""
+    for name in (*FIELDS, "job", "picked"):
+        for value in visit.values(name):
+            # A lane or a schedule may be named by a space, and is then just one.
+            if not value or name not in ("lane", "name"):
+                actions.check_not_blank(name, value)
 
 
 def _change(visit: Visit, do: str) -> int:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 from copy import deepcopy
-from typing import Final
+from typing import Any, Final, cast
 
 from echomq.app.errors import EnvelopeError
 from echomq.app.inspect.jobs import JobInfo
@@ -19,6 +19,8 @@ from echomq.dashboard.page_parts import job_link
 from echomq.protocol.views.job_details import Field
 
 _HIDDEN: Final = "(hidden)"
+_RECORD: Final = frozenset(("id", "name", "queue", "args", "kwargs"))
+"""Fields that the argument of every callback has."""
 
 
 def arguments(visit: Visit, payload: Field) -> list[str]:
@@ -69,9 +71,40 @@ def result(visit: Visit, stored: Field) -> str:
 def masked(visit: Visit, name: str, value: object) -> str:
     """Write a value as the mask wants it shown."""
     try:
-        return _written(visit.mask(name, deepcopy(value)) if visit.mask else value)
+        return _written(_through_mask(visit, name, deepcopy(value)) if visit.mask else value)
     except Exception as error:  # noqa: BLE001  (a mask may raise anything, and its message may quote the secret)
         return f"(hidden: the mask raised {type(error).__name__})"
+
+
+def _through_mask(visit: Visit, name: str, value: object) -> object:
+    assert visit.mask is not None
+    _mask_records(visit, value)
+    return visit.mask(name, value)
+
+
+def _mask_records(visit: Visit, value: object) -> None:
+    """Mask each `Success` and `Failure` in a value as on the page of the job that it describes, in place."""
+    if isinstance(value, list):
+        for each in cast("list[object]", value):
+            _mask_records(visit, each)
+    elif isinstance(value, dict):
+        fields = cast("dict[str, Any]", value)
+        if fields.get("type") in ("success", "failure") and fields.keys() >= _RECORD:
+            _mask_record(visit, fields)
+        else:
+            _mask_records(visit, list(fields.values()))
+
+
+def _mask_record(visit: Visit, record: dict[str, Any]) -> None:
+    if args := record["args"]:
+        names = _positional_names(visit, record["name"], len(args))
+        known = [_through_mask(visit, name, value) for name, value in zip(names, args, strict=False)]
+        record["args"] = known + [_HIDDEN] * (len(args) - len(known))
+    for part in ("kwargs", "meta"):
+        if record.get(part):
+            record[part] = {name: _through_mask(visit, name, value) for name, value in record[part].items()}
+    if record.get("result") is not None:
+        record["result"] = _through_mask(visit, "result", record["result"])
 
 
 def _written(value: object) -> str:

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, MutableMapping
 from typing import Any, TypeAlias
 
 from echomq.app.echomq import EchoMQ
-from echomq.dashboard.access_control import MAX_FORM_BYTES, AccessControl
+from echomq.dashboard.access_control import MAX_FORM_BYTES, AccessControl, below
 from echomq.dashboard.page_context import Mask
 from echomq.dashboard.visitor import Allow, Headers, Visitor
 
@@ -18,7 +18,13 @@ Send: TypeAlias = Callable[[Message], Awaitable[None]]
 
 
 def dashboard(
-    mq: EchoMQ, *, allow: Allow, mask: Mask | None = None, decode: bool = False, hosts: Iterable[str] | None = None
+    mq: EchoMQ,
+    *,
+    allow: Allow,
+    mask: Mask | None = None,
+    decode: bool = False,
+    hosts: Iterable[str] | None = None,
+    prefix: str | None = None,
 ) -> Callable[[Message, Receive, Send], Awaitable[None]]:
     """Return the dashboard for FastAPI, Starlette or any ASGI server: `app.mount("/queue", dashboard(mq, allow=may))`.
 
@@ -27,10 +33,11 @@ def dashboard(
     `mask`: gets the name and value of each job argument, and returns what to show.
     `decode`: show arguments that the app's codec has encoded.
     `hosts`: answer only under these host names. By default that is left to your application.
+    `prefix`: the path under which visitors reach it, for a mount that does not set `root_path`.
 
     Raises `InvalidInputError` for an invalid argument.
     """
-    control = AccessControl(mq, allow, mask, decode, hosts)
+    control = AccessControl(mq, allow, mask, decode, hosts, prefix)
 
     async def application(scope: Message, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
@@ -54,7 +61,7 @@ async def _serve(control: AccessControl, allow: Allow, scope: Message, receive: 
         form = await _body(receive) if method == "POST" else b""
         if form is None:
             return
-        path, query = _below(prefix, scope["path"]), scope.get("query_string", b"")
+        path, query = below(prefix, scope["path"]), scope.get("query_string", b"")
         answer = await asyncio.to_thread(control.answer, visitor, access, method, prefix, path, query, form)
     encoded = [(name.lower().encode(), value.encode("latin-1")) for name, value in answer.headers.items()]
     await send({"type": "http.response.start", "status": answer.status, "headers": encoded})
@@ -69,10 +76,3 @@ async def _body(receive: Receive) -> bytes | None:
         if not message.get("more_body") or len(body) > MAX_FORM_BYTES:
             return bytes(body)
     return None
-
-
-def _below(prefix: str, path: str) -> str:
-    """Take the prefix off a path. Behind a proxy, the path may begin with only its last segments, or with none."""
-    while prefix and not f"{path}/".startswith(f"{prefix}/"):
-        prefix = "".join(prefix[1:].partition("/")[1:])
-    return path.removeprefix(prefix)

@@ -6,7 +6,7 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Iterable
 from http import HTTPStatus
-from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
+from wsgiref.types import InputStream, StartResponse, WSGIApplication, WSGIEnvironment
 
 from echomq.app.echomq import EchoMQ
 from echomq.dashboard.access_control import MAX_FORM_BYTES, AccessControl, Answer, refused
@@ -15,10 +15,16 @@ from echomq.dashboard.visitor import Access, Allow, Headers, Visitor
 
 
 def dashboard_wsgi(
-    mq: EchoMQ, *, allow: Allow, mask: Mask | None = None, decode: bool = False, hosts: Iterable[str] | None = None
+    mq: EchoMQ,
+    *,
+    allow: Allow,
+    mask: Mask | None = None,
+    decode: bool = False,
+    hosts: Iterable[str] | None = None,
+    prefix: str | None = None,
 ) -> WSGIApplication:
     """Return the dashboard for Flask or any WSGI server. The arguments are those of `dashboard`."""
-    control = AccessControl(mq, allow, mask, decode, hosts)
+    control = AccessControl(mq, allow, mask, decode, hosts, prefix)
 
     def application(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         return send(_answer(control, allow, environ), environ, start_response)
@@ -42,7 +48,7 @@ def _answer(control: AccessControl, allow: Allow, environ: WSGIEnvironment) -> A
         return refusal
     form = _body(environ) if method == "POST" else b""
     if form is None:
-        return refused(400, "Nothing was changed: the form is not as long as Content-Length says.")
+        return refused(400, "Nothing was changed: the form is cut short, or its length is unknown.")
     # WSGI gives the bytes of a URL as Latin-1.
     prefix, path, query = (
         environ.get(key, "").encode("latin-1") for key in ("SCRIPT_NAME", "PATH_INFO", "QUERY_STRING")
@@ -58,9 +64,22 @@ async def _awaited(access: Awaitable[Access]) -> Access:
 
 def _body(environ: WSGIEnvironment) -> bytes | None:
     """Read the body until it ends or is too large. Return None if it is cut short: half a filter matches too much."""
+    if environ.get("wsgi.input_terminated") and not environ.get("CONTENT_LENGTH"):
+        return _until_end(environ["wsgi.input"])
     length: str = environ.get("CONTENT_LENGTH") or ("unknown" if "HTTP_TRANSFER_ENCODING" in environ else "0")
     if not length.isdecimal():
         return None
     wanted = min(int(length[:20]), MAX_FORM_BYTES + 1)
     body: bytes = environ["wsgi.input"].read(wanted)
     return body if len(body) == wanted else None
+
+
+def _until_end(stream: InputStream) -> bytes | None:
+    """Read a chunked body. The web server finds its end, and raises if that is missing."""
+    body = bytearray()
+    try:
+        while len(body) <= MAX_FORM_BYTES and (more := stream.read(MAX_FORM_BYTES + 1 - len(body))):
+            body += more
+    except OSError:
+        return None
+    return bytes(body)

@@ -11,6 +11,7 @@ from contextlib import closing, contextmanager
 import pytest
 
 from echomq import EchoMQ, jobs, mint
+from echomq.cli.commands.dash import _password
 from support.examples import ROOT
 from support.servers import wait_until
 from support.subprocesses import NOTING, Process
@@ -52,6 +53,24 @@ def test_with_a_password_it_logs_who_did_what(started, queue, tmp_path):
         wait_until(lambda: over_http(url, **pausing(queue), headers=ada).status == 303)  # 503 if the server stalls
     assert re.search(f"ada at 127.0.0.1.*{queue}", process.log)
     assert "sesame" not in process.log
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le"])
+def test_a_byte_order_mark_is_no_part_of_the_password(tmp_path, encoding):
+    (tmp_path / "secret").write_bytes("\ufeffsésame\r\n".encode(encoding))
+    assert _password(tmp_path / "secret") == "sésame".encode()
+
+
+@pytest.mark.parametrize(
+    ("data", "says"),
+    [("sésame".encode("cp1252"), "as UTF-8"), ("sesame".encode("utf-16-le"), "as UTF-8"), (b"x" * 20_000, "16,384")],
+    ids=["cp1252", "no mark", "long"],
+)
+def test_a_password_that_nobody_could_type_is_refused(run_cli, tmp_path, monkeypatch, data, says):
+    monkeypatch.setattr("echomq.dashboard.server.serving", lambda *_: pytest.fail("it would listen"))
+    (tmp_path / "secret").write_bytes(data)
+    result = run_cli("dash", "--password-file", str(tmp_path / "secret"))
+    assert (result.code, says in result.err) == (2, True)
 
 
 @pytest.mark.chaos

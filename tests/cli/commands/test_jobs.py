@@ -152,3 +152,15 @@ def test_a_row_of_anybodys_making_is_listed(run_cli: Any, shop: Any) -> None:
     (job,) = run_cli("jobs", shop.queue, "--json").json["jobs"]
     assert (job["attempts"], job["lane"]) == (0, "no lane")
     assert r"\x1b[2J" in run_cli("jobs", shop.queue).out
+
+
+@pytest.mark.parametrize("blank", ["", " "])
+def test_an_empty_filter_changes_nothing(run_cli: Any, shop: Any, blank: str) -> None:
+    dead, pending = shop.dead(), shop.put()
+    for command in ("jobs --remove", "jobs --retry", "jobs --cancel", "dead --purge", "dead --retry"):
+        for flag in ("--error", "--name", "--text" if command.startswith("jobs") else "--older-than"):
+            result = run_cli(*command.split(), shop.queue, flag, blank, "--yes")
+            assert (result.code, flag[2:] in result.err) == (2, True)
+        assert run_cli(*command.split(), blank, "--yes").code == 2
+    assert (shop.members(shop.keys.dead), shop.members(shop.keys.pending)) == ([dead], [pending])
+    assert len(run_cli("jobs", "--text", "", "--json").json["jobs"]) == 2

@@ -34,8 +34,16 @@ class FoundJob(NamedTuple):
     state: State
 
 
+def check_not_blank(what: str, value: str | None) -> None:
+    """Refuse a filter of a change that is given but says nothing, as from an unset variable: it would match all."""
+    if value is not None and not value.strip():
+        raise InvalidInputError(f"nothing was changed: the filter {what!r} is empty; give it a value, or leave it out")
+
+
 def targets(queues: Sequence[str], query: Query, action: Action, most: int = sys.maxsize) -> Steps[list[FoundJob]]:
     """List the matching jobs that an action applies to, so that their number is known before anything changes."""
+    for what, value in (("error", query.error), ("text", query.text), *(("name", name) for name in query.names)):
+        check_not_blank(what, value)
     allowed, why_not = _APPLIES[action]
     places = tuple(place for place in query.places if place in allowed)
     if not places:

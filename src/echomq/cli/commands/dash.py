@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 import signal
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, cast
+from typing import TYPE_CHECKING, Annotated, Final, cast
 
 import typer
 
@@ -16,6 +17,12 @@ from echomq.identity.errors import InvalidInputError
 
 if TYPE_CHECKING:
     from echomq.app.echomq import EchoMQ
+
+_MAX_FILE_BYTES: Final = 16_384
+_ENCODINGS: Final = (
+    ((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE), "utf-32"),  # first, because one of them starts like UTF-16's
+    ((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE), "utf-16"),
+)
 
 
 def register(app: typer.Typer) -> None:
@@ -96,10 +103,22 @@ def _app(target: str | None, url: str | None, fence: str | None) -> EchoMQ:
 
 
 def _password(file: Path) -> bytes:
+    """Return the password in UTF-8, as browsers send it."""
+    what = f"--password-file {str(file)!r:.200}"
     try:
-        lines = file.read_bytes().strip().splitlines()
+        with file.open("rb") as stream:
+            data = stream.read(_MAX_FILE_BYTES + 1)
     except OSError as error:
-        raise InvalidInputError(f"--password-file {str(file)!r:.200} cannot be read: {error.strerror}") from None
+        raise InvalidInputError(f"{what} cannot be read: {error.strerror}") from None
+    if len(data) > _MAX_FILE_BYTES:
+        raise InvalidInputError(f"{what} has more than {_MAX_FILE_BYTES:,} bytes: write one line, the password")
+    try:
+        text = data.decode(next((name for marks, name in _ENCODINGS if data.startswith(marks)), "utf-8-sig"))
+    except UnicodeDecodeError:
+        text = None
+    if text is None or "\0" in text:
+        raise InvalidInputError(f"{what} is not text in UTF-8, or in UTF-16 with a byte order mark: save it as UTF-8")
+    lines = text.encode().strip().splitlines()
     if len(lines) != 1:
-        raise InvalidInputError(f"--password-file {str(file)!r:.200} has {len(lines)} lines: write one, the password")
+        raise InvalidInputError(f"{what} has {len(lines)} lines: write one, the password")
     return lines[0]
