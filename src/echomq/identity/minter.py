@@ -9,11 +9,11 @@ from itertools import islice, repeat
 from operator import add, getitem
 from time import time_ns
 from typing import Final
-from weakref import WeakSet
 
 from echomq.identity import base62
 from echomq.identity.base62 import PAIR, PAIRS
 from echomq.identity.errors import IdError
+from echomq.identity.forks import notice_fork, on_fork
 from echomq.identity.id_format import JOB, check_namespace
 from echomq.identity.snowflake import (
     EPOCH_MS,
@@ -57,16 +57,18 @@ class Minter:
         # The first tick not yet reserved by a run. A tick combines milliseconds since the epoch with the sequence, so a
         # sequence overflow carries into the next millisecond.
         self._next_tick = 0
-        _minters.add(self)
+        on_fork(self, Minter.after_fork_in_child)
 
     @property
     def node(self) -> int:
         """The node that the next ids carry, 0 .. 1023; it may be set at any time."""
+        notice_fork()
         return self._node
 
     @node.setter
     def node(self, node: int) -> None:
         check_node(node)
+        notice_fork()
         with self._lock:
             if node != self._node:
                 self._move_to(node)
@@ -75,6 +77,7 @@ class Minter:
         """Return a new id, greater than all earlier ones from this minter."""
         if namespace != JOB:
             check_namespace(namespace)
+        notice_fork()
         with self._lock:
             clock_ms = self._clock_ms
             now_ms = time_ns() // 1_000_000 if clock_ms is wall_clock_ms else clock_ms()
@@ -88,6 +91,7 @@ class Minter:
         if not isinstance(n, int) or isinstance(n, bool) or n < 0:
             raise IdError(f"cannot mint {n!r} ids: an int of 0 or more is allowed")
         out: list[str] = []
+        notice_fork()
         with self._lock:
             now_ms = self._clock_ms()
             if n and now_ms > self._run_ms:
@@ -135,17 +139,6 @@ class Minter:
         self._lock = threading.RLock()
         self._move_to(_random_node(other_than=self._node))
 
-
-_minters: WeakSet[Minter] = WeakSet()
-
-
-def _after_fork_in_child() -> None:
-    for each in list(_minters):
-        each.after_fork_in_child()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork_in_child)
 
 minter: Final = Minter()
 """The process's own minter: connectors inject their leased node here."""

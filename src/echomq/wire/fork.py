@@ -4,23 +4,21 @@ from __future__ import annotations
 
 import os
 from typing import Final, Protocol
-from weakref import WeakSet
+
+from echomq.identity import forks
 
 
 class ForkListener(Protocol):
     """An object that needs to know about forks."""
 
     def after_fork(self) -> None:
-        """Called in the child before its own code runs, while it has only one thread."""
+        """Called in the child before it uses any connector."""
         ...
-
-
-_listeners: WeakSet[ForkListener] = WeakSet()
 
 
 def on_fork(listener: ForkListener) -> None:
     """Call the object's `after_fork` after every fork, for as long as the object lives."""
-    _listeners.add(listener)
+    forks.on_fork(listener, type(listener).after_fork)
 
 
 def detach_socket(fd: int) -> None:
@@ -36,12 +34,3 @@ def detach_socket(fd: int) -> None:
 
 kept_from_finalizers: Final[list[object]] = []
 """Keeps a parent's event loop objects from being finalized in the child."""
-
-
-def _after_fork_in_child() -> None:
-    for listener in tuple(_listeners):
-        listener.after_fork()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork_in_child)

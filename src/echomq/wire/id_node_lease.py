@@ -16,6 +16,7 @@ from typing import Any, Final
 from uuid import uuid4
 from weakref import WeakSet
 
+from echomq.identity.forks import on_fork
 from echomq.identity.minter import minter
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.errors import EchoMQError
@@ -163,12 +164,11 @@ def leave(lease: NodeLease, user: object) -> bool:
         return True
 
 
-def _after_fork_in_child() -> None:
+def _after_fork_in_child(_: object) -> None:
     # The parent keeps its leases; a child's connectors take their own when they reopen.
     global _registry_lock
     _registry_lock = threading.RLock()
     _leases.clear()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork_in_child)
+on_fork(NodeLease, _after_fork_in_child)

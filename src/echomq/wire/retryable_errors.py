@@ -32,6 +32,17 @@ KEEPALIVE: Final = Call("keepalive", (), (), ignored, command="PING")
 NODE_KEEPALIVE: Final = Call("keepalive", (VERSION,), (), ignored, command="EXISTS")
 """The same on a cluster. A node that is cut off or was removed gets no messages, and answers this with CLUSTERDOWN."""
 
+IDLE_S: Final = 5.0
+"""A proxy may forget an idle connection without a word. After so many seconds, a ping goes before the next call."""
+
+_READS: Final = frozenset(
+    {
+        *("DBSIZE", "EXISTS", "GET", "GETRANGE", "HEXISTS", "HGET", "HGETALL", "HLEN", "HMGET", "HSCAN", "LLEN"),
+        *("LRANGE", "SCAN", "SCARD", "TIME", "ZCARD", "ZCOUNT", "ZRANGE", "ZSCAN"),
+    }
+)
+"""The plain commands by which verbs read."""
+
 
 def is_housekeeping(call: Call[object]) -> bool:
     """Return whether this is a connector's own call, which is never worth making its users wait for."""
@@ -42,3 +53,10 @@ def writes(call: Call[object]) -> bool:
     """Return whether the call's script is declared as writing."""
     first_line = "" if call.script is None else call.script.source.partition("\n")[0]
     return first_line.startswith("#!lua") and "no-writes" not in first_line
+
+
+def only_reads(call: Call[object]) -> bool:
+    """Return whether the call surely changes nothing, so that it can be sent again even if it has run."""
+    if call.script is None:
+        return call.command in _READS and call is not NODE_KEEPALIVE
+    return "no-writes" in call.script.source.partition("\n")[0]

@@ -19,9 +19,10 @@ from echomq.app.client.concurrent_sends import ConcurrentSends
 from echomq.app.client.loop_thread import LoopThread
 from echomq.app.client.result_waiter import ResultWaiter
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.forks import notice_fork
 from echomq.protocol.errors import EmbeddedServerError
 from echomq.protocol.validation import flag, integer, name_of
-from echomq.wire import FENCE, AsyncConnector, Connector, ConnectorOptions, Wire
+from echomq.wire import FENCE, AsyncConnector, Connector, ConnectorOptions, Wire, fork
 from echomq.wire.connector_options import check_patience
 from echomq.wire.connectors.blocking_connector import router_factory
 from echomq.wire.default_server import ENV_URL, announce, check_allowed
@@ -99,7 +100,7 @@ class _LoopConnector:
 
 
 class Connections:
-    """An app's server address and its connectors, which handle forks themselves.
+    """An app's server address and its connectors. A forked child opens its own.
 
     `wire` defaults to the URL's, then to "auto".
     """
@@ -161,7 +162,7 @@ class Connections:
         self._last_sends: ConcurrentSends | None = None
         self.loop_thread = LoopThread()
         """Runs coroutines for blocking callers."""
-        _instances.add(self)
+        fork.on_fork(self)
 
     def _target_of(self, url: str) -> Target:
         target, password = parse_url(url), self._password
@@ -237,6 +238,7 @@ class Connections:
 
     def blocking(self) -> Connector:
         """Return the blocking connector, opening it on first use."""
+        notice_fork()
         if (connector := self._blocking) is None:
             with self._lock:
                 if (connector := self._blocking) is None:
@@ -259,6 +261,7 @@ class Connections:
 
     def concurrent_sends(self) -> ConcurrentSends | None:
         """Return the running loop's send batcher, or None if the loop has no connector yet."""
+        notice_fork()
         loop = asyncio.get_running_loop()
         sends = self._last_sends
         if sends is None or sends.loop is not loop:
@@ -281,6 +284,7 @@ class Connections:
         return AsyncConnector(self.source(), replace(self.options(), lease_node=False), reachability=self._reachability)
 
     def _loop_connector(self) -> _LoopConnector:
+        notice_fork()
         loop = asyncio.get_running_loop()
         connector = self._by_loop.get(loop)
         if connector is None or connector.failed:
@@ -295,6 +299,7 @@ class Connections:
 
     def close(self) -> None:
         """Close the blocking connector and fail blocking waits for results. The next use reconnects."""
+        notice_fork()
         self.loop_thread.close()
         self._found_home = None
         with self._lock:
@@ -306,6 +311,7 @@ class Connections:
 
     async def aclose(self) -> None:
         """Close the running loop's connector and the blocking one."""
+        notice_fork()
         connector = self._by_loop.pop(asyncio.get_running_loop(), None)
         self._last_sends = None
         if connector is not None:
@@ -323,8 +329,11 @@ class Connections:
                 loop.call_soon_threadsafe(_close_soon, connector)
 
     def after_fork(self) -> None:
-        """Replace the lock, which a thread of the parent process may have held."""
-        self._lock = threading.RLock()
+        """Forget the parent's connectors, so that the child leases an id node before it mints its first id."""
+        fork.kept_from_finalizers.append(tuple(self._by_loop.values()))
+        self._by_loop.clear()
+        self._blocking = self._last_sends = None
+        self._lock = threading.RLock()  # a thread of the parent may have held it
 
 
 def _checked_password(password: str | PasswordFunction | None) -> str | PasswordFunction | None:
@@ -352,13 +361,3 @@ def _close_soon(connector: _LoopConnector) -> None:
 
 
 _closing = set[asyncio.Task[None]]()
-_instances: weakref.WeakSet[Connections] = weakref.WeakSet()
-
-
-def _after_fork_in_child() -> None:
-    for each in tuple(_instances):
-        each.after_fork()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork_in_child)

@@ -11,6 +11,7 @@ from concurrent.futures import CancelledError
 from typing import Any, Final, TypeVar
 
 from echomq.identity.errors import EchoMQError
+from echomq.identity.forks import notice_fork
 from echomq.protocol.errors import DisconnectedError
 from echomq.wire import fork
 
@@ -77,6 +78,7 @@ class LoopThread:
         Raises `DisconnectedError` if closed meanwhile, and `EchoMQError` if called on the loop itself, which would
         deadlock.
         """
+        notice_fork()
         if self.is_current_thread:
             work.close()
             raise EchoMQError("a blocking call on the loop that it waits for never ends: await what it is for instead")

@@ -7,6 +7,7 @@ from collections.abc import Generator, Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING, Literal, TypeVar, Unpack
 
+from echomq.identity.forks import notice_fork
 from echomq.identity.minter import minter
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.errors import DisconnectedError, EchoMQError, WireError
@@ -101,6 +102,7 @@ class AsyncConnector:
         on a second running loop, and `InvalidInputError` for arguments that cannot be sent. The future raises the same
         errors as `run`.
         """
+        notice_fork()
         reconnector = self._reconnector
         if reconnector is None or asyncio.get_running_loop() is not self._loop:
             reconnector = self._for_running_loop()
@@ -201,6 +203,7 @@ class AsyncConnector:
         await self._for_running_loop().attach(inbox)
 
     async def _detach(self, inbox: MessageBuffer) -> None:
+        notice_fork()
         if self._reconnector is not None:
             await self._reconnector.detach(inbox)
 
@@ -214,6 +217,7 @@ class AsyncConnector:
 
     async def close(self) -> None:
         """Stop accepting calls, wait up to `timeout` for outstanding replies, and close. Safe to call twice."""
+        notice_fork()
         if self._closed:
             return
         self._closed = True
@@ -242,6 +246,7 @@ class AsyncConnector:
 
     def _for_running_loop(self) -> Reconnector | AsyncRouter:
         """Return the reconnector for the running loop, creating it if needed."""
+        notice_fork()
         if self._closed:
             raise DisconnectedError("not sent: the connector is closed", sent=False)
         loop = asyncio.get_running_loop()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import select
+import socket
 import ssl
 import time
 from collections import deque
@@ -17,7 +17,9 @@ from echomq.wire.handshake import AskPassword, Handshake, NotReadyError, Outcome
 from echomq.wire.pipeline import PendingCall, Pipeline, outcome
 from echomq.wire.replication import ReplicatedPipeline
 from echomq.wire.resp import pack
+from echomq.wire.retryable_errors import IDLE_S
 from echomq.wire.server_choice import primary_finder
+from echomq.wire.socket_poll import POLLIN, POLLOUT, new_poll
 from echomq.wire.sockets import open_socket, shut_down
 from echomq.wire.url import Target
 
@@ -64,7 +66,9 @@ class BlockingConnection:
         self._write_failed = False
         self._why_closed = "the server closed it"
         self.last_reply_at = 0.0
-        """When `send_directly` last received a reply, in monotonic seconds."""
+        """When the server last sent anything, in monotonic seconds."""
+        self._socket_class = socket.socket
+        self._ping_s = min(options.connect_s, options.call_timeout)
         address, timeout = target.address, options.connect_s
         try:
             self._sock = open_socket(target, options.tls, timeout)
@@ -78,8 +82,8 @@ class BlockingConnection:
         try:
             self._sock.setblocking(False)
             self._is_tls = isinstance(self._sock, ssl.SSLSocket)
-            self._poll = select.poll()
-            self._poll_events = select.POLLIN
+            self._poll = new_poll()
+            self._poll_events = POLLIN
             self._poll.register(self._sock, self._poll_events)
             if target.service is not None:
                 primary_finder(target.service).follow(self)
@@ -214,12 +218,15 @@ class BlockingConnection:
         raise ConnectionError("no answer to a ping")
 
     def alive(self) -> bool:
-        """Return whether an idle connection is still open."""
-        if not self._poll.poll(0):
-            return True
+        """Return whether an idle connection can still be used."""
+        if self._socket_class is not socket.socket:  # gevent has patched since, and this one would block all greenlets
+            return False
         try:
-            self._store_replies(self._read())
-        except OSError:
+            if self._poll.poll(0):
+                self._store_replies(self._read())
+            if time.monotonic() - self.last_reply_at > IDLE_S:
+                self.ask([self.pipeline.keepalive], self._ping_s)
+        except (OSError, TurnedAwayError):
             return False
         return True
 
@@ -278,10 +285,11 @@ class BlockingConnection:
             return b""
         if not data:
             raise ConnectionError(self._why_closed)
+        self.last_reply_at = time.monotonic()
         return data
 
     def _wait(self, deadline: float) -> None:
-        events = select.POLLIN | select.POLLOUT if self._out else select.POLLIN
+        events = POLLIN | POLLOUT if self._out else POLLIN
         if events != self._poll_events:
             self._poll.modify(self._sock, events)
             self._poll_events = events

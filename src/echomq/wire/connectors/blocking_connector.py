@@ -10,6 +10,7 @@ made by its own signal handler.
 
 from __future__ import annotations
 
+import queue as queues  # its names are looked up at each use, because gevent may replace them at any time
 import threading
 import time
 from collections import deque
@@ -17,11 +18,11 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache, lru_cache, partial
-from queue import Empty, SimpleQueue
 from types import TracebackType
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias, TypeVar, Unpack, cast
 from weakref import WeakSet
 
+from echomq.identity.forks import notice_fork
 from echomq.identity.minter import minter
 from echomq.protocol.backoff import delay_ms
 from echomq.protocol.call import Arg, Call, Plan, Reply
@@ -52,6 +53,7 @@ from echomq.wire.handshake import PERMANENT_ERRORS, ClusterFoundError, handshake
 from echomq.wire.outage import Reachability
 from echomq.wire.pipeline import PendingCall, lost
 from echomq.wire.resp import pack, pack_words, raw
+from echomq.wire.retryable_errors import only_reads
 from echomq.wire.server_choice import Source, prepared, resolve
 from echomq.wire.subscriptions import BUFFER, MessageBuffer
 from echomq.wire.url import Target
@@ -61,7 +63,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-BacklogItem: TypeAlias = "tuple[BlockingCall, SimpleQueue[None]]"
+BacklogItem: TypeAlias = "tuple[BlockingCall, queues.SimpleQueue[None]]"
 """A call in the backlog, and the queue that wakes the thread waiting for it."""
 
 NeverRan: TypeAlias = "dict[BlockingCall, EchoMQError]"
@@ -85,7 +87,8 @@ class Connector:
     as calls are made.
 
     It reconnects automatically after a lost connection and in a forked child. A call that had been written when the
-    connection died fails with `DisconnectedError(sent=True)` and is never repeated.
+    connection died fails with `DisconnectedError(sent=True)` and is never repeated, unless it only reads. A
+    connection that has been idle for some seconds is pinged before it is used.
 
     A call that surely did not run is sent again, within `timeout` or `patience`: to the same server if that is loading
     or busy, and on a new connection if it has become a replica. Connectors that share a `reachability` count their
@@ -165,6 +168,7 @@ class Connector:
         On an idle connection it just packs, sends and reads. Only if the reply is not a plain "admitted" does it build
         a `Call` and continue as a normal exchange.
         """
+        notice_fork()
         now = time.monotonic()
         if self._lease is not None and now >= self._lease.due:
             self._renew_node_lease()
@@ -353,7 +357,7 @@ class Connector:
 
     def _wait_in_backlog(self, entry: BlockingCall, seconds: float) -> None:
         """Add a call to the backlog and wait for its result, whichever thread ends up sending it."""
-        woken: SimpleQueue[None] = SimpleQueue()
+        woken: queues.SimpleQueue[None] = queues.SimpleQueue()
         item = entry, woken
         until = time.monotonic() + seconds
         self._backlog.append(item)
@@ -367,7 +371,7 @@ class Connector:
                     left = seconds
                 if left <= 0 and self._leave_backlog(item):
                     raise _lock_timeout_error(seconds)
-                with suppress(Empty):
+                with suppress(queues.Empty):
                     woken.get(timeout=left if left > 0 else None)  # once sent, the exchange's timeout applies
         finally:
             self._leave_backlog(item)
@@ -452,7 +456,8 @@ class Connector:
                 reason = error.strerror or f"no answer within {seconds:g} s, the server may be frozen"
                 errors = self._fail_unanswered(connection, entries, reason)
             except OSError as error:
-                errors = self._fail_unanswered(connection, entries, error.strerror or str(error))
+                reason = error.strerror or str(error)
+                errors = self._fail_unanswered(connection, entries, reason, repeat_reads=until is None)
             except BaseException:
                 _fail_each(self._fail_unanswered(connection, entries, _INTERRUPTED))
                 raise
@@ -484,10 +489,14 @@ class Connector:
             self._disconnect()
         return pipeline.take_back(_pending(entries))
 
-    def _fail_unanswered(self, connection: BlockingConnection, entries: list[BlockingCall], reason: str) -> NeverRan:
+    def _fail_unanswered(
+        self, connection: BlockingConnection, entries: list[BlockingCall], reason: str, *, repeat_reads: bool = False
+    ) -> NeverRan:
         """Fail the calls that may have run on a lost connection, and return the others."""
         self._connection = None
         never_ran, address = connection.unsent(), connection.target.address
+        if repeat_reads:
+            never_ran.update(entry for entry in entries if only_reads(entry.call))
         _fail_each({entry: lost(entry.call, address, reason) for entry in _pending(entries) if entry not in never_ran})
         return {entry: lost(entry.call, address, reason, sent=False) for entry in _pending(entries)}
 
@@ -495,6 +504,7 @@ class Connector:
 
     def open(self) -> None:
         """Connect now, trying once unless `patience` applies. Raises `ConnectError` or `FenceError` on failure."""
+        notice_fork()
         self._lock_connection(self._options.call_timeout)
         was_busy, self._busy = self._busy, True
         try:
@@ -588,6 +598,8 @@ class Connector:
             self._lease = id_node_lease.join(target, self)
 
     def _renew_node_lease(self) -> None:
+        """Every public call begins here."""
+        notice_fork()
         if self._lease is not None and self._lease.wait_s() == 0:
             if self._router is None:
                 run_plan_blocking(self._lease.keep(), self._run_one)
@@ -596,6 +608,7 @@ class Connector:
 
     def close(self) -> None:
         """Stop accepting calls, wait up to `timeout` for the current one, and close. Safe to call twice."""
+        notice_fork()
         if self._closed:
             return
         self._closing = True

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Iterator
 from types import TracebackType
 
+from echomq.identity.forks import notice_fork
 from echomq.protocol.backoff import delay_ms
 from echomq.protocol.call import Reply
 from echomq.protocol.errors import ConnectError, EchoMQError
@@ -53,6 +54,7 @@ class Subscription:
 
     def get(self, timeout: float | None = None) -> Message | None:
         """Return the next message, or None after `timeout` seconds (None: no limit) or once the subscription ends."""
+        notice_fork()
         inbox = self._inbox
         deadline = _FOREVER if timeout is None else time.monotonic() + timeout
         while not inbox.messages and not inbox.ended:
@@ -115,11 +117,13 @@ class Subscription:
 
     def close(self) -> None:
         """End the subscription. A thread waiting in `get` returns."""
+        notice_fork()
         self._inbox.end()
         if self._connection is not None:
             self._connection.interrupt()
 
     def __enter__(self) -> Subscription:
+        notice_fork()
         if self._connection is None:
             self._connection = self._subscribe()
         return self

@@ -16,6 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from echomq.identity.forks import notice_fork, on_fork
 from echomq.protocol.errors import EmbeddedServerError
 from echomq.wire.embedded.descriptors import above_stdio, open_above_stdio, pipe_above_stdio
 from echomq.wire.embedded.folder import Folder, unusable
@@ -40,6 +41,7 @@ def hold(folder: Folder, holder: object, *, deadline: float) -> None:
 
     All holders in a process share one lock. This waits while a stopping keeper holds it exclusively.
     """
+    notice_fork()
     pause = 0.001
     while True:
         with _guard:
@@ -66,6 +68,7 @@ def hold(folder: Folder, holder: object, *, deadline: float) -> None:
 
 def drop(folder: Folder, holder: object) -> None:
     """Remove `holder`, and release the lock if it was the last one in this process."""
+    notice_fork()
     with _guard:
         current = _holds.get(folder.home)
         if current is None:
@@ -177,7 +180,7 @@ def _close(fd: int) -> None:
     os.close(fd)
 
 
-def _in_child() -> None:
+def _in_child(_: object) -> None:
     global _guard
     _guard = threading.RLock()
     for fd in _open:
@@ -188,6 +191,7 @@ def _in_child() -> None:
 
 
 def _before_fork() -> None:
+    notice_fork()
     _guard.acquire()
 
 
@@ -195,4 +199,5 @@ def _in_parent() -> None:
     _guard.release()
 
 
-os.register_at_fork(before=_before_fork, after_in_parent=_in_parent, after_in_child=_in_child)
+os.register_at_fork(before=_before_fork, after_in_parent=_in_parent)
+on_fork(_Hold, _in_child)
