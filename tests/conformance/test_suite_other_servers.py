@@ -71,6 +71,7 @@ def test_the_rights_that_a_connect_advises_are_enough_for_a_run(start_server: St
     done = cli("conformance", limited(server, *advised[3:]), "--wire", wire)
     assert (done.returncode, failures(done)) == (0, []), done.stderr
     lacks = {"native_lock_field", "native_lock_refuses"} if chosen() is not Kind.VALKEY else set[str]()
+    lacks.add("resubscribe")  # which kills a connection
     skipped = {name for name, status in statuses(done).items() if status == "skip"}
     assert skipped == lacks | ({"wires_agree"} if chosen() is Kind.REDIS else set())
     with server.client() as client:

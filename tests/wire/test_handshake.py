@@ -7,6 +7,7 @@ import logging
 import re
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
@@ -73,8 +74,10 @@ def test_a_password_is_asked_for_and_checked(start_server: StartServer) -> None:
     try:
         by_both(server.url, ConnectError, "asks for a password")
         by_both(f"unix://:wrong@{server.socket_path}", ConnectError, "password for user 'default' is wrong")
-        with connect(f"unix://:hunter2@{server.socket_path}") as conn:
-            assert conn.execute("PING") == b"PONG"
+        by_both(f"unix://hunter2@{server.socket_path}", ConnectError, "write a colon first: :password@host")
+        for url in (f"unix://:hunter2@{server.socket_path}", f"redis+socket://{server.socket_path}?password=hunter2"):
+            with connect(url) as conn:
+                assert conn.execute("PING") == b"PONG"
     finally:
         with server.client() as client:
             client.execute("AUTH", "hunter2")
@@ -197,6 +200,35 @@ def test_a_server_that_keeps_nothing_is_named_once(start_server: StartServer, ca
     assert "CONFIG SET appendonly yes" in warning
     assert server.socket_path in warning
     assert warnings(server, caplog) == []
+
+
+def test_a_server_that_refuses_config_is_not_advised_to_run_it(
+    start_server: StartServer, caplog: pytest.LogCaptureFixture
+) -> None:
+    [warning] = warnings(start_server(options=["--rename-command", "CONFIG", ""]), caplog)
+    assert "set appendonly yes in your provider's settings" in warning
+    assert "CONFIG" not in warning
+
+
+def test_the_advised_rights_are_the_manual_s_and_cannot_empty_the_server(start_server: StartServer) -> None:
+    rules = server_warnings.acl_advice(Target(user="name")).removeprefix(": ")
+    assert f"    {rules}\n" in (Path(__file__).parents[2] / "docs" / "servers.md").read_text()
+    with start_server().client() as client:
+        client.execute(*rules.split())
+        for command in ("FLUSHALL", "FLUSHDB", "SWAPDB 0 1", "KEYS *", "FUNCTION FLUSH", "CLIENT PAUSE 1"):
+            assert b"no permissions" in client.execute("ACL", "DRYRUN", "name", *command.split())
+
+
+def test_the_advice_takes_no_rights_from_the_default_user(start_server: StartServer) -> None:
+    server = start_server()
+    with server.client() as client:
+        client.execute("ACL", "SETUSER", "default", "resetkeys")
+        with pytest.raises(ConnectError, match="a user of its own") as refusal:
+            connect(server.url)
+        client.execute(*str(refusal.value).rpartition(": ")[2].split())
+        client.execute("ACL", "SETUSER", "default", "allkeys")
+    with connect(f"unix://echomq:PASSWORD@{server.socket_path}") as conn:
+        assert conn.execute("PING") == b"PONG"
 
 
 def test_a_sound_server_is_not_warned_about(start_server: StartServer, caplog: pytest.LogCaptureFixture) -> None:

@@ -46,7 +46,10 @@ def _fields(reply: Reply) -> dict[Reply, Reply]:
 
 def _node(reply: Reply) -> AnnouncedNode:
     host, port, node_id, *more = as_list(reply)
-    hostname = _fields(more[0]).get(b"hostname") if more else None
+    metadata = _fields(more[0]) if more else {}
+    hostname = metadata.get(b"hostname")
+    if host == b"?":  # it is set to announce its host name, but has none
+        host = metadata.get(b"ip")
     return AnnouncedNode(as_text(host or b""), as_int(port), as_text(node_id), as_text(hostname or b""))
 
 

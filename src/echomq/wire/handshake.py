@@ -27,11 +27,13 @@ from echomq.protocol.guard_key import guarded_script
 from echomq.protocol.keys import VERSION
 from echomq.protocol.scripts import Script, registered
 from echomq.wire import native_or_script, server_limits, server_warnings
+from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.native_or_script import Wire
 from echomq.wire.primary_changes import Primary, primary_at
 from echomq.wire.resp import raw
 from echomq.wire.retryable_errors import NOT_NOW
 from echomq.wire.server_limits import Limits
+from echomq.wire.sockets import certificate_names
 from echomq.wire.url import Target
 
 _log: Final = logging.getLogger("echomq")
@@ -42,7 +44,7 @@ _POLL_S: Final = 0.05
 
 # OpenSSL's X509_V_ERR codes
 _UNKNOWN_AUTHORITY: Final = (2, 18, 19, 20, 21)
-_OTHER_IP: Final = 64
+_OTHER_HOST: Final = (62, 64)
 _ONLY_IF_STRICT: Final = range(78, 95)
 
 
@@ -223,9 +225,19 @@ def not_trusted(target: Target, error: ssl.SSLCertVerificationError) -> ServerRe
         advice = "; that is the strict check, on from Python 3.13: renew the certificate, or add ssl_strict=false"
     elif error.verify_code in _UNKNOWN_AUTHORITY:
         advice = "; name its authority with ssl_ca_certs, ssl_ca_path (after `openssl rehash`) or ssl_ca_data"
-    elif error.verify_code == _OTHER_IP and target.service is not None:
-        advice = "; Sentinels give host names only with resolve-hostnames and announce-hostnames"
+    elif error.verify_code in _OTHER_HOST and len(names := certificate_names(target)) > 1:
+        advice = f"; it must be for one of {', '.join(names)}: write a host into the URL that it is for"
+        if target.service is not None:
+            advice += ", or have the Sentinels give host names, with resolve-hostnames and announce-hostnames"
     return ServerRefusedError(f"{target.address} is not trusted: {error.verify_message.rstrip('.')}{advice}")
+
+
+def tls_advice(target: Target, options: ConnectorOptions) -> str:
+    """Return what to append to the error for a server that has accepted a connection, but not answered the greeting."""
+    if target.path is not None or target.tls or options.tls:
+        return ""
+    schemes = "valkeys:// or rediss://" if target.service is None else "valkeys+sentinel://"
+    return f"; if it takes only TLS, begin the URL with {schemes}"
 
 
 def _with_password(target: Target) -> Generator[HandshakeStep, list[Outcome], Target]:
@@ -281,6 +293,8 @@ def _check_greeting(target: Target, hello: Outcome) -> dict[Reply, Reply]:
         advice = "it asks for a password: write it in the URL, as in valkey://user:password@host"
     elif text.startswith("WRONGPASS"):
         advice = f"the password for user {target.user or 'default'!r} is wrong, or the user is disabled"
+        if target.user and not target.password:  # so the user may be a password
+            advice = "the URL has a user but no password; if that is the password, write a colon first: :password@host"
         if target.password_function is not None:  # its next token may be good
             raise ConnectError(f"{target.address} refuses what the password function gave: {advice}")
     elif text.startswith(("NOPROTO", "ERR unknown command", "ERR Protocol")):

@@ -32,7 +32,8 @@ def module_path() -> Path:
     if found is None:
         raise ModuleMissingError(
             f"native module: {_FILE} is not there, this EchoMQ was installed without a C compiler;"
-            f" put cc, gcc or clang on PATH and run `{BUILD_VARIABLE}=1 pip install --force-reinstall"
-            " --no-binary echomq echomq` (in a source tree: `make native`), or stay on wire 4, which needs no module"
+            f" put cc, gcc or clang on PATH and run `{BUILD_VARIABLE}=1 pip install --force-reinstall --no-deps"
+            " --no-cache-dir .` in a clone of EchoMQ (for an editable install: `make native`), or stay on wire 4,"
+            " which needs no module"
         )
     return found

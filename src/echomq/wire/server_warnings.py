@@ -24,6 +24,9 @@ QUESTIONS: Final[tuple[tuple[Arg, ...], ...]] = (
     ("EVALSHA", "0" * 40, 1, "emq:{preflight}:none"),
 )
 
+WITHOUT_CONFIG: Final = "in your provider's settings or the server's configuration file"
+"""Where to change a setting if the server refuses CONFIG."""
+
 _checked: set[tuple[str, str | None]] = set()
 
 
@@ -40,11 +43,13 @@ def warn(target: Target, role: Reply, answers: list[Outcome]) -> list[str]:
     if role is not None and role != b"master":
         found.append("it is a replica and will refuse writes: connect to its primary")
     if risks := risks_of_loss(parse_info(memory) | parse_info(persistence), config if isinstance(config, dict) else {}):
-        commands = ", ".join(f"CONFIG SET {setting}" for setting in risks)
-        found.append(
-            f"{'; '.join(risks.values())}: {commands}, then CONFIG REWRITE so that it lasts over a restart (a server "
-            "without a configuration file needs the same in its start command)"
-        )
+        advice = f"set {', '.join(risks)} {WITHOUT_CONFIG}"
+        if isinstance(config, dict):
+            advice = (
+                f"{', '.join(f'CONFIG SET {setting}' for setting in risks)}, then CONFIG REWRITE so that it lasts over "
+                "a restart (a server without a configuration file needs the same in its start command)"
+            )
+        found.append(f"{'; '.join(risks.values())}: {advice}")
     if isinstance(probe, ServerError) and probe.reply.startswith("NOPERM"):
         found.append(f"{probe.reply}{acl_advice(target)}")
     for text in found:
@@ -71,11 +76,18 @@ def risks_of_loss(info: dict[str, str], config: dict[Reply, Reply]) -> dict[str,
 
 
 def acl_advice(target: Target) -> str:
-    """Return the ACL command that grants everything EchoMQ needs, for appending to the server's error."""
-    return (
-        f": ACL SETUSER {target.user or 'default'} ~emq:* ~{{emq}}:* &emq:* +@read +@write +@scripting +@pubsub"
-        " +@blocking +@connection +time +info +cluster|slots +cluster|myid"
+    """Return the ACL command that grants everything EchoMQ needs, for appending to the server's error.
+
+    Key patterns do not bind commands without keys, so it takes FLUSHALL and its like out of the categories again. The
+    default user is left alone, since administrators and replicas may need those commands.
+    """
+    rules = (
+        "~emq:* ~{emq}:* &emq:* +@read +@write +@scripting +@pubsub +@blocking +@connection -@dangerous -function"
+        " +time +info +cluster|slots +cluster|myid"
     )
+    if target.user in (None, "default"):
+        return f"; give EchoMQ a user of its own, and name it in the URL: ACL SETUSER echomq {rules} on >PASSWORD"
+    return f": ACL SETUSER {target.user} {rules}"
 
 
 def parse_info(answer: Outcome) -> dict[str, str]:

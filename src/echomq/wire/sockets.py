@@ -15,6 +15,9 @@ _IDLE_S: Final = 5
 _PROBE_INTERVAL_S: Final = 2
 _PROBES: Final = 3
 
+_accepted_names: Final[dict[str, str]] = {}
+"""By address, the name that its certificate was last found to be for."""
+
 
 class Tunable(Protocol):
     """A socket, or uvloop's stand-in for one."""
@@ -26,11 +29,28 @@ def tune(sock: Tunable) -> None:
     """Send small calls without delay, and detect a vanished peer in about ten seconds even when idle."""
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in (("TCP_KEEPIDLE", _IDLE_S), ("TCP_KEEPINTVL", _PROBE_INTERVAL_S), ("TCP_KEEPCNT", _PROBES)):
+    idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # its name on macOS
+    for name, value in ((idle, _IDLE_S), ("TCP_KEEPINTVL", _PROBE_INTERVAL_S), ("TCP_KEEPCNT", _PROBES)):
         option = getattr(socket, name, None)
         if isinstance(option, int):
             with suppress(OSError):
                 sock.setsockopt(socket.IPPROTO_TCP, option, value)
+
+
+def certificate_names(target: Target) -> list[str]:
+    """Return the hosts that the server's certificate may be for, in the order to try them.
+
+    A server that a cluster or Sentinels have announced may also prove to be a host of the URL. Providers announce
+    addresses that their certificates lack.
+    """
+    sentinels = () if target.service is None else target.service.sentinels
+    names = dict.fromkeys((target.host, *(host for host, _ in target.other_hosts), *(each.host for each in sentinels)))
+    return sorted(names, key=lambda name: name != _accepted_names.get(target.address))
+
+
+def record_accepted(target: Target, name: str) -> None:
+    """Have the next connect try `name` first, since each try takes a connection."""
+    _accepted_names[target.address] = name
 
 
 def open_socket(target: Target, tls: ssl.SSLContext | None, timeout_s: float) -> socket.socket:
@@ -44,14 +64,25 @@ def open_socket(target: Target, tls: ssl.SSLContext | None, timeout_s: float) ->
             sock.close()
             raise
         return sock
+    context = tls or (target.tls.context() if target.tls is not None else None)
+    *names, last = certificate_names(target)
+    for name in names if context else ():
+        with suppress(ssl.SSLError):
+            return _open_tcp(target, context, name, timeout_s)
+    return _open_tcp(target, context, last, timeout_s)
+
+
+def _open_tcp(target: Target, context: ssl.SSLContext | None, name: str, timeout_s: float) -> socket.socket:
     sock = socket.create_connection((target.host, target.port), timeout=timeout_s)
     try:
         tune(sock)
-        context = tls or (target.tls.context() if target.tls is not None else None)
-        return sock if context is None else context.wrap_socket(sock, server_hostname=target.host)
+        if context is not None:
+            sock = context.wrap_socket(sock, server_hostname=name)
+            record_accepted(target, name)
     except BaseException:
         sock.close()
         raise
+    return sock
 
 
 def shut_down(sock: socket.socket) -> None:

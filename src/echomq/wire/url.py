@@ -6,12 +6,14 @@
     unix://                  [user[:password]@]/path/to.sock
 
 `+sentinel` may follow each of the first four schemes. Celery's `sentinel://a;sentinel://b?master_name=service` and
-Lettuce's `redis-sentinel://a,b?sentinelMasterId=service` work too.
+`redis+socket:///path?virtual_host=0`, and Lettuce's `redis-sentinel://a,b?sentinelMasterId=service`, work too.
 
-Options after `?`: `db`, `wire` (`4`, `6` or `auto`), `replicas`, `connect_timeout` and `call_timeout` (seconds);
-`ssl_ca_certs`, `ssl_ca_path`, `ssl_ca_data`, `ssl_certfile`, `ssl_keyfile`, `ssl_password`, `ssl_cert_reqs` (`required`
-or `none`), `ssl_check_hostname` and `ssl_strict`; `sentinel_username`, `sentinel_password` and `sentinel_ssl`.
-The Sentinels share the `ssl_` options, except those that are given again with `sentinel_` in front.
+Options after `?`: `username`, `password`, `db`, `wire` (`4`, `6` or `auto`), `replicas`, `connect_timeout` and
+`call_timeout` (seconds); `ssl_ca_certs`, `ssl_ca_path`, `ssl_ca_data`, `ssl_certfile`, `ssl_keyfile`, `ssl_password`,
+`ssl_cert_reqs` (`required` or `none`), `ssl_check_hostname` and `ssl_strict`; `sentinel_username`, `sentinel_password`
+and `sentinel_ssl`. The Sentinels share the `ssl_` options, except those that are given again with `sentinel_` in front.
+
+So that one URL serves redis-py too, its options are translated, or ignored if they only tune that client.
 """
 
 from __future__ import annotations
@@ -37,17 +39,29 @@ MAX_DATABASE: Final = 2**31 - 1
 """The largest number SELECT accepts. How many databases exist depends on the server's settings."""
 
 _MAX_SECONDS: Final = 86_400
-_SCHEME: Final = r"unix|sentinel|(valkey|redis)s?([+-]sentinel)?"
+_SCHEME: Final = r"unix|((valkey|redis)\+)?socket|sentinel|(valkey|redis)s?([+-]sentinel)?"
 _SECURE: Final = ("valkeys", "rediss")
 _TLS_OPTIONS: Final = (
     *("ssl_ca_certs", "ssl_ca_path", "ssl_ca_data", "ssl_certfile", "ssl_keyfile", "ssl_password"),
     *("ssl_cert_reqs", "ssl_check_hostname", "ssl_strict"),
 )
-_OPTIONS: Final = ("db", "wire", "connect_timeout", "call_timeout", "replicas", *_TLS_OPTIONS)
+_OPTIONS: Final = ("username", "password", "db", "wire", "connect_timeout", "call_timeout", "replicas", *_TLS_OPTIONS)
 _SENTINEL_OPTIONS: Final = ("master_name", "sentinel_username", "sentinel_password", "sentinel_ssl")
-_SYNONYMS: Final = {"check_hostname": "ssl_check_hostname", "sentinelMasterId": "master_name"}
+_SYNONYMS: Final = {"check_hostname": "ssl_check_hostname", "sentinelMasterId": "master_name", "virtual_host": "db"}
+_REDIS_PY_TIMEOUTS: Final = {"call_timeout": "socket_timeout", "connect_timeout": "socket_connect_timeout"}
+_IGNORED: Final = (
+    *("protocol", "decode_responses", "legacy_responses", "encoding", "encoding_errors"),
+    *("health_check_interval", "socket_keepalive", "socket_read_size", "retry_on_timeout", "retry_on_error"),
+    *("max_connections", "timeout", "client_name", "lib_name", "lib_version"),
+)
+"""None of them makes a connection safer. Those of redis-py that do, such as `ssl_min_version`, are refused."""
+_HOST: Final = r"(\[[\w:.%]*\]|[\w.%-]*)(:\d{1,5})?"
+_PLACE: Final = re.compile(rf"{_HOST}([,;] ?{_HOST})*(/[^:]*)?")
 _ENCODE: Final = "in a user or password, write the characters :/?#[]@&+ percent-encoded"
-_BOOLEANS: Final = {"true": True, "1": True, "yes": True, "false": False, "0": False, "no": False}
+_BOOLEANS: Final = {
+    **dict.fromkeys(("true", "t", "yes", "y", "on", "1"), True),
+    **dict.fromkeys(("false", "f", "no", "n", "off", "0"), False),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,14 +132,15 @@ class Target:
     port: int = DEFAULT_PORT
     path: str | None = None
     database: int = 0
-    user: str | None = None
+    user: str | None = field(default=None, repr=False)
+    """Not shown: in `redis://word@host`, some clients take the word for the password."""
     password: str | None = field(default=None, repr=False)
     tls: TLS | None = None
     wire: Wire | None = None
     connect_timeout: float | None = None
     call_timeout: float | None = None
     other_hosts: tuple[tuple[str, int], ...] = ()
-    """The hosts and ports after the first, in a URL that names several nodes of a cluster."""
+    """The URL's other hosts and ports: those after the first, or all for a node that a cluster has announced."""
     service: Service | None = None
     """Set behind Sentinels. Until they have been asked, `host` and `port` are those of the first Sentinel."""
     password_function: PasswordFunction | None = field(default=None, repr=False, hash=False)
@@ -173,7 +188,7 @@ def parse_url(url: str) -> Target:
     if parts.fragment:
         raise InvalidInputError(f"{shown!r} holds a '#': in a user or password write it as %23")
     options = _options(parts, shown)
-    user, password = _credentials(parts)
+    user, password = _credentials(parts, options, shown)
     wire = check_wire(options["wire"], f"{shown!r}: wire=") if "wire" in options else None
     common = Target(
         tls=_tls(options, shown) if scheme.startswith(_SECURE) else None,
@@ -184,14 +199,10 @@ def parse_url(url: str) -> Target:
         connect_timeout=_seconds("connect_timeout", options, shown),
         call_timeout=_seconds("call_timeout", options, shown),
     )
-    if parts.scheme == "unix":
-        if hosts != [("", None)]:
-            raise InvalidInputError(f"{shown!r}: a Unix socket's path is absolute, as in unix:///run/valkey.sock")
-        path = unquote(parts.path)
-        if path in ("", "/") or "\0" in path:
-            raise InvalidInputError(f"{shown!r} names no socket: write unix:///path/to.sock")
-        database = _database("", options, shown)
-        return replace(common, path=path, database=database)
+    if scheme.endswith(("unix", "socket")):
+        return replace(common, path=_socket_path(url, hosts, parts, shown), database=_database("", options, shown))
+    if len(hosts) == 1 and not scheme.endswith("sentinel"):
+        hosts = [(host or "localhost", port) for host, port in hosts]
     if not all(host for host, _ in hosts):
         raise InvalidInputError(f"{shown!r} names no host: write {scheme}://host:port")
     if any(port == 0 for _, port in hosts):
@@ -226,6 +237,17 @@ def _split(url: str, scheme: str, shown: str) -> tuple[SplitResult, list[tuple[s
     return SplitResult(*("".join(values) for values in stated)), hosts
 
 
+def _socket_path(url: str, hosts: list[tuple[str, int | None]], parts: SplitResult, shown: str) -> str:
+    if re.match("[^/]*//[^/@]*:/.*@", url):  # a password that begins with a slash
+        raise InvalidInputError(f"{shown!r} holds an '@' after a '/': {_ENCODE}")
+    if hosts != [("", None)]:
+        raise InvalidInputError(f"{shown!r}: a Unix socket's path is absolute, as in unix:///run/valkey.sock")
+    path = unquote(parts.path)
+    if path in ("", "/") or "\0" in path:
+        raise InvalidInputError(f"{shown!r} names no socket: write unix:///path/to.sock")
+    return path
+
+
 def _behind_sentinels(
     common: Target, hosts: list[tuple[str, int | None]], parts: SplitResult, options: dict[str, str], shown: str
 ) -> Target:
@@ -257,35 +279,42 @@ def _behind_sentinels(
 
 
 def redacted(url: str) -> str:
-    """Return `url` without its credentials and options, which may be secret."""
+    """Return the scheme, hosts and path of `url`, as far as they look like such. Anything else may be a secret."""
     scheme, mark, rest = url.partition("://")
-    if "@" in scheme or "=" in scheme:
-        return "(a text without ://)"
+    if not mark or not re.fullmatch(r"[\w\s'\"+.-]*", scheme):
+        return url if re.fullmatch(r"[\w.-]*:\d{1,5}(/\d*)?|(/[\w.-]+){2,}|", url) else "***"
     credentials, _, place = rest.rpartition("@")
-    if "=" in credentials and re.search("[?&]", credentials):  # the '@' may be inside an option's value
-        return f"{scheme}://***"
-    return f"{scheme}{mark}{'***@' if credentials else ''}{re.split('[?#&=]', place)[0]}"
+    place = re.split("[?#&]", place)[0]
+    if ("=" in credentials and re.search("[?&,;]", credentials)) or "=" in place or not _PLACE.fullmatch(place):
+        return f"{scheme}://***"  # the '@' is inside an option's value, or is missing
+    return f"{scheme}://{'***@' if credentials else ''}{place}"
 
 
-def _credentials(parts: SplitResult) -> tuple[str | None, str | None]:
+def _credentials(parts: SplitResult, options: dict[str, str], shown: str) -> tuple[str | None, str | None]:
     user = unquote(parts.username) if parts.username else None
     password = unquote(parts.password) if parts.password is not None else None
     if parts.scheme.endswith("-sentinel") and password is None:  # Lettuce writes password@host
-        return None, user
+        user, password = None, user
+    for name, value in (("username", user), ("password", password)):
+        if value and options.get(name) and value != options[name]:
+            raise InvalidInputError(f"{shown!r} has one {name} before the '@' and another after the '?': keep one")
     # An empty pair, as in redis://:@host, means none.
-    return user, password or None
+    return user or options.get("username") or None, password or options.get("password") or None
 
 
 def _options(parts: SplitResult, shown: str) -> dict[str, str]:
     options: dict[str, str] = {}
     for name, value in parse_qsl(parts.query, keep_blank_values=True):
         known = _SYNONYMS.get(name, name)
+        if (name, value.strip("[]")) == ("ssl_exclude_verify_flags", "VERIFY_X509_STRICT"):
+            known, value = "ssl_strict", "false"
         if known in _SENTINEL_OPTIONS or (known not in _OPTIONS and known.removeprefix("sentinel_") in _TLS_OPTIONS):
             if not parts.scheme.endswith("sentinel"):
                 raise InvalidInputError(f"{shown!r}: option {name!r} needs Sentinels: begin with valkey+sentinel://")
-        elif known not in _OPTIONS:
-            may_be_secret = "@" in name or any(earlier.endswith("password") for earlier in options)
-            which = f"after a password ({_ENCODE})" if may_be_secret else repr(name)
+        elif known not in (*_OPTIONS, *_REDIS_PY_TIMEOUTS.values(), *_IGNORED):
+            is_name = name.isidentifier() and f"{name}=" in parts.query and "@" not in parts.query
+            may_be_secret = not is_name or any(earlier.endswith("password") for earlier in options)
+            which = f"that may be part of a password ({_ENCODE})" if may_be_secret else repr(name)
             allowed = _OPTIONS + (_SENTINEL_OPTIONS if parts.scheme.endswith("sentinel") else ())
             raise InvalidInputError(f"{shown!r}: unknown option {which}; allowed are {', '.join(allowed)}")
         if "password=" in value and not known.endswith("password"):
@@ -300,7 +329,7 @@ def _options(parts: SplitResult, shown: str) -> dict[str, str]:
 
 
 def _seconds(name: str, options: dict[str, str], shown: str) -> float | None:
-    if name not in options:
+    if name not in options and not options.get(name := _REDIS_PY_TIMEOUTS[name]):
         return None
     with suppress(ValueError):
         if 0 < (seconds := float(options[name])) <= _MAX_SECONDS:
@@ -318,13 +347,14 @@ def _replicas(text: str, shown: str) -> int:
 
 
 def _database(path: str, options: dict[str, str], shown: str) -> int:
-    stated = {text for text in (path.strip("/"), options.get("db", "")) if text}
+    stated = {text.strip("/") for text in (path, options.get("db", ""))} - {""}
     if len(stated) > 1:
         raise InvalidInputError(f"{shown!r} names two databases: use either /0 or ?db=0")
     text = stated.pop() if stated else "0"
     digits = text.lstrip("0") or "0"
     if not (text.isascii() and text.isdigit()) or len(digits) > 10 or int(digits) > MAX_DATABASE:
-        raise InvalidInputError(f"{shown!r}: database {text[:40]!r} must be a number from 0 to {MAX_DATABASE}")
+        which = f"database {text[:40]!r}" if text in shown or text.isdigit() else "the database"
+        raise InvalidInputError(f"{shown!r}: {which} must be a number from 0 to {MAX_DATABASE}")
     return int(digits)
 
 
@@ -339,7 +369,7 @@ def _boolean(name: str, options: dict[str, str], shown: str) -> bool | None:
 def _tls(options: dict[str, str], shown: str) -> TLS:
     stated = options.get("ssl_cert_reqs", "required")
     requirement = stated.lower().removeprefix("cert_")  # Celery writes CERT_REQUIRED
-    if requirement not in ("required", "none"):
+    if requirement not in ("required", "optional", "none"):  # to a client, optional means required
         raise InvalidInputError(f"{shown!r}: ssl_cert_reqs={stated!r}; 'required' and 'none' are allowed")
     for name in ("ssl_keyfile", "ssl_password"):
         if options.get(name) and not options.get("ssl_certfile"):
@@ -351,7 +381,7 @@ def _tls(options: dict[str, str], shown: str) -> TLS:
         certfile=options.get("ssl_certfile") or None,
         keyfile=options.get("ssl_keyfile") or None,
         password=options.get("ssl_password") or None,
-        verify=requirement == "required",
+        verify=requirement != "none",
         check_hostname=_boolean("ssl_check_hostname", options, shown) is not False,
         strict=_boolean("ssl_strict", options, shown),
     )

@@ -1,4 +1,4 @@
-"""A cluster of three primaries on loopback."""
+"""A cluster of one or three primaries on loopback."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 from support.deployments.nodes import Deployment, Node
 from support.servers import Kind
 
-_RANGES = ("0-5460", "5461-10922", "10923-16383")
+_RANGES = {1: ("0-16383",), 3: ("0-5460", "5461-10922", "10923-16383")}
 
 
 def slot_of(queue: str) -> int:
@@ -20,11 +20,12 @@ def slot_of(queue: str) -> int:
 
 
 class ClusterServers(Deployment):
-    """Three primaries, the first three of `nodes`, with `replicas` replicas each."""
+    """`shards` primaries, the first of `nodes`, with `replicas` replicas each."""
 
-    def __init__(self, kind: Kind | None = None, *, replicas: int = 0, **settings: Any) -> None:
+    def __init__(self, kind: Kind | None = None, *, replicas: int = 0, shards: int = 3, **settings: Any) -> None:
         super().__init__(kind, **settings)
-        self._size = 3 * (1 + replicas)
+        self._ranges = _RANGES[shards]
+        self._size = shards * (1 + replicas)
 
     def _start(self) -> None:
         # Each node reads the finished cluster from its file, which spares the seconds that they need to meet.
@@ -32,9 +33,11 @@ class ClusterServers(Deployment):
         for node in self.nodes:
             lines = []
             for number, other in enumerate(self.nodes):
-                shard = number % 3
+                shard = number % len(self._ranges)
                 role, slots = (
-                    ("master -", f" {_RANGES[shard]}") if number < 3 else (f"slave {self.nodes[shard].id}", "")
+                    ("master -", f" {self._ranges[shard]}")
+                    if number == shard
+                    else (f"slave {self.nodes[shard].id}", "")
                 )
                 myself = "myself," if other is node else ""
                 lines += [f"{other.id} {other.address}@{bus[other]} {myself}{role} 0 0 {shard + 1} connected{slots}\n"]

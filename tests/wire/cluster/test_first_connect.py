@@ -11,12 +11,15 @@ from typing import Any
 import pytest
 
 from echomq import EchoMQ
+from echomq.protocol.cluster_nodes import SLOT_RANGES
 from echomq.protocol.errors import ConnectError, FenceError
 from echomq.protocol.keys import VERSION, keys
-from echomq.wire import aconnect, connect, parse_url
+from echomq.wire import FENCE, aconnect, connect, parse_url, sockets
+from echomq.wire.resp import raw
 from echomq.wire.server_warnings import acl_advice
 from support.deployments.certificates import Authority
 from support.deployments.cluster import ClusterServers
+from support.proxy import Proxy
 from support.servers import Kind, Server, find_binary
 
 
@@ -88,9 +91,72 @@ def test_what_the_nodes_announce(start_cluster: Callable[..., ClusterServers], t
     both_send(cluster, url)
     url += "&call_timeout=49"  # for which the process knows no cluster yet
     home.execute("CONFIG", "SET", "cluster-announce-hostname", "")
-    both_refuse(url, ConnectError, "is not trusted.* cluster-announce-hostname")
+    both_send(cluster, f"{url}&connect_timeout=49")  # the URL's name vouches for the home's address
     home.execute("CONFIG", "SET", "cluster-announce-tls-port", nobody := cluster.reserve_port())
     both_refuse(url, ConnectError, f"127.0.0.1:{nobody}.* cluster-announce-ip")
+
+
+@pytest.mark.skipif(find_binary(Kind.REDIS) is None, reason="no Redis here, the one server built with TLS")
+@pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl here to make certificates")
+def test_a_node_announced_by_address_has_a_certificate_for_that_or_for_the_url_s_host(
+    start_cluster: Callable[..., ClusterServers], tmp_path: Path
+) -> None:
+    authority = Authority(tmp_path)
+    authority.found()
+    for name, subject in (("server", "DNS:localhost"), ("own", "IP:127.0.0.1"), ("stranger", "DNS:stranger")):
+        authority.sign(name, subject)
+    cluster = start_cluster(Kind.REDIS, tls=tmp_path)
+    seed, home = cluster.nodes[0], cluster.primary_of("emq")
+    url = f"valkeys://localhost:{seed.port}?ssl_ca_certs={tmp_path / 'ca.pem'}"
+
+    def present(name: str) -> None:
+        files = ("tls-cert-file", str(tmp_path / f"{name}.pem"), "tls-key-file", str(tmp_path / f"{name}.key"))
+        home.execute("CONFIG", "SET", *files)
+
+    async def ping() -> None:
+        async with aconnect(url, timeout=50) as conn:
+            sockets._accepted_names.clear()  # so that this connector tries the address first
+            assert await conn.execute("EXISTS", keys(cluster.queue_on(seed)).pending) == 0
+
+    asyncio.run(ping())
+    both_send(cluster, url)
+    present("own")
+    both_send(cluster, url)
+    present("stranger")
+    both_refuse(f"{url}&call_timeout=49", ConnectError, "is not trusted.* one of .*localhost.* cluster-announce-host")
+
+
+def test_nodes_that_lack_the_host_name_they_should_announce_are_reached_by_address(
+    start_cluster: Callable[..., ClusterServers],
+) -> None:
+    cluster = start_cluster(options=["--cluster-preferred-endpoint-type", "hostname"])
+    with Proxy(cluster.nodes[0]) as name, connect(name.url, timeout=50) as conn:
+        assert {each.primary.host for each in conn.run(SLOT_RANGES)} == {"127.0.0.1"}
+        queue = cluster.queue_on(cluster.nodes[0])
+        cluster.move(queue)
+        assert conn.execute("EXISTS", keys(queue).pending) == 0
+
+
+@pytest.mark.parametrize("is_listed", [True, False], ids=["a replica", "a replica that the map did not list"])
+def test_a_name_that_leads_to_the_sole_primary_and_then_to_its_replica(
+    start_cluster: Callable[..., ClusterServers], is_listed: bool
+) -> None:
+    cluster = start_cluster(shards=1, replicas=1)
+    primary, replica = cluster.nodes
+    if not is_listed:
+        primary.execute("CLUSTER", "FORGET", replica.id)
+    with Proxy(primary) as name, connect(name.url, timeout=50) as first:
+        first.execute("GET", VERSION)
+        assert b"127.0.0.1" not in primary.execute("CLIENT", "LIST", "TYPE", "normal")  # so far by the URL's address
+        name.server = replica
+        primary.execute("CLIENT", "KILL", "TYPE", "normal")
+        cluster.wait(lambda: first.run_many([raw("GET", VERSION)]) == [FENCE.encode()], "the primary answers", 20)
+        for name.server in (primary, replica):
+            both_send(cluster, name.url)
+        if is_listed:
+            cluster.fail_over(primary)
+            for name.server in (primary, replica):
+                both_send(cluster, name.url)
 
 
 def test_replicas_confirm_on_each_node(cluster: ClusterServers) -> None:

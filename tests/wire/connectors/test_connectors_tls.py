@@ -172,3 +172,13 @@ def test_sentinels_are_asked_over_tls(secured: Secured, start_sentinels: Callabl
     works(url)
     fails(f"{url}&sentinel_ssl_ca_certs=", f"{servers.sentinels[0].address} is not trusted")
     fails(f"{url}&sentinel_ssl=false", "add sentinel_ssl=true")
+
+
+def test_a_primary_announced_by_address_may_have_a_certificate_for_a_sentinel_s_name(
+    start_sentinels: Callable[..., SentinelServers], tmp_path: Path
+) -> None:
+    authority = Authority(tmp_path)
+    authority.found()
+    authority.sign("server", "DNS:localhost")
+    servers = start_sentinels(Kind.REDIS, replicas=0, sentinels=1, tls=tmp_path)
+    works(f"{servers.url.replace('127.0.0.1', 'localhost')}?connect_timeout=30&ssl_ca_certs={tmp_path}/ca.pem")

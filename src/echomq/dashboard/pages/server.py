@@ -14,10 +14,10 @@ from echomq.dashboard.pages import server_timing
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import primaries_by_address
 from echomq.protocol.errors import ServerError
-from echomq.wire.server_warnings import QUESTIONS, parse_info, risks_of_loss
+from echomq.wire.server_warnings import QUESTIONS, WITHOUT_CONFIG, parse_info, risks_of_loss
 
-_Reading: TypeAlias = tuple[str, dict[str, str], dict[str, str]]
-"""A primary's `Call.home`, its INFO, and its risks of loss."""
+_Reading: TypeAlias = tuple[str, dict[str, str], dict[Reply, Reply] | None]
+"""A primary's `Call.home`, its INFO, and its settings unless it refuses CONFIG."""
 
 
 def page(visit: Visit) -> Page:
@@ -32,20 +32,24 @@ def page(visit: Visit) -> Page:
 
 
 def _report(visit: Visit, name: str, reading: _Reading) -> Html:
-    home, info, risks = reading
+    home, info, config = reading
     if not info:
         return page_parts.empty("The server answers, but does not let this user run INFO.")
     notes = [
-        page_parts.note(
-            "Jobs can be lost.", page_parts.sentence(why), html("<code>CONFIG SET {}</code>", fix), bad=False
-        )
-        for fix, why in risks.items()
+        page_parts.note("Jobs can be lost.", page_parts.sentence(why), _advice(fix, config), bad=False)
+        for fix, why in risks_of_loss(info, config or {}).items()
     ]
     if "err" in (info.get("aof_last_write_status"), info.get("rdb_last_bgsave_status")):
         notes.insert(0, page_parts.note("The server's last write to its disk failed.", "Its log says why."))
     lead = join(notes) or html('<p class="lead">No setting was found that would lose jobs.</p>')
     rows = {row[0]: row for row in (*_facts(visit, info), *server_timing.facts(visit, home)) if row[1]}
     return lead + page_parts.table(name, {"What": "name", "Now": "", "What it means": "m soft"}, rows)
+
+
+def _advice(setting: str, config: dict[Reply, Reply] | None) -> Html:
+    if config is None:
+        return html("Set <code>{}</code> {}.", setting, WITHOUT_CONFIG)
+    return html("<code>CONFIG SET {}</code>", setting)
 
 
 def _read() -> Steps[dict[str, _Reading]]:
@@ -59,7 +63,7 @@ def _read_primary(home: str) -> Plan[_Reading]:
 
     info = parse_info((yield from ask("INFO")))
     config = yield from ask("CONFIG", *next(words[1:] for words in QUESTIONS if words[0] == "CONFIG"))
-    return home, info, risks_of_loss(info, config if isinstance(config, dict) else {})
+    return home, info, config if isinstance(config, dict) else None
 
 
 def _facts(visit: Visit, info: dict[str, str]) -> Iterator[tuple[str, object, str]]:

@@ -22,5 +22,5 @@ def key_of(target: Target, options: ConnectorOptions) -> object:
 
 def raise_if_cluster(target: Target, options: ConnectorOptions) -> None:
     """Raise `ClusterFoundError` if it takes no handshake to tell that `target` is a cluster."""
-    if target.other_hosts or (KNOWN and key_of(target, options) in KNOWN):
+    if (target.other_hosts and not target.cluster_role) or (KNOWN and key_of(target, options) in KNOWN):
         raise ClusterFoundError

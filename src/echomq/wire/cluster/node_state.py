@@ -28,7 +28,7 @@ class NodeState(Reachability):
     def __init__(self, target: Target, *, announced: bool) -> None:
         super().__init__()
         self._has_answered = self._was_connected = True  # the cluster has
-        self._never_reached = announced
+        self.never_reached = announced
         self.target = replace(target, cluster_role="node")
         self.refusing: Outage | None = None
         """Set while the node answers "not now" for all its slots."""
@@ -42,12 +42,12 @@ class NodeState(Reachability):
 
     def record_connect(self, *, replica: bool) -> None:
         super().record_connect(replica=replica)
-        self._never_reached = False
+        self.never_reached = False
 
     def record_failed_connect(self, error: EchoMQError, began: float, options: ConnectorOptions) -> None:
         """Record the failure, and add advice to the error if the node's address may be the reason."""
         super().record_failed_connect(error, began, options)
-        if self._never_reached and not isinstance(error, NotReadyError) and error.__cause__ is not None:
+        if self.never_reached and not isinstance(error, NotReadyError) and error.__cause__ is not None:
             advice = "if clients cannot reach the node by it, set cluster-announce-ip and cluster-announce-port there"
             if options.tls or self.target.tls:
                 advice += "; for TLS also tls-cluster yes, and cluster-announce-hostname to a name in its certificate"

@@ -57,6 +57,7 @@ class SlotMap:
         self._nodes = {seed.target.address: seed for seed in self._seeds}
         self._members: dict[tuple[str, int], NodeState] = {}  # by announced host and port
         self._reached_as: dict[str, NodeState] = {}  # by node id
+        self._ranges: Sequence[SlotRange] = ()
         self._uses_hostnames = False
         self._warned = False
         self._refreshing = threading.Lock()
@@ -87,10 +88,14 @@ class SlotMap:
         """Apply `MOVED slot host:port`, and return the slot."""
         _, slot, address, *_ = reply.split()
         host, _, port = address.rpartition(":")
+        if sender in self._reached_as.values():  # so the URL's address does not always lead to the primary
+            self._reached_as = {}
+            self.record_ranges(self._ranges, sender)
         node = self._members.get((host, int(port)))
         if node is None:
             self.refresh_soon()
-            if self._uses_hostnames:  # only the whole map has the name in the node's certificate
+            # Only the whole map has the name in the node's certificate, and the address of a node that announces none.
+            if self._uses_hostnames or (host == "?" and self._members):
                 return int(slot)
         self.owners[int(slot)] = node or self._node_at(host, int(port), sender)
         return int(slot)
@@ -103,17 +108,19 @@ class SlotMap:
         for each in ranges:
             primary = members[each.primary.host, each.primary.port]
             owners[each.slots.start : each.slots.stop] = [primary] * len(each.slots)
-        self.owners, self._members = owners, members or self._members
+        self.owners, self._members, self._ranges = owners, members or self._members, ranges
 
     def _node_for(self, node: AnnouncedNode, sender: NodeState) -> NodeState:
+        return self._reached_as.get(node.id) or self._as_announced(node, sender)
+
+    def _as_announced(self, node: AnnouncedNode, sender: NodeState) -> NodeState:
         by_name = bool(node.hostname and (self._options.tls or self.target.tls))
         self._uses_hostnames |= by_name
-        return self._reached_as.get(node.id) or self._node_at(
-            node.hostname if by_name else node.host, node.port, sender
-        )
+        return self._node_at(node.hostname if by_name else node.host, node.port, sender)
 
     def _node_at(self, host: str, port: int, sender: NodeState) -> NodeState:
         target = self.target.at(sender.target.host if host in ("", "?") else host, port)
+        target = replace(target, other_hosts=tuple((seed.target.host, seed.target.port) for seed in self._seeds))
         return self._nodes.setdefault(target.address, NodeState(target, announced=True))
 
     def refresh_soon(self) -> None:
@@ -181,9 +188,12 @@ class SlotMap:
                 "the server with cluster-enabled no"
             )
         first, *others = {each.primary.id for each in ranges}
-        # A sole primary stays at the URL's address, which may be a Unix socket or a forwarded port.
+        # A sole primary stays at the URL's address, which may be a Unix socket or a forwarded port, until that answers
+        # MOVED. Once the announced address has worked it is kept, for the URL's may lead to a replica next time.
         is_sole = not others and node in self._seeds and own_id == first.encode()
-        self._reached_as = {first: node} if is_sole else {}
+        self._reached_as = (
+            {first: node} if is_sole and self._as_announced(ranges[0].primary, node).never_reached else {}
+        )
         self.record_ranges(ranges, node)
 
     def after_fork(self) -> None:

@@ -13,12 +13,12 @@ from typing import Any, Final, Protocol, TypeAlias, TypeVar, cast
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import ConnectError, DisconnectedError, ServerError
 from echomq.wire.connector_options import ConnectorOptions
-from echomq.wire.handshake import AskPassword, Handshake, Outcome, SendCommands, not_trusted
+from echomq.wire.handshake import AskPassword, Handshake, Outcome, SendCommands, not_trusted, tls_advice
 from echomq.wire.pipeline import PendingCall, Pipeline, lost, refusal, unreadable
 from echomq.wire.replication import ReplicatedPipeline
 from echomq.wire.resp import ErrorReply, pack
 from echomq.wire.server_choice import primary_finder
-from echomq.wire.sockets import tune
+from echomq.wire.sockets import certificate_names, record_accepted, tune
 from echomq.wire.url import Target
 
 T = TypeVar("T")
@@ -81,16 +81,19 @@ class AsyncConnection(asyncio.Protocol):
         except ssl.SSLCertVerificationError as error:
             raise not_trusted(self.target, error) from error
         except TimeoutError as error:
-            state = "no answer"
-            if self._transport is None and (options.tls or self.target.tls):
-                state = "does it speak TLS?"
-            raise ConnectError(f"cannot connect to {address}: not within {timeout:g} s ({state})") from error
+            state = "(no answer)"
+            if self._transport is not None:
+                state += tls_advice(self.target, options)
+            elif options.tls or self.target.tls:
+                state = "(does it speak TLS?)"
+            raise ConnectError(f"cannot connect to {address}: not within {timeout:g} s {state}") from error
         except OSError as error:
             raise ConnectError(f"cannot connect to {address}: {error.strerror or error}") from error
         except DisconnectedError as error:
             # A full server closes the connection at once, and its error message may never reach us.
             raise ConnectError(
-                f"cannot connect to {address}: it closed the connection ({self.ended}); is it at its maxclients?"
+                f"cannot connect to {address}: it closed the connection ({self.ended}); it may be at its maxclients"
+                f"{tls_advice(self.target, options)}"
             ) from error
 
     async def _open(self, tls: ssl.SSLContext | None) -> None:
@@ -99,7 +102,20 @@ class AsyncConnection(asyncio.Protocol):
             await loop.create_unix_connection(lambda: self, target.path)
             return
         context = tls or (target.tls.context() if target.tls is not None else None)
-        await loop.create_connection(lambda: self, target.host, target.port, ssl=context)
+        if context is None:
+            await loop.create_connection(lambda: self, target.host, target.port)
+            return
+        *names, last = certificate_names(target)
+        for name in names:
+            with suppress(ssl.SSLError):
+                await self._open_tls(context, name)
+                return
+        await self._open_tls(context, last)
+
+    async def _open_tls(self, context: ssl.SSLContext, name: str) -> None:
+        target = self.target
+        await self._loop.create_connection(lambda: self, target.host, target.port, ssl=context, server_hostname=name)
+        record_accepted(target, name)
 
     async def _run_handshake(self, steps: Handshake, options: ConnectorOptions) -> None:
         until = self._loop.time() + options.handshake_wait_s
@@ -203,6 +219,8 @@ class AsyncConnection(asyncio.Protocol):
         self._owner.flush()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        if self._transport is None:  # a TLS handshake has failed, which `_open` is told
+            return
         self._end(str(exc) if exc is not None else "the server closed it")
         if not self.gone.done():
             self.gone.set_result(None)
