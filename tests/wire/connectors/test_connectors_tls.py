@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+import socket
 import ssl
 import sys
 from collections.abc import Callable, Iterator
@@ -182,3 +183,9 @@ def test_a_primary_announced_by_address_may_have_a_certificate_for_a_sentinel_s_
     authority.sign("server", "DNS:localhost")
     servers = start_sentinels(Kind.REDIS, replicas=0, sentinels=1, tls=tmp_path)
     works(f"{servers.url.replace('127.0.0.1', 'localhost')}?connect_timeout=30&ssl_ca_certs={tmp_path}/ca.pem")
+
+
+def test_a_plain_url_for_a_tls_port_is_told_the_scheme(secured: Secured) -> None:
+    fails(f"redis://127.0.0.1:{secured.port}", "if it takes only TLS, begin the URL with valkeys:// or rediss://")
+    with socket.create_server(("127.0.0.1", 0)) as silent:  # as some providers' proxies are
+        fails(f"redis://127.0.0.1:{silent.getsockname()[1]}", "(no answer); if it takes only TLS", timeout=0.2)

@@ -13,7 +13,7 @@ from typing import Final, TypeAlias, cast
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import ConnectError
 from echomq.wire.connector_options import ConnectorOptions
-from echomq.wire.handshake import AskPassword, Handshake, NotReadyError, Outcome, SendCommands, not_trusted
+from echomq.wire.handshake import AskPassword, Handshake, NotReadyError, Outcome, SendCommands, not_trusted, tls_advice
 from echomq.wire.pipeline import PendingCall, Pipeline, outcome
 from echomq.wire.replication import ReplicatedPipeline
 from echomq.wire.resp import pack
@@ -90,10 +90,12 @@ class BlockingConnection:
             self._run_handshake(steps, options)
         except TimeoutError as error:
             self.close()
-            raise ConnectError(f"cannot connect to {address}: not within {timeout:g} s (no answer)") from error
+            advice = tls_advice(target, options)
+            raise ConnectError(f"cannot connect to {address}: not within {timeout:g} s (no answer){advice}") from error
         except OSError as error:
             self.close()
-            raise ConnectError(f"cannot connect to {address}: {error.strerror or error}") from error
+            advice = tls_advice(target, options)
+            raise ConnectError(f"cannot connect to {address}: {error.strerror or error}{advice}") from error
         except BaseException:
             self.close()
             raise
