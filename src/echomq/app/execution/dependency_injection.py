@@ -9,11 +9,12 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack
+from contextvars import Context, copy_context
 from functools import partial
 from types import TracebackType
 from typing import Any
 
-from echomq.app.execution.side_threads import SideThreads, await_on_loop
+from echomq.app.execution.side_threads import SideThreads, await_on_loop, copy_context_back
 from echomq.app.payload.depends import Dependency, FactoryKind
 
 Values = Mapping[Callable[..., object], object]
@@ -63,7 +64,7 @@ def resolve_in_thread(
         make = partial(need.make, **resolve_in_thread(need.needs, values, stack, loop, created))
         match need.kind:
             case FactoryKind.ASYNC_MANAGER:
-                created[need.factory] = stack.enter_context(_LoopManager(make(), loop))
+                created[need.factory] = stack.enter_context(LoopManager(make(), loop))
             case FactoryKind.MANAGER:
                 created[need.factory] = stack.enter_context(make())
             case FactoryKind.COROUTINE:
@@ -99,19 +100,24 @@ class _ThreadedManager:
         return bool(await self._side_threads.run(partial(self._manager.__exit__, kind, error, trace)))
 
 
-class _LoopManager:
-    """Lets a thread use an async context manager. A single task on the loop enters and leaves it."""
+class LoopManager:
+    """Lets a thread use an async context manager. A single task on the loop enters and leaves it.
+
+    The context variables that it sets on entry reach the thread.
+    """
 
     def __init__(self, manager: AbstractAsyncContextManager[object], loop: asyncio.AbstractEventLoop) -> None:
         self._manager = manager
         self._loop = loop
-        self._entered: Future[object] = Future()
+        self._entered: Future[tuple[object, Context]] = Future()
         self._leave: asyncio.Future[BaseException | None] = loop.create_future()
 
     def __enter__(self) -> object:
         self._running = asyncio.run_coroutine_threadsafe(self._keep_open(), self._loop)
         self._running.add_done_callback(self._ended)
-        return self._entered.result()
+        value, context = self._entered.result()
+        copy_context_back(context)
+        return value
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -122,7 +128,7 @@ class _LoopManager:
 
     async def _keep_open(self) -> None:
         async with self._manager as value:
-            self._entered.set_result(value)
+            self._entered.set_result((value, copy_context()))
             if (error := await self._leave) is not None:
                 raise error
 

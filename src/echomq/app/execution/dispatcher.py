@@ -101,10 +101,10 @@ class Dispatcher:
                 return self._leave_to_others(claimed, str(error))
             return Bury(str(error))
         run = self._new_run(queue, claimed, job, envelope, args, kwargs, token)
-        needs = job.arguments.needs
+        needs, layers = job.arguments.needs, self._lifespan.layers + self._layers
         if (
             job.is_coroutine
-            and not (self._layers or needs or child_results)
+            and not (layers or needs or child_results)
             and run.timeout_ms is None
             and isinstance(token, ActiveJob)
             and token.run is run
@@ -112,8 +112,8 @@ class Dispatcher:
             return run
         context = run.context(token)
         middleware = (
-            MiddlewareRunner(context, self._layers, needs, self._lifespan.values, self.side_threads)
-            if self._layers or needs
+            MiddlewareRunner(context, layers, needs, self._lifespan.values, self.side_threads)
+            if layers or needs
             else None
         )
         wrapped = WrappedRun(run, context, middleware)

@@ -160,11 +160,11 @@ class WrappedRun:
             value = middleware.call_in_thread(self._run.function, args, kwargs)
         except BaseException as error:  # noqa: BLE001  (a SystemExit in a job is the job's failure)
             outcome = self._run.failed(error)
-            middleware.failed_in_thread(error)
-            return outcome
+            raised = middleware.leave_in_thread(None, error)
+            return outcome if raised is None else self._run.failed(raised)
         outcome = self._run.returned(value)
-        middleware.ended_in_thread(value)
-        return outcome
+        raised = middleware.leave_in_thread(value, None)
+        return outcome if raised is None else self._run.failed(raised)
 
     async def _await(self, begin: Callable[..., Any], args: tuple[object, ...], kwargs: dict[str, object]) -> Outcome:
         limit = timeouts.start_for_coroutine(self._context, self._run.timeout_ms)
@@ -178,7 +178,7 @@ class WrappedRun:
         except asyncio.CancelledError as error:
             if await _cancelled_by_worker():
                 if self._middleware is not None:
-                    await self._middleware.failed(error)
+                    await self._middleware.leave(None, error)
                 raise
             return await self._failed(error)
         except BaseException as error:  # noqa: BLE001  (also SystemExit, KeyboardInterrupt: signals go elsewhere)
@@ -189,12 +189,12 @@ class WrappedRun:
             if limit is not None:
                 self._context.leave(outlasted=limit.expired())
         outcome = self._run.returned(value)
-        if self._middleware is not None:
-            await self._middleware.ended(value)
+        if self._middleware is not None and (raised := await self._middleware.leave(value, None)) is not None:
+            return await self._run.raised(raised)
         return outcome
 
     async def _failed(self, error: BaseException) -> Outcome:
         outcome = self._run.failed(error)
-        if self._middleware is not None:
-            await self._middleware.failed(error)
+        if self._middleware is not None and (raised := await self._middleware.leave(None, error)) is not None:
+            return await self._run.raised(raised)
         return outcome

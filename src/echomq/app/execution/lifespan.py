@@ -17,6 +17,8 @@ from typing import Any, Final, cast
 from echomq.app.disabled_loggers import enable_loggers
 from echomq.app.errors import StartupError
 from echomq.app.execution.dependency_injection import resolve
+from echomq.app.execution.framework_scopes import framework_layers
+from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.depends import Dependency
 from echomq.identity.errors import InvalidInputError
 from echomq.runtime.consumer.handler_runner import is_awaitable
@@ -29,9 +31,15 @@ CLEANUP_TIMEOUT_S: Final = 2.0
 
 
 class Lifespan:
-    """Starts and stops the hooks and worker-scoped dependencies of an app."""
+    """Starts and stops the hooks and worker-scoped dependencies of an app.
 
-    def __init__(self) -> None:
+    With `in_callers_scope`, jobs keep the database connection and app context of whoever runs them.
+    """
+
+    def __init__(self, *, in_callers_scope: bool = False) -> None:
+        self._in_callers_scope = in_callers_scope
+        self.layers: list[Layer] = []
+        """The middleware for the frameworks that were set up by the end of the start."""
         self._needs: dict[Callable[..., object], Dependency] = {}
         self.state: dict[str, object] = {}
         """What the lifespans have yielded."""
@@ -61,6 +69,7 @@ class Lifespan:
         self.values.clear()
         enable_loggers()
         if not (self._hooks or self._needs):
+            self._find_frameworks()
             return
         started = asyncio.get_running_loop().create_future()
         # Use a dedicated task: some context managers must be left by the task that entered them.
@@ -114,8 +123,12 @@ class Lifespan:
                 except BaseException as error:
                     _raise_if_cancelled(error)
                     raise _startup_error(f"the dependency {need.name}", error) from error
+            self._find_frameworks()  # in this task, where a hook may have pushed a context
             started.set_result(None)
             await self._end.wait()
+
+    def _find_frameworks(self) -> None:
+        self.layers = [] if self._in_callers_scope else framework_layers()
 
     async def _startup(self, function: Callable[[], object], _: AsyncExitStack) -> None:
         await _call(function)

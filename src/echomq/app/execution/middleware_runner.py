@@ -1,7 +1,8 @@
 """Runs a job's function inside its middleware hooks and dependencies.
 
-The order is: `before`, dependencies, the function, dependency cleanup, then `after` or `error`. If creating or cleaning
-up a dependency fails, the job fails. A dependency that swallows the job's error does not make it succeed.
+Each middleware encloses the next: it enters `around`, calls `before`, later `after` or `error`, and leaves `around`.
+Innermost are the dependencies and the function. If entering or leaving an `around` or a dependency fails, so does
+the job. One that swallows the job's error does not make it succeed.
 """
 
 from __future__ import annotations
@@ -13,13 +14,13 @@ from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 from typing import Any, Final
 
-from echomq.app.execution.dependency_injection import Needs, Values, resolve, resolve_in_thread
+from echomq.app.execution.dependency_injection import LoopManager, Needs, Values, resolve, resolve_in_thread
 from echomq.app.execution.side_threads import SideThreads, await_on_loop
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Hook, Layer
 from echomq.runtime import fork_guard
 from echomq.runtime.consumer.handler_runner import is_async, is_awaitable
-from echomq.runtime.error_text import one_line
+from echomq.runtime.error_text import one_line, traceback_of
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -39,12 +40,18 @@ class MiddlewareRunner:
         self._side_threads = side_threads
         self._loop = asyncio.get_running_loop()
         self._forks = fork_guard.forks
-        self._entered: list[Layer] = []
-        """The layers whose `after` or `error` hook is still to run."""
+        self._entered: list[Layer | Hook] = []
+        """The layers whose `after` or `error` hook is still to run, and the exits of their context managers."""
 
     async def call(self, function: Callable[..., Any], args: tuple[object, ...], kwargs: dict[str, object]) -> object:
-        """Run the `before` hooks, then await the function with its dependencies."""
+        """Enter the middleware, then await the function with its dependencies."""
         for layer in self._layers:
+            if layer.aaround is not None:
+                manager = _checked(layer.aaround, self._job, "__aexit__")
+                await manager.__aenter__()
+                self._entered.append(manager.__aexit__)
+            elif layer.around is not None:
+                self._enter(_checked(layer.around, self._job, "__exit__"))
             if layer.before is not None:
                 await self._hook(layer.before)
             self._entered.append(layer)
@@ -66,19 +73,37 @@ class MiddlewareRunner:
             raise failure
         return value
 
-    async def ended(self, result: object) -> None:
-        """Run the `after` hooks. Never raises."""
-        await self._run_end_hooks((layer.after, result) for layer in self._unwind())
-
-    async def failed(self, error: BaseException) -> None:
-        """Run the `error` hooks. Never raises."""
-        await self._run_end_hooks((layer.error, error) for layer in self._unwind())
+    async def leave(self, result: object, error: BaseException | None) -> BaseException | None:
+        """Leave the middleware. Never raises, but returns the exception that an `around` has put in the job's place."""
+        raised, cut_short = None, False
+        for entered in self._unwind():
+            if not isinstance(entered, Layer):
+                try:
+                    if is_awaitable(leaving := entered(*_exit_arguments(error))):
+                        await leaving
+                except BaseException as other:  # noqa: BLE001  (it counts as the job's)
+                    if other is not error:
+                        raised = error = other
+            elif not cut_short and (hook := entered.after if error is None else entered.error) is not None:
+                try:
+                    await self._hook(hook, result if error is None else error)
+                except asyncio.CancelledError:
+                    # The grace period is over, or a cancel request came late. Either way, the outcome stands.
+                    log.warning("%s: the hooks after the job are cut short", self._job.id)
+                    cut_short = True
+                except BaseException as other:  # noqa: BLE001  (whatever a hook raises, the verdict stays)
+                    self._log_hook_error(hook, other)
+        return raised
 
     def call_in_thread(
         self, function: Callable[..., Any], args: tuple[object, ...], kwargs: dict[str, object]
     ) -> object:
         """Like `call`, for a plain function. If it returns an awaitable, wait while the loop runs that."""
         for layer in self._layers:
+            if layer.around is not None:
+                self._enter(_checked(layer.around, self._job, "__exit__"))
+            elif layer.aaround is not None:
+                self._enter(LoopManager(_checked(layer.aaround, self._job, "__aexit__"), self._loop))
             if layer.before is not None:
                 self._hook_in_thread(layer.before)
             self._entered.append(layer)
@@ -98,14 +123,29 @@ class MiddlewareRunner:
             raise failure
         return value
 
-    def ended_in_thread(self, result: object) -> None:
-        self._run_end_hooks_in_thread((layer.after, result) for layer in self._unwind())
+    def leave_in_thread(self, result: object, error: BaseException | None) -> BaseException | None:
+        """Like `leave`, for a plain function."""
+        raised = None
+        for entered in self._unwind():
+            if not isinstance(entered, Layer):
+                try:
+                    entered(*_exit_arguments(error))
+                except BaseException as other:  # noqa: BLE001  (it counts as the job's)
+                    if other is not error:
+                        raised = error = other
+            elif (hook := entered.after if error is None else entered.error) is not None:
+                try:
+                    self._hook_in_thread(hook, result if error is None else error)
+                except BaseException as other:  # noqa: BLE001  (whatever a hook raises, the verdict stays)
+                    self._log_hook_error(hook, other)
+        return raised
 
-    def failed_in_thread(self, error: BaseException) -> None:
-        self._run_end_hooks_in_thread((layer.error, error) for layer in self._unwind())
+    def _enter(self, manager: Any) -> None:
+        manager.__enter__()
+        self._entered.append(manager.__exit__)
 
-    def _unwind(self) -> Iterator[Layer]:
-        """Yield each entered layer once, innermost first. A forked child exits here instead."""
+    def _unwind(self) -> Iterator[Layer | Hook]:
+        """Yield each entry once, innermost first. A forked child exits here instead."""
         fork_guard.end_if_forked(self._forks)
         while self._entered:
             yield self._entered.pop()
@@ -121,28 +161,23 @@ class MiddlewareRunner:
         if is_awaitable(value):
             await_on_loop(self._loop, value)
 
-    async def _run_end_hooks(self, hooks: Iterator[tuple[Hook | None, object]]) -> None:
-        for hook, argument in hooks:
-            if hook is None:
-                continue
-            try:
-                await self._hook(hook, argument)
-            except asyncio.CancelledError:
-                # The grace period is over, or a cancel request came late. Either way, the outcome stands.
-                log.warning("%s: the hooks after the job are cut short", self._job.id)
-                return
-            except BaseException as error:  # noqa: BLE001  (whatever a hook raises, the verdict stays)
-                self._log_hook_error(hook, error)
-
-    def _run_end_hooks_in_thread(self, hooks: Iterator[tuple[Hook | None, object]]) -> None:
-        for hook, argument in hooks:
-            if hook is None:
-                continue
-            try:
-                self._hook_in_thread(hook, argument)
-            except BaseException as error:  # noqa: BLE001  (whatever a hook raises, the verdict stays)
-                self._log_hook_error(hook, error)
-
     def _log_hook_error(self, hook: Hook, error: BaseException) -> None:
-        name = one_line(getattr(hook, "__qualname__", hook))
-        log.error("%s: the hook %s raised; the job stays as it is", self._job.id, name, exc_info=error)
+        log.error("%s: the hook %s raised; the job stays as it is", self._job.id, _name(hook), exc_info=error)
+
+
+def _checked(hook: Hook, job: JobContext, exit_name: str) -> Any:
+    """Return the context manager that `hook` makes."""
+    manager = hook(job)
+    if not hasattr(manager, exit_name):
+        raise TypeError(
+            f"{_name(hook)} must yield, or return a context manager; a {type(manager).__name__} has no {exit_name}"
+        )
+    return manager
+
+
+def _exit_arguments(error: BaseException | None) -> tuple[object, object, object]:
+    return (None, None, None) if error is None else (type(error), error, traceback_of(error))
+
+
+def _name(hook: Hook) -> str:
+    return one_line(getattr(hook, "__qualname__", hook))

@@ -11,6 +11,7 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from echomq.app.execution.framework_scopes import call_with_connections
 from echomq.runtime.consumer.thread_pool import ThreadPool
 
 T = TypeVar("T")
@@ -34,12 +35,12 @@ class SideThreads:
             self._threads = ThreadPool(self._size, "echomq side", _resolve_future)
         context = copy_context()
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        self._threads.run(future, partial(context.run, function))
+        self._threads.run(future, partial(context.run, call_with_connections, function))
         try:
             return await future
         finally:
             if future.done():
-                _copy_context_back(context)
+                copy_context_back(context)
 
     def close(self) -> None:
         if self._threads is not None:
@@ -59,13 +60,13 @@ class ExecutorThreads(SideThreads):
             return await future
         finally:
             if future.done():
-                _copy_context_back(context)
+                copy_context_back(context)
 
 
 def await_on_loop(loop: asyncio.AbstractEventLoop, work: Awaitable[T]) -> T:
     """Block until `loop` has awaited `work`, and copy back the context variables it sets."""
     value, context = asyncio.run_coroutine_threadsafe(_with_context(work), loop).result()
-    _copy_context_back(context)
+    copy_context_back(context)
     return value
 
 
@@ -91,7 +92,7 @@ def _resolve_future(future: asyncio.Future[Any], value: object, error: BaseExcep
         future.set_exception(error)
 
 
-def _copy_context_back(context: Context) -> None:
+def copy_context_back(context: Context) -> None:
     for variable, value in context.items():
         if variable.get(context) is not value:
             variable.set(value)

@@ -5,14 +5,21 @@ hooks on the worker's loop. A hook of the same kind as the job runs in the job's
 waits for it. Context variables set by a hook are visible to the job and to later hooks.
 
 Once a middleware's `before` has returned, exactly one of its `after` and `error` is called, unless the process dies or
-the worker cannot wait any longer. Neither can change the job's outcome.
+the worker cannot wait any longer. Neither can change the job's outcome. Its `around` or `aaround` encloses the three.
 """
 
 from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable, Iterable
-from typing import NamedTuple, TypeAlias, TypeVar
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    contextmanager,
+    nullcontext,
+)
+from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from echomq.app.client.send_hooks import SendHook, Sending
 from echomq.app.jobs.job_context import JobContext
@@ -28,11 +35,22 @@ M = TypeVar("M")
 
 
 class Middleware:
-    """Base class for middleware. Every method is optional, and those around a job may be async.
+    """Base class for middleware. Every method is optional, and `before`, `after` and `error` may be async.
 
     Register an instance with `mq.middleware(...)` or `EchoMQ(middleware=[...])`. It is shared by all jobs in the
     process, so keep per-run data in `job.state`.
     """
+
+    def around(self, job: JobContext) -> AbstractContextManager[object]:  # noqa: ARG002
+        """Return a context manager, which the job's own thread or task enters before `before` and leaves last.
+
+        It sees the job's exception, but cannot swallow it. One that it raises itself counts as the job's.
+        """
+        return nullcontext()
+
+    def aaround(self, job: JobContext) -> AbstractAsyncContextManager[object]:  # noqa: ARG002
+        """Async version of `around`. A job takes the one of its own kind, or else the other."""
+        return nullcontext()
 
     def before(self, job: JobContext) -> HookResult:
         """Called before the job's function. An exception, including `Snooze` and the like, counts as the job's."""
@@ -53,9 +71,11 @@ class Middleware:
 class Layer(NamedTuple):
     """One middleware's hooks around a job; None for those that it does not have."""
 
-    before: Hook | None
-    after: Hook | None
-    error: Hook | None
+    before: Hook | None = None
+    after: Hook | None = None
+    error: Hook | None = None
+    around: Callable[[JobContext], Any] | None = None
+    aaround: Callable[[JobContext], Any] | None = None
 
 
 class MiddlewareStack:
@@ -75,11 +95,12 @@ class MiddlewareStack:
     def add(self, layer: object) -> None:
         """Add an innermost middleware, instantiating it if it is a class. It must have at least one hook."""
         layer = layer() if inspect.isclass(layer) else layer
-        hooks = Layer(_hook(layer, "before"), _hook(layer, "after"), _hook(layer, "error"))
+        hooks = Layer(_hook(layer, "before"), _hook(layer, "after"), _hook(layer, "error"), *_scopes(layer))
         sender = _hook(layer, "before_enqueue")
         if not (any(hooks) or sender):
             raise InvalidInputError(
-                f"{layer!r:.200} is no middleware: it has none of the methods before, after, error, before_enqueue"
+                f"{layer!r:.200} is no middleware: it has none of the methods before, after, error, before_enqueue, "
+                "around, aaround"
             )
         if any(hooks):
             self.around.append(hooks)
@@ -96,6 +117,19 @@ def _hook(layer: object, name: str) -> Hook | None:
     if not callable(found):
         raise InvalidInputError(f"{name} of {layer!r:.200} is no method: {found!r:.200}")
     return found
+
+
+def _scopes(layer: object) -> tuple[Hook | None, Hook | None]:
+    """Return its `around` and `aaround`. A function that yields needs no decorator."""
+    around, aaround = _hook(layer, "around"), _hook(layer, "aaround")
+    if around and (inspect.iscoroutinefunction(around) or inspect.isasyncgenfunction(inspect.unwrap(around))):
+        raise InvalidInputError(f"around of {layer!r:.200} must be plain: name an async one aaround")
+    if aaround and (inspect.iscoroutinefunction(aaround) or inspect.isgeneratorfunction(inspect.unwrap(aaround))):
+        raise InvalidInputError(f"aaround of {layer!r:.200} must be an async function that yields once")
+    return (
+        contextmanager(around) if inspect.isgeneratorfunction(around) else around,
+        asynccontextmanager(aaround) if inspect.isasyncgenfunction(aaround) else aaround,
+    )
 
 
 class HookMethods:

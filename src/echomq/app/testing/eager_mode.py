@@ -89,7 +89,7 @@ class Eager(Trial):
         super().__init__(mq)
         self._raise_errors = flag("raise_errors", raise_errors)
         self._loop = LoopThread()
-        self._lifespan = Lifespan()
+        self._lifespan = Lifespan(in_callers_scope=True)
         self._raised: dict[str, BaseException] = {}
         layers = [*mq.middleware_stack.around, Layer(None, None, self._record_error)]
         self._dispatcher = Dispatcher(mq.names, UnknownJobs(0), self._lifespan, layers)
