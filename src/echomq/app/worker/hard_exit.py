@@ -15,11 +15,17 @@ from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
 def end_process(code: int = 0) -> NoReturn:
     """Flush the output and exit with `code`, even if the streams are closed, broken, full or locked."""
     try:
+        flush_output()
+    finally:
+        os._exit(code)
+
+
+def flush_output() -> None:
+    """Close the logs and flush the standard streams, for a limited time."""
+    with suppress(RuntimeError):  # no thread can be started
         flusher = threading.Thread(target=_flush, daemon=True)
         flusher.start()
         flusher.join(CLEANUP_TIMEOUT_S)
-    finally:
-        os._exit(code)
 
 
 def _flush() -> None:

@@ -17,6 +17,7 @@ from echomq.identity.errors import InvalidInputError
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 
 _POLL_S: Final = 1.0
+STUCK: Final = "all its concurrency is used up by functions that keep running after their timeout"
 _STATM: Final = Path("/proc/self/statm")
 
 
@@ -44,15 +45,17 @@ def check_max_rss(max_rss: int) -> None:
 async def limit_reached(budget: SharedConcurrency, max_rss: int | None, stuck: Callable[[], bool]) -> str:
     """Wait until the worker has claimed `max_jobs`, exceeds `max_rss` bytes or is `stuck`, and return the reason.
 
-    A worker is stuck when timed-out threads use up all its concurrency.
+    It must be stuck at two looks in a row, because a function that watches `cancelled` needs a moment to return.
     """
+    was_stuck = False
     spent = asyncio.ensure_future(budget.spent.reach(1))
     try:
         while not spent.done():
             if max_rss is not None and (size := rss_bytes()) > max_rss:
                 return f"it has {size / 1e6:,.0f} MB of memory, and {max_rss / 1e6:,.0f} MB are allowed"
-            if stuck():
-                return "all its concurrency is used up by functions that keep running after their timeout"
+            if was_stuck and stuck():
+                return STUCK
+            was_stuck = stuck()
             await asyncio.wait((spent,), timeout=_POLL_S)
         return "it has run as many jobs as it may"
     finally:

@@ -34,6 +34,7 @@ from echomq.app.worker.main_guard import line_imported_by_child, missing_guard, 
 from echomq.app.worker.queue_scan import scanning_for_queues
 from echomq.app.worker.queue_weights import Order, Queues, reserved_slots, weights_of
 from echomq.app.worker.recycling import check_max_rss, limit_reached
+from echomq.app.worker.restart import Restart, call_after
 from echomq.app.worker.schedule_sync import declared_sources
 from echomq.app.worker.schedule_watch import syncing
 from echomq.app.worker.server_wait import ServerWait
@@ -111,6 +112,9 @@ class Worker:
     `prune_schedules`: remove schedules in these queues that the app used to declare and no longer does. Declared
     schedules are always registered at startup.
 
+    A plain function that outlasts its timeout keeps its slot until it returns. If such threads hold every slot, the
+    worker waits for them, and `echomq health` says so. Only `echomq worker` and a `Supervisor` start a fresh process.
+
     Cancelling a running job interrupts a coroutine and kills a job process. A plain function must check for itself,
     with `current_job().raise_if_cancelled()`.
     """
@@ -167,6 +171,7 @@ class Worker:
         """Why it stopped to be replaced by a fresh process, or None."""
         self.standalone = False
         """Whether the process exists only for this worker, as with `echomq worker`."""
+        self._restart: Restart | None = None
         self._signalled = False
         self._made_on_import = line_imported_by_child()
         self._owns_process = False
@@ -226,6 +231,7 @@ class Worker:
 
     def _note_stop(self) -> None:
         """Make sure that being killed from now on does not count against the active jobs. Safe in any thread."""
+        self._restart = None
         if self._stop_notice is not None:
             self._stop_notice.start()
 
@@ -293,6 +299,7 @@ class Worker:
         except BaseException:
             runner.close()
             raise
+        self._restart_if_stuck()
         handed_back = any(consumer.released_at_stop for consumer in self._consumers)
         unfinished = self._dispatcher.in_threads or abandoned_tasks.still_running(runner.get_loop())
         if not (unfinished or handed_back or self._cut_short or self._lifespan.stuck):
@@ -441,7 +448,15 @@ class Worker:
         return None
 
     def _is_stuck(self) -> bool:
-        return self.supervised and sum(each.late for each in self._consumers) >= self._concurrency
+        """Whether timed-out threads hold every slot, and a fresh process would take over."""
+        return self._is_replaceable() and sum(each.late for each in self._consumers) >= self._concurrency
+
+    def _is_replaceable(self) -> bool:
+        return self.supervised or self._restart is not None
+
+    def _restart_if_stuck(self) -> None:
+        if self.worn is not None and (restart := self._restart) is not None:
+            restart()
 
     def _should_recycle(self, process: JobProcess) -> bool:
         jobs, rss = self._max_jobs, self._max_rss
@@ -464,7 +479,7 @@ class Worker:
         watched: set[asyncio.Task[Any]] = {asyncio.ensure_future(stopping.wait())}
         if self._burst:
             watched.add(asyncio.ensure_future(self._until_empty()))
-        if self.supervised or self._max_jobs is not None or self._max_rss is not None:
+        if self._is_replaceable() or self._max_jobs is not None or self._max_rss is not None:
             watched.add(asyncio.ensure_future(self._until_limit_reached()))
         try:
             done, _ = await asyncio.wait(watched, return_when=asyncio.FIRST_COMPLETED)
@@ -523,6 +538,9 @@ class Worker:
         for each in ending:
             each.result()
         self._may_exit = True
+        if self.worn is not None and self._restart is not None:
+            # A shutdown hook may wait for something that a stuck thread holds.
+            call_after(max(self._grace_ms / 1_000, CLEANUP_TIMEOUT_S), self._restart_if_stuck)
 
     async def _shorten_grace(self, stopping: asyncio.Event, at_once: asyncio.Event) -> None:
         if self.worn is not None:
@@ -533,6 +551,12 @@ class Worker:
             # Kill them before handing them back, so that no job overlaps with its next run.
             self._dispatcher.pool.kill()
         await asyncio.gather(*(each.stop(0) for each in self._consumers))
+
+
+def run_standalone(worker: Worker, restart: Restart) -> None:
+    """Run a worker in a process that exists only for it. If it gets stuck, it shuts down and calls `restart`."""
+    worker.standalone, worker._restart = True, restart  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (not for users)
+    worker.run()
 
 
 def _nothing(*_: object) -> None:

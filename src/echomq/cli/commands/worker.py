@@ -113,6 +113,8 @@ def worker(
     to the queue without using up an attempt. A second signal skips the wait. While it is still connecting, one signal
     stops it at once.
 
+    If functions that outlast their timeout hold every slot, it starts itself anew, under the same process id.
+
     With --processes, --max-jobs, --max-rss or --reload, a supervisor forwards signals to the workers and restarts any
     that die, with backoff. SIGHUP replaces the workers one at a time.
 
@@ -130,8 +132,9 @@ def worker(
     """
     from echomq.app.processes.app_loader import Address
     from echomq.app.worker.container_init import leave_pid_1
+    from echomq.app.worker.restart import Restart
     from echomq.app.worker.supervisor import Supervisor
-    from echomq.app.worker.worker import Worker, WorkerOptionsDict
+    from echomq.app.worker.worker import Worker, WorkerOptionsDict, run_standalone
     from echomq.cli.log_format import configure
 
     leave_pid_1(app_loaded=False)
@@ -163,9 +166,8 @@ def worker(
             configure(log_level, log_format)
             Supervisor(address, processes=processes, reload=reload, **options).run()
         else:
-            only = Worker(address.load(), address=address, **options)
-            only.standalone = True
-            only.run()
+            restart = Restart()
+            run_standalone(Worker(address.load(), address=address, **options), restart)
     except EchoMQError as error:
         if log_format is not Format.JSON:
             raise
