@@ -49,6 +49,7 @@ __all__ = [
     "Middleware",
     "Queue",
     "QueueInfo",
+    "QueueProblem",
     "Registered",
     "Registration",
     "Retry",
@@ -113,6 +114,7 @@ if TYPE_CHECKING:
     from echomq.app.echomq import EchoMQ
     from echomq.app.errors import JobCancelled, JobFailed
     from echomq.app.inspect.failures import FailureInfo
+    from echomq.app.inspect.health import QueueProblem
     from echomq.app.inspect.history import HistoryPoint, JobHistory
     from echomq.app.inspect.jobs import AttemptInfo, JobInfo
     from echomq.app.inspect.lanes import LaneInfo
@@ -182,6 +184,7 @@ else:
         "Middleware": "echomq.app.jobs.middleware",
         "Queue": "echomq.app.client.queue_handle",
         "QueueInfo": "echomq.app.inspect.queues",
+        "QueueProblem": "echomq.app.inspect.health",
         "Registered": "echomq.app.schedules.registration",
         "Registration": "echomq.protocol.verbs.repeat",
         "Retry": "echomq.app.jobs.retry_snooze_discard",

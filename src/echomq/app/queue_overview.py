@@ -103,6 +103,8 @@ class QueueOverview:
     seen: QueueView
     in_lanes: WaitingJobs
     failing: FailingJobs = field(default_factory=FailingJobs)
+    server_full: bool = False
+    """Whether its server is too full to take a job. `overview` leaves that to its caller."""
 
     @property
     def pending(self) -> int:

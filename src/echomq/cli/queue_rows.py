@@ -65,6 +65,10 @@ def notes(each: QueueOverview) -> str:
         parts.append("jobs in lanes are estimated")
     if each.unserved:
         parts.append("no live worker")
+    if seen.workers_stuck:
+        parts.append("timed-out threads hold every slot")
+    if each.server_full:
+        parts.append("the server is full")
     if each.lapsed_ms:
         parts.append(lapsed_note(each))
     if each.failing.jobs:

@@ -30,10 +30,12 @@ class NoWorkerWarning:
 
         self._look_at = time.monotonic() + AFTER_S
         seen: queue_view.QueueView = yield queue_view.queue(self._queue)
-        if seen.active > seen.lapsed or (seen.workers_alive and not seen.paused):
+        if seen.active > seen.lapsed or (seen.workers_alive and not (seen.paused or seen.workers_stuck)):
             return
         self._look_at = inf
         why = "no worker serves it: start one, as in `echomq worker tasks:mq`"
+        if seen.workers_stuck:
+            why = "timed-out threads hold every slot of its workers: restart them"
         if seen.paused:
             why = "it is paused: resume it with `echomq resume`"
         log.warning("still waiting for a result from queue %s, but %s, or give the wait a timeout", self._queue, why)

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from echomq.app.errors import ResultError
 from echomq.app.inspect.search import Found, Query, Search
+from echomq.app.inspect.server_memory import is_full
 from echomq.app.inspect.steps import Steps, together
 from echomq.app.inspect.values import instant
 from echomq.app.inspect.why import why_job
@@ -18,6 +19,7 @@ from echomq.app.payload.encoding import Envelope
 from echomq.app.queue_overview import envelope_of, job_name
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import ServerError
+from echomq.protocol.keys import keys
 from echomq.protocol.replies import State
 from echomq.protocol.views import job_runs, lane_view, queue_view
 from echomq.protocol.views.handle_view import progress_value
@@ -77,6 +79,7 @@ class _Surroundings:
     seen: QueueView | None = None
     lanes: dict[str, LaneView] = field(default_factory=dict)
     workers: list[WorkerInfo] = field(default_factory=list)
+    server_full: bool = False
 
 
 def running(queues: Sequence[str]) -> Steps[list[JobInfo]]:
@@ -158,11 +161,12 @@ def _surroundings(queue: str, jobs: Sequence[JobView]) -> Plan[_Surroundings]:
             seen: QueueView = yield queue_view.queue(queue)
             around.seen = seen
             around.workers = yield from workers_of(queue, seen.now_ms)
+            around.server_full = yield from is_full(keys(queue).base)
     return around
 
 
 def _info(queue: str, job: JobView, around: _Surroundings) -> JobInfo:
-    lane = around.lanes.get(job.group or "")
+    lane, seen = around.lanes.get(job.group or ""), around.seen
     read = envelope_of(job.payload)
     envelope = read if isinstance(read, Envelope) else None
     call = envelope if envelope is not None and envelope.codec is None else None
@@ -185,7 +189,7 @@ def _info(queue: str, job: JobView, around: _Surroundings) -> JobInfo:
         worker=runner or next(holders, None),
         progress=job.progress,
         error=job.last_error,
-        why=None if around.seen is None else why_job(job, around.seen, lane, around.workers),
+        why=None if seen is None else why_job(job, seen, lane, around.workers, server_full=around.server_full),
         attempts=job.attempts,
         failures=job.failures,
         stalled=job.stalled,

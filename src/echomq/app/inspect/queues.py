@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import Final
 
 from echomq.app.durations import format_duration
+from echomq.app.inspect.health import QueueProblem, problems
+from echomq.app.inspect.server_memory import is_full, on_full_servers
 from echomq.app.inspect.steps import Steps, one, or_refusal, together
 from echomq.app.inspect.values import MS, instant, span
-from echomq.app.inspect.why import why_queue
+from echomq.app.inspect.why import unknown_names, why_queue
 from echomq.app.inspect.workers import WorkerInfo, workers_of
 from echomq.app.queue_overview import MANY_LANES, QueueOverview, job_name, overview
 from echomq.protocol.call import Plan
@@ -58,6 +60,8 @@ class QueueInfo:
     """If dead jobs pile up, a sentence with the command that bounds them."""
     error: str | None = None
     """Why the queue cannot be read. Its numbers then mean nothing."""
+    problems: tuple[QueueProblem, ...] = ()
+    """What keeps its work from starting until somebody acts. Empty if it is healthy."""
 
 
 def overviews(
@@ -74,20 +78,24 @@ def overviews(
     read = yield from together(or_refusal(overview(q, seen=seen, sample=sample)) for q, seen in readable.items())
     answers = [*zip(queues, views, strict=True), *zip(readable, read, strict=True)]
     broken = [(queue, str(answer)) for queue, answer in answers if isinstance(answer, ServerError)]
-    return [each for each in read if not isinstance(each, ServerError)], broken
+    full = yield from on_full_servers(list(readable))
+    found = [replace(each, server_full=each.queue in full) for each in read if not isinstance(each, ServerError)]
+    return found, broken
 
 
 def queue_infos(queues: Sequence[str]) -> Steps[list[QueueInfo]]:
     """Read queues, sorted by name."""
     found, broken = yield from overviews(queues)
     infos = yield from together(map(explained, found))
-    infos += [QueueInfo(name, why="the queue cannot be read", error=error) for name, error in broken]
+    unreadable = (QueueProblem.UNREADABLE,)
+    infos += [QueueInfo(name, why="the queue cannot be read", error=why, problems=unreadable) for name, why in broken]
     return sorted(infos, key=lambda each: each.name)
 
 
 def queue_info(queue: str) -> Plan[QueueInfo]:
     """Read one queue."""
-    return (yield from explained((yield from overview(queue, sample=_SAMPLE))))
+    each = yield from overview(queue, sample=_SAMPLE)
+    return (yield from explained(replace(each, server_full=(yield from is_full(keys(queue).base)))))
 
 
 def next_run_ms(each: QueueOverview) -> int | None:
@@ -133,4 +141,5 @@ def explained(each: QueueOverview) -> Plan[QueueInfo]:
         keep_dead_for=span(seen.setting("dead_age_ms")),
         dead_warning=each.dead_warning,
         why=why_queue(each, names, workers),
+        problems=problems(each, unknown_names=bool(unknown_names(names, workers))),
     )

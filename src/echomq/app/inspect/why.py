@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
 
 from echomq.app.durations import format_duration
 from echomq.app.inspect.values import instant
@@ -13,11 +14,16 @@ from echomq.protocol.replies import State
 from echomq.protocol.views.lane_view import LaneView
 from echomq.protocol.views.queue_view import JobView, QueueView
 
+WORKERS_STUCK: Final = "every slot of its workers is held by a thread that has timed out and still runs"
+SERVER_FULL: Final = "the server is full (maxmemory), so it takes no new job and schedules cannot fire"
 
-def why_job(job: JobView, seen: QueueView, lane: LaneView | None, workers: Sequence[WorkerInfo]) -> str | None:
+
+def why_job(
+    job: JobView, seen: QueueView, lane: LaneView | None, workers: Sequence[WorkerInfo], *, server_full: bool
+) -> str | None:
     """Return why a job is not running, or None if it is, or has ended."""
     if job.state is State.AWAITING_CHILDREN:
-        return "its children have not all ended"
+        return _joined(["its children have not all ended"], server_full=server_full)
     ahead = job.at_ms is not None and job.at_ms > seen.now_ms
     reasons: list[str] = []
     if job.state is State.ACTIVE and not ahead:
@@ -33,7 +39,7 @@ def why_job(job: JobView, seen: QueueView, lane: LaneView | None, workers: Seque
         reasons.append(held)
     if not ahead:
         reasons += _limited(seen)
-    return "; ".join(reasons) or _busy(workers) or "it is waiting for its turn"
+    return _joined(reasons or [_busy(workers) or "it is waiting for its turn"], server_full=server_full)
 
 
 def why_lane(lane: LaneView) -> str | None:
@@ -47,10 +53,10 @@ def why_lane(lane: LaneView) -> str | None:
 
 
 def why_queue(each: QueueOverview, names: Iterable[str | None], workers: Sequence[WorkerInfo]) -> str | None:
-    """Return why a queue's jobs wait, or None if none does. `names` are those of its next jobs."""
+    """Return why a queue's jobs wait, or could not start; else None. `names` are those of its next jobs."""
     seen = each.seen
-    if not (each.pending or each.waits or seen.scheduled or seen.paused):
-        return None
+    if not (each.pending or each.waits or seen.scheduled or seen.paused or seen.workers_stuck):
+        return SERVER_FULL if each.server_full else None
     reasons = list(_stopped(seen, names, workers))
     if each.lapsed_ms:
         reasons.append("a worker has stopped renewing its leases")
@@ -59,7 +65,19 @@ def why_queue(each: QueueOverview, names: Iterable[str | None], workers: Sequenc
     reasons += map(_held_lanes, each.in_lanes.holds)
     if not each.pending and seen.schedule_head_ms is not None and seen.schedule_head_ms > seen.now_ms:
         reasons.append(f"the next job is not due {_before(seen.schedule_head_ms, seen)}")
-    return "; ".join(reasons) or _busy(workers) or "jobs are waiting for their turn"
+    return _joined(reasons or [_busy(workers) or "jobs are waiting for their turn"], server_full=each.server_full)
+
+
+def unknown_names(names: Iterable[str | None], workers: Sequence[WorkerInfo]) -> list[str]:
+    """Return the job names that no live worker knows, as far as the workers say."""
+    known = [worker.jobs for worker in workers if worker.alive]
+    if not known or None in known:
+        return []
+    return [name for name in dict.fromkeys(names) if name and not any(name in (jobs or ()) for jobs in known)]
+
+
+def _joined(reasons: list[str], *, server_full: bool) -> str:
+    return "; ".join([*reasons, SERVER_FULL] if server_full else reasons)
 
 
 def _held_lanes(hold: HeldBack) -> str:
@@ -76,10 +94,10 @@ def _stopped(seen: QueueView, names: Iterable[str | None], workers: Sequence[Wor
         yield "the queue is paused"
     if not seen.workers_alive:
         yield "no worker is alive"
-    known = [worker.jobs for worker in workers if worker.alive]
-    for name in dict.fromkeys(names):
-        if name and known and all(jobs is not None and name not in jobs for jobs in known):
-            yield f"no worker knows the name {name:.200}"
+    if seen.workers_stuck:
+        yield WORKERS_STUCK
+    for name in unknown_names(names, workers):
+        yield f"no worker knows the name {name:.200}"
 
 
 def _limited(seen: QueueView) -> Iterator[str]:
@@ -92,7 +110,7 @@ def _limited(seen: QueueView) -> Iterator[str]:
 
 
 def _busy(workers: Sequence[WorkerInfo]) -> str | None:
-    full = [0 < (worker.concurrency or 0) <= (worker.in_hand or 0) for worker in workers if worker.alive]
+    full = [0 < (each.concurrency or 0) <= (each.in_hand or 0) + each.timed_out for each in workers if each.alive]
     return "all workers are busy" if full and all(full) else None
 
 

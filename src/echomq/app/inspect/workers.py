@@ -41,6 +41,10 @@ class WorkerInfo:
     silent: timedelta
     alive: bool
     """Whether its last heartbeat was recent and, if it has active jobs, within its lease."""
+    timed_out: int = 0
+    """How many of its slots are held by functions that keep running in threads after their timeout."""
+    stuck: bool = False
+    """Whether those hold every slot, so that it starts no job."""
 
 
 def workers(queues: Sequence[str]) -> Steps[list[WorkerInfo]]:
@@ -94,6 +98,8 @@ def _merged(records: list[tuple[str, LiveWorker]], now_ms: int) -> WorkerInfo:
         uptime=None if started_ms is None else span(now_ms - started_ms),
         silent=max(0, latest.silent_ms) * MS,
         alive=latest.silent_ms <= (min(LIVE_MS, max(lease_ms, QUIET_MS)) if active else LIVE_MS),
+        timed_out=max(_number(one, "timed_out") or 0 for one in infos),
+        stuck=info.get("stuck") is True,
     )
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
@@ -11,6 +11,7 @@ import typer
 from echomq.cli.shared import Fence, Json, Url, WireText, connected, counted, known_queues, queue_name, seconds
 
 if TYPE_CHECKING:
+    from echomq.app.inspect.health import QueueProblem
     from echomq.app.queue_overview import QueueOverview
     from echomq.cli.local_health import LocalWorker
 
@@ -18,9 +19,10 @@ HEALTHY: Final = 0
 BROKEN: Final = 1
 UNSERVED: Final = 3
 LATE: Final = 4
+FULL: Final = 5
 
-LAPSED_MS: Final = 5_000
-"""How long a lease may stay lapsed. A live worker recovers the job after one second."""
+_CODES: Final = {"no_worker": UNSERVED, "workers_stuck": UNSERVED, "late": LATE, "lapsed": LATE, "server_full": FULL}
+"""The exit code of each `QueueProblem` that the counts show."""
 
 
 def register(app: typer.Typer) -> None:
@@ -53,15 +55,16 @@ def health(
     whose jobs fail and are retried, but its line counts them and names the one that failed most often.
 
     With --here, 3 means that this machine has no live worker or one that hangs, and 4 that one is idle although a job
-    has waited for longer than --late.
+    has waited for longer than --late, or that timed-out threads hold all its slots.
 
     \b
     Exit codes:
       0  healthy
       1  the server cannot be reached, or a queue cannot be read
       2  invalid arguments or no such queue
-      3  jobs wait and no live worker serves their queue
+      3  jobs wait and no live worker serves their queue, or timed-out threads hold every slot of its workers
       4  something has been overdue for longer than --late, or a lease lapsed 5 seconds ago
+      5  the server is too full (maxmemory) to take a job
     If several apply, the lowest nonzero code is used.
 
     \b
@@ -71,6 +74,8 @@ def health(
       echomq health mail images --late 30
       echomq health --url valkey://localhost:6379/0 --json
     """
+    from echomq.app.inspect import server_memory, steps
+    from echomq.app.inspect.why import SERVER_FULL
     from echomq.cli import output, queue_rows
 
     if here:
@@ -82,16 +87,17 @@ def health(
         raise typer.Exit(_report_workers(workers, json=json))
     with connected(url, fence, wire) as conn:
         found, broken = queue_rows.read(conn, known_queues(conn, queues or []), live_ms=round(silence * 1_000))
+        full_and_unused = not (found or broken) and steps.run(conn, server_memory.any_is_full())
     verdicts = [_verdict(each, round(late * 1_000)) for each in found]
     verdicts += [Verdict(name, BROKEN, f"cannot be read: {why}") for name, why in broken]
-    codes = {verdict.code for verdict in verdicts}
-    code = next((each for each in (BROKEN, UNSERVED, LATE) if each in codes), HEALTHY)
+    code = min((each.code for each in verdicts if each.code != HEALTHY), default=FULL if full_and_unused else HEALTHY)
     if json:
         failing = {each.queue: queue_rows.failing_json(each) | {"dead_warning": each.dead_warning} for each in found}
         output.document(
             {
                 "healthy": code == HEALTHY,
                 "exit_code": code,
+                "server_full": full_and_unused or any(each.server_full for each in found),
                 "lanes_estimated": any(each.in_lanes.estimated for each in found),
                 "queues": [
                     {
@@ -106,7 +112,7 @@ def health(
             }
         )
     elif not verdicts:
-        output.line("healthy: there are no queues on this server")
+        output.line(f"UNHEALTHY: {SERVER_FULL}" if full_and_unused else "healthy: there are no queues on this server")
     else:
         for verdict in verdicts:
             output.line(f"{verdict.queue}: {'healthy' if verdict.code == HEALTHY else 'UNHEALTHY'}, {verdict.message}")
@@ -132,6 +138,8 @@ def _report_workers(workers: list[LocalWorker], *, json: bool) -> int:
 def _worker_verdict(worker: LocalWorker) -> tuple[int, str]:
     if not worker.alive:
         return UNSERVED, f"its process exists but has been silent for {worker.info.silent.total_seconds():.0f}s"
+    if worker.info.stuck:
+        return LATE, "every slot is held by a thread that has timed out and still runs"
     if worker.neglects is not None:
         return LATE, f"it is idle and does not claim the jobs that wait in {worker.neglects}"
     return HEALTHY, counted(worker.info.in_hand or 0, "active job")
@@ -147,14 +155,23 @@ class Verdict:
 
 
 def _verdict(each: QueueOverview, late_ms: int) -> Verdict:
+    from echomq.app.inspect.health import QueueProblem, problems
+    from echomq.app.inspect.why import SERVER_FULL
     from echomq.cli.queue_rows import failing_note
 
-    served = _how_served(each, late_ms)
-    notes = (served.message, failing_note(each) if each.failing.jobs else None, each.dead_warning)
-    return replace(served, message="; ".join(filter(None, notes)))
+    found = problems(each, late_ms=late_ms)
+    notes = (
+        _how_served(each, found[0] if found else None),
+        SERVER_FULL if QueueProblem.SERVER_FULL in found else None,
+        failing_note(each) if each.failing.jobs else None,
+        each.dead_warning,
+    )
+    return Verdict(each.queue, min((_CODES[one] for one in found), default=HEALTHY), "; ".join(filter(None, notes)))
 
 
-def _how_served(each: QueueOverview, late_ms: int) -> Verdict:
+def _how_served(each: QueueOverview, problem: QueueProblem | None) -> str:
+    from echomq.app.inspect.health import QueueProblem
+    from echomq.app.inspect.why import WORKERS_STUCK
     from echomq.cli.formatting import format_duration
     from echomq.cli.queue_rows import blocked_notes, lapsed_note
 
@@ -165,12 +182,16 @@ def _how_served(each: QueueOverview, late_ms: int) -> Verdict:
     oldest += "".join(f", {each}" for each in blocked_notes(each))
     lapsed = f", {lapsed_note(each)}" if each.lapsed_ms else ""
     if seen.paused:
-        return Verdict(each.queue, HEALTHY, f"paused; {waiting} waiting{oldest}{lapsed}, {workers}")
-    if each.unserved:
-        due = f"{waiting} waiting{oldest}{lapsed}" if each.servable else lapsed[2:] or "something is due"
-        return Verdict(each.queue, UNSERVED, f"no live worker serves it and {due}")
-    if each.late_ms > late_ms:
-        return Verdict(each.queue, LATE, f"scheduled work is {format_duration(each.late_ms)} overdue; {workers}")
-    if each.lapsed_ms > min(late_ms, LAPSED_MS):
-        return Verdict(each.queue, LATE, f"{lapsed_note(each)}, not yet recovered; {workers}")
-    return Verdict(each.queue, HEALTHY, f"{waiting} waiting{oldest}, {seen.active:,} active, {workers}")
+        return f"paused; {waiting} waiting{oldest}{lapsed}, {workers}"
+    match problem:
+        case QueueProblem.NO_WORKER:
+            due = f"{waiting} waiting{oldest}{lapsed}" if each.servable else lapsed[2:] or "something is due"
+            return f"no live worker serves it and {due}"
+        case QueueProblem.WORKERS_STUCK:
+            return f"{WORKERS_STUCK}; {waiting} waiting{oldest}{lapsed}, {workers}"
+        case QueueProblem.LATE:
+            return f"scheduled work is {format_duration(each.late_ms)} overdue; {workers}"
+        case QueueProblem.LAPSED:
+            return f"{lapsed_note(each)}, not yet recovered; {workers}"
+        case _:
+            return f"{waiting} waiting{oldest}, {seen.active:,} active, {workers}"

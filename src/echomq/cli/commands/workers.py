@@ -69,5 +69,12 @@ def _row(worker: WorkerInfo) -> list[str]:
         format_duration(None if worker.uptime is None else worker.uptime // MS),
         format_duration(worker.silent // MS),
         worker.version or "-",
-        "alive" if worker.alive else "silent",
+        _state(worker),
     ]
+
+
+def _state(worker: WorkerInfo) -> str:
+    if not worker.alive:
+        return "silent"
+    held = f", timed-out threads hold {counted(worker.timed_out, 'slot')}" if worker.timed_out else ""
+    return ("stuck" if worker.stuck else "alive") + held

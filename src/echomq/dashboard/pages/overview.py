@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
+from echomq.app.inspect.health import QueueProblem
 from echomq.app.inspect.history import JobHistory, history, ring_of
 from echomq.app.inspect.queues import QueueInfo
+from echomq.app.inspect.server_memory import any_is_full
 from echomq.app.inspect.steps import Steps
 from echomq.app.inspect.values import MS
+from echomq.app.inspect.why import WORKERS_STUCK
 from echomq.app.truncate import cut
 from echomq.dashboard import charts, page_parts, shared_reads
 from echomq.dashboard.arguments import job_with_arguments
@@ -40,9 +43,8 @@ class _Hour(NamedTuple):
 def page(visit: Visit) -> Page:
     queues = sorted(shared_reads.queues(visit), key=lambda each: not _stuck(each))
     if not queues:
-        return Page(
-            "Overview", empty("There is no queue yet. The first job makes one:", 'send.enqueue("ada@example.org")')
-        )
+        first = empty("There is no queue yet. The first job makes one:", 'send.enqueue("ada@example.org")')
+        return Page("Overview", _full_note(visit) + first if visit.read("full", any_is_full) else first)
     shown, pager = page_parts.paged(visit, queues)
     names = tuple(sorted(each.name for each in shown))
     hours = visit.read(("hours", names), lambda: _hours(names))
@@ -74,12 +76,13 @@ def _brief(visit: Visit, draw: Callable[[Visit, int], Html]) -> Html:
 
 
 def _stuck(queue: QueueInfo) -> bool:
-    """Return whether it waits for something that will not come by itself."""
-    if queue.error or queue.paused:
-        return bool(queue.error)
-    if queue.workers:
-        return "no worker knows" in (queue.why or "")
-    return bool(queue.pending or queue.late or "stopped renewing" in (queue.why or ""))
+    """Return whether it has a problem of its own. A full server gets one note for all its queues."""
+    return any(each is not QueueProblem.SERVER_FULL for each in queue.problems)
+
+
+def _full_note(visit: Visit) -> Html:
+    text = "It is at maxmemory, so it takes no new job and schedules cannot fire. Delete jobs, or give it more memory."
+    return page_parts.note("The server is full.", text, link(visit.url("server"), "See its memory"))
 
 
 def _verdict(visit: Visit, queues: Sequence[QueueInfo]) -> Html:
@@ -87,7 +90,9 @@ def _verdict(visit: Visit, queues: Sequence[QueueInfo]) -> Html:
     notes = [_stuck_note(visit, each) for each in stuck[:_NOTES]]
     if len(stuck) > _NOTES:
         notes.append(page_parts.note(f"Jobs are stuck in {counted(len(stuck) - _NOTES, 'more queue')}."))
-    if not stuck and not visit.preview:
+    if any(QueueProblem.SERVER_FULL in each.problems for each in queues):
+        notes.insert(0, _full_note(visit))
+    if not notes and not visit.preview:
         held = sum(each.held for each in queues)
         text = (
             f"Pauses or limits hold back {counted(held, 'job')}. Nothing else is stuck."
@@ -102,21 +107,25 @@ def _verdict(visit: Visit, queues: Sequence[QueueInfo]) -> Html:
 def _stuck_note(visit: Visit, queue: QueueInfo) -> Html:
     if queue.error:
         return page_parts.note(f"{short(queue.name)} cannot be read.", cut(queue.error))
+    show = link(visit.url("jobs", queue=queue.name), "Show them")
+    if queue.problems[0] is QueueProblem.LATE:
+        return page_parts.note(f"Scheduled work in {short(queue.name)} is {page_parts.duration(queue.late)} overdue.")
+    if queue.problems[0] is QueueProblem.WORKERS_STUCK:
+        restart = f"{page_parts.sentence(WORKERS_STUCK)} Restart them, and give jobs that hang process=True."
+        return page_parts.note(f"No job can start in {short(queue.name)}.", restart, show if queue.pending else None)
     jobs = counted(queue.pending, "job") if queue.pending and not queue.workers else "some jobs"
     age = f" The oldest has waited for {page_parts.duration(queue.oldest_age)}." if queue.oldest_age else ""
     why = (
         page_parts.sentence(cut(queue.why if queue.workers and queue.why else "no live worker serves this queue")) + age
     )
-    return page_parts.note(
-        f"Nobody will take {jobs} in {short(queue.name)}.", why, link(visit.url("jobs", queue=queue.name), "Show them")
-    )
+    return page_parts.note(f"Nobody will take {jobs} in {short(queue.name)}.", why, show)
 
 
 def _row(visit: Visit, queue: QueueInfo, hour: _Hour | None) -> list[object]:
     def jobs(count: int, state: str) -> Html:
         return number(count, visit.url("jobs", state=state, queue=queue.name))
 
-    tone = "bad" if _stuck(queue) else "slow" if queue.held or queue.paused else ""
+    tone = "bad" if queue.problems else "slow" if queue.held or queue.paused else ""
     return [
         link(visit.url("jobs", queue=queue.name), short(queue.name))
         + below(queue.why if tone or queue.pending else None, tone),

@@ -53,8 +53,12 @@ def _worker(visit: Visit, worker: WorkerInfo, jobs: Sequence[JobInfo]) -> Html:
         "version": worker.version,
     }
     load = f"{worker.in_hand or 0:,} of {counted(worker.concurrency, 'slot')}" if worker.concurrency else None
+    held = f"Threads that have timed out and still run hold {counted(worker.timed_out, 'slot')}."
     body = html(
-        '<p class="soft">Serves {}</p>{}<p class="soft small">{}</p>',
+        '{}<p class="soft">Serves {}</p>{}<p class="soft small">{}</p>',
+        page_parts.note("It is stuck." if worker.stuck else "It has fewer slots.", held, bad=worker.stuck)
+        if worker.alive and worker.timed_out
+        else None,
         cut(", ".join(worker.queues)),
         page_parts.table(f"Active on {short(worker.name)}", {"Job": "name", "Started": "n"}, rows) if rows else None,
         ", ".join(f"{name} {short(str(value))}" for name, value in facts.items() if value),

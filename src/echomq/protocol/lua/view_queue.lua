@@ -6,8 +6,8 @@
 -- returns now ms; how many are pending (flat), active, schedule, dead, repeat, cron; completed, failed; in flow:outbox,
 --   flow:rejected; entries of lanes that can hold claimable jobs; workers alive, known; leases that have lapsed;
 --   jobs that the rate has let start and the ms until its window ends; the oldest flat id and the earliest scheduled
---   id or ''; the first score of active, schedule, repeat, cron or ''; entries of metrics:failing; head_times of pending; then
---   field, value ... of meta. Here cron includes plans.
+--   id or ''; the first score of active, schedule, repeat, cron or ''; entries of metrics:failing; head_times of pending; 1 if
+--   every live worker is stuck; then field, value ... of meta. Here cron includes plans.
 -- @include now
 -- @include key_prefix
 -- @include best_effort
@@ -36,6 +36,19 @@ for i = 1, #found, 2 do
   end
 end
 add(alive)
+-- Stops at the first live worker that can run a job. Few heartbeats mention `stuck`, so few are decoded.
+local function all_stuck()
+  if alive < 1 then return false end
+  local recent = redis.call('ZRANGE', base .. 'workers', now - tonumber(ARGV[1]), now + tonumber(ARGV[1]), 'BYSCORE')
+  local others = 0
+  for _, name in ipairs(recent) do
+    local text, read, info = best_effort('HGET', base .. 'workers:info', name) or '', false, nil
+    if string.find(text, '"stuck"', 1, true) then read, info = pcall(cjson.decode, text) end
+    if not (read and type(info) == 'table' and info.stuck == true) then others = others + 1 end
+    if others > #recent - alive then return false end
+  end
+  return true
+end
 add(redis.call('ZCARD', base .. 'workers'))
 add(redis.call('ZCOUNT', base .. 'active', '-inf', now))
 add(tonumber(redis.call('GET', base .. 'limiter') or nil) or 0)
@@ -48,5 +61,6 @@ local plan = redis.call('ZRANGE', base .. 'plans', 0, 0, 'WITHSCORES')[2]
 if plan and (out[#out] == '' or tonumber(plan) < tonumber(out[#out])) then out[#out] = plan end
 add(best_effort('ZCARD', base .. 'metrics:failing') or 0)
 add(head_times(base .. 'pending', 50))
+add(all_stuck() and 1 or 0)
 for _, each in ipairs(redis.call('HGETALL', base .. 'meta')) do add(each) end
 return out

@@ -94,6 +94,8 @@ class QueueView:
     failing_entries: int = 0
     oldest_due_ms: int | None = None
     """When the flat job that has waited longest was due."""
+    workers_stuck: bool = False
+    """Whether it has live workers, and timed-out threads hold every slot of each."""
 
     @property
     def paused(self) -> bool:
@@ -232,7 +234,8 @@ def _queue_view(reply: Reply) -> QueueView:
         cron_head_ms=next(heads),
         failing_entries=as_int(items[23]),
         oldest_due_ms=earliest_due_ms(items[24]),
-        meta=pairs(items[25:]),
+        workers_stuck=bool(as_int(items[25])),
+        meta=pairs(items[26:]),
     )
 
 

@@ -24,6 +24,7 @@ from echomq.runtime.consumer.thread_pool import SharedThreads, ThreadPool, Threa
 from echomq.runtime.error_text import failure_text
 from echomq.runtime.outcomes import DONE, RELEASED, Bury, Done, Later, Outcome, Retry
 from echomq.runtime.periodic_loop import error_line, log
+from echomq.runtime.timed_out_threads import TimedOutThreads
 
 PUT_OFF_MS: Final = 1_000
 """The delay for a job that could not start for lack of system resources. It does not use up an attempt."""
@@ -137,6 +138,8 @@ class Runner:
         """Timeout timers of jobs in threads. A timer references its job, so it is removed when the job ends."""
         self.late = set[ActiveJob]()
         """Jobs that timed out while their function keeps running."""
+        self.timed_out = TimedOutThreads(1)
+        """Counts them, together with those of the worker's other queues."""
         self.freed: Callable[[], None] = _nothing
         """Called when such a function has returned."""
         self.shutting_down = False
@@ -267,12 +270,15 @@ class Runner:
             return
         self.threaded.discard(active)
         self.late.add(active)
+        self.timed_out.count += 1
         self._end(active, limits.late())
         active.cancel(f"not done after {limit_ms} ms")
         log.error(
             "job %s goes on past its time, in a thread that nothing can stop; %d such jobs use up concurrency",
-            *(active.job.id, len(self.late)),
+            *(active.job.id, self.timed_out.count),
         )
+        if self.timed_out.hold_every_slot:
+            log.error("timed-out threads hold every slot: no job starts until one returns or the process is restarted")
 
     def _returned(self, active: ActiveJob, value: object, error: BaseException | None) -> None:
         self.threaded.discard(active)
@@ -280,6 +286,7 @@ class Runner:
             limit.cancel()
         if active in self.late:
             self.late.discard(active)
+            self.timed_out.count -= 1
             self.freed()
         if active.outcome is not None:
             if inspect.iscoroutine(value):

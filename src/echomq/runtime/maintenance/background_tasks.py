@@ -66,7 +66,8 @@ class BackgroundTasks:
     @property
     def needs_beat(self) -> bool:
         """Whether work is waiting for a retry, or the last heartbeat will need correcting."""
-        return bool(self._due) or (self._heartbeat is not None and self._heartbeat.lists_jobs)
+        heartbeat = self._heartbeat
+        return bool(self._due) or (heartbeat is not None and (heartbeat.lists_jobs or heartbeat.is_misleading))
 
     def plan_deliveries(self) -> None:
         """Plan the work that follows a job's death or a new notice in the outbox."""
@@ -122,7 +123,7 @@ class BackgroundTasks:
             self.plan_callbacks()
         if count % RETAIN_BEATS == 0:
             self.plan_retention()
-        if self._heartbeat is not None and now >= self._heartbeat_at:
+        if self._heartbeat is not None and (now >= self._heartbeat_at or self._heartbeat.is_misleading):
             self._heartbeat_at = now + HEARTBEAT_S
             self._due["heartbeat"] = self._send_heartbeat
 

@@ -17,6 +17,7 @@ from echomq.protocol.keys import check_queue
 from echomq.protocol.verbs import workers
 from echomq.protocol.verbs.jobs import LEASE_MS
 from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.timed_out_threads import TimedOutThreads
 
 HEARTBEAT_S: Final = 5.0
 """Seconds between heartbeats."""
@@ -71,7 +72,10 @@ class Heartbeat:
         concurrency: Callable[[], int],
         lease_ms: Callable[[], int] = lambda: LEASE_MS,
         server_ms: Callable[[], int] = wall_clock_ms,
+        timed_out: TimedOutThreads | None = None,
     ) -> None:
+        self._timed_out = timed_out or TimedOutThreads(1)
+        self._said_timed_out = 0
         self._server_ms = server_ms
         self._queue = queue
         self._identity = who
@@ -80,6 +84,12 @@ class Heartbeat:
         self._lease_ms = lease_ms
         self.lists_jobs = False
         """The last heartbeat reported active jobs."""
+
+    @property
+    def is_misleading(self) -> bool:
+        """Whether the last heartbeat hides that the worker is stuck, or counts threads that have returned since."""
+        said, now = self._said_timed_out, self._timed_out.count
+        return now < said or (now > said and self._timed_out.hold_every_slot)
 
     def beat(self) -> Call[int]:
         who = self._identity
@@ -96,6 +106,9 @@ class Heartbeat:
             "version": __version__,
             "started_ms": who.started_ms + (ahead_ms if abs(ahead_ms) > _WRONG_CLOCK_MS else 0),
         }
+        self._said_timed_out = self._timed_out.count
+        if self._said_timed_out:
+            info |= {"timed_out": self._said_timed_out, "stuck": self._timed_out.hold_every_slot}
         if who.jobs is not None and len(who.jobs) * len(who.queues) <= _MAX_NAMES:
             info["jobs"] = sorted(who.jobs)
         if who.schedules is not None:

@@ -1,0 +1,46 @@
+"""What is wrong with a queue. It is healthy if its due work starts; pauses, limits and busy workers are no problem."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final
+
+from echomq.app.queue_overview import QueueOverview
+
+LATE_MS: Final = 60_000
+"""How long a scheduled job or a schedule may be overdue."""
+
+LAPSED_MS: Final = 5_000
+"""How long a lease may stay lapsed. A live worker recovers the job after one second."""
+
+
+class QueueProblem(StrEnum):
+    """Something that keeps a queue's work from starting, until somebody acts."""
+
+    UNREADABLE = "unreadable"
+    NO_WORKER = "no_worker"
+    """Work waits, and no live worker serves the queue."""
+    WORKERS_STUCK = "workers_stuck"
+    """Timed-out threads hold every slot of every live worker."""
+    UNKNOWN_NAME = "unknown_name"
+    """No live worker knows the name of a job that is next in line."""
+    LATE = "late"
+    """A scheduled job or a schedule is overdue."""
+    LAPSED = "lapsed"
+    """A job whose lease has lapsed has not been recovered."""
+    SERVER_FULL = "server_full"
+    """The server is at `maxmemory`, and takes no new job."""
+
+
+def problems(each: QueueOverview, *, late_ms: int = LATE_MS, unknown_names: bool = False) -> tuple[QueueProblem, ...]:
+    """Judge a queue. `unknown_names` is what a look at its next jobs has found."""
+    runs = not each.seen.paused
+    found = {
+        QueueProblem.NO_WORKER: each.unserved,
+        QueueProblem.WORKERS_STUCK: runs and each.seen.workers_stuck,
+        QueueProblem.UNKNOWN_NAME: runs and unknown_names,
+        QueueProblem.LATE: runs and each.late_ms > late_ms,
+        QueueProblem.LAPSED: runs and each.lapsed_ms > min(late_ms, LAPSED_MS),
+        QueueProblem.SERVER_FULL: each.server_full,
+    }
+    return tuple(problem for problem, applies in found.items() if applies)
