@@ -153,7 +153,7 @@ BREAKS = [
     ),
     Break(
         "another's job is no node of a flow",
-        ("flow_add", "flow_id_conflicts"),
+        ("flow_add", "flow_add_rest", "flow_id_conflicts"),
         r"local function flow_conflict\(id, parent, queue, children\)",
         "local function flow_conflict(id, parent, queue, children)\n  if true then return nil end",
         {"flow_stranger", "flow_cross_stranger", "flow_late_stranger", "flow_other_children"},

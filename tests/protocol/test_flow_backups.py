@@ -6,10 +6,11 @@ import pytest
 
 from echomq.protocol.errors import DisconnectedError, StateError
 from echomq.protocol.flow_backups import index_key
+from echomq.protocol.large_flows import UPLOAD_TTL_MS
 from echomq.protocol.verbs import admin, flows, jobs
 from echomq.protocol.verbs.flows import Node, OnDeath
 from support.call_runner import Scene
-from support.flow_scenes import add, beside, claimed, node
+from support.flow_scenes import add, beside, claimed, finish_later, node, work_off
 from support.job_scenes import found
 
 
@@ -22,24 +23,6 @@ def stop_before(scene: Scene, root: Node, verb: str, count: int = 1) -> Disconne
     with pytest.raises((DisconnectedError, StopIteration)) as end:
         plan.throw(DisconnectedError("flow add: not sent, no connection", sent=False))
     return end.value if isinstance(end.value, DisconnectedError) else None
-
-
-def finish_later(scene: Scene) -> None:
-    for digest in scene.execute("ZRANGE", index_key(scene.queue), 0, -1):
-        scene.execute("ZADD", index_key(scene.queue), 0, digest)
-    scene.finish(flows.finish_interrupted(scene.queue))
-
-
-def work_off(*scenes: Scene) -> list[str]:
-    ran: list[str] = []
-    for scene in scenes * 4:
-        while taken := claimed(scene):
-            scene.run(jobs.complete_many(scene.queue, [jobs.Finished(each, 1, each) for each in taken]))
-            ran += taken
-        for entry in scene.run(flows.outbox(scene.queue, limit=1000)):
-            scene.run(flows.deliver(entry))
-            scene.run(flows.settle(scene.queue, entry))
-    return ran
 
 
 @pytest.mark.parametrize(("verb", "count"), [*(("flow add", n) for n in range(2, 6)), ("flow backup drop", 1)])
@@ -78,16 +61,33 @@ def test_nothing_is_left_if_the_root_was_never_added_or_is_removed(scene: Scene,
     assert error is not None
     if error.sent:
         scene.run(admin.remove_job(scene.queue, root.id))
-    for _ in range(30):
-        assert scene.dump(), "a sender that only stalls may yet add the root"
-        finish_later(scene)
+    else:
+        (copy,) = scene.execute("KEYS", f"{index_key(scene.queue)}:*")
+        assert 0 < scene.execute("PTTL", copy) <= UPLOAD_TTL_MS, "it goes without a worker too"
+    finish_later(scene)
     assert scene.dump() == {}
+
+
+def test_a_sender_that_stalled_before_the_root_stores_its_copy_again(scene: Scene) -> None:
+    other = beside(scene, "other")
+    root = node(scene, node(other))
+    plan = flows.add(root)
+    call = next(plan)
+    while call.verb != "flow add":
+        call = plan.send(scene.run(call))
+    finish_later(scene)
+    call = plan.throw(scene.refusal(call))
+    while call.subject == root.id:  # and then it dies
+        call = plan.send(scene.run(call))
+    finish_later(scene)
+    assert work_off(other, scene) == [root.children[0].id, root.id]
 
 
 def test_another_job_under_the_id_of_the_root_gets_no_children(scene: Scene) -> None:
     other = beside(scene, "other")
     root = node(scene, node(other))
-    stop_before(scene, root, "flow add")
+    stop_before(scene, root, "flow add", 2)
+    scene.run(admin.remove_job(scene.queue, root.id))
     scene.run(jobs.enqueue(scene.queue, root.id, b"other"))
     with pytest.raises(StateError, match="not a parent"):
         finish_later(scene)

@@ -29,6 +29,7 @@ GROWS = {
         "enqueue_many",
         "repeat_fire",
         "flow_add",
+        "flow_room",
         "flow_upload",
         "flow_backup_store",
         "repeat_register",

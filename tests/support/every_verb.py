@@ -329,13 +329,16 @@ ALONE: dict[str, Verb] = {**FLAT, **LANES, **QUEUES, **SCHEDULES}
 
 
 def _overdue_backup(scene: Scene) -> str:
-    digest = scene.finish(flow_backups.store(scene.queue, "", [b"p"]))
+    digest = flow_backups.digest_of([b"p"])
+    scene.finish(flow_backups.store(scene.queue, "", digest, [b"p"]))
+    scene.execute("PERSIST", flow_backups.copy_key(scene.queue, digest))
     scene.execute("ZADD", flow_backups.index_key(scene.queue), 0, digest)
     return digest
 
 
 FLOWS: dict[str, Verb] = {
-    "flow backup": lambda s: next(flow_backups.store(s.queue, "", [b"p"])),
+    "flow backup": lambda s: next(flow_backups.store(s.queue, "", flow_backups.digest_of([b"p"]), [b"p"])),
+    "flow abandon": lambda s: flow_backups.abandon(s.queue, flow_backups.digest_of([b"p"])),
     "flow backup take": lambda s: _then(_overdue_backup(s), lambda: next(flow_backups.take(s.queue))),
     "flow backup drop": lambda s: flow_backups.drop(s.queue, _overdue_backup(s)),
     "flow add": lambda s: next(flows.add(Node(s.queue, s.mint(), b"p", (Node(s.queue, s.mint(), b"c"),)))),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from echomq.protocol.flow_backups import index_key
 from echomq.protocol.replies import Admission, Claimed, Completion, State
 from echomq.protocol.verbs import admin, flows, jobs, metrics
 from echomq.protocol.verbs.flows import Node, OnDeath
@@ -98,6 +99,27 @@ def deliver(scene: Scene) -> int:
             assert scene.run(flows.settle(scene.queue, entry)) == 1
             count += 1
     return count
+
+
+def finish_later(scene: Scene) -> None:
+    """What a worker does about interrupted flows once their senders' time is over."""
+    for digest in scene.execute("ZRANGE", index_key(scene.queue), 0, -1):
+        overdue = "#!lua flags=allow-oom\nreturn redis.call('ZADD', KEYS[1], 0, ARGV[1])"
+        scene.execute("EVAL", overdue, 1, index_key(scene.queue), digest)
+    scene.finish(flows.finish_interrupted(scene.queue))
+
+
+def work_off(*scenes: Scene) -> list[str]:
+    """Complete all that becomes claimable in these queues, and return the ids in order."""
+    ran: list[str] = []
+    for scene in scenes * 4:
+        while taken := claimed(scene):
+            scene.run(jobs.complete_many(scene.queue, [jobs.Finished(each, 1, each) for each in taken]))
+            ran += taken
+        for entry in scene.run(flows.outbox(scene.queue, limit=1000)):
+            scene.run(flows.deliver(entry))
+            scene.run(flows.settle(scene.queue, entry))
+    return ran
 
 
 def everything(scene: Scene) -> dict[bytes, Any]:

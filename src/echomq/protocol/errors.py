@@ -158,6 +158,8 @@ _ADVICE: dict[str, str] = {
     "not active": "it is not active: its lease lapsed or another caller has moved it",
     "not scheduled": "it is not on the schedule",
     "not dead": "only a dead job can be reprocessed",
+    "is a deleted child": "the job would wait for it forever, so it stays dead: remove it, and send a new flow",
+    "has no copy": "each time, its first parts expired or were deleted before the rest arrived: add it again",
     "not paused": "queue {subject!r} is not paused: pause it, then try again",
     "active jobs present": "queue {subject!r} has active jobs: wait until they have ended, or force it, and "
     "their work is lost",

@@ -1,6 +1,7 @@
 """The copy from which a worker finishes adding a flow across queues if its sender cannot (protocol §8).
 
 No script can write to two queues. So the sender stores the whole flow in its root's queue first, and deletes it last.
+The step that adds the root *accepts* the flow. Until then the copy expires, and nothing else of the flow exists.
 """
 
 from __future__ import annotations
@@ -13,15 +14,13 @@ from typing import Final, NamedTuple
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.errors import ReplicationError
 from echomq.protocol.keys import keys
+from echomq.protocol.large_flows import UPLOAD_TTL_MS, abandon_upload
 from echomq.protocol.replies import as_int, as_list, as_text
 from echomq.protocol.scripts import script
 
 _WAIT_MS: Final = 10_000
 _WAIT_PER_PART_MS: Final = 50
 """With `_WAIT_MS`, how long a flow is left to whoever adds it. Two who add it at once only repeat each other."""
-
-_TRIES: Final = 30
-"""How often workers look for a flow's root before they conclude that it will never be added."""
 
 _STORE = script("flow_backup_store")
 _TAKE = script("flow_backup_take")
@@ -33,7 +32,6 @@ class FlowBackup(NamedTuple):
 
     digest: str
     parts: list[bytes]
-    is_last_try: bool
 
 
 def index_key(queue: str) -> str:
@@ -41,14 +39,27 @@ def index_key(queue: str) -> str:
     return keys(queue).base + "flow:backup"
 
 
-def store(queue: str, root: str, parts: Sequence[bytes]) -> Plan[str]:
-    """Store a copy and return its digest."""
-    digest = sha256(b"".join(sha256(part).digest() for part in parts)).hexdigest()[:32]
+def copy_key(queue: str, digest: str) -> str:
+    """The key of one copy."""
+    return f"{index_key(queue)}:{digest}"
+
+
+def digest_of(parts: Sequence[bytes]) -> str:
+    """Name a copy by its contents."""
+    return sha256(b"".join(sha256(part).digest() for part in parts)).hexdigest()[:32]
+
+
+def store(queue: str, root: str, digest: str, parts: Sequence[bytes]) -> Plan[None]:
+    """Store a copy."""
     for number, part in enumerate(parts, 1):
-        args = (digest, number, len(parts), part, _WAIT_MS + _WAIT_PER_PART_MS * len(parts))
+        args = (digest, number, len(parts), part, _WAIT_MS + _WAIT_PER_PART_MS * len(parts), UPLOAD_TTL_MS)
         with suppress(ReplicationError):  # adding the root raises it too, and by then its job exists
             yield Call("flow backup", (index_key(queue),), args, as_int, _STORE, subject=root)
-    return digest
+
+
+def abandon(queue: str, digest: str) -> Call[bool]:
+    """Delete a copy and return True, unless its flow is accepted."""
+    return abandon_upload(copy_key(queue, digest), digest)
 
 
 def take(queue: str) -> Plan[FlowBackup | None]:
@@ -56,8 +67,8 @@ def take(queue: str) -> Plan[FlowBackup | None]:
     taken = yield Call("flow backup take", (index_key(queue),), (), as_list, _TAKE, subject=queue)
     if not taken:
         return None
-    digest, count, tries = as_text(taken[0]), as_int(taken[1]), as_int(taken[2])
-    copy = (f"{index_key(queue)}:{digest}",)
+    digest, count = as_text(taken[0]), as_int(taken[1])
+    copy = (copy_key(queue, digest),)
     parts: list[bytes] = []
     for number in range(1, count + 1):
         part = yield Call("flow backup read", copy, (number,), lambda reply: reply, command="HGET", subject=queue)
@@ -65,7 +76,7 @@ def take(queue: str) -> Plan[FlowBackup | None]:
             parts.clear()
             break
         parts.append(part)
-    return FlowBackup(digest, parts, count == 0 or tries >= _TRIES)
+    return FlowBackup(digest, parts)
 
 
 def drop(queue: str, digest: str) -> Call[int]:

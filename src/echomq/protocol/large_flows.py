@@ -1,7 +1,7 @@
 """Add a flow that is too large for one call to one queue, in short steps yet whole or not at all (protocol §8).
 
-The sender checks the ids and uploads the flow in parts, which expire if it dies. With the last part the flow is
-accepted. The sender then has the server build the jobs; if it dies now, a worker of the queue does the rest.
+The sender checks the ids and uploads the flow in parts, which go if it is refused or dies. With the last part the
+flow is accepted. The sender then has the server build the jobs; if it dies now, a worker of the queue does the rest.
 """
 
 from __future__ import annotations
@@ -14,7 +14,14 @@ from itertools import chain
 from typing import Final, NamedTuple
 
 from echomq.protocol.call import Call, Plan, Reply
-from echomq.protocol.errors import DisconnectedError, ReplicationError, ServerError, StateError, from_reply
+from echomq.protocol.errors import (
+    DisconnectedError,
+    InvalidInputError,
+    ReplicationError,
+    ServerError,
+    StateError,
+    from_reply,
+)
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import Admission, as_flag, as_int, as_list, as_text
 from echomq.protocol.scripts import script
@@ -22,11 +29,16 @@ from echomq.protocol.scripts import script
 UPLOAD_TTL_MS: Final = 60_000
 """How long the server waits for a flow's next part."""
 
-_TRIES: Final = 3
+UPLOAD_TRIES: Final = 3
+"""How often a sender starts over if its parts vanish."""
+
+REFUSALS: Final = (ServerError, InvalidInputError)
+"""The errors of a call that certainly did not run, on a connection that still works."""
 
 _CHECK = script("flow_check")
 _UPLOAD = script("flow_upload")
 _BUILD = script("flow_build")
+_ABANDON = script("flow_abandon")
 
 
 class NodeArgs(NamedTuple):
@@ -58,24 +70,33 @@ def add_in_steps(queue: str, parts: _Parts) -> Plan[Mapping[str, Admission]]:
             raise interrupted_error(root, error) from error
 
     # Parts vanish if this sender stalls, or if another one finishes the same flow.
-    for _ in range(_TRIES):
+    for _ in range(UPLOAD_TRIES):
         outcomes = yield from _check(stored, parts)
-        for number in range(1, len(parts)):
-            if (yield upload(number)):
-                break
         try:
+            for number in range(1, len(parts)):
+                if (yield upload(number)):
+                    break
             accepted = yield upload(len(parts))  # even if it is accepted already: this part waits for the replicas
         except ReplicationError:
             yield from build(outcomes)  # that error promises that the job is on the primary
             raise
+        except REFUSALS:
+            if (yield abandon_upload(stored, digest)):
+                raise
+            accepted = True  # by an earlier try
         if accepted:
             yield from build(outcomes)
             return outcomes
     raise StateError(
-        f"flow {root} was not added: {_TRIES} times its first parts expired or were deleted before the last one "
+        f"flow {root} was not added: {UPLOAD_TRIES} times its first parts expired or were deleted before the last one "
         "arrived; add it again",
         reply="",
     )
+
+
+def abandon_upload(stored: str, digest: str) -> Call[bool]:
+    """Delete a refused flow's parts, which may be what fills the server. Return False if it is accepted after all."""
+    return Call("flow abandon", (stored,), (digest,), as_flag, _ABANDON, subject=digest)
 
 
 def finish_accepted(queue: str) -> Plan[None]:

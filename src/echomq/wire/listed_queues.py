@@ -17,7 +17,7 @@ MAY_CREATE_QUEUE: Final = frozenset(
     {
         *("enqueue", "enqueue_many", "enqueue_with_options", "schedule", "low_level_lane_enqueue", "flow_add"),
         *("cron_put", "repeat_register", "repeat_upsert", "settings", "lane_limit", "lane_pause", "lane_weight"),
-        *("worker_heartbeat", "flow_upload", "declared_write"),
+        *("worker_heartbeat", "flow_add_rest", "flow_upload", "declared_write"),
     }
 )
 """The names of the scripts that may write a queue's first key."""

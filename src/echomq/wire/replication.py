@@ -47,7 +47,8 @@ _SENT_IN_PARTS: Final = frozenset({"flow_upload", "flow_backup_store"})
 REPLICATED: Final = _REPEATED_BY_WORKERS | {
     *_SENT_IN_PARTS,
     *("enqueue", "enqueue_many", "enqueue_with_options", "schedule", "low_level_lane_enqueue"),
-    *("flow_add", "flow_build", "flow_existing_children", "flow_recorded"),  # the last two find a first run
+    *("flow_add", "flow_add_rest", "flow_build"),
+    *("flow_existing_children", "flow_recorded"),  # they find a first run
     *("cancel_job", "remove", "reprocess", "reschedule", "update_data"),
     *("cron_put", "cron_run", "cron_pause", "cron_cancel", "repeat_register", "repeat_upsert", "repeat_cancel"),
     *("cron_rename", "declared_write"),  # each step of a schedule's move relies on the one before, on another node

@@ -17,15 +17,20 @@ from echomq import (
     chord,
     current_job,
     flow,
+    flows,
     group,
     may_fail,
     metrics,
     previous,
     results,
 )
-from echomq.errors import InvalidInputError, JobFailed
+from echomq.app.jobs.flow import _add_plan
+from echomq.app.payload.placeholders import children, read_child_results
+from echomq.errors import DisconnectedError, InvalidInputError, JobFailed, ResultError, ServerFullError, StateError
+from echomq.protocol.keys import keys
 from echomq.protocol.verbs.flows import OnDeath
-from support.apps import state_is
+from support.apps import burst, state_is
+from support.servers import wait_until
 from support.subprocesses import Process
 
 SOON = timedelta(seconds=40)
@@ -325,3 +330,56 @@ def test_bad_input_is_refused_before_anything_is_sent(mq: EchoMQ, queue: str, ca
     with pytest.raises((InvalidInputError, TypeError), match=match):
         call()
     assert mq.run(metrics.counts(queue)).pending == 0
+
+
+@pytest.mark.parametrize("ttl_s", [0, 60, 7 * 86_400])
+def test_childrens_values_stay_as_long_as_the_parents_result_and_their_ids_a_day(mq, server, ttl_s: int) -> None:
+    fetch = mq.job(name="fetch", result_ttl=0)(lambda: "the page")
+    store = mq.job(name="store", result_ttl=ttl_s)(lambda pages: len(pages))
+    sent = flow(store.s(results()), [fetch.s(), fetch.s()]).enqueue()
+    burst(mq)
+    ids, row = [child.job.id for child in sent.children], keys(sent.job.queue).job(sent.job.id)
+    value = b'"the page"' if ttl_s else b"!expired"
+    assert mq.run(flows.children_values(sent.job.queue, sent.job.id)) == dict.fromkeys(ids, value)
+    with server.client() as raw:
+        if ttl_s:
+            assert raw.execute("TTL", f"{row}:processed") == pytest.approx(min(ttl_s, 86_400), abs=50)
+        if ttl_s == 60:
+            raw.execute("DEL", f"{row}:processed")  # the minute is over
+            assert mq.run(flows.children_values(sent.job.queue, sent.job.id)) == dict.fromkeys(ids, b"!expired")
+        assert min(raw.execute("TTL", key) for key in raw.execute("KEYS", f"{row}:[dep]*")) > 86_000
+
+
+@pytest.mark.parametrize("ttl_s", [0, 0.001])
+def test_a_stalled_run_of_a_completed_parent_takes_no_expired_value_for_none(mq, ttl_s: float) -> None:
+    step = mq.job(name="step", result_ttl=ttl_s)(lambda value=None: 1)
+    sent = chain(step.s(), step.s(previous())).enqueue()
+    burst(mq)
+    wait_until(lambda: b"!expired" in mq.run(flows.children_values(sent.job.queue, sent.job.id)).values())
+    with pytest.raises(ResultError, match="expired"):
+        children(*mq.run(read_child_results(sent.job.queue, sent.job.id)), mq.codecs)
+
+
+def test_a_flow_whose_reply_was_lost_is_not_called_refused_by_the_server_that_it_filled(mq) -> None:
+    step = mq.job(name="step")(lambda: None)
+    root = flow(step.s(), [step.s()])._node()
+    for arrives in (False, True):
+        plan = _add_plan(root)
+        first = next(plan)
+        if arrives:
+            mq.run(first)
+        plan.throw(DisconnectedError("flow add: no reply", sent=True))
+        look = plan.throw(ServerFullError("OOM", reply="OOM"))
+        with pytest.raises(StopIteration if arrives else ServerFullError):
+            plan.send(mq.run(look))
+
+
+def test_removing_a_child_tells_its_parent_at_once_and_that_one_stays_dead(mq, caplog) -> None:
+    step, far = mq.job(name="step")(lambda: None), mq.job(name="far", queue=f"{mq.default_queue}-far")(lambda: None)
+    sent, other = flow(step.s(), [far.s()]).enqueue(), step.enqueue()
+    other.cancel()
+    assert sent.children[0].job.remove()
+    with pytest.raises(StateError, match="is a deleted child"):
+        sent.job.retry()
+    assert mq.inspect.jobs(sent.job.queue, state="dead").retry() == 1
+    assert (sent.job.state(), other.state(), sent.job.id in caplog.text) == (State.DEAD, State.PENDING, True)

@@ -95,7 +95,7 @@ def test_a_job_that_lives_again_while_the_question_stands_is_left_alone(
     assert result.code == 0, result.err
     assert isinstance(sys.stdin, Slow)
     assert "3 dead jobs" in result.out
-    assert result.out.endswith("; 1 no longer dead\n")
+    assert result.out.endswith(f"; 1 no longer dead{', or with a child that is deleted' * (action == '--retry')}\n")
     assert shop.row(dead_jobs["send"])["state"] == "pending"
     assert shop.raw.execute("ZCARD", shop.keys.dead) == 0
 

@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from echomq.protocol.verbs import admin, lanes, repeat
+from echomq.identity.minter import mint
+from echomq.protocol.verbs import admin, flows, lanes, metrics, repeat
 
 
 def test_a_paused_queue_is_served_again_after_resume(run_cli: Any, shop: Any) -> None:
@@ -160,3 +161,14 @@ def test_a_setting_that_deletes_dead_jobs_asks_before_and_says_how_many(
 def test_a_setting_that_deletes_nothing_asks_nothing(run_cli: Any, shop: Any) -> None:
     shop.dead()
     assert run_cli("set", shop.queue, "--keep-dead", "1", "--keep-dead-for", "1h").err == ""
+
+
+@pytest.mark.parametrize("command", ["drain QUEUE --yes", "job ID --remove", "jobs QUEUE --remove --yes"])
+def test_a_parent_elsewhere_hears_of_a_deleted_child_without_a_worker(run_cli: Any, shop: Any, command: str) -> None:
+    child = flows.Node(shop.queue, mint(), b"c")
+    parent = flows.Node(f"{shop.queue}-parents", mint(), b"p", (child,))
+    shop.run(flows.add(parent))
+    assert run_cli(*command.replace("ID", child.id).replace("QUEUE", shop.queue).split()).code == 0
+    assert shop.run(metrics.state(parent.queue, parent.id)).value == "dead"
+    result = run_cli("job", parent.id, "--retry")
+    assert (result.code, f"{child.id} is a deleted child" in result.err) == (1, True)

@@ -53,11 +53,10 @@ def test_children_that_are_lost_in_another_queue(scene: Scene, other: Scene, thi
     assert found(other) == found(third) == []
 
 
-def test_a_queue_that_was_obliterated_with_the_children_in_it(scene: Scene, other: Scene) -> None:
+def test_a_queue_whose_keys_were_lost_with_the_children_in_it(scene: Scene, other: Scene) -> None:
     root = node(scene, node(other), node(other))
     add(scene, root)
-    other.run(admin.pause_queue(other.queue))
-    other.finish(admin.obliterate(other.queue))
+    other.execute("DEL", *other.execute("KEYS", f"{other.keys.base}*"))
     assert found(scene) == held(root, 2, 0)
 
 
@@ -132,9 +131,7 @@ def test_a_parent_that_is_reprocessed_after_its_dead_child_was_removed(
     GONE[how](queue_scene, child)
     deliver(other)
     assert found(scene) == []  # its second death has killed the parent again
-    scene.run(admin.reprocess_job(scene.queue, root.id))
-    assert found(scene) == held(root, 1, 0)
-    scene.run(admin.remove_job(scene.queue, root.id))
+    assert "is a deleted child" in scene.refusal(admin.reprocess_job(scene.queue, root.id)).reply
     assert found(scene) == []
 
 

@@ -54,6 +54,7 @@ class Row:
     parent_queue: str | None = None
     dedup: str | None = None
     cancel: bytes | None = None
+    deleted_child: str | None = None
 
     def fields(self) -> dict[str, bytes]:
         """The row's fields, but for the instant of a death."""
@@ -70,6 +71,7 @@ class Row:
             "parent_queue": self.parent_queue,
             "dedup": self.dedup,
             "cancel": self.cancel,
+            "deleted_child": self.deleted_child,
         }
         return {
             name: value if isinstance(value, bytes) else str(value).encode()

@@ -144,6 +144,9 @@ class AdminModel(FlowModel):
             return False
         if job_id not in self.dead:
             return "EMQSTATE not dead"
+        books, child = self.books.get(job_id), row.deleted_child
+        if books and books.left and child and child not in self.rows and not books.counted(child):
+            return f"EMQSTATE {child} is a deleted child"
         self.dead.discard(job_id)
         if row.parent and row.parent_queue:
             self.settle_entry(self.death_entry(job_id, row.last_error or b""))

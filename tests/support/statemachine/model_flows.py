@@ -145,6 +145,8 @@ class FlowModel(LaneModel):
                 books.unsuccessful[child] = reason
                 self.count_down(parent)
             return False
+        if reason in (b"removed", b"drained", b"purged"):
+            self.rows[parent].deleted_child = child
         if self.rows[parent].state != "awaiting_children":
             books.failed.setdefault(child, reason)
             return False

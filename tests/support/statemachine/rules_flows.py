@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 from hypothesis import strategies as st
@@ -12,6 +13,7 @@ from hypothesis.stateful import rule
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.errors import ServerError, StateError
+from echomq.protocol.keys import keys
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs import admin, flows
 from echomq.protocol.verbs.flows import Node, OnDeath
@@ -98,8 +100,10 @@ class FlowRules(ModelMachine):
         with suppress(StopIteration, StateError):
             for _ in range(calls):
                 call = plan.throw(answer) if isinstance(answer, ServerError) else plan.send(answer)
-                while call.verb.startswith("flow backup"):  # only a worker reads the copy, and there is none here
-                    call = plan.send(1)
+                while call.verb.startswith(("flow backup", "flow room", "flow abandon")):
+                    call = plan.send(1)  # only a worker reads the copy, and there is none here
+                if call.verb == "flow add":
+                    call = replace(call, keys=(keys(queue_of(call)).pending,))
                 queue = queue_of(call)
                 answer = self.step_on(queue, call, self.foreseen(call, self.models[queue]))
 

@@ -162,7 +162,7 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         return await self.mq.arun(job_info(await self._aqueue(), self.id, self.mq.return_value_of(self.name).value))
 
     def retry(self) -> bool:
-        """Run a dead job again. Return False if it is not dead."""
+        """Run a dead job again. Return False if it is not dead; raise `StateError` if a child of it is deleted."""
         from echomq.app.inspect.actions import retry
 
         self.mq.warn_on_a_loop("retry")

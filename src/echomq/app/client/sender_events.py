@@ -170,6 +170,7 @@ def _cancelled(call: Call[Any], reply: Reply, verdict: object) -> Iterator[Step]
 
 _STEPS: Final[dict[str, Callable[[Call[Any], Reply, Any], Iterator[Step]]]] = {
     "flow_add": _nodes,
+    "flow_add_rest": _nodes,
     "flow_build": _built_nodes,
     "cron_run": _occurrence,
     "cancel_job": _cancelled,

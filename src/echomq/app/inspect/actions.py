@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import sys
 from collections.abc import Sequence
 from dataclasses import replace
@@ -14,7 +15,10 @@ from echomq.protocol.errors import InvalidInputError, LockedError, StateError
 from echomq.protocol.replies import Rescheduling, State
 from echomq.protocol.verbs import admin, jobs
 from echomq.protocol.verbs.admin import Cancellation
+from echomq.protocol.verbs.flow_notices import deliver_outbox
 from echomq.protocol.views.queue_view import minted_ms
+
+_log: Final = logging.getLogger("echomq")
 
 Action: TypeAlias = Literal["retry", "cancel", "remove"]
 
@@ -59,29 +63,46 @@ def targets(queues: Sequence[str], query: Query, action: Action, most: int = sys
 
 def apply(action: Action, chosen: Sequence[FoundJob], reason: str = "cancelled") -> Steps[int]:
     """Act on the jobs, and return on how many it worked. Others may have got there first."""
-    return sum((yield from together(_apply(action, each, reason) for each in chosen)))
+    done = sum((yield from together(_apply(action, each, reason, alone=len(chosen) == 1) for each in chosen)))
+    if action == "remove":
+        yield from together(map(deliver_outbox, {each.queue for each in chosen}))
+    return done
 
 
-def _apply(action: Action, job: FoundJob, reason: str) -> Plan[bool]:
+def _apply(action: Action, job: FoundJob, reason: str, *, alone: bool) -> Plan[bool]:
     if action == "retry":
-        return (yield from retry(job.queue, job.id))
+        try:
+            return (yield from retry(job.queue, job.id))
+        except StateError as error:
+            if alone:
+                raise
+            _log.warning("%s", error)
+            return False
     if action == "cancel":
         return (yield admin.cancel_job(job.queue, job.id, reason=reason)) is not Cancellation.GONE
     if job.state is State.DEAD:  # spare it if somebody has retried it since
         return bool((yield admin.purge_dead(job.queue, [job.id])))
-    return (yield from remove(job.queue, job.id))
+    return (yield from _remove(job.queue, job.id))
 
 
 def retry(queue: str, job_id: str) -> Plan[bool]:
-    """Run a dead job again. Return False if it is not dead."""
+    """Run a dead job again. Return False if it is not dead; raise `StateError` if a child of it is deleted."""
     try:
         return bool((yield admin.reprocess_job(queue, job_id)))
-    except StateError:
-        return False
+    except StateError as error:
+        if error.reply.endswith("not dead"):
+            return False
+        raise
 
 
 def remove(queue: str, job_id: str) -> Plan[bool]:
-    """Delete a job. Return False if it is running or gone."""
+    """Delete a job, and tell its parent. Return False if it is running or gone."""
+    if removed := (yield from _remove(queue, job_id)):
+        yield from deliver_outbox(queue)
+    return removed
+
+
+def _remove(queue: str, job_id: str) -> Plan[bool]:
     try:
         return bool((yield admin.remove_job(queue, job_id)))
     except LockedError:

@@ -20,7 +20,7 @@ from echomq.app.times import Seconds
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import minter
 from echomq.protocol.call import Plan
-from echomq.protocol.errors import DisconnectedError, WireError
+from echomq.protocol.errors import DisconnectedError, ServerFullError, WireError
 from echomq.protocol.large_flows import interrupted_error
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs import flows
@@ -278,6 +278,10 @@ def _add_plan(root: Node) -> Plan[dict[str, Admission]]:
     for left in reversed(range(_TRIES)):
         try:
             given = yield from cast("Plan[dict[str, Admission]]", flows.add(root))
+        except ServerFullError:
+            if not (reply_lost and (yield from flows.was_added(root))):
+                raise
+            return dict.fromkeys(_ids(root), Admission.ADMITTED)  # the first try is what filled the server
         except WireError as error:
             reply_lost |= may_have_run(error)
             note = f"the flow's last job is {root.id} in {root.queue}: if that exists, the whole flow runs"
@@ -294,6 +298,12 @@ def _add_plan(root: Node) -> Plan[dict[str, Admission]]:
             # The ids are new, so whatever a repeat finds under them is its own first try.
             return dict.fromkeys(given, Admission.ADMITTED) if reply_lost else given
     raise AssertionError("unreachable")
+
+
+def _ids(node: Node) -> Iterator[str]:
+    yield node.id
+    for child in node.children:
+        yield from _ids(child)
 
 
 def _as_list(what: str, given: Iterable[T]) -> list[T]:

@@ -110,6 +110,8 @@ def read_child_results(queue: str, job_id: str) -> Plan[tuple[Results, Results]]
     """Read the results of a job's children, and the errors of those that were allowed to fail."""
     done = yield from flows.record_in_steps(queue, job_id, "processed")
     ignored = yield from flows.record_in_steps(queue, job_id, "unsuccessful")
+    if not done:  # another run of this job may have completed it long ago
+        done = yield from flows.record_in_steps(queue, job_id, "expired")
     return done, ignored
 
 

@@ -100,7 +100,8 @@ def dead(
             confirm(f"{doing} {counted(len(ids), 'dead job')} of queue {queue}{filters}?", yes=yes)
         done = steps.run(conn, actions.apply(change, ids))
     outcome = "retried" if retry else "purged"
-    left = f"; {len(ids) - done:,} no longer dead" if len(ids) > done else ""
+    why_left = "no longer dead, or with a child that is deleted" if retry else "no longer dead"
+    left = f"; {len(ids) - done:,} {why_left}" if len(ids) > done else ""
     verb = "retried" if retry else "deleted"
     report(
         {"queue": queue, "outcome": outcome, "matched": len(ids), "jobs": done},

@@ -118,7 +118,9 @@ def _retry(conn: Connector, queue: str, job_id: str, _: str | None) -> tuple[str
 
     try:
         there = conn.run(admin.reprocess_job(queue, job_id))
-    except StateError:
+    except StateError as error:
+        if not error.reply.endswith("not dead"):
+            raise NotNowError(str(error)) from None
         raise NotNowError(_wrong_state(conn, queue, job_id, "only a dead job can be retried")) from None
     if not there:
         raise _not_found(queue, job_id)
@@ -146,6 +148,7 @@ def _promote(conn: Connector, queue: str, job_id: str, _: str | None) -> tuple[s
 def _remove(conn: Connector, queue: str, job_id: str, _: str | None) -> tuple[str, str]:
     from echomq.protocol.errors import LockedError
     from echomq.protocol.verbs import admin
+    from echomq.protocol.verbs.flow_notices import deliver_outbox
 
     try:
         there = conn.run(admin.remove_job(queue, job_id))
@@ -155,6 +158,7 @@ def _remove(conn: Connector, queue: str, job_id: str, _: str | None) -> tuple[st
         ) from None
     if not there:
         raise _not_found(queue, job_id)
+    conn.run(deliver_outbox(queue))
     return "removed", f"job {job_id} is removed from queue {queue}"
 
 

@@ -139,7 +139,8 @@ def _act(conn: Connector, queue: str | None, action: Action, chosen: list[FoundJ
         where = f"queue {chosen[0].queue}" if queues == 1 else counted(queues, "queue")
         confirm(f"{doing} {counted(len(chosen), 'job')} of {where} ({states})?", yes=yes)
     done = steps.run(conn, actions.apply(action, chosen))
-    left = f"; {len(chosen) - done:,} had moved on" if len(chosen) > done else ""
+    why_left = "had moved on, or had a child that is deleted" if action == "retry" else "had moved on"
+    left = f"; {len(chosen) - done:,} {why_left}" if len(chosen) > done else ""
     report(
         {"queue": queue, "outcome": outcome, "matched": len(chosen), "jobs": done},
         f"{counted(done, 'job')} {outcome}{left}",

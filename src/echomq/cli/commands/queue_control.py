@@ -101,6 +101,7 @@ def drain(
       echomq drain mail --scheduled --yes
     """
     from echomq.protocol.verbs import admin
+    from echomq.protocol.verbs.flow_notices import deliver_outbox
     from echomq.protocol.views import queue_view
 
     require_yes(json=json, yes=yes)
@@ -110,6 +111,7 @@ def drain(
         if to_delete:
             confirm(f"Delete {counted(to_delete, 'job')} of queue {queue} permanently?", yes=yes)
         drained = conn.run(admin.drain(queue, scheduled=scheduled))
+        conn.run(deliver_outbox(queue))
     report(
         {"queue": queue, "outcome": "drained", "jobs": drained},
         f"{counted(drained, 'job')} of queue {queue} deleted",
@@ -129,7 +131,8 @@ def obliterate(
     """Delete a queue and everything in it.
 
     Deletes its jobs, lanes, schedules, settings and counts, after you type its name to confirm. The queue must be
-    paused and, unless you pass --force, have no active jobs.
+    paused and, unless you pass --force, have no active jobs. To a flow's parent in another queue, a deleted child is
+    dead.
 
     Exit codes: 0 success; 1 the queue is not paused or not idle, not confirmed, or server unreachable; 2 invalid
     arguments or no such queue.

@@ -221,3 +221,14 @@ def _outbox_batch(scene: ScenarioQueue) -> None:
     scene.expect("the answers", answers, (Completion.SIGNALLED, Completion.RETIRED))
     scene.expect("signals", other.raw("LLEN", other.keys.outbox), 1)
     _pump(other)
+
+
+@scenario("flow_cross_obliterate", "Obliterate delivers the outbox, and a deleted child is dead to a parent elsewhere.")
+def _flow_cross_obliterate(scene: ScenarioQueue) -> None:
+    for done in (True, False):
+        other, _flow, parent, (child,) = _across(scene)
+        if done:
+            finish(other, child, b"r")
+        scene.run(admin.pause_queue(other.queue))
+        scene.run(admin.obliterate(other.queue, unreachable=False))
+        scene.expect_state(parent, *(("pending", "pending") if done else ("dead", "dead")))

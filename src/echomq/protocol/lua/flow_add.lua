@@ -2,11 +2,11 @@
 -- flow add: atomically add the nodes of a flow that belong to this queue, parents first (protocol §8). A node is
 -- skipped if it has a row, a stored result or a finished parent's subkeys, or if its parent has recorded it or has
 -- finished.
--- KEYS[1] -> pending
+-- KEYS[1] -> pending; or flow:backup:<digest> with the root of a flow across queues, which accepts that copy
 -- ARGV -> five per node: id, payload, parent or '', link, children. link is fp or id, then the parent's queue when it is
 --   elsewhere; children is their number, 0 for a leaf.
 -- returns per node, in order: 1 added, 0 already there; or, without writing, EMQSTATE flow add <id> followed by: not of
---   this flow, not a parent, has other children
+--   this flow, not a parent, has other children, has no copy
 -- invariant: a waiting parent has no lane, and `:dependencies` counts its direct children. Each child either has a row
 --   that names the parent or has ended and is counted at once, so no parent waits forever.
 -- @include check_job_id
@@ -16,4 +16,11 @@ for i = 1, #ARGV, 5 do
   if refused then return refused end
 end
 check_types('pending')
-return add_flow_nodes(ARGV)
+if not string.find(KEYS[1], '}:flow:backup:', 1, true) then return add_flow_nodes(ARGV) end
+-- Beside its parts, a copy has three fields.
+if redis.call('HLEN', KEYS[1]) - 3 ~= tonumber(redis.call('HGET', KEYS[1], 'parts') or nil) then
+  return redis.error_reply('EMQSTATE flow add ' .. ARGV[1] .. ' has no copy')
+end
+local answers = add_flow_nodes(ARGV)
+if not answers.err then redis.call('PERSIST', KEYS[1]) end
+return answers

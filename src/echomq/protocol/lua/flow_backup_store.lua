@@ -1,12 +1,15 @@
 #!lua
--- flow backup store: store one part of the copy of a flow across queues (protocol §8, ours). Safe to repeat.
+-- flow backup store: store one part of the copy of a flow across queues (protocol §8, ours). The copy expires until
+-- flow_add.lua accepts it. Safe to repeat.
 -- KEYS[1] -> flow:backup
 -- ARGV[1] -> digest   ARGV[2] -> the part's number, from 1   ARGV[3] -> number of parts   ARGV[4] -> the part
--- ARGV[5] -> ms for which the flow is left to its sender
+-- ARGV[5] -> ms for which the flow is left to its sender   ARGV[6] -> ms to wait for the next part, or the root
 -- returns 1
 -- @include now
-local due = string.format('%.0f', now + tonumber(ARGV[5]))
+local due, copy = string.format('%.0f', now + tonumber(ARGV[5])), KEYS[1] .. ':' .. ARGV[1]
 redis.call('ZCARD', KEYS[1])
-redis.call('HSET', KEYS[1] .. ':' .. ARGV[1], ARGV[2], ARGV[4], 'parts', ARGV[3], 'wait_ms', ARGV[5], 'tries', 0)
+local accepted = redis.call('PTTL', copy) == -1
+redis.call('HSET', copy, ARGV[2], ARGV[4], 'parts', ARGV[3], 'wait_ms', ARGV[5], 'tries', 0)
+if not accepted then redis.call('PEXPIRE', copy, ARGV[6]) end
 redis.call('ZADD', KEYS[1], due, ARGV[1])
 return 1

@@ -1,7 +1,8 @@
 #!lua flags=allow-oom
--- flow backup take: take over the most overdue flow, for as long as its sender had it (protocol §8, ours).
+-- flow backup take: take over the most overdue flow, for as long as its sender had it (protocol §8, ours). If the flow
+-- was never accepted, its copy is deleted.
 -- KEYS[1] -> flow:backup
--- returns {digest, number of parts, how often it was taken}, with 0 parts if its copy is gone; or {} if none is overdue
+-- returns {digest, number of parts}, with 0 parts if its copy is deleted; or {} if none is overdue
 -- @include now
 -- @include best_effort
 local digest = redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', string.format('%.0f', now), 'LIMIT', 0, 1)[1]
@@ -9,7 +10,10 @@ if not digest then return {} end
 local copy = KEYS[1] .. ':' .. digest
 local fields = best_effort('HMGET', copy, 'parts', 'wait_ms') or {}
 local parts, wait = tonumber(fields[1] or nil), tonumber(fields[2] or nil)
-if not (parts and wait) then return { digest, 0, 0 } end
-local tries = redis.call('HINCRBY', copy, 'tries', 1)
+if not (parts and wait) or redis.call('PTTL', copy) ~= -1 then
+  redis.call('ZREM', KEYS[1], digest)
+  redis.call('UNLINK', copy)
+  return { digest, 0 }
+end
 redis.call('ZADD', KEYS[1], string.format('%.0f', now + wait), digest)
-return { digest, parts, tries }
+return { digest, parts }

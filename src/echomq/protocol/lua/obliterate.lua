@@ -1,9 +1,11 @@
 #!lua flags=allow-oom
 -- obliterate: delete every key reachable from a paused queue's sets and lanes, at most `budget` jobs, lanes and
--- schedules per call (protocol §7). Lane counts stay correct between calls.
+-- schedules per call (protocol §7). Lane counts stay correct between calls. A child of a parent in another queue leaves
+-- a notice of its death.
 -- KEYS[1] -> meta    KEYS[2] -> base key of the queue (any key of it)
 -- ARGV[1] -> force or ''   ARGV[2] -> budget   ARGV[3] -> hold: `meta` stays, and with it the pause; optional
--- returns 0 done, 1 more; EMQSTATE not paused; EMQSTATE active jobs present
+-- returns 0 done; 1 more; 2 more, once the outbox is delivered and the flows being added across queues are finished;
+--   EMQSTATE not paused; EMQSTATE active jobs present
 -- @include collect_garbage
 -- @include obliterate_steps
 -- @include obliterate_guard
@@ -68,6 +70,8 @@ for _, kind in ipairs(REGISTRIES) do
     end
   end
 end
+for _, digest in ipairs(redis.call('ZRANGE', base .. COPIES, 0, 99)) do redis.call('ZADD', base .. COPIES, 0, digest) end
+if redis.call('EXISTS', base .. OUTBOX, base .. COPIES) > 0 then return 2 end
 if left <= 0 then return 1 end
 for _, name in ipairs(HINTS) do redis.call('UNLINK', base .. name) end
 if ARGV[3] ~= 'hold' then redis.call('UNLINK', base .. 'meta') end

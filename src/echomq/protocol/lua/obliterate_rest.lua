@@ -14,7 +14,7 @@ collect_garbage(12)
 local refused = obliterate_guard(ARGV[1])
 if refused then return refused end
 delete_wrong_types()
-local reached = { meta = true, ring = true, paused = true, ['flow:adding'] = true }
+local reached = { meta = true, ring = true, paused = true, ['flow:adding'] = true, [OUTBOX] = true, [COPIES] = true }
 for _, names in ipairs({ PLACES, REGISTRIES, LANE_HASHES, HINTS }) do
   for _, name in ipairs(names) do reached[name] = true end
 end
@@ -35,7 +35,11 @@ local function stays(name)
   end
   local kind, rest = string.match(name, '^([^:]+):(.*)$')
   if kind == 'repeat' or kind == 'cron' or kind == 'plans' then return redis.call('ZSCORE', base .. kind, rest) end
-  if kind == 'flow' then return best_effort('HEXISTS', base .. name, 'next') == 1 end
+  if kind == 'flow' then
+    local digest = string.match(rest, '^backup:(.+)$')
+    if digest then return redis.call('ZSCORE', base .. COPIES, digest) end
+    return best_effort('HEXISTS', base .. name, 'next') == 1
+  end
   if kind == 'de' then
     local id = best_effort('GET', base .. name)
     local row = id and read_row(id, 'dedup', 'group')

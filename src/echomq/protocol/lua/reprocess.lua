@@ -4,8 +4,8 @@
 -- the key up.
 -- KEYS[1] -> row   KEYS[2] -> dead   KEYS[3] -> pending
 -- ARGV[1] -> id
--- returns 1; -1 no row; EMQSTATE not dead. A job with a lane returns to it; a parent with outstanding children waits
---   again.
+-- returns 1; -1 no row; EMQSTATE not dead; EMQSTATE <child> is a deleted child. A job with a lane returns to it; a
+--   parent with outstanding children waits again.
 -- invariant: an undelivered notice of its death is now outdated, and is removed from the outbox by value (protocol §8).
 -- @include job_place
 -- @include check_types
@@ -13,7 +13,7 @@
 -- @include tell_parent
 -- @include dedup_key_holder
 local id = ARGV[1]
-local row = read_row(id, 'state', 'group', 'parent_queue', 'parent', 'parent_policy', 'last_error', 'dedup')
+local row = read_row(id, 'state', 'group', 'parent_queue', 'parent', 'parent_policy', 'last_error', 'dedup', 'deleted_child')
 if not row then
   redis.call('ZREM', base .. 'dead', id)
   return -1
@@ -22,6 +22,12 @@ if not redis.call('ZSCORE', base .. 'dead', id) then return redis.error_reply('E
 check_types('pending')
 check_lane_types(row[2])
 local waits_for = tonumber(redis.call('GET', row_of(id) .. ':dependencies') or nil) or 0
+-- Older versions name a deleted child only in the error.
+local killer, reason = string.match(row[6] or '', '^child (%w+) failed: (%l+)$')
+local deleted = row[8] or (is_deletion(reason) and killer)
+if waits_for > 0 and deleted and redis.call('EXISTS', row_of(deleted)) == 0 and not counted(row_of(id), deleted) then
+  return redis.error_reply('EMQSTATE ' .. deleted .. ' is a deleted child')
+end
 local key = row[7]
 local taken = key and dedup_key_holder(key)
 if row[3] and row[4] then best_effort('LREM', base .. 'flow:outbox', 1, death_entry(id, row[3], row[4], policy_of(row[5]), row[6] or '')) end

@@ -9,6 +9,7 @@
 --   log lines; a list of the last; then for processed, failed and unsuccessful a list: how many, child, value ...
 -- @include now
 -- @include job_place
+-- @include values_key
 local id, cap = ARGV[1], tonumber(ARGV[2])
 local row = read_row(id, 'state', 'group')
 local state, at = 'absent', ''
@@ -40,7 +41,7 @@ local out = {
   redis.call('GET', KEYS[1] .. ':dependencies'), names, redis.call('LLEN', KEYS[1] .. ':logs'), logs,
 }
 for _, kind in ipairs({ 'processed', 'failed', 'unsuccessful' }) do
-  local key = KEYS[1] .. ':' .. kind
+  local key = kind == 'processed' and values_key(KEYS[1]) or KEYS[1] .. ':' .. kind
   local found = redis.call('HSCAN', key, 0, 'COUNT', ARGV[4])[2]
   local each = { redis.call('HLEN', key) }
   for i = 1, #found, 2 do

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from enum import StrEnum
 from typing import Final
 
+import msgspec
+
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import repeat_if_moved
-from echomq.protocol.errors import InvalidInputError
+from echomq.protocol.errors import InvalidInputError, StateError
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import as_bytes, as_done, as_flag, as_int, as_list, as_text
 from echomq.protocol.scanning import DELETE_STEP, repeat_until_empty, scan
@@ -23,6 +26,8 @@ from echomq.protocol.validation import (
     name_of,
     payload_of,
 )
+from echomq.protocol.verbs.flow_notices import deliver_outbox
+from echomq.protocol.verbs.flows import finish_interrupted
 
 __all__ = [
     "KEEP_LINES",
@@ -62,6 +67,9 @@ _RATE_TTL = script("rate_ttl")
 _CANCEL = script("cancel_job")
 _TRIM_DEAD = script("trim_dead")
 _PURGE_DEAD = script("purge_dead")
+
+_PARENTS_FIRST: Final = 2
+"""The reply of `obliterate.lua` while the queue has something that parents in other queues need."""
 
 KEEP_LINES: Final = 1_000
 """How many lines of a job's log are kept by default."""
@@ -162,6 +170,9 @@ def obliterate(queue: str, *, force: bool = False, budget: int = DELETE_STEP, un
     `budget` limits the work per call. `unreachable` also scans for keys that no set points to: parents waiting for
     children in other queues, subkeys of finished parents, stored results and orphaned deduplication keys. The pause is
     removed last, so an interrupted plan can be run again. Live workers register again with their next heartbeat.
+
+    Parents in other queues get their undelivered notices, and count each deleted child as dead. If one cannot be told,
+    this raises its server's refusal and keeps the notice.
     """
     k = keys(queue)
     use = "force" if force else ""
@@ -182,15 +193,27 @@ def obliterate(queue: str, *, force: bool = False, budget: int = DELETE_STEP, un
             if cursor == b"0":
                 break
 
+    def delete_reachable(hold: str) -> Plan[None]:
+        while more := (yield step(hold)):
+            if more == _PARENTS_FIRST:
+                yield from _see_to_parents(queue)
+
     def plan() -> Plan[None]:
         if unreachable:
-            while (yield step("hold")):
-                pass
+            yield from delete_reachable("hold")
             yield from repeat_if_moved(k.base, delete_unreachable)
-        while (yield step("")):
-            pass
+        yield from delete_reachable("")
 
     return plan()
+
+
+def _see_to_parents(queue: str) -> Plan[None]:
+    """Leave no parent in another queue waiting for what only this queue has: a notice, or a child still to be added."""
+    with suppress(StateError, msgspec.DecodeError):  # such a flow cannot be finished, and its copy is dropped
+        yield from finish_interrupted(queue)
+    if refusal := (yield from deliver_outbox(queue)):
+        refusal.add_note(f"queue {queue} is deleted in part: it keeps the notice for this parent until that is mended")
+        raise refusal
 
 
 def update_data(queue: str, job_id: str, payload: bytes | str) -> Call[bool]:
@@ -248,7 +271,10 @@ def remove_job(queue: str, job_id: str, *, dedup: str = "") -> Call[bool]:
 
 
 def reprocess_job(queue: str, job_id: str) -> Call[bool]:
-    """Requeue a dead job, resetting failures and lapses. False if it has no row; `StateError` if it is not dead."""
+    """Requeue a dead job, resetting failures and lapses. Return False if it has no row.
+
+    Raises `StateError` if it is not dead, or is a parent that would wait for a deleted child.
+    """
     k = keys(queue)
     names = (k.job(check_job(job_id)), k.dead, k.pending)
     return Call("reprocess job", names, (job_id,), as_flag, _REPROCESS, subject=job_id)

@@ -1,9 +1,9 @@
 """Flows: parents that wait for their children, in one queue or across queues (protocol §8).
 
 A flow is a tree of `Node`s. Within one queue, it is added whole or not at all: in one call, or by `large_flows`.
-Otherwise `add` works level by level, parents first. If a call fails, adding the same flow again resumes from there, and
-if nobody does, a worker finishes it from a copy (`flow_backups`). An id that belongs to another job is refused before
-any job is added, since that job would never notify the parent.
+Otherwise `add` works level by level, parents first, and a full server can refuse only the root. If a call fails, adding
+the same flow again resumes from there, and if nobody does, a worker finishes it from a copy (`flow_backups`). An id
+that belongs to another job is refused before any job is added, since that job would never notify the parent.
 """
 
 from __future__ import annotations
@@ -18,9 +18,17 @@ import msgspec
 
 from echomq.protocol import flow_backups
 from echomq.protocol.call import Arg, Call, Plan, Reply
-from echomq.protocol.errors import DisconnectedError, EchoMQError, InvalidInputError, StateError
+from echomq.protocol.errors import DisconnectedError, EchoMQError, InvalidInputError, ServerFullError, StateError
 from echomq.protocol.keys import check_queue, keys
-from echomq.protocol.large_flows import NodeArgs, add_in_steps, conflict_error, finish_accepted, interrupted_error
+from echomq.protocol.large_flows import (
+    REFUSALS,
+    UPLOAD_TRIES,
+    NodeArgs,
+    add_in_steps,
+    conflict_error,
+    finish_accepted,
+    interrupted_error,
+)
 from echomq.protocol.replies import (
     Admission,
     admissions,
@@ -32,7 +40,7 @@ from echomq.protocol.replies import (
     as_text,
     as_texts,
 )
-from echomq.protocol.scripts import script
+from echomq.protocol.scripts import Script, script
 from echomq.protocol.validation import check_job, integer, payload_of
 
 __all__ = [
@@ -64,6 +72,9 @@ _STEP_BYTES = 256 * 1024
 """The most bytes of payloads or results in one call, unless a single one is larger."""
 
 _ADD = script("flow_add")
+_ADD_REST = script("flow_add_rest")
+_ROOM = script("flow_room")
+_VALUES = script("flow_values")
 _DELIVER = script("flow_deliver")
 _RECORDED = script("flow_recorded")
 _REJECT = script("flow_reject")
@@ -164,9 +175,9 @@ def _node_args(node: Node, parent: Node | None) -> NodeArgs:
     return NodeArgs(node.id, payload_of(node.payload), parent.id if parent else "", link, len(node.children))
 
 
-def _add_call(queue: str, nodes: Sequence[_NodeAndParent]) -> Call[tuple[Admission, ...]]:
+def _add_call(how: Script, queue: str, nodes: Sequence[_NodeAndParent], copy: str = "") -> Call[tuple[Admission, ...]]:
     args = tuple(arg for placed in nodes for arg in _node_args(*placed))
-    return Call("flow add", (keys(queue).pending,), args, admissions, _ADD, subject=nodes[0][0].id)
+    return Call("flow add", (copy or keys(queue).pending,), args, admissions, how, subject=nodes[0][0].id)
 
 
 def _flags_and_unread(reply: Reply) -> tuple[list[bool], int]:
@@ -238,11 +249,11 @@ def _refuse_id_conflicts(levels: Iterable[Sequence[_NodeAndParent]]) -> Plan[Non
 
 
 def _add_batch(
-    queue: str, nodes: Sequence[_NodeAndParent], outcomes: Mapping[str, Admission]
+    how: Script, queue: str, nodes: Sequence[_NodeAndParent], outcomes: Mapping[str, Admission]
 ) -> Plan[dict[str, Admission]]:
     """Add one batch. If an id was taken meanwhile, raise a `StateError` that names the parent left waiting."""
     try:
-        verdicts = yield _add_call(queue, nodes)
+        verdicts = yield _add_call(how, queue, nodes)
     except StateError as error:
         parent = next((parent for node, parent in nodes if parent and node.id in error.reply), None)
         if parent is None or parent.id not in outcomes:
@@ -279,7 +290,7 @@ def _already_added(queue: str, nodes: Sequence[_NodeAndParent], outcomes: Mappin
 
 
 def _add_levels(levels: Sequence[Sequence[_NodeAndParent]], outcomes: dict[str, Admission]) -> Plan[None]:
-    """Add a flow level by level, so that each parent exists before its first child can end. Fills `outcomes`."""
+    """Add the levels below a root, so that each parent exists before its first child can end. Fills `outcomes`."""
     for level in levels:
         for queue in dict.fromkeys(node.queue for node, _ in level):
             for nodes in _parts(placed for placed in level if placed[0].queue == queue):
@@ -287,24 +298,47 @@ def _add_levels(levels: Sequence[Sequence[_NodeAndParent]], outcomes: dict[str, 
                 outcomes |= dict.fromkeys(known, Admission.DUPLICATE)
                 rest = [placed for placed in nodes if placed[0].id not in known]
                 if rest:
-                    outcomes |= yield from _add_batch(queue, rest, outcomes)
+                    outcomes |= yield from _add_batch(_ADD_REST, queue, rest, outcomes)
+
+
+def _accept(levels: Sequence[Sequence[_NodeAndParent]], digest: str, parts: Sequence[bytes]) -> Plan[Admission]:
+    """Store a flow's copy and add its root, if the servers of all its queues have room."""
+    root, tries = levels[0][0][0], UPLOAD_TRIES
+    for queue in dict.fromkeys(node.queue for node, _ in _flat(levels) if node.queue != root.queue):
+        yield Call("flow room", (keys(queue).pending,), (), as_int, _ROOM, subject=root.id)
+    while True:
+        yield from flow_backups.store(root.queue, root.id, digest, parts)
+        try:
+            verdicts: tuple[Admission, ...] = yield _add_call(
+                _ADD, root.queue, levels[0], flow_backups.copy_key(root.queue, digest)
+            )
+        except StateError as error:
+            # The copy vanishes if this sender stalls, or if another one finishes the same flow.
+            if not error.reply.endswith("has no copy") or not (tries := tries - 1):
+                raise
+        else:
+            return verdicts[0]
 
 
 def _add_across_queues(levels: Sequence[Sequence[_NodeAndParent]]) -> Plan[Mapping[str, Admission]]:
-    """Add a flow so that, once its root exists, the rest follows even if this process dies."""
-    root = levels[0][0][0]
-    digest = yield from flow_backups.store(root.queue, root.id, [_packed(part) for part in _parts(_flat(levels))])
-    outcomes: dict[str, Admission] = {}
+    """Add a flow so that, once its root exists, the rest follows even if this process dies or a server fills up."""
+    root, parts = levels[0][0][0], [_packed(part) for part in _parts(_flat(levels))]
+    digest = flow_backups.digest_of(parts)
     try:
-        yield from _add_levels(levels, outcomes)
+        outcomes = {root.id: (yield from _accept(levels, digest, parts))}
+    except REFUSALS as error:
+        if (yield flow_backups.abandon(root.queue, digest)) or not isinstance(error, ServerFullError):
+            raise
+        outcomes = {root.id: Admission.DUPLICATE}  # an earlier try was accepted
+    try:
+        yield from _add_levels(levels[1:], outcomes)
     except StateError:
         yield flow_backups.drop(root.queue, digest)
         raise
+    except DisconnectedError as error:
+        raise interrupted_error(root.id, error) from error
     except EchoMQError as error:
-        if outcomes and isinstance(error, DisconnectedError):
-            raise interrupted_error(root.id, error) from error
-        if outcomes:
-            error.add_note(f"flow {root.id} is added in part; a worker of queue {root.queue} adds the rest when it can")
+        error.add_note(f"flow {root.id} is added in part; a worker of queue {root.queue} adds the rest when it can")
         raise
     with suppress(EchoMQError):  # the flow is whole, and a worker drops the copy
         yield flow_backups.drop(root.queue, digest)
@@ -327,15 +361,16 @@ def _unpacked(parts: Sequence[bytes]) -> Node:
     return children[None][0]
 
 
-def _add_below(root: Node) -> Plan[bool]:
-    """Add the children that existing parents lack, but never the root, which somebody may have removed.
-
-    Returns whether the root was ever added, as far as the server knows.
-    """
+def _add_below(root: Node) -> Plan[None]:
+    """Add the children that existing parents lack, but never the root, which somebody may have removed."""
     levels = _levels(root, set())
-    (need,) = yield _recorded(root, [root.children[0].id])
     yield from _refuse_id_conflicts(levels[:1])
     yield from _add_levels(levels[1:], {root.id: Admission.DUPLICATE})
+
+
+def was_added(root: Node) -> Plan[bool]:
+    """Whether a flow's root exists or has finished."""
+    (need,) = yield _recorded(root, [root.children[0].id])
     return need is not Need.NO_PARENT
 
 
@@ -347,12 +382,12 @@ def finish_interrupted(queue: str) -> Plan[None]:
     yield from finish_accepted(queue)
     while backup := (yield from flow_backups.take(queue)):
         try:
-            is_whole = backup.parts and (yield from _add_below(_unpacked(backup.parts)))
+            if backup.parts:
+                yield from _add_below(_unpacked(backup.parts))
         except (StateError, msgspec.DecodeError):
             yield flow_backups.drop(queue, backup.digest)
             raise
-        if is_whole or backup.is_last_try:
-            yield flow_backups.drop(queue, backup.digest)
+        yield flow_backups.drop(queue, backup.digest)
 
 
 def _flat(levels: Iterable[Iterable[_NodeAndParent]]) -> Iterator[_NodeAndParent]:
@@ -377,7 +412,7 @@ def _add_flows(flows: Sequence[list[list[_NodeAndParent]]]) -> Plan[tuple[Mappin
     for queue, nodes in whole.items():
         parts = list(_parts(nodes))
         if len(parts) == 1:
-            outcomes |= yield from _add_batch(queue, nodes, {})
+            outcomes |= yield from _add_batch(_ADD, queue, nodes, {})
         else:
             outcomes |= yield from add_in_steps(queue, [[_node_args(*placed) for placed in part] for part in parts])
     for levels in spread:
@@ -404,7 +439,7 @@ def add(root: Node) -> Plan[Mapping[str, Admission]]:
 
     Before any write, raises `InvalidInputError` for no children, a repeated id or more than 8 levels, and `StateError`
     if an id belongs to another job. If such a job appears while a flow across queues is being added, a parent is left
-    waiting; the error names it and says what to do (`remove_job`).
+    waiting; the error names it and says what to do (`remove_job`). After a `ServerFullError` the call has left nothing.
     """
     return _only(add_bulk([root]))
 
@@ -426,8 +461,10 @@ def _scanned(reply: Reply) -> tuple[bytes, dict[str, bytes]]:
     return as_bytes(cursor), _by_child(items)
 
 
-def record_in_steps(queue: str, job_id: str, kind: Literal["processed", "unsuccessful"]) -> Plan[dict[str, bytes]]:
-    """Read `children_values` or `ignored_failures` in pages, which are shorter when the values are large."""
+def record_in_steps(
+    queue: str, job_id: str, kind: Literal["processed", "expired", "unsuccessful"]
+) -> Plan[dict[str, bytes]]:
+    """Read one of a parent's records of its children in pages, which are shorter when the values are large."""
     name = f"{keys(queue).job(check_job(job_id))}:{kind}"
     found: dict[str, bytes] = {}
     cursor, count = b"0", 20
@@ -441,8 +478,11 @@ def record_in_steps(queue: str, job_id: str, kind: Literal["processed", "unsucce
 
 
 def children_values(queue: str, job_id: str) -> Call[dict[str, bytes]]:
-    """The results of a parent's children that are done, by child id."""
-    return _record(queue, job_id, "processed")
+    """The results of a parent's children that are done, by child id.
+
+    Once an app's parent has completed and its own result has expired, each is `!expired`.
+    """
+    return Call("flow processed", (keys(queue).job(check_job(job_id)),), (), _by_child, _VALUES, subject=job_id)
 
 
 def failures(queue: str, job_id: str) -> Call[dict[str, bytes]]:

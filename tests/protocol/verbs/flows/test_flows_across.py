@@ -113,7 +113,7 @@ def test_a_wide_flow_is_added_in_a_few_calls(scene: Scene, other: Scene) -> None
                 answer = yield calls[-1]
 
     scene.finish(counted())
-    writes = ["flow backup"] * 3 + ["flow add"] * 4 + ["flow backup drop"]
+    writes = ["flow room"] + ["flow backup"] * 3 + ["flow add"] * 4 + ["flow backup drop"]
     assert [call.verb for call in calls] == ["flow strangers"] * 3 + writes
     assert scene.run(jobs.pending_size(other.queue)) == 250
 

@@ -38,11 +38,11 @@ def test_adding_again_after_a_death_changes_nothing(scene: Scene) -> None:
         lambda: die(scene, leaves[2]),
         lambda: scene.run(admin.remove_job(scene.queue, leaves[2].id)),
         lambda: die(scene, leaves[0]),
+        lambda: scene.run(admin.reprocess_job(scene.queue, root.id)),
         lambda: scene.run(admin.remove_job(scene.queue, leaves[0].id)),
         lambda: complete(scene, leaves[1]),
         lambda: claimed(scene),
         lambda: complete(scene, middle),
-        lambda: scene.run(admin.reprocess_job(scene.queue, root.id)),
     ):
         step()
         again_changes_nothing(scene, root)

@@ -4,22 +4,16 @@
 -- too.
 -- One answer per job, in order: 1 completed, 2 completed with a parent notice in the outbox, 0 gone, or a refusal's
 -- text. Works in batches of 1,000.
+-- @include best_effort
 -- @include check_types
 -- @include ceiling
 -- @include publish_ended
 -- @include dedup_key_free
 -- @include rare_paths
-local GUARD_MS = 86400000
--- Keep a finished parent's subkeys for a day, to guard against redelivery.
-local function expire_parent_keys(rows)
+local function has_parent_keys(rows)
   local counts = {}
   for i = 1, #rows do counts[i] = rows[i] .. ':dependencies' end
-  if redis.call('EXISTS', unpack(counts)) == 0 then return end
-  for i = 1, #rows do
-    for _, subkey in ipairs({ ':dependencies', ':processed', ':failed', ':unsuccessful' }) do
-      redis.call('PEXPIRE', rows[i] .. subkey, GUARD_MS)
-    end
-  end
+  return redis.call('EXISTS', unpack(counts)) > 0
 end
 local function complete_batch(args, first, last, answers)
   local ids, n, before = {}, 0, #answers
@@ -77,8 +71,15 @@ local function complete_batch(args, first, last, answers)
     if job[2] then rare_paths().uncount_lane_job(job[2]) end
   end
   if completed == 0 then return end
+  if has_parent_keys(rows) then
+    -- Included here so that other jobs do not create these functions.
+-- @include expire_parent_keys
+    for i = 1, n do
+      local answer = answers[before + i]
+      if answer == 1 or answer == 2 then expire_parent_keys(row_of(ids[i]), args[first + 4 * i - 1]) end
+    end
+  end
   redis.call('DEL', unpack(to_delete))
-  expire_parent_keys(rows)
   best_effort('HINCRBY', base .. 'metrics:completed', 'count', completed)
   wake_freed(freed, opened)
   publish_ended(kept)

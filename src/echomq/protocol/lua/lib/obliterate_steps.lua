@@ -4,11 +4,13 @@
 -- @include lane_counts
 -- @include delete_job
 local PLACES = { 'active', 'pending', 'schedule', 'dead', 'flow:held' }
-local REGISTRIES = { 'repeat', 'cron', 'plans', 'flow:backup' }
+local REGISTRIES = { 'repeat', 'cron', 'plans' }
 local LANE_HASHES = { 'glimit', 'gactive', 'gweight', 'lanes' }
+-- These concern parents in other queues, so the caller of the scripts empties them.
+local OUTBOX, COPIES = 'flow:outbox', 'flow:backup'
 local HINTS = {
   'ring:stale', 'ring:mended', 'lanes:jobs',
-  'wake', 'limiter', 'turn', 'workers', 'workers:info', 'flow:outbox', 'flow:rejected', 'owed', 'metrics:completed',
+  'wake', 'limiter', 'turn', 'workers', 'workers:info', 'flow:rejected', 'owed', 'metrics:completed',
   'metrics:failed', 'metrics:completed:data', 'metrics:failed:data', 'metrics:failing',
 }
 local function delete_unless_type(kind, name)
@@ -21,9 +23,13 @@ local function delete_wrong_types()
   for _, name in ipairs(LANE_HASHES) do delete_unless_type('hash', name) end
   delete_unless_type('list', 'ring')
   delete_unless_type('list', 'flow:adding')
+  delete_unless_type('list', OUTBOX)
+  delete_unless_type('list', 'flow:rejected')
+  delete_unless_type('zset', COPIES)
   delete_unless_type('set', 'paused')
 end
 local function obliterate_job(id)
-  delete_job(id)
-  redis.call('UNLINK', row_of(id) .. ':result', row_of(id) .. ':info')
+  local link = read_row(id, 'parent_queue')
+  delete_job(id, link and link[1] and 'obliterated')
+  redis.call('UNLINK', row_of(id) .. ':result', row_of(id) .. ':info', row_of(id) .. ':expired')
 end

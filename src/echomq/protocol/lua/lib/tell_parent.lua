@@ -60,6 +60,10 @@ local function child_done(parent, child, result)
   redis.call('HSET', row .. ':processed', child, result)
   count_down(parent)
 end
+-- Whether a child's death is its deletion. A notice has only its reason to tell by.
+local function is_deletion(reason)
+  return reason == 'removed' or reason == 'drained' or reason == 'purged' or reason == 'obliterated'
+end
 -- Record a child's death and return true if it killed the parent. The first death stays on record unless a later one
 -- kills the parent again.
 local function child_dead(parent, child, policy, reason)
@@ -73,6 +77,7 @@ local function child_dead(parent, child, policy, reason)
     count_down(parent)
     return false
   end
+  if is_deletion(reason) then redis.call('HSET', row, 'deleted_child', child) end
   if state ~= 'awaiting_children' then
     redis.call('HSETNX', row .. ':failed', child, reason)
     return false

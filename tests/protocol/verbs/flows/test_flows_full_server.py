@@ -1,0 +1,103 @@
+"""On a server that fills up, a flow is whole or leaves nothing (protocol §8)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+
+from echomq.protocol.call import Call, Plan
+from echomq.protocol.errors import EchoMQError, ServerFullError
+from echomq.protocol.flow_backups import index_key
+from echomq.protocol.verbs import flows, jobs
+from echomq.protocol.verbs.flows import Node
+from support.call_runner import Runner, Scene
+from support.flow_scenes import add, add_in_part, beside, finish_later, node, work_off
+from support.servers import Server
+
+
+@pytest.fixture
+def scene(start_server: Callable[..., Server]) -> Iterator[Scene]:
+    with start_server(options=("--maxmemory-policy", "noeviction")).client() as client:
+        yield Scene(Runner(client), "full")
+        client.execute("CONFIG", "SET", "maxmemory", 0)
+
+
+def limit(scene: Scene, maxmemory: int) -> None:
+    scene.execute("CONFIG", "SET", "maxmemory", maxmemory)
+
+
+def filling_up(scene: Scene, plan: Plan[Any], when: Callable[[int, Call[Any]], bool]) -> Plan[None]:
+    """Run a plan on a server that is full for the calls that `when` picks."""
+    call, number = next(plan), 0
+    try:
+        while True:
+            limit(scene, int(when(number := number + 1, call)))
+            try:
+                answer = yield call
+            except EchoMQError as error:
+                call = plan.throw(error)
+            else:
+                call = plan.send(answer)
+    except StopIteration:
+        return
+
+
+def three_levels(scene: Scene, other: Scene) -> Node:
+    return node(scene, *(node(scene, node(other)) for _ in range(110)))
+
+
+@pytest.mark.parametrize("name", ["", "other"])
+def test_wherever_the_server_fills_up_the_flow_is_whole_or_leaves_nothing(scene: Scene, name: str) -> None:
+    other, outcomes = beside(scene, name), []
+    for first in range(1, 15):
+        root = three_levels(scene, other)
+        try:
+            scene.finish(filling_up(scene, flows.add(root), lambda number, _, first=first: number >= first))
+        except ServerFullError:
+            outcomes.append("refused")
+            assert scene.dump() == {}
+        else:
+            outcomes.append("whole")
+            ran = work_off(scene, other)
+            assert (len(set(ran)), ran[-1], scene.execute("KEYS", "*:flow:*")) == (221, root.id, [])
+        scene.execute("FLUSHALL")
+    assert (outcomes[0], outcomes[-1]) == ("refused", "whole")
+
+
+def test_a_flow_is_refused_if_only_the_server_of_its_children_is_full(scene: Scene) -> None:
+    other = beside(scene, "other")
+    plan = filling_up(scene, flows.add(node(scene, node(other))), lambda _, call: other.keys.base in call.keys[0])
+    with pytest.raises(ServerFullError):
+        scene.finish(plan)
+    assert scene.dump() == {}
+
+
+@pytest.mark.parametrize("who", ["worker", "sender"])
+@pytest.mark.parametrize(("name", "calls"), [("", 6), ("other", 2)])
+def test_an_interrupted_flow_is_finished_on_the_full_server(scene: Scene, name: str, calls: int, who: str) -> None:
+    other = beside(scene, name)
+    root = three_levels(scene, other)
+    add_in_part(scene, root, calls)
+    limit(scene, 1)
+    if who == "worker":
+        finish_later(scene)
+    else:
+        add(scene, root)
+    ran = work_off(scene, other)
+    assert (len(ran), ran[-1], scene.execute("KEYS", "*:flow:*")) == (221, root.id, [])
+
+
+@pytest.mark.parametrize("stored", [1, 3])
+def test_the_copy_of_an_earlier_version_goes_at_once_if_it_has_no_root(scene: Scene, stored: int) -> None:
+    plan = flows.add(three_levels(scene, beside(scene, "other")))
+    call = next(plan)
+    while stored:
+        stored -= call.verb == "flow backup"
+        call = plan.send(scene.run(call))
+    (copy,) = scene.execute("KEYS", f"{index_key(scene.queue)}:*")
+    assert scene.execute("PERSIST", copy) == 1, "only earlier versions store it without a TTL"
+    limit(scene, 1)
+    finish_later(scene)
+    assert (scene.dump(), scene.run(jobs.pending_size(scene.queue))) == ({}, 0)
