@@ -18,6 +18,7 @@ LINES = (
     "job {}",
     "worker {}",
     "worker tasks:mq --log-level {}",
+    "worker tasks:mq --queue {}",
     "dash {}",
     "dash --password-file {}",
     "send {} job",
@@ -25,10 +26,17 @@ LINES = (
 )
 
 
-@pytest.mark.parametrize("userinfo", [":sesame", "sesame", "ada:open/'sesame\\@", "ada:open sesame"])
-def test_no_command_prints_it(run_cli: Any, userinfo: str) -> None:
+@pytest.mark.parametrize(
+    "rest", [":sesame@{}", "sesame@{}", "ada:open/'=sesame\\@@{}", "ada:open sesame@{}", "{}?password=sesame"]
+)
+def test_no_command_prints_it(run_cli: Any, rest: str) -> None:
+    url = "redis://" + rest.format("127.0.0.1:1/0")
     for line in LINES:
         for more in ((), ("--json",)):
-            result = run_cli(*(word.format(f"redis://{userinfo}@127.0.0.1:1/0") for word in line.split()), *more)
+            result = run_cli(*(word.format(url) for word in line.split()), *more)
             assert result.code == 2, line
             assert "sesame" not in result.out + result.err, line
+
+
+def test_nor_does_a_message_that_repeats_a_filter(run_cli: Any) -> None:
+    assert "redis://***@127.0.0.1:1" in run_cli("history", "--name", "redis://:sesame@127.0.0.1:1").out

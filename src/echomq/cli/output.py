@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from echomq.cli.formatting import printable
+from echomq.identity.url_passwords import without_passwords
 
 __all__ = ["clear", "document", "fields", "fits", "line", "on_terminal", "prepare", "table", "warn"]
 
@@ -44,11 +45,11 @@ def clear() -> None:
 
 
 def line(text: str) -> None:
-    print(printable(text))
+    print(printable(without_passwords(text)))
 
 
 def warn(text: str) -> None:
-    print(f"echomq: {printable(text)}", file=sys.stderr)
+    print(f"echomq: {printable(without_passwords(text))}", file=sys.stderr)
 
 
 def document(value: object) -> None:

@@ -33,6 +33,7 @@ __all__ = [
     "Url",
     "WireText",
     "Yes",
+    "check_not_url",
     "chosen_action",
     "confirm",
     "confirm_by_typing",
@@ -143,10 +144,15 @@ def queue_name(given: str | list[str] | None) -> str | list[str] | None:
     from echomq.protocol.keys import check_queue
 
     for name in [given] if isinstance(given, str) else given or ():
+        check_not_url(name)
         check_queue(name)
-        if without_passwords(name) != name:
-            raise InvalidInputError(f"{name!r:.200} is a URL, not a queue: give the server with --url")
     return given
+
+
+def check_not_url(queue: str) -> None:
+    """Refuse a URL with a password as a queue's name, which would be stored and shown."""
+    if (shown := without_passwords(queue)) != queue:
+        raise InvalidInputError(f"{shown!r:.200} is a URL, not a queue: give the server with --url")
 
 
 Queue: TypeAlias = Annotated[

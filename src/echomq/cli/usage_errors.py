@@ -19,6 +19,7 @@ __all__ = ["fail", "sentence"]
 
 _CHOICES: Final = re.compile(r"(['\"].*['\"]) is not one of ('[^']*'(?:, '[^']*')*)\.?", re.DOTALL)
 _NO_COMMAND: Final = re.compile(r"No such command '(.*?)'\.", re.DOTALL)
+_PASSWORD_OPTION: Final = re.compile(r"(?<=[?&_])password=[^&]+")
 _EXTRA: Final = re.compile(r"Got unexpected extra arguments?(?:\(s\))? \((.*)\)", re.DOTALL)
 
 
@@ -102,4 +103,6 @@ def _without_typed_passwords(sentence: str) -> str:
         if secret := word.partition("://")[2].rpartition("@")[0]:
             for quoted in (secret, repr(secret)[1:-1], repr(f'"{secret}')[2:-1]):
                 sentence = sentence.replace(f"/{quoted}@", "/***@")
+        for option in _PASSWORD_OPTION.finditer(word):
+            sentence = sentence.replace(option[0], "password=***")
     return without_passwords(sentence)

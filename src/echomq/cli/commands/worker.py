@@ -10,7 +10,7 @@ from typing import Annotated, Final
 import typer
 
 from echomq.cli.log_format import Format, Level
-from echomq.cli.shared import WireText, integer, parse_wire, seconds, size
+from echomq.cli.shared import WireText, check_not_url, integer, parse_wire, seconds, size
 from echomq.identity.errors import EchoMQError, InvalidInputError
 
 log: Final = logging.getLogger("echomq.worker")
@@ -180,6 +180,7 @@ def _queues(args: list[str]) -> dict[str, int]:
     """Parse `NAME[=WEIGHT]` values. A name that contains `=` needs an explicit weight, as in `a=1=1`."""
     out: dict[str, int] = {}
     for word in args:
+        check_not_url(word)
         name, equals, weight = word.rpartition("=")
         if not equals:
             name, weight = word, "1"
