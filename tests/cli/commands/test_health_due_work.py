@@ -91,6 +91,7 @@ def test_a_full_server_without_queues(run_cli: Any, start_server: Callable[..., 
         raw.execute("CONFIG", "SET", "maxmemory", "1")
         assert run_cli("health", "--url", server.url).code == 5
         page(mq, "The server is full.")
+        page(mq, "The server is full.", "/server")
 
 
 def test_a_full_primary_counts_only_for_its_own_queues(cluster: Any) -> None:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
 from echomq.app.inspect.steps import Steps, one, or_refusal, together
-from echomq.protocol.call import Call, Plan, Reply
+from echomq.protocol.call import Call, Plan
 from echomq.protocol.cluster_nodes import IS_CLUSTER, SLOT_RANGES, SlotRange, primaries
 from echomq.protocol.cluster_slots import slot_of
 from echomq.protocol.errors import ServerError
@@ -22,8 +22,8 @@ _MARGIN_SHARE: Final = 0.05
 
 def is_full(home: str) -> Plan[bool]:
     """Ask the server that has the key `home`."""
-    answer = yield from or_refusal(one(Call("survey memory", (), ("memory",), _is_full, command="INFO", home=home)))
-    return answer is True
+    answer = yield from or_refusal(one(Call("survey memory", (), ("memory",), parse_info, command="INFO", home=home)))
+    return not isinstance(answer, ServerError) and says_full(answer)
 
 
 def any_is_full() -> Steps[bool]:
@@ -50,8 +50,8 @@ def _slot_ranges(home: str) -> Plan[list[SlotRange]]:
         return []
 
 
-def _is_full(reply: Reply) -> bool:
-    info = parse_info(reply)
+def says_full(info: Mapping[str, str]) -> bool:
+    """Judge a server by its `INFO`."""
     most, used, uncounted = (
         int(text) if (text := info.get(name, "")).isdecimal() else 0
         for name in ("maxmemory", "used_memory", "mem_not_counted_for_evict")

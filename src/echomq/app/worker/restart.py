@@ -59,6 +59,10 @@ def call_after(seconds: float, function: Callable[[], None]) -> None:
 
 def _exit_on_signals() -> None:
     """No job is active, so a request to stop is met at once. A signal that `nohup` has turned off stays off."""
+
+    def handler(*_: object) -> None:
+        end_process()
+
     for number in _STOP_SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:
-            signal.signal(number, lambda *_: end_process())
+            signal.signal(number, handler)

@@ -64,8 +64,8 @@ def dead(
 
     Without QUEUE it lists those of all queues; --retry and --purge need one.
 
-    Jobs are listed in order of creation. The filters also apply to --retry and --purge. --error searches the first
-    4,096 bytes of each error. A job that someone else retries in the meantime is left alone.
+    Jobs are listed in order of creation. The filters also apply to --retry and --purge. A job that someone else
+    retries in the meantime is left alone.
 
     Exit codes: 0 success; 1 not confirmed, or server unreachable; 2 invalid arguments or no such queue.
 

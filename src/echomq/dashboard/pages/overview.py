@@ -111,7 +111,7 @@ def _stuck_note(visit: Visit, queue: QueueInfo) -> Html:
     if queue.problems[0] is QueueProblem.LATE:
         return page_parts.note(f"Scheduled work in {short(queue.name)} is {page_parts.duration(queue.late)} overdue.")
     if queue.problems[0] is QueueProblem.WORKERS_STUCK:
-        restart = f"{page_parts.sentence(WORKERS_STUCK)} Restart them, and give jobs that hang process=True."
+        restart = f"{page_parts.sentence(WORKERS_STUCK)} Restart them, and use process=True for jobs that hang."
         return page_parts.note(f"No job can start in {short(queue.name)}.", restart, show if queue.pending else None)
     jobs = counted(queue.pending, "job") if queue.pending and not queue.workers else "some jobs"
     age = f" The oldest has waited for {page_parts.duration(queue.oldest_age)}." if queue.oldest_age else ""

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from datetime import timedelta
 from typing import TypeAlias
 
+from echomq.app.inspect.server_memory import says_full
 from echomq.app.inspect.steps import Steps, one, or_refusal, together
 from echomq.dashboard import charts, page_parts
 from echomq.dashboard.markup import Html, html, join
@@ -41,6 +42,8 @@ def _report(visit: Visit, name: str, reading: _Reading) -> Html:
     ]
     if "err" in (info.get("aof_last_write_status"), info.get("rdb_last_bgsave_status")):
         notes.insert(0, page_parts.note("The server's last write to its disk failed.", "Its log says why."))
+    if says_full(info):
+        notes.insert(0, page_parts.note("The server is full.", "It takes no new job. Delete jobs, or raise maxmemory."))
     lead = join(notes) or html('<p class="lead">No setting was found that would lose jobs.</p>')
     rows = {row[0]: row for row in (*_facts(visit, info), *server_timing.facts(visit, home)) if row[1]}
     return lead + page_parts.table(name, {"What": "name", "Now": "", "What it means": "m soft"}, rows)
