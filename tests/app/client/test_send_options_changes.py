@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
@@ -188,6 +189,44 @@ def test_a_throttled_follower_waits_for_a_run_that_outlasts_the_window(s: Scene)
     assert s.runs() == [4]
     throttled.enqueue(5)
     assert (s.runs(9), s.runs(1)) == ([], [5])
+
+
+@pytest.mark.parametrize("old", ["waits for a retry", "is pending", "runs and fails", "was retried by hand"])
+def test_a_throttle_runs_the_newest_arguments_last_when_its_job_outlives_the_window(s: Scene, old: str) -> None:
+    throttled = s.index.throttle("k", minutes=10, replace=True)
+    first = throttled.enqueue(1)
+    running = None if old == "is pending" else s.claim()
+    if old == "waits for a retry":
+        s.fail(running)
+    elif old == "was retried by hand":
+        s.fail(running, max_attempts=1)
+        assert first.retry()
+    s.mq.clock.advance(minutes=11)
+    throttled.enqueue(2)
+    if old == "runs and fails":
+        assert s.runs() == []
+        s.fail(running)
+    assert set(s.runs(1)) == {2}
+    throttled.enqueue(3)
+    assert (s.runs(), s.runs(3_000)) == ([], [3]), "the second send began a window"
+    assert s.mq.connection().execute("KEYS", f"emq:{{{s.queue}}}:last:*") == []
+
+
+@pytest.mark.parametrize("how", ["debounce", "throttle", "throttle, after the first has ended"])
+async def test_one_key_for_two_functions_is_warned_of_once(
+    s: Scene, how: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    names = f"reindex {s.queue}", f"notify {s.queue}"
+    first, second = (getattr(s.mq.job(name=name)(lambda user: None), how[:8])("user:7", 60) for name in names)
+    for send in (first, first, s.index.options(dedup="user:7")):
+        await send.aenqueue(7)
+    if how.endswith("ended"):
+        await asyncio.to_thread(s.runs)
+    assert caplog.messages == []
+    assert all(job.duplicate for job in await s.mq.aenqueue_many([second.s(7), first.s(7), second.s(7)]))
+    (warning,) = caplog.messages
+    assert warning.startswith(f"jobs {names[0]!r} and {names[1]!r} share the {how[:8]} key 'user:7'")
+    await s.mq.aclose()
 
 
 def test_eager_mode_skips_the_waits_and_keeps_the_throttle() -> None:

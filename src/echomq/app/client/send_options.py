@@ -10,6 +10,7 @@ from typing import Final, TypedDict
 import msgspec
 
 from echomq.app.client.send_hooks import SendHook, run_send_hooks
+from echomq.app.client.shared_key_warning import warning_of_sharer
 from echomq.app.did_you_mean import check_keywords
 from echomq.app.payload.json_values import encode_value, why_not_json
 from echomq.app.payload.value_errors import full_reason
@@ -197,7 +198,7 @@ class SendOptions:
         if self.dedup is not None:
             for sent in tuple(KEYED_SENDS.values()):
                 sent[job_id] = self
-        return admit(
+        call = admit(
             queue,
             job_id,
             payload,
@@ -207,6 +208,7 @@ class SendOptions:
             lane_text=self.lane or "",
             dedup=None if self.dedup is None else self.pace or self.dedup.verb(),
         )
+        return call if self.pace is None else warning_of_sharer(call, payload, self.pace)
 
 
 _group: Final = lru_cache(maxsize=4_096)(lane_id)

@@ -40,7 +40,7 @@ local function stays(name)
     if digest then return redis.call('ZSCORE', base .. COPIES, digest) end
     return best_effort('HEXISTS', base .. name, 'next') == 1
   end
-  if kind == 'de' then
+  if kind == 'de' or kind == 'last' then
     local id = best_effort('GET', base .. name)
     local row = id and read_row(id, 'dedup', 'group')
     return row and row[1] == rest and placed(id, row[2])

@@ -29,12 +29,15 @@ if waits_for > 0 and deleted and redis.call('EXISTS', row_of(deleted)) == 0 and 
   return redis.error_reply('EMQSTATE ' .. deleted .. ' is a deleted child')
 end
 local key = row[7]
-local taken = key and dedup_key_holder(key)
+local taken, _, window
+if key then taken, _, window = dedup_key_holder(key) end
 if row[3] and row[4] then best_effort('LREM', base .. 'flow:outbox', 1, death_entry(id, row[3], row[4], policy_of(row[5]), row[6] or '')) end
 redis.call('ZREM', base .. 'dead', id)
 redis.call('HDEL', row_of(id), 'last_error', 'stalled', 'failures', 'died_ms', 'cancel')
 if taken and taken ~= id then
   redis.call('HDEL', row_of(id), 'dedup')
+elseif window then
+  redis.call('SET', base .. 'last:' .. key, id)
 elseif key and redis.call('GET', base .. 'de:' .. key) ~= id then
   redis.call('SET', base .. 'de:' .. key, id)
 end

@@ -6,11 +6,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+import msgspec
+
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.errors import EchoMQError, InvalidInputError, WireError
 from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import Admission, as_int, as_text
+from echomq.protocol.replies import Admission, as_bytes, as_int, as_text
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import check_job, group_of, integer, moment, name_of, payload_of
 
@@ -49,7 +51,8 @@ class Debounce:
 class Throttle:
     """A key that is held for `window_ms`, even after its job has ended.
 
-    With `replace`, a waiting job gets the new payload; otherwise one more job is scheduled for the window's end.
+    With `replace`, a waiting job gets the new payload, even after the window; otherwise one more job is scheduled for
+    the window's end, behind a running one.
     """
 
     key: str
@@ -94,6 +97,8 @@ def admit(
         window_ms, way = _span_and_way(dedup)
 
     def decode(reply: Reply) -> Admitted:
+        if isinstance(reply, list):
+            reply = reply[0]
         if isinstance(reply, bytes):
             return Admitted(Admission.DUPLICATE, as_text(reply))
         if as_int(reply) == 0:
@@ -118,6 +123,16 @@ def admit(
         _ENQUEUE_WITH_OPTIONS,
         subject=job_id,
     )
+
+
+def sharer_in(reply: Reply) -> str | None:
+    """The name of another function whose job held the debounce or throttle key, from the server's reply to `admit`."""
+    if not isinstance(reply, list):
+        return None
+    try:
+        return msgspec.json.decode(as_bytes(reply[1]), type=str)
+    except (msgspec.DecodeError, UnicodeDecodeError):  # the other payload only began like an envelope
+        return None
 
 
 def name_id(error: WireError, what: str, job_id: str) -> None:

@@ -47,6 +47,12 @@ local function take_dedup_key(id, payload, due, key, span, way)
   local name, replaces = base .. 'de:' .. key, way ~= 'keep' and way ~= 'throttle'
   local holder, state, window = dedup_key_holder(key)
   if holder and not replaces and (window or state ~= 'cancelling') then return holder end
+  if way == 'throttle_replace' and not state then
+    -- The last job may outlive its window. A second one beside it could run first, and the old arguments last.
+    local last, last_state = dedup_key_holder(key, 'last:')
+    if last then holder, state = last, last_state end
+    if last and not window then redis.call('SET', name, last .. ':' .. span, 'PX', span) end
+  end
   local running = state == 'active' or state == 'cancelling'
   if state and not running then
     update_waiting(holder, payload, due or now, way == 'debounce' and span, window)
@@ -65,6 +71,10 @@ local function take_dedup_key(id, payload, due, key, span, way)
     redis.call('SET', name, id .. ':' .. window, 'PX', ms_text(math.max((due or now) - now, 0) + window))
   else
     redis.call('SET', name, id, unpack(span == '0' and {} or { 'PX', span }))
+    redis.call('HSET', row_of(id), 'dedup', key)
+  end
+  if way == 'throttle_replace' then
+    redis.call('SET', base .. 'last:' .. key, id)
     redis.call('HSET', row_of(id), 'dedup', key)
   end
   if due and way ~= 'keep' then redis.call('HSET', row_of(id), 'due_ms', ms_text(due)) end

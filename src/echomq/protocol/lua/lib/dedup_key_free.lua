@@ -6,7 +6,6 @@
 -- @include dedup_follower_time
 local function free_dedup_key(id, key)
   if not key then return end
-  local name = base .. 'de:' .. key
   local follower, before, latest, schedule = unpack(read_row(id, 'follower', 'behind', 'latest', 'awaited_by') or {})
   if schedule then
     -- Included here so that other jobs do not create the function.
@@ -17,8 +16,10 @@ local function free_dedup_key(id, key)
   end
   local gives_back = before and best_effort('HGET', row_of(before), 'follower') == id
   if gives_back then redis.call('HDEL', row_of(before), 'follower') end
-  if best_effort('GET', name) == id then
-    if gives_back then redis.call('SET', name, before, 'KEEPTTL') else redis.call('DEL', name) end
+  for _, name in ipairs({ base .. 'de:' .. key, base .. 'last:' .. key }) do
+    if best_effort('GET', name) == id then
+      if gives_back then redis.call('SET', name, before, 'KEEPTTL') else redis.call('DEL', name) end
+    end
   end
   if follower or before or latest then redis.call('HDEL', row_of(id), 'follower', 'behind', 'due', 'passed', 'latest') end
   local waiting = follower and read_row(follower, 'behind', 'due')

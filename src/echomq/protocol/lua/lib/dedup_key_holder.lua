@@ -17,9 +17,10 @@ local function live_state(id)
   return row[1] or 'pending'
 end
 -- Return the holder's id and live state, or nil if the key is free. A throttle key, `<id>:<window ms>`, outlasts its
--- job: it gives the window as well, and no state once the job has ended.
-local function dedup_key_holder(key)
-  local value = redis.call('GET', base .. 'de:' .. key)
+-- job: it gives the window as well, and no state once the job has ended. With the prefix `last:`, find the newest
+-- job of a throttle with replace instead, which may outlast the window.
+local function dedup_key_holder(key, prefix)
+  local value = redis.call('GET', base .. (prefix or 'de:') .. key)
   if not value then return nil end
   local id, window = string.match(value, '^(%w+):(%d+)$')
   local state, never_ran, before = live_state(id or value)
