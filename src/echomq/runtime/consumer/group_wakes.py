@@ -1,4 +1,4 @@
-"""Waits for the wakes of many queues with one BLPOP (protocol §12.2).
+"""Waits for the wakes of several queues with one BLPOP (protocol §12.2).
 
 A BLPOP under way cannot be given another list, so a queue that starts to listen meanwhile is polled until the next one.
 All queues are polled where the BLPOP is refused: by a sharded server, or if one of the lists cannot be read.
@@ -22,6 +22,7 @@ from echomq.runtime.periodic_loop import log
 from echomq.wire import AsyncConnector
 
 POLL_S: Final = 0.02
+POLL_FEW_S: Final = 0.005
 POLL_ALL_S: Final = 0.075
 """The time between polls while the BLPOP is refused."""
 
@@ -29,6 +30,7 @@ _POLL_EACH_S: Final = 0.002
 """The least time between polls, per queue, where each takes a call of its own."""
 
 _SHORT_BLOCK_S: Final = 1
+_SHORT_BLOCK_FEW_S: Final = 0.05
 """The BLPOP timeout while some queues are left out of it."""
 
 _RETRY_S: Final = 0.5
@@ -43,10 +45,13 @@ async def next_tick(period_s: float) -> None:
 class GroupWakes:
     """Reports the wakes of `queues`, given by wake list. `block` and `poll` must each run as a task.
 
-    `on_wake(queue)` returns whether a claim follows.
+    `on_wake(queue)` returns whether a claim follows. If the queues `are_few`, one is left out of the BLPOP only after a
+    wake that it had no room for, and is then polled more often and taken back in sooner.
     """
 
-    def __init__(self, queues: dict[str, str], on_wake: Callable[[str], bool]) -> None:
+    def __init__(self, queues: dict[str, str], on_wake: Callable[[str], bool], *, are_few: bool = False) -> None:
+        self._are_few = are_few
+        self._poll_s, self._short_block_s = (POLL_FEW_S, _SHORT_BLOCK_FEW_S) if are_few else (POLL_S, _SHORT_BLOCK_S)
         self._queues = queues
         self._on_wake = on_wake
         self._wanted: set[str] = set()
@@ -77,9 +82,10 @@ class GroupWakes:
                 await self._can_block.wait()
             lists = tuple(self._next_block)
             self._blocked = frozenset(lists)
-            seconds = BLOCK_S if len(lists) == len(self._queues) else _SHORT_BLOCK_S
+            seconds = BLOCK_S if len(lists) == len(self._queues) else self._short_block_s
             try:
-                await conn.block(Call("blpop", lists, (seconds,), self._on_reply, command="BLPOP"), seconds=seconds)
+                wait = Call("blpop", lists, (str(seconds),), self._on_reply, command="BLPOP")
+                await conn.block(wait, seconds=seconds)
                 self._is_refused = False
             except EchoMQError as error:
                 was_refused, self._is_refused = self._is_refused, isinstance(error, ServerError)
@@ -95,7 +101,7 @@ class GroupWakes:
         while True:
             await self._must_poll.wait()
             least_s = _POLL_EACH_S * len(self._queues) if calls.are_separate else 0
-            await next_tick(max(POLL_ALL_S if self._is_refused else POLL_S, least_s))
+            await next_tick(max(POLL_ALL_S if self._is_refused else self._poll_s, least_s))
             if not (lists := self._wanted - self._blocked):
                 self._must_poll.clear()
                 continue
@@ -115,5 +121,5 @@ class GroupWakes:
     def _report(self, key: str) -> None:
         was_wanted = key in self._wanted
         self.forget(key)
-        if self._on_wake(self._queues[key]) and was_wanted:
+        if self._on_wake(self._queues[key]) and (was_wanted or self._are_few):
             self._next_block[key] = None  # at the end, because BLPOP serves the first list that has a wake

@@ -1,8 +1,8 @@
-"""Lets the consumers of many queues share two connections, one wait and one call per beat.
+"""Lets the consumers of several queues share two connections, one wait and one call per beat.
 
 A consumer in a group has no beats of its own. The group asks the server which queues need something and tells only
 those, so an idle queue costs the worker next to nothing. On a cluster, no call can name two queues: see
-`GroupCalls` and `ClusterWakes`.
+`GroupCalls`, `SeparateWakes` and `ClusterWakes`.
 """
 
 from __future__ import annotations
@@ -20,12 +20,13 @@ from echomq.protocol.call import Call
 from echomq.protocol.errors import ServerError
 from echomq.protocol.keys import keys
 from echomq.protocol.long_calls import MAX_ITEMS
-from echomq.protocol.many_queues import QueueNeed, check_queues
+from echomq.protocol.many_queues import QueueNeed, check_queues, take_wakes
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.runtime.consumer.cluster_wakes import ClusterWakes
 from echomq.runtime.consumer.group_calls import GroupCalls
 from echomq.runtime.consumer.group_wakes import GroupWakes, next_tick
+from echomq.runtime.consumer.separate_wakes import SeparateWakes
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 from echomq.runtime.consumer.thread_pool import SharedThreads
 from echomq.runtime.consumer.wake_listener import log_no_events, pass_wake_on
@@ -33,10 +34,11 @@ from echomq.runtime.maintenance.dead_retention import RETAIN_BEATS
 from echomq.runtime.maintenance.heartbeat import HEARTBEAT_S
 from echomq.runtime.periodic_loop import BEAT_MS, log_failed_beat
 from echomq.wire import AsyncConnector
+from echomq.wire.outage import is_outage
 from echomq.wire.subscriptions import AsyncSubscription
 
-MAX_UNGROUPED: Final = 8
-"""Up to this many queues each have their own connections, which wake them soonest on any server."""
+MAX_FEW: Final = 8
+"""For up to this many queues, a job's prompt start is worth more calls, or a connection for each where it takes one."""
 
 GROUP_SIZE: Final = 128
 """Every wake costs a new BLPOP on all lists of its group, so groups grow beyond this only at `MAX_GROUPS`."""
@@ -47,15 +49,15 @@ _EVENT_BUFFER: Final = 10_000
 
 
 def group_queues(dial: ConnectionFactory, queues: Sequence[str], worker: str, threads: int) -> dict[str, QueueGroup]:
-    """Return the group of each queue; nothing if they are few. All groups share `threads` threads."""
-    if len(queues) <= MAX_UNGROUPED:
+    """Return the group of each queue; nothing for a single queue. All groups share `threads` threads."""
+    if len(queues) == 1:
         return {}
     size = min(max(GROUP_SIZE, math.ceil(len(queues) / MAX_GROUPS)), MAX_ITEMS)
     shared = SharedThreads[ActiveJob](threads, "echomq queues")
     groups: dict[str, QueueGroup] = {}
     for start in range(0, len(queues), size):
         names = queues[start : start + size]
-        groups |= dict.fromkeys(names, QueueGroup(dial, names, worker, shared))
+        groups |= dict.fromkeys(names, QueueGroup(dial, names, worker, shared, are_few=len(queues) <= MAX_FEW))
     return groups
 
 
@@ -81,19 +83,29 @@ class GroupMember:
         self.group.wakes.forget(keys(self.queue).wake)
 
     async def close(self) -> bool:
-        """Stop listening. The group passes on any wake that still arrives."""
+        """Stop listening, and return whether to wake another worker, which then takes over the timer before its beat.
+
+        The group passes on any wake that still arrives.
+        """
         self.group.members.pop(self.queue, None)
         self.stop_listening()
-        return False
+        return self.group.are_few
 
 
 class QueueGroup:
     """What the consumers of `queues` share. The first to start opens it, and the last to stop closes it."""
 
     def __init__(
-        self, dial: ConnectionFactory, queues: Sequence[str], worker: str, threads: SharedThreads[ActiveJob]
+        self,
+        dial: ConnectionFactory,
+        queues: Sequence[str],
+        worker: str,
+        threads: SharedThreads[ActiveJob],
+        *,
+        are_few: bool = False,
     ) -> None:
         self._connections = dial
+        self.are_few = are_few
         self._name = f"{queues[0]}+{len(queues) - 1}"
         self._worker = worker
         self._slots: SharedConcurrency | None = None
@@ -102,7 +114,7 @@ class QueueGroup:
         self.threads = threads
         self.members: dict[str, GroupMember] = {}
         self._wake_lists = {keys(queue).wake: queue for queue in queues}
-        self.wakes: GroupWakes | ClusterWakes
+        self.wakes: GroupWakes | SeparateWakes | ClusterWakes
         self._conn: AsyncConnector | None = None
         self._users = 0
         self._cleanup = AsyncExitStack()
@@ -133,21 +145,40 @@ class QueueGroup:
             events = await parked.subscribe(*self._channels, buffer=_EVENT_BUFFER).__aenter__()
         except ServerError as error:
             log_no_events(self._name, error)
-        work = [*await self._open_wakes(conn, parked), self._run_beats(conn)]
+        work = [*await self._open_wakes(conn, parked, stack), self._run_beats(conn)]
         if events is not None:
             work.append(self._read_events(events))
         stack.push_async_callback(_cancel, [asyncio.create_task(each, name=f"echomq {self._name}") for each in work])
         return conn
 
-    async def _open_wakes(self, conn: AsyncConnector, parked: AsyncConnector) -> list[Coroutine[Any, Any, None]]:
+    async def _open_wakes(
+        self, conn: AsyncConnector, parked: AsyncConnector, stack: AsyncExitStack
+    ) -> list[Coroutine[Any, Any, None]]:
         """Choose how to wait for wakes, and return what must run for that."""
+        if self.are_few and not await self._can_wait_together(conn):
+            self.wakes = SeparateWakes(self._connections, self._wake_lists, self._on_wake)
+            stack.push_async_callback(self.wakes.close)
+            await self.wakes.open()
+            return []
         if conn.is_cluster:
             with suppress(ServerError):  # a user without channels has to poll
                 notices = await parked.subscribe(*self._wake_lists, buffer=_EVENT_BUFFER).__aenter__()
                 self.wakes = ClusterWakes(conn, self._wake_lists, self._on_wake)
                 return [self.wakes.listen(notices), self.wakes.keep_alive(parked)]
-        self.wakes = GroupWakes(self._wake_lists, self._on_wake)
+        self.wakes = GroupWakes(self._wake_lists, self._on_wake, are_few=self.are_few)
         return [self.wakes.block(parked), self.wakes.poll(conn)]
+
+    async def _can_wait_together(self, conn: AsyncConnector) -> bool:
+        """Return whether one call may name all the wake lists. A sharded service may pass for one server."""
+        if conn.is_cluster:
+            return False
+        try:
+            await conn.run(take_wakes(self._wake_lists))  # no wake is missed: each consumer begins with a claim
+        except ServerError as error:
+            if is_outage(error):
+                raise
+            return False
+        return True
 
     def _on_wake(self, queue: str) -> bool:
         if (member := self.members.get(queue)) is not None:
