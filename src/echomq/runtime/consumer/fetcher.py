@@ -2,6 +2,9 @@
 
 One round trip settles the finished jobs and claims their replacements. While it is under way, a second one can leave
 with the jobs finished since, so that the server and the handlers work at the same time.
+
+On a cluster, a queue whose primary does not answer is *stalled*. It leaves its share of the slots to the other queues,
+and claims again only after an answer. If a late claim brings jobs that no longer fit, they are handed back.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from echomq.runtime.consumer.due_timer import DueTimer, next_due_calls
 from echomq.runtime.consumer.reserved_slots import LongJobs
 from echomq.runtime.consumer.settlement import Settlements, Settler
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
+from echomq.runtime.consumer.stall_watch import StallWatch
 from echomq.runtime.consumer.sweeper import Sweeper
 from echomq.runtime.error_text import one_line
 from echomq.runtime.events.observers import LimitHit, Telemetry, hub
@@ -31,6 +35,7 @@ from echomq.runtime.maintenance.sweep_loop import announce_sweep, log_sweep
 from echomq.runtime.periodic_loop import error_line, log
 from echomq.wire import AsyncConnector
 from echomq.wire.connector_options import DEFAULT
+from echomq.wire.outage import is_outage
 from echomq.wire.replication import REMEMBER_IDS_MS
 
 PIPELINE_FROM: Final = 16
@@ -126,6 +131,10 @@ class Fetcher:
         """This consumer has ended or reprieved a lease, and no sweep has counted that yet."""
         self.last: Claims | None = None
         self.under_way: list[RoundTrip] = []
+        self._stall_watch: StallWatch | None = None
+        self._stalled = False
+        self.surplus = 0
+        """How many of the jobs just claimed must be handed back, because their claim had stalled."""
 
     def on_wake(self) -> None:
         self.wakes += 1
@@ -142,18 +151,21 @@ class Fetcher:
     def free(self) -> int:
         """Return how many jobs can be claimed. A finished job can be replaced in the round trip that settles it."""
         room = self._concurrency - self.used
-        return room if self._shared is None else min(room, self._shared.room(self))
+        if self._shared is None:
+            return room
+        return 0 if self._stalled else min(room, self._shared.room(self))
 
     @property
     def used(self) -> int:
         """The concurrency in use by running jobs, timed-out functions and claims under way."""
         settler = self._settler
-        return len(self._active) - len(settler.waiting) - settler.settling + self._asked + len(self._late)
+        asked = 0 if self._stalled else self._asked
+        return len(self._active) - len(settler.waiting) - settler.settling + asked + len(self._late)
 
     @property
     def wants(self) -> bool:
         """Whether the consumer would claim if the shared limit allowed it."""
-        return self.may_find_jobs and not self.suspended and self.used < self._concurrency
+        return self.may_find_jobs and not self.suspended and not self._stalled and self.used < self._concurrency
 
     @property
     def needs_wake(self) -> bool:
@@ -238,7 +250,28 @@ class Fetcher:
         self.under_way.append(trip)
         if self._shared is not None:
             self._shared.changed(self)
+            self._watch_for_stall(conn)
         return trip
+
+    def _watch_for_stall(self, conn: AsyncConnector) -> None:
+        if conn.is_cluster:
+            self._stall_watch = self._stall_watch or StallWatch(self.under_way, self._stall)
+            self._stall_watch.watch()
+
+    def _stall(self) -> None:
+        self._stalled = True
+        if self.long_jobs is not None:
+            for trip in self.under_way:
+                self.long_jobs.claim_returned(trip.long_slots)
+                trip.long_slots = 0
+        if self._shared is not None:
+            self._shared.changed(self)
+
+    def on_silence(self) -> None:
+        """The primary has not answered another call. If in line, find out now, and not with a slot in hand."""
+        if self.wants:
+            self.due_time_unknown = True
+            self.wake()
 
     def _resize_trips(self, conn: AsyncConnector) -> None:
         """Fit the size of round trips to the server, and to the kind of jobs last claimed."""
@@ -271,9 +304,16 @@ class Fetcher:
 
         Return True if something is due that promoting did not move: a schedule, or an entry that nobody can process.
         """
+        is_away = False
         try:
             return self._process_replies(trip, now, take)
+        except EchoMQError as error:
+            is_away = is_outage(error)
+            raise
         finally:
+            if self._stall_watch is not None:
+                self._stall_watch.last_took_s = now - trip.sent_at
+                self._stalled = is_away or (self._stalled and bool(self.under_way))
             if self._shared is not None:
                 self._shared.changed(self)
 
@@ -327,9 +367,11 @@ class Fetcher:
         return isinstance(promoted, int) and self._is_still_due(trip, promoted, now)
 
     def _claim_returned(self, shared: SharedConcurrency, trip: RoundTrip, claims: object) -> None:
-        shared.claim_returned(self, trip.asked, len(claims.jobs) if isinstance(claims, Claims) else 0)
+        claimed = len(claims.jobs) if isinstance(claims, Claims) else 0
+        shared.claim_returned(self, trip.asked, claimed)
         if self.long_jobs is not None:
             self.long_jobs.claim_returned(trip.long_slots)
+        self.surplus = max(claimed - shared.room(self), 0) if self._stalled else 0
 
     def _is_still_due(self, trip: RoundTrip, promoted: int, now: float) -> bool:
         timer = self.timer
@@ -411,7 +453,7 @@ class RoundTrip:
                 log.error("%s %s cannot be sent: %s", call.verb, one_line(call.subject), error_line(error))
                 self._answers.append(UnexpectedReplyError(f"{call.verb} cannot be sent: {one_line(error)}", reply=""))
 
-    def when_back(self, back: Callable[[], None]) -> None:
+    def when_back(self, back: Callable[[], object]) -> None:
         """Call `back` once the outstanding replies have arrived, but never before this method returns."""
         # Replies arrive in order unless a script had to be loaded, so search from the end.
         for answer in reversed(self._answers):
@@ -420,7 +462,7 @@ class RoundTrip:
                 return
         self.is_back = True
 
-    def _on_reply(self, back: Callable[[], None], _: object) -> None:
+    def _on_reply(self, back: Callable[[], object], _: object) -> None:
         self.when_back(back)
         if self.is_back:
             back()

@@ -20,7 +20,8 @@ class GroupCalls(Generic[T]):
     def __init__(self, conn: AsyncConnector, on_result: Callable[[Sequence[str], T | None], None]) -> None:
         self._conn = conn
         self._on_result = on_result
-        self._under_way: set[str] = set()
+        self.under_way: set[str] = set()
+        """The names whose separate calls are unanswered."""
         self._failure: BaseException | None = None
         self.are_separate = conn.is_cluster
 
@@ -34,9 +35,9 @@ class GroupCalls(Generic[T]):
             await self._run_together(build(names), names)
         if self.are_separate:
             for name in names:
-                if name not in self._under_way:
+                if name not in self.under_way:
                     self._conn.submit(build((name,)), ordered=False).add_done_callback(partial(self._on_done, name))
-                    self._under_way.add(name)
+                    self.under_way.add(name)
             failure, self._failure = self._failure, None
             if failure is not None:
                 raise failure
@@ -53,7 +54,7 @@ class GroupCalls(Generic[T]):
                 raise
 
     def _on_done(self, name: str, reply: asyncio.Future[T]) -> None:
-        self._under_way.discard(name)
+        self.under_way.discard(name)
         if reply.cancelled():
             return
         if (error := reply.exception()) is None:

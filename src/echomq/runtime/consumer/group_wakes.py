@@ -29,7 +29,7 @@ POLL_ALL_S: Final = 0.075
 _POLL_EACH_S: Final = 0.002
 """The least time between polls, per queue, where each takes a call of its own."""
 
-_SHORT_BLOCK_S: Final = 1
+_SHORT_BLOCK_S: Final = 1.0
 _SHORT_BLOCK_FEW_S: Final = 0.05
 """The BLPOP timeout while some queues are left out of it."""
 

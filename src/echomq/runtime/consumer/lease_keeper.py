@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
+from collections.abc import Iterable
 from typing import Any, Final
 
 from echomq.identity.errors import EchoMQError, InvalidInputError
@@ -22,6 +23,7 @@ from echomq.runtime.active_jobs import ActiveJob, ActiveJobs
 from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.runtime.periodic_loop import log, log_failed_beat
 from echomq.wire import Connector
+from echomq.wire.connector_options import DEFAULT
 
 MARK_S: Final = 0.25
 """The time from a claim to the first check for unmarked jobs, and between such checks."""
@@ -32,6 +34,7 @@ YOUNG_S: Final = 0.1
 _RETRY_MS: Final = 250
 """The longest pause after a failure. After an outage, other workers wait only briefly for a renewal."""
 
+_LEAST_NODE_WAIT_S: Final = 0.25
 _IDLE_S: Final = 3_600.0
 
 
@@ -149,7 +152,8 @@ class LeaseKeeper:
                 asked.append((active_jobs, covered))
         if calls and self._connector is not None:
             calls += [note for active_jobs, covered in asked for note in active_jobs.start_notes(covered)]
-            answers = self._connector.run_many(calls)[: len(asked)]  # a lost note does not matter
+            timeout = self._node_wait_s(responsive) if self._connector.is_cluster else DEFAULT
+            answers = self._connector.run_many(calls, timeout=timeout)[: len(asked)]  # a lost note does not matter
             for (active_jobs, active), answer in zip(asked, answers, strict=True):
                 if isinstance(answer, EchoMQError):
                     failure = answer
@@ -159,6 +163,10 @@ class LeaseKeeper:
             # A reconnect may reach a different server, so its features must be detected again.
             self._disconnect()
             raise failure
+
+    def _node_wait_s(self, groups: Iterable[ActiveJobs]) -> float:
+        """Return how long a primary that is away may hold up the renewals of the others."""
+        return min(max(min(each.lease_ms for each in groups) / 8_000, _LEAST_NODE_WAIT_S), self._connections.timeout)
 
     def _connect(self) -> None:
         self._connector = self._connections.connect(self.name)

@@ -72,6 +72,8 @@ class GroupMember:
     on_need: Callable[[QueueNeed], None]
     on_beat: Callable[[], None]
     """Called at each of the group's beats, for the needs that the server cannot see."""
+    on_silence: Callable[[], None]
+    """Called if the queue's primary has not answered the previous beat."""
 
     async def open(self) -> None:
         self.group.members[self.queue] = self
@@ -207,6 +209,8 @@ class QueueGroup:
             try:
                 for member in list(self.members.values()):
                     member.on_beat()
+                    if member.queue in checks.under_way:
+                        member.on_silence()
                 check = partial(self._check, heartbeat=heartbeat, retention=beats % RETAIN_BEATS == 0)
                 await checks.run(check, list(self.members))
             except Exception as error:  # noqa: BLE001  (it is logged, and the loop must survive)

@@ -1,0 +1,117 @@
+"""A primary that is dead or silent holds up only its own queues."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable
+from contextlib import asynccontextmanager
+from itertools import count, islice
+from typing import Any
+
+import pytest
+
+from echomq import EchoMQ, Worker
+from echomq.protocol.keys import keys
+from echomq.runtime import connection_factory
+from support.consumer_scene import until
+from support.deployments.cluster import ClusterServers, slot_of
+
+SLOTS = 4
+
+
+class Scene:
+    """An app with `far_queues` on the primary `far`, and the queue `near` on another. No call times out."""
+
+    def __init__(self, cluster: ClusterServers, far_queues: int = 1) -> None:
+        self.far, self.home = cluster.nodes[0], cluster.primary_of("emq")
+        self.far_queues = list(islice((name for n in count() if slot_of(name := f"far-{n}") < 5000), far_queues))
+        self.near = cluster.queue_on(self.home)
+        self.mq = EchoMQ(f"{self.home.tcp_url}?call_timeout=600", default_queue=self.near, queues=self.far_queues)
+        self.running: list[str] = []
+        self.most_running = self.ticks = 0
+        self.go = asyncio.Event()
+
+        @self.mq.job(name="hold")
+        async def hold(where: str) -> None:
+            self.running.append(where)
+            self.most_running = max(self.most_running, len(self.running))
+            try:
+                await self.go.wait()
+            finally:
+                self.running.remove(where)
+
+        @self.mq.job(name="tick")
+        async def tick() -> None:
+            self.ticks += 1
+
+        self.hold, self.tick = hold, tick
+
+    @asynccontextmanager
+    async def serving(self, **options: Any) -> AsyncGenerator[Worker, None]:
+        worker = Worker(self.mq, queues=[*self.far_queues, self.near], concurrency=SLOTS, grace=0, **options)
+        task = asyncio.ensure_future(worker.serve())
+        try:
+            yield worker
+        finally:
+            if self.far.frozen:
+                self.far.thaw()
+            worker.stop()
+            await task
+            await self.mq.aclose()
+
+
+@pytest.fixture
+def own_cluster(start_cluster: Callable[..., ClusterServers], monkeypatch: pytest.MonkeyPatch) -> ClusterServers:
+    """A cluster whose nodes a worker waits for longer than the test lasts."""
+    aconnect = connection_factory.aconnect
+    monkeypatch.setattr(connection_factory, "aconnect", lambda where, **own: aconnect(where, **own | {"timeout": 600}))
+    return start_cluster()
+
+
+async def test_a_silent_primary_s_claim_gives_up_its_slots_and_never_overfills_them(
+    own_cluster: ClusterServers,
+) -> None:
+    scene = Scene(own_cluster)
+    (far_queue,) = scene.far_queues
+    for _ in range(2 * SLOTS):
+        await scene.hold.options(queue=far_queue).aenqueue("far")
+    async with scene.serving(order="strict") as worker:
+        await until(lambda: len(scene.running) == SLOTS)
+        scene.far.freeze()
+        scene.go.set()  # so the worker claims for all its slots
+        scene.go.clear()
+        for _ in range(SLOTS):
+            await scene.hold.aenqueue("near")
+        await until(lambda: scene.running == ["near"] * SLOTS)
+        scene.far.thaw()
+        await until(lambda: worker.consumers[0].tally.released or scene.most_running > SLOTS)
+        scene.go.set()
+        await until(lambda: sum(each.tally.completed for each in worker.consumers) == 3 * SLOTS)
+    assert scene.most_running == SLOTS
+
+
+async def test_many_busy_queues_of_a_dead_primary_do_not_each_take_a_turn(own_cluster: ClusterServers) -> None:
+    scene = Scene(own_cluster, far_queues=400)
+    await scene.mq.aenqueue_many(scene.hold.options(queue=queue).s("far") for queue in scene.far_queues)
+    async with scene.serving(order="strict"):
+        await until(lambda: len(scene.running) == SLOTS)
+        scene.far.kill9()
+        scene.go.set()
+        await scene.tick.aenqueue()
+        await until(lambda: scene.ticks, seconds=45)
+
+
+async def test_leases_on_other_primaries_are_still_renewed(own_cluster: ClusterServers) -> None:
+    scene = Scene(own_cluster)
+    await scene.hold.options(queue=scene.far_queues[0]).aenqueue("far")
+    job = await scene.hold.aenqueue("near")
+
+    def lease_ends_ms() -> float:
+        return float(scene.home.execute("ZSCORE", keys(scene.near).active, job.id))
+
+    async with scene.serving(lease=6) as worker:
+        await until(lambda: len(scene.running) == 2)
+        scene.far.freeze()
+        first = lease_ends_ms()
+        await until(lambda: worker.consumers[1].tally.claimed > 1 or lease_ends_ms() > first + 2_000)
+        assert worker.consumers[1].tally.claimed == 1
