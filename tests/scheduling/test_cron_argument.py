@@ -55,7 +55,7 @@ def test_a_line_may_be_a_period_or_name_its_zone() -> None:
         ("? 9 * * *", "write *"),
         ("02:30", 'cron("30 2 * * *")'),
         ("0 0 9 ? * 2", "write the weekday's name"),
-        ("0 9 * * ? *", "six fields begin with the second"),
+        ("0 9 * * * 2090", "six fields begin with the second"),
         ("0 9 * * * /bin/backup", "no year or command"),
         ("0 9 * * fri #3", "six fields"),
         ("0 9 31W feb *", "never comes"),

@@ -157,11 +157,17 @@ def test_a_grid_does_not_drift(every: int, base: int, after: int) -> None:
     assert (slot - base) % every == 0
 
 
+@pytest.mark.parametrize("name", ["../../etc/passwd", ""])
+def test_what_resembles_no_zone_is_refused_without_a_guess(name: str) -> None:
+    with pytest.raises(InvalidInputError, match="no IANA time zone: name the largest city"):
+        zone(name)
+
+
 @pytest.mark.parametrize(
     ("name", "nearest"),
     [
         *(("Europe/Berln", "Europe/Berlin"), ("berlin", "Europe/Berlin"), ("New York", "America/New_York")),
-        *(("europe/berlin", "Europe/Berlin"), ("right/UTC", "UTC"), ("../../etc/passwd", "UTC"), ("", "UTC")),
+        *(("europe/berlin", "Europe/Berlin"), ("right/UTC", "UTC")),
     ],
 )
 def test_an_unknown_zone_is_refused_with_the_nearest(name: str, nearest: str) -> None:

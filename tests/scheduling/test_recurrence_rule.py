@@ -49,7 +49,7 @@ def test_the_next_slot_is_found_without_walking_from_the_start() -> None:
         ("FREQ=WEEKLY;BYDAY=2MO", "with FREQ=MONTHLY"),
         ("FREQ=DAILY;UNTIL=20270230", "as in 20271231"),
         ("FREQ=DAILY;COUNT=1;UNTIL=20270101", "both COUNT and UNTIL"),
-        ("FREQ=DAILY\nEXDATE:20270101", "exclude="),
+        ("FREQ=DAILY\nEXRULE:FREQ=WEEKLY", "exclude="),
         ("FREQ=DAILY;HOUR=9", "unknown part 'HOUR'"),
         ("FREQ=BIWEEKLY", "one of YEARLY"),
     ],

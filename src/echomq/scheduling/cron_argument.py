@@ -6,10 +6,11 @@ import re
 import unicodedata
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import UTC, tzinfo
+from datetime import UTC, date, tzinfo
 from typing import Final, cast
 
 from echomq.identity.errors import InvalidInputError
+from echomq.scheduling.calendar_text import CalendarRule, calendar_rule, days_off, unfolded
 from echomq.scheduling.cron_syntax import parse_new_cron
 from echomq.scheduling.next_run import SEPARATOR, CronSlots, utc_datetime
 from echomq.scheduling.recurrence_rule import is_rule, recurrence_rule
@@ -22,7 +23,7 @@ _QUOTES: Final = (
 )
 _COMMENT: Final = re.compile(r"(?:^|\s)#(?! *[1-5] *$).*", re.MULTILINE)  # "fri #3" has none
 _JOINER: Final = re.compile(r" ?([,;=/-]) ?")
-_NAMED_ZONE: Final = re.compile(r"^(?:CRON_)?TZ=(\S+) |(?<=DTSTART);TZID=([^:;]+)", re.IGNORECASE)
+_NAMED_ZONE: Final = re.compile(r"^(?:CRON_)?TZ=(\S+) ", re.IGNORECASE)
 _UTC_START: Final = re.compile(r"(DTSTART[:=][0-9T]+)Z", re.IGNORECASE)
 _UNITS_S: Final = {"ms": 0.001, "s": 1, "m": 60, "h": 3_600, "d": DAY, "w": 7 * DAY}
 _SPAN_PART: Final = re.compile(r" ?([0-9]{1,15}(?:\.[0-9]+)?) ?(ms|[smhdw])")
@@ -30,10 +31,11 @@ _SPAN_PART: Final = re.compile(r" ?([0-9]{1,15}(?:\.[0-9]+)?) ?(ms|[smhdw])")
 
 @dataclass(frozen=True, slots=True)
 class TypedLines:
-    """Tidied lines, and the zone that they or `tz=` name."""
+    """Tidied lines, the zone that they or `tz=` name, and the EXDATEs of a rule."""
 
     lines: tuple[str, ...]
     tz: str | None
+    exdates: tuple[date, ...] = ()
 
     def period_seconds(self) -> float | None:
         """Return the period of `@every 5m`, or None for other lines."""
@@ -55,30 +57,44 @@ class TypedLines:
         each = (_stored_rule(n, zone(tz), start_ms) if is_rule(n) else parse_new_cron(n) for n in self.lines)
         return SEPARATOR.join(dict.fromkeys(each))
 
+    def days_off(self, stored: str, tz: str) -> list[date]:
+        """Return the days that the EXDATEs leave out, given the stored form of the lines."""
+        if not self.exdates:
+            return []
+        if SEPARATOR in stored or not is_rule(stored):
+            raise InvalidInputError(
+                "an EXDATE belongs to one RRULE, but a schedule's days off hold for all its lines: give the rule a "
+                "schedule of its own, or name the days as exclude=[date(2026, 12, 24), ...]"
+            )
+        return days_off(recurrence_rule(stored), zone(tz), self.exdates)
+
 
 def typed_lines(given: object, tz: str | None) -> TypedLines:
     """Tidy one line or a list of them. Raises `InvalidInputError` for anything else, or for two different zones."""
     many = isinstance(given, Sequence) and not isinstance(given, (str, bytes))
     lines: list[str] = []
-    for text in cast("Sequence[object]", given if many else [given]):
-        if not isinstance(text, str):
+    exdates: list[date] = []
+    for typed in cast("Sequence[object]", given if many else [given]):
+        if not isinstance(typed, str):
             raise InvalidInputError(
-                f"a cron line must be text such as '30 2 * * *', not {type(text).__name__}: {text!r:.80}"
+                f"a cron line must be text such as '30 2 * * *', not {type(typed).__name__}: {typed!r:.80}"
             )
+        text = unfolded(typed)
         # Line breaks separate whole cron lines, but may also stand between the fields of one or the parts of a rule.
         rows = [row for row in map(tidied, text.splitlines()) if row] if "\n" in text else []
         are_lines = len(rows) > 1 and all(row.count(" ") >= 4 or row.startswith("@") for row in rows)
         for each in rows if are_lines else tidied(text).split(SEPARATOR):
-            line, named = _without_zone(each)
+            line, named, left_out = _without_zone(each)
             if named and tz and named != tz:
                 raise InvalidInputError(
                     f"cron line {text!r:.200} names the zone {named}, but its schedule has {tz}: give one zone, as tz="
                 )
             lines.append(line)
+            exdates += left_out
             tz = tz or named
     if not lines:
         raise InvalidInputError("the list of cron lines is empty: give one or more, as in ['0 9 * * mon-fri']")
-    return TypedLines(tuple(lines), tz)
+    return TypedLines(tuple(lines), tz, tuple(exdates))
 
 
 def tidied(text: str) -> str:
@@ -93,16 +109,20 @@ def tidied(text: str) -> str:
     )
 
 
-def _without_zone(line: str) -> tuple[str, str | None]:
-    if match := _NAMED_ZONE.search(line):
-        return line.replace(match[0], "", 1), (match[1] or match[2]).strip(_QUOTES)
-    line, in_utc = _UTC_START.subn(r"\1", line)
-    return line, "UTC" if in_utc else None
+def _without_zone(line: str) -> CalendarRule:
+    match = _NAMED_ZONE.match(line)
+    rule = calendar_rule(line[match.end() :] if match else line)
+    if named := (match[1].strip(_QUOTES) if match else rule.tz):
+        if rule.tz not in (None, named):
+            raise InvalidInputError(f"cron line {line!r:.200} names two zones, {named} and {rule.tz}: give one")
+        return rule._replace(tz=named)
+    line, in_utc = _UTC_START.subn(r"\1", rule.line)
+    return rule._replace(line=line, tz="UTC" if in_utc else None)
 
 
 def _stored_rule(typed: str, tz: tzinfo, start_ms: int | None) -> str:
     """Return a rule as one list of parts, with its DTSTART, and with COUNT turned into UNTIL."""
-    text = re.sub(r"DTSTART(;VALUE=DATE(-TIME)?)?:", "DTSTART=", typed.upper()).replace("RRULE:", "")
+    text = typed.upper().replace("DTSTART:", "DTSTART=").replace("RRULE:", "")
     parts = text.replace(";", " ").split()
     if start_ms is not None and "DTSTART=" not in text:
         parts.append(f"DTSTART={_rule_time(start_ms, tz)}")

@@ -20,6 +20,7 @@ from echomq.scheduling.cron_matching import (
     field_values,
     six_fields,
 )
+from echomq.scheduling.other_crons import check_meaning, refuse_eventbridge
 
 MONTHS: Final = (
     *("January", "February", "March", "April", "May", "June"),
@@ -75,14 +76,11 @@ def parse_new_cron(text: str) -> str:
 
     Schedules already registered with such a step keep running.
     """
+    refuse_eventbridge(text)
     typed = _expanded(text).upper()
     fields = [_respelled(index, field) for index, field in enumerate(six_fields(typed))]
     line = _checked(text, fields)
-    if "?" in typed and typed.count(" ") == 5 and re.search(r"(?<![#/0-9])[0-9]", typed.split()[WEEKDAY]):
-        raise InvalidInputError(
-            f"cron line {text!r:.200} looks like Quartz's, where weekday 1 is Sunday, but here 1 is Monday: "
-            "write the weekday's name, as in MON-FRI, FRI#3 or FRIL"
-        )
+    check_meaning(text, typed.split())
     for kind, field in zip(_FIELDS, fields, strict=True):
         for step in map(int, _STEP.findall(_RANGE_OF_ONE.sub("", field))):
             if step > (most := len(kind.values)):

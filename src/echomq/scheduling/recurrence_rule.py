@@ -194,6 +194,8 @@ def _parts_of(line: str) -> dict[str, str]:
         name, _, value = part.partition("=")
         if name.startswith(("EXDATE", "EXRULE")):
             raise ValueError("leaves days out: give those as exclude=[date(2026, 12, 24), ...]")
+        if name.startswith("RDATE"):
+            raise ValueError("adds single dates (RDATE): leave those out, and send a job for each with job.at(...)")
         if name not in _PARTS:
             raise ValueError(f"has the unknown part {name!r:.80}: it takes {', '.join(_PARTS)}")
         if name in parts:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import lru_cache
+from itertools import takewhile
+from operator import eq
 from typing import Final
 
 from echomq.identity.errors import InvalidInputError
@@ -67,6 +69,15 @@ def zone_name(tz: object) -> str:
     return name
 
 
+def windows_zone(name: str) -> str | None:
+    """Return the IANA name for one of Windows, such as `Pacific Standard Time`, by the Unicode CLDR's table."""
+    if _zone(name) is not None:
+        return None
+    from tzlocal.windows_tz import win_tz
+
+    return next((iana for windows, iana in win_tz.items() if windows.lower() == name.lower()), None)
+
+
 @lru_cache(maxsize=1_024)
 def offsets_of(tz: tzinfo) -> tuple[tuple[int, int], ...]:
     """Return each UTC offset that a zone has in these decades, after the instant from which it holds."""
@@ -118,8 +129,6 @@ def _offset_message(given: object, offset: timedelta) -> str:
 
 @lru_cache(maxsize=64)
 def _unknown_zone_message(name: str) -> str:
-    from difflib import get_close_matches
-
     known = {each.lower(): each for each in _known_zones()}
     if not known:
         return f"tz {name!r:.80} cannot be looked up: this machine has no time-zone data; pip install tzdata"
@@ -127,13 +136,28 @@ def _unknown_zone_message(name: str) -> str:
     if match := _OFFSET.fullmatch(word):
         offset = timedelta(hours=int(match[2]), minutes=int(match[3] or 0))
         return _offset_message(name, offset if match[1] == "+" else -offset)
+    if iana := windows_zone(name.strip()):
+        return f"tz {name!r:.80} is a name of Windows, not an IANA time zone: write {iana!r}"
     asked = word.lower().replace(" ", "_")
     near = (
         [city for city, words in _ABBREVIATIONS.items() if word in words.split()]
         or [each for key, each in known.items() if key.rsplit("/", 1)[-1] == asked.rsplit("/", 1)[-1]]
         or [city for city, clock in _city_clocks() if clock.tzname() == word]
-        # Abbreviations and offsets that look alike are hours apart.
-        or [known[key] for key in get_close_matches(asked, known, 3) if len(key) > 4 and "gmt" not in key]
+        or [each for key, each in known.items() if _is_typo(asked, key)]
     )
-    offered = ", ".join(list(dict.fromkeys(near))[:4]) or "UTC, Europe/Berlin, America/New_York and so on"
-    return f"tz {name!r:.80} is no IANA time zone; nearest: {offered}"
+    if not near:
+        return f"tz {name!r:.80} is no IANA time zone: name the largest city that has your time, as in 'Europe/Berlin'"
+    return f"tz {name!r:.80} is no IANA time zone; nearest: {', '.join(list(dict.fromkeys(near))[:4])}"
+
+
+def _is_typo(asked: str, key: str) -> bool:
+    """Whether one slip turns `asked` into a city's zone. Names that merely look alike are hours apart."""
+    if "/" not in key or key.startswith("etc/"):
+        return False
+    if "/" not in asked and len(asked) < len(key) - 1:
+        key = key.rsplit("/", 1)[1]
+    if len(asked.rsplit("/", 1)[-1]) < 4:
+        return False
+    same = len(list(takewhile(bool, map(eq, asked, key))))
+    left, right = asked[same:], key[same:]
+    return left[1:] in (right, right[1:]) or left == right[1:] or left == right[1::-1] + right[2:]

@@ -1,0 +1,106 @@
+"""Reads a repeating event as calendars export it (RFC 5545): folded lines, parameters, Windows zones and EXDATE."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable
+from datetime import date, datetime, tzinfo
+from textwrap import dedent
+from typing import Final, NamedTuple
+
+from echomq.identity.errors import InvalidInputError
+from echomq.scheduling.recurrence_rule import RecurrenceRule
+from echomq.scheduling.time_zones import windows_zone, zone
+from echomq.scheduling.wall_clock import DAY, date_of, wall_of
+
+_FOLD: Final = re.compile(
+    r"\r?\n[ \t](?![ \t]*(?:#|(?:RRULE|DTSTART|DTEND|EXDATE|FREQ|INTERVAL|COUNT|UNTIL|WKST|BY[A-Z]+) ?[:;=]))",
+    re.IGNORECASE,
+)
+"""A line that begins with a blank continues the last one, unless it is a property or a part that was only indented."""
+_PARAMETERS: Final = r'((?:;[\w-]+=(?:"[^"]*"|[^";:]*))*)'
+_START: Final = re.compile(rf"DTSTART{_PARAMETERS}:", re.IGNORECASE)
+_EXDATE: Final = re.compile(rf"EXDATE{_PARAMETERS}[:=] ?([^\s;]*)", re.IGNORECASE)
+_END: Final = re.compile(rf"(?:DTEND|DURATION){_PARAMETERS}:[^\s;]*", re.IGNORECASE)
+_TZID: Final = re.compile(r';TZID=("[^"]*"|[^;]*)', re.IGNORECASE)
+_MOMENT: Final = re.compile(r"[1-9][0-9]{7}(T[0-9]{6}Z?)?")
+_TIMING: Final = re.compile(r"(?:DTSTART|RRULE|EXDATE|EXRULE|RDATE)[:;]", re.IGNORECASE)
+
+
+class CalendarRule(NamedTuple):
+    """A rule without parameters, the zone of its start, and its EXDATEs: days, wall times or instants."""
+
+    line: str
+    tz: str | None
+    exdates: tuple[date, ...]
+
+
+def unfolded(text: str) -> str:
+    """Join the folded lines of a rule. Of a whole event or calendar, keep only the lines that say when it repeats."""
+    text = dedent(text.removeprefix("\N{BYTE ORDER MARK}").replace("\r\n", "\n"))
+    if "BEGIN:VEVENT" not in text.upper():
+        return _FOLD.sub("", text) if "FREQ" in _FOLD.sub("", text).upper() else text
+    # The calendar's VTIMEZONE has rules of its own.
+    _, *events = re.split(r"(?im)^BEGIN:VEVENT\s*$", re.sub(r"\n[ \t]", "", text))
+    if len(events) != 1:
+        raise InvalidInputError(
+            f"the calendar has {len(events)} events, counting each moved occurrence: give one, from BEGIN:VEVENT to "
+            "END:VEVENT, with no line indented more than the first unless it continues the one before"
+        )
+    lines = [line for line in re.split(r"(?im)^END:VEVENT", events[0])[0].split("\n") if _TIMING.match(line)]
+    if not any(line.upper().startswith("RRULE") for line in lines):
+        raise InvalidInputError("the event has no RRULE, so it does not repeat: for a single run use job.at(...)")
+    return "\n".join(lines)
+
+
+def calendar_rule(line: str) -> CalendarRule:
+    """Take the zone and the EXDATEs out of a rule that stands on one line."""
+    exdates = [_moment(text, _zone_in(match[1])) for match in _EXDATE.finditer(line) for text in match[2].split(",")]
+    line = _END.sub("", _EXDATE.sub("", line))
+    start = _START.search(line)
+    return CalendarRule(_START.sub("DTSTART:", line), start and _zone_in(start[1]), tuple(exdates))
+
+
+def _zone_in(parameters: str) -> str | None:
+    if (match := _TZID.search(parameters)) is None:
+        return None
+    name = match[1].strip("\"'")
+    return windows_zone(name) or name
+
+
+def _moment(text: str, tz: str | None) -> date:
+    text = text.upper()
+    try:
+        if not _MOMENT.fullmatch(text):
+            raise ValueError
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        raise InvalidInputError(
+            f"RRULE has {text!r:.80} as an EXDATE: a day or a time, as in 20271224 or 20271224T090000"
+        ) from None
+    if "T" not in text:
+        return moment.date()
+    return moment.replace(tzinfo=zone(tz)) if tz and not moment.tzinfo else moment
+
+
+def days_off(rule: RecurrenceRule, tz: tzinfo, exdates: Iterable[date]) -> list[date]:
+    """Return the days that the EXDATEs leave out. As in a calendar, one that names no occurrence does nothing."""
+    days: list[date] = []
+    named = defaultdict[int, set[int]](set)
+    for each in exdates:
+        if isinstance(each, datetime):
+            day, second = divmod(wall_of((each.astimezone(tz) if each.tzinfo else each).replace(tzinfo=None)), DAY)
+            named[day].add(second)
+        else:
+            days.append(each)
+    for day, seconds in named.items():
+        if times := set(rule.times_on(day)):
+            if times <= seconds:
+                days.append(date_of(day))
+            elif times & seconds:
+                raise InvalidInputError(
+                    f"an EXDATE leaves out only some of the {len(times)} runs of {date_of(day)}, but a schedule can "
+                    "only leave out a whole day: name each of them, or remove that EXDATE"
+                )
+    return days

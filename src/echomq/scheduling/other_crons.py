@@ -1,0 +1,52 @@
+"""Knows the lines that mean something else in EventBridge, Quartz or Spring, and says what to write here."""
+
+from __future__ import annotations
+
+import logging
+import re
+from typing import Final
+
+from echomq.identity.errors import InvalidInputError
+
+_log: Final = logging.getLogger("echomq")
+
+_FROM_SUNDAY: Final = ("SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT")
+_WEEKDAY_NUMBER: Final = re.compile(r"(?<![#/0-9])[0-9]+")
+_WEEKS: Final = {"1-7": 1, "8-14": 2, "15-21": 3, "22-28": 4}
+_USE_NAMES: Final = "write the weekday's name, as in MON-FRI, FRI#3 or FRIL"
+
+
+def refuse_eventbridge(text: str) -> None:
+    """Refuse six fields that end with the year. They always have a `?`, at a place where ours cannot."""
+    fields = re.sub(r"^CRON\((.*)\)$", r"\1", text.strip().upper()).split()
+    if len(fields) != 6 or "?" not in (fields[2], fields[4]):
+        return
+    *times, weekday, year = ("*" if field == "?" else field for field in fields)
+    weekday = "SAT" if weekday == "L" else _WEEKDAY_NUMBER.sub(_named_from_sunday, weekday)
+    years = "" if year == "*" else f", and limit it to {year:.40} with start= and end="
+    raise InvalidInputError(
+        f"cron line {text!r:.200} looks like Amazon EventBridge's, which begins with the minute, ends with the year "
+        f"and counts weekdays from Sunday: write {' '.join([*times, weekday])!r:.200}{years}"
+    )
+
+
+def _named_from_sunday(number: re.Match[str]) -> str:
+    return _FROM_SUNDAY[int(number[0]) - 1] if number[0] in tuple("1234567") else number[0]
+
+
+def check_meaning(text: str, fields: list[str]) -> None:
+    """Refuse or warn of a valid line that was probably written for another cron. `fields` are in capitals."""
+    day, _, weekday = fields[-3:]
+    if "?" in fields and _WEEKDAY_NUMBER.search(weekday):
+        other = "Quartz" if len(fields) == 6 else "EventBridge"
+        doubt = f"cron line {text!r:.200} looks like {other}'s, where weekday 1 is Sunday, but here 1 is Monday"
+        if len(fields) == 6:
+            raise InvalidInputError(f"{doubt}: {_USE_NAMES}")
+        _log.warning("%s: %s", doubt, _USE_NAMES)
+    if day in _WEEKS and re.fullmatch(r"[A-Z]{3,}|[0-7]", weekday):
+        name = _FROM_SUNDAY[int(weekday) % 7] if weekday.isdigit() else weekday[:3]
+        _log.warning(
+            "cron line %r runs on each of the days %s and also on every %s: for only the %s among those days, write * "
+            "as the day and %s#%d as the weekday",
+            *(text, day, name, name, name.lower(), _WEEKS[day]),
+        )

@@ -1,0 +1,55 @@
+"""What is said of another cron's line leads to the times that it has there."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from echomq import Cron, InvalidInputError
+from echomq.scheduling.cron_syntax import parse_new_cron
+from support.subprocesses import cli
+
+
+@pytest.mark.parametrize(
+    ("theirs", "ours"),
+    [
+        ("0 9 * * ? *", "0 9 * * *"),
+        ("cron(0 9 ? * 2-6 *)", "0 9 * * mon-fri"),
+        ("0/15 8-17 ? * 1,7 *", "*/15 8-17 * * sat,sun"),
+        ("15 10 ? * 6L 2090-2091", "15 10 * * friL"),
+        ("0 8 ? * 3#2 *", "0 8 * * tue#2"),
+        ("0 8 ? * 2/2 *", "0 8 * * mon,wed,fri"),
+        ("0 8 ? * L *", "0 8 * * sat"),
+        ("0 18 L * ? *", "0 18 L * *"),
+    ],
+)
+def test_the_error_gives_the_line_for_one_of_eventbridge(theirs: str, ours: str) -> None:
+    with pytest.raises(InvalidInputError, match="EventBridge") as refusal:
+        Cron(theirs)
+    advice = re.search("write '(.*)'", str(refusal.value))
+    assert advice
+    assert Cron(advice[1]).preview(40) == Cron(ours).preview(40)
+    assert ("start= and end=" in str(refusal.value)) is ("2090" in theirs)
+
+
+@pytest.mark.parametrize(
+    ("line", "warning"),
+    [
+        ("0 9 ? * 2-6", "here 1 is Monday"),
+        ("0 0 9 1-7 * MON", "mon#1"),
+        ("0 9 15-21 * 5", "fri#3"),
+        ("0 9 ? * MON-FRI", ""),
+        ("0 9 ? * FRI#3", ""),
+        ("0 9 1-7 * *", ""),
+    ],
+)
+def test_a_doubtful_line_is_taken_with_a_warning(line: str, warning: str, caplog: pytest.LogCaptureFixture) -> None:
+    parse_new_cron.cache_clear()
+    parse_new_cron(line)
+    assert [warning in each for each in caplog.messages] == [True] * bool(warning)
+
+
+def test_the_terminal_shows_the_warning() -> None:
+    done = cli("cron", "0 0 9 1-7 * MON")
+    assert (done.returncode, "mon#1" in done.stderr) == (0, True)
