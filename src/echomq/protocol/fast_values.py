@@ -6,6 +6,7 @@ from abc import ABCMeta
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import Field
 from functools import cache
+from types import SimpleNamespace
 from typing import Any, ClassVar, Self, cast
 
 import msgspec
@@ -42,6 +43,19 @@ class Record(msgspec.Struct, frozen=True):
     """A struct that also works with `dataclasses.replace`, `fields`, `asdict` and `astuple`."""
 
     __dataclass_fields__: ClassVar[dict[str, Field[Any]]] = cast("dict[str, Field[Any]]", _DataclassFields())
+    # Whoever finds the fields reads these too. With `repr=False`, `pprint` leaves the record to its own `__repr__`.
+    __dataclass_params__: ClassVar[object] = SimpleNamespace(
+        init=True,
+        repr=False,
+        eq=True,
+        order=False,
+        unsafe_hash=False,
+        frozen=True,
+        match_args=True,
+        kw_only=False,
+        slots=True,
+        weakref_slot=False,
+    )
 
 
 class TupleRecord(Record, frozen=True, order=True):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import math
 from datetime import timedelta
+from pprint import pformat
 
 import pytest
 
@@ -65,3 +66,8 @@ def test_a_backoff_takes_timedeltas_or_a_list_of_seconds() -> None:
     options = EchoMQ(prefix="").job(name="work", backoff=[0.5, second, 60])(lambda: None).defaults
     assert [delay_ms(options.backoff, n) for n in (1, 2, 3, 9)] == [500, 1_000, 60_000, 60_000]
     assert (options.max_attempts, options.queue) == (4, "default")
+
+
+def test_a_handle_can_be_pretty_printed(mq: EchoMQ) -> None:
+    job = mq.job(name="work")(lambda: None).enqueue()
+    assert pformat({"job": [job]}, width=20) == f"{{'job': [{job!r}]}}"

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Coroutine
-from types import SimpleNamespace
-from typing import Any, Final, Never, NoReturn, get_args, get_origin, get_type_hints
+from typing import Any, Final, Never, NoReturn, get_args, get_origin
 
 import msgspec
 
 from echomq.app.errors import ResultError
+from echomq.app.payload.annotations import annotation_of
 from echomq.app.payload.json_values import encode_value, has_nan, why_changed_by_json, why_not_json
 from echomq.app.payload.signature import Parameter
 from echomq.app.payload.user_codecs import Codecs
@@ -137,15 +137,7 @@ def _parameter(function: Callable[..., object]) -> Parameter:
 
 
 def _annotation(function: Callable[..., object]) -> Any:
-    import inspect
-
-    inner = inspect.unwrap(function)
-    raw = getattr(inner, "__annotations__", {}).get("return", Any)
-    found: Any = get_type_hints(
-        SimpleNamespace(__annotations__={"return": raw}),
-        globalns=getattr(inner, "__globals__", {}),
-        include_extras=True,
-    )["return"]
+    found = annotation_of(function, "return", default=Any)
     if get_origin(found) in (Awaitable, Coroutine):
         found = get_args(found)[-1]
     return Any if found in (Never, NoReturn) else found

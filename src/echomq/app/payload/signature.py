@@ -12,13 +12,13 @@ import re
 import sys
 from collections.abc import Callable, Container, Iterable, Iterator, Sized
 from functools import partial
-from types import SimpleNamespace
-from typing import Any, Final, get_type_hints
+from typing import Any, Final
 
 import msgspec
 
 from echomq.app.errors import EnvelopeError, JobDefinitionError, SerializationError
 from echomq.app.payload.adapted_types import Adapted, uncarried_class
+from echomq.app.payload.annotations import annotation_of
 from echomq.app.payload.depends import injected, signature_of
 from echomq.app.payload.json_values import (
     EMPTY,
@@ -317,21 +317,8 @@ def _parameter(job: str, function: Callable[..., object], declared: inspect.Para
 
 def _hint(job: str, function: Callable[..., object], name: str) -> Any:
     """Resolve the annotation of one parameter."""
-    inner = inspect.unwrap(function)
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format, get_annotations
-
-        raw = dict(get_annotations(inner, format=Format.FORWARDREF))
-    else:
-        raw = dict(getattr(inner, "__annotations__", {}))
-    if name not in raw:
-        return _EMPTY
     try:
-        return get_type_hints(
-            SimpleNamespace(__annotations__={name: raw[name]}),
-            globalns=getattr(inner, "__globals__", {}),
-            include_extras=True,
-        )[name]
+        return annotation_of(function, name, default=_EMPTY)
     except Exception as error:
         raise _unresolved(job, error) from error
 
