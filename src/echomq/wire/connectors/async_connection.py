@@ -17,6 +17,7 @@ from echomq.wire.handshake import AskPassword, Handshake, Outcome, SendCommands,
 from echomq.wire.pipeline import PendingCall, Pipeline, lost, refusal, unreadable
 from echomq.wire.replication import ReplicatedPipeline
 from echomq.wire.resp import ErrorReply, pack
+from echomq.wire.retryable_errors import only_reads
 from echomq.wire.server_choice import primary_finder
 from echomq.wire.sockets import certificate_names, record_accepted, tune
 from echomq.wire.url import Target
@@ -57,6 +58,7 @@ class AsyncConnection(asyncio.Protocol):
         self.target = target
         self.pipeline: Pipeline[asyncio.Future[Any]] = Pipeline()
         self.unsent: deque[AsyncCall] = deque()
+        self._is_greeted = False
         self._heard_at = 0.0
         self._unwritten = 0
         self.paused = False
@@ -136,6 +138,7 @@ class AsyncConnection(asyncio.Protocol):
                     step = steps.send([])
         except StopIteration as stop:
             self.pipeline.apply_terms(stop.value)
+            self._is_greeted = True
 
     async def _exchange(self, calls: Sequence[Call[Reply]], seconds: float) -> list[Outcome]:
         if self.ended:
@@ -221,7 +224,7 @@ class AsyncConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         if self._transport is None:  # a TLS handshake has failed, which `_open` is told
             return
-        self._end(str(exc) if exc is not None else "the server closed it")
+        self._end(str(exc) if exc is not None else "the server closed it", repeat_reads=self._is_greeted)
         if not self.gone.done():
             self.gone.set_result(None)
 
@@ -241,13 +244,17 @@ class AsyncConnection(asyncio.Protocol):
         with suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(lambda: None if self.ended else self.drop(reason))
 
-    def _end(self, reason: str) -> None:
+    def _end(self, reason: str, *, repeat_reads: bool = False) -> None:
         if self.ended:
             return
         self.ended = reason
         for entry in (*self.pipeline.held(), *self.pipeline.sent):
             future = entry.waiter
-            if future is not None and not future.done():
+            if future is None or future.done():
+                continue
+            if repeat_reads and only_reads(entry.call) and not hasattr(entry, "tries_until"):  # only once
+                self.unsent.append(entry)
+            else:
                 future.set_exception(lost(entry.call, self.target.address, reason))
         self.pipeline.sent.clear()
         self.unsent.extend(self.pipeline.to_resend)

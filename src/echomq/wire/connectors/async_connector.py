@@ -36,7 +36,8 @@ class AsyncConnector:
     connect checks the server's version fence (protocol §11), and a task renews the id node lease (§1).
 
     It reconnects automatically after a lost connection, in a new event loop and in a forked child. A call that had been
-    written when the connection died fails with `DisconnectedError(sent=True)` and is never repeated.
+    written when the connection died fails with `DisconnectedError(sent=True)` and is never repeated, unless it only
+    reads. A connection that has been idle for some seconds is pinged before it is used.
 
     A call that surely did not run is sent again, within `timeout` or `patience`: to the same server if that is loading
     or busy, and on a new connection if it has become a replica. Connectors that share a `reachability` count their

@@ -2,8 +2,8 @@
 
 Invariants:
 
-* A call is written only once, unless the server reports that it did not run.
-* A call that had been written when the connection died fails with `DisconnectedError(sent=True)`.
+* A call is written only once, unless the server reports that it did not run, or it only reads.
+* Any other call that had been written when the connection died fails with `DisconnectedError(sent=True)`.
 * A call that did not run waits for the server as long as `Outage.wait_s` allows, and for at least one connect.
 * Cancelling a caller never causes its reply to go to another caller.
 """
@@ -38,6 +38,7 @@ from echomq.wire.handshake import PERMANENT_ERRORS, ClusterFoundError, handshake
 from echomq.wire.outage import Outage, Reachability
 from echomq.wire.pipeline import PendingCall, refusal
 from echomq.wire.resp import pack, raw
+from echomq.wire.retryable_errors import IDLE_S
 from echomq.wire.server_choice import Source, may_block, prepared
 from echomq.wire.subscriptions import ChannelMap, MessageBuffer
 from echomq.wire.url import Target
@@ -85,6 +86,7 @@ class Reconnector:
         self._primary_only = options.primary_only
         self._pause: asyncio.TimerHandle | None = None
         self._keepalive: asyncio.TimerHandle | None = None
+        self._pinging = False
         self._suspect: AsyncCall | None = None
         self._connect_at = 0.0
         self._source = source
@@ -157,8 +159,28 @@ class Reconnector:
             self._reopen_if_needed()
         elif connection.pipeline.primary.replaced and not connection.pipeline.sent:
             connection.drop("the address has a new primary")
+        elif self._pinging:
+            return
+        elif connection.silent_s() > IDLE_S and 0 < len(self._unsent) == len(self._calls()):
+            self._ping_first(connection)
         elif not connection.paused:
             connection.write(self._unsent)
+
+    def _ping_first(self, connection: AsyncConnection) -> None:
+        """Hold the calls back until a long idle connection has answered, or has been replaced."""
+        call, seconds = connection.pipeline.keepalive, min(self._options.connect_s, self._options.call_timeout)
+        answered: asyncio.Future[None] = self._loop.create_future()
+        answered.add_done_callback(self._pinged)
+        self._pinging = True
+        ping = PendingCall(call, answered, pack(call), seconds, self._loop.time() + seconds)
+        if ping.deadline < self._timer_at:
+            self._set_timer(ping.deadline)
+        connection.write(deque([ping]))
+
+    def _pinged(self, answered: asyncio.Future[None]) -> None:
+        answered.exception()  # a lost connection has been dealt with, and a refusal is an answer too
+        self._pinging = False
+        self.flush()
 
     def cancel_blocking_call(self, future: object) -> None:
         """Drop the connection if the cancelled `future` is the only call it is waiting for."""

@@ -1,0 +1,63 @@
+"""On a connection that something on the way has forgotten, reads are repeated and writes follow a ping."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+
+from echomq import jobs, metrics
+from echomq.errors import DisconnectedError
+from echomq.identity import mint
+from echomq.wire import aconnect, connect
+from echomq.wire.connectors import async_reconnect, blocking_connection
+from support.own_scripts import count
+from support.proxy import Proxy
+from support.servers import Server
+
+pytestmark = pytest.mark.parametrize("kind", ["blocking", "awaited"])
+
+
+@asynccontextmanager
+async def running(kind: str, url: str, **options: Any) -> AsyncGenerator[Callable[[Any], Awaitable[Any]]]:
+    if kind == "awaited":
+        async with aconnect(url, lease_node=False, **options) as awaited:
+            yield awaited.run
+    else:
+        with connect(url, lease_node=False, **options) as blocking:
+            yield lambda call: asyncio.to_thread(blocking.run, call)
+
+
+async def test_a_read_is_repeated_once_and_a_write_is_not(server: Server, queue: str, kind: str) -> None:
+    with Proxy(server) as proxy:
+        async with running(kind, proxy.url) as run:
+            job_id = mint()
+            await run(jobs.enqueue(queue, job_id, b"payload"))
+            for read in (metrics.counts(queue), metrics.row(queue, job_id)):
+                answer = await run(read)
+                proxy.lose_next_reply()
+                assert await run(read) == answer
+            assert await run(count(queue)) == 1
+            proxy.lose_next_reply()
+            with pytest.raises(DisconnectedError) as lost:
+                await run(count(queue))
+            assert lost.value.sent
+            assert await run(count(queue)) == 3
+
+
+@pytest.mark.parametrize("forgotten", [False, True])
+async def test_a_write_after_a_long_rest_runs_once(
+    server: Server, queue: str, kind: str, forgotten: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in (async_reconnect, blocking_connection):
+        monkeypatch.setattr(module, "IDLE_S", 0.1)
+    with Proxy(server) as proxy:
+        async with running(kind, proxy.url, connect_timeout=1, patience=30) as run:
+            assert await run(count(queue)) == 1
+            if forgotten:
+                proxy.forget()
+            await asyncio.sleep(0.15)  # the rest is what is tested; a longer one does as well
+            assert sorted(await asyncio.gather(run(count(queue)), run(count(queue)))) == [2, 3]
