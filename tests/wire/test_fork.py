@@ -82,6 +82,11 @@ def test_a_fork_beside_an_async_connector(server: Server, queue: str) -> None:
     run_program(server, queue, "awaited")
 
 
+@pytest.mark.parametrize("kind", ["blocking", "awaited"])
+def test_a_fork_that_runs_no_hooks(server: Server, queue: str, kind: str) -> None:
+    run_program(server, queue, kind, "import ctypes, os; os.fork = ctypes.PyDLL(None).fork\n")
+
+
 def test_a_fork_beside_an_async_connector_on_uvloop(server: Server, queue: str) -> None:
     run_program(server, queue, "awaited", UVLOOP)
 

@@ -90,6 +90,42 @@ def test_under_gevent_sends_and_waits_work_and_a_worker_names_the_way() -> None:
     assert "`echomq worker` as a separate process" in said
 
 
+@pytest.mark.parametrize("before", ["", "hello.enqueue()"])
+@pytest.mark.parametrize("servers", ["server", "cluster", "sentinels"])
+def test_gevent_may_patch_after_the_import_and_the_first_send(
+    request: pytest.FixtureRequest, server: Server, servers: str, before: str
+) -> None:
+    url = request.getfixturevalue(servers).url + ("" if servers == "server" else "?connect_timeout=20")
+    program = f"""{APP}{before}
+import gevent.monkey
+gevent.monkey.patch_all()
+sent = gevent.joinall([gevent.spawn(lambda: [hello.enqueue().id for _ in range(20)]) for _ in range(8)])
+print(len({{job_id for each in sent for job_id in each.get()}}))
+send_and_wait()
+"""
+    done = python("-W", "ignore", "-c", program, ECHOMQ_URL=url)
+    assert done.stdout.split() == ["160", "waited"], done.stderr
+
+
+def test_sends_and_waits_work_without_the_calls_that_windows_lacks(start_server) -> None:
+    program = f"""
+import asyncio, os, select, shutil, socket, ssl, sys, sysconfig, tempfile, uuid, zoneinfo
+sys.modules.update(dict.fromkeys(("fcntl", "resource", "termios", "pwd", "uvloop")))
+del os.fork, os.register_at_fork, select.poll, select.POLLIN, select.POLLOUT, socket.AF_UNIX
+socket.socketpair = lambda: (near := socket.create_connection(pair.getsockname()), pair.accept()[0])
+pair = socket.create_server(("127.0.0.1", 0))
+sys.platform = "win32"
+{APP}
+send_and_wait()
+large = EchoMQ(max_payload=1 << 25).job(name="large")(lambda text: None)
+print(large.enqueue("x" * 20_000_000).state(), asyncio.run(hello.aenqueue()).state())
+Worker(mq)
+"""
+    done = python("-c", program, ECHOMQ_URL=start_server(tcp=True).tcp_url)
+    assert done.stdout.split() == ["waited", "pending", "pending"], done.stderr
+    assert "run it in WSL" in done.stderr
+
+
 async def test_results_beyond_the_limit_for_subscribers_arrive_in_portions(start_server) -> None:
     server: Server = start_server()
     with server.client() as client:
