@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from echomq.protocol import flow_backups, schedule_moves
+from echomq.protocol import flow_backups, stored_schedules
 from echomq.protocol.call import Call
 from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import (
@@ -123,7 +123,7 @@ def _fire(scene: Scene) -> Call[Any]:
 
 
 def _stored(s: Scene) -> Any:
-    return s.run(schedule_moves.read(schedule_moves.SchedulePlace(s.queue, "n")))
+    return s.run(stored_schedules.read(stored_schedules.SchedulePlace(s.queue, "n")))
 
 
 def _cron_fire(scene: Scene, **more: Any) -> Call[Any]:
@@ -308,8 +308,8 @@ SCHEDULES: dict[str, Verb] = {
     "cron pause of a plain one": lambda s: cron.pause(s.queue, _registered(s)),
     "cron park": lambda s: _then(put(s), lambda: cron.set_aside_unreadable(s.queue, entry(s))),
     "cron rename": lambda s: _then(put(s), lambda: cron.rename(s.queue, entry(s), "m")),
-    "declared write": lambda s: _then(put(s), lambda: schedule_moves.update(_stored(s), {b"app": b"a"}, 5)),
-    "declared delete": lambda s: _then(put(s), lambda: schedule_moves.delete(_stored(s))),
+    "declared write": lambda s: _then(put(s), lambda: stored_schedules.update(_stored(s), {"app": "a"}, 5)),
+    "declared delete": lambda s: _then(put(s), lambda: stored_schedules.delete(_stored(s))),
     "cron cancel": lambda s: _then(put(s), lambda: cron.cancel(s.queue, "n")),
     "cron cancel of a plain one": lambda s: cron.cancel(s.queue, _registered(s)),
     "cron fire": _cron_fire,

@@ -28,7 +28,7 @@ _OF_QUEUE: list[tuple[str, str, bool]] = [
     ("(pending|active|schedule|dead)", "zset", False),
     (_LANE, "zset", False),
     ("ring", "list", False),
-    ("paused", "set", False),
+    ("(paused|declared)", "set", False),
     ("(glimit|gactive|gweight)", "hash", False),
     ("wake", "list", False),
     ("meta", "hash", False),

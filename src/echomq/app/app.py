@@ -22,6 +22,7 @@ from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.user_codecs import Codec
 from echomq.app.schedules.schedule_handle import Schedule, ScheduleInfo, schedules
 from echomq.app.schedules.schedule_options import checked_zone
+from echomq.protocol.call import Plan
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.validation import check_job, flag
 from echomq.wire import Wire
@@ -195,18 +196,21 @@ class App(Client, HookMethods):
         """
         return Schedule(self, name, self.default_queue if queue is None else self.queue_name(queue))
 
-    def schedules(self, *, queue: str | None = None) -> list[ScheduleInfo]:
-        """List the schedules of `queue`, or of all the app's queues, sorted by next run within each queue."""
-        self.warn_on_a_loop("schedules")
-        return self.run(
-            schedules(self.queues if queue is None else (self._queue_or_default(queue),), self.ahead_ms() or 0)
-        )
+    def schedules(self, *, queue: str | None = None, resting: bool = False) -> list[ScheduleInfo]:
+        """List the schedules of `queue`, or of all the app's queues, sorted by next run within each queue.
 
-    async def aschedules(self, *, queue: str | None = None) -> list[ScheduleInfo]:
+        `resting` includes those that have moved to another queue or name, or wait to take over from one.
+        """
+        self.warn_on_a_loop("schedules")
+        return self.run(self._list_schedules(queue, resting))
+
+    async def aschedules(self, *, queue: str | None = None, resting: bool = False) -> list[ScheduleInfo]:
         """Async version of `schedules`."""
-        return await self.arun(
-            schedules(self.queues if queue is None else (self._queue_or_default(queue),), self.ahead_ms() or 0)
-        )
+        return await self.arun(self._list_schedules(queue, resting))
+
+    def _list_schedules(self, queue: str | None, resting: bool) -> Plan[list[ScheduleInfo]]:
+        queues = self.queues if queue is None else (self._queue_or_default(queue),)
+        return schedules(queues, self.ahead_ms() or 0, resting=flag("resting", resting))
 
     def handle(self, job_id: str, *, queue: str | None = None) -> Job[object]:
         """Return the handle for a job id, without contacting the server. Without `queue`, its first use finds it.

@@ -25,6 +25,8 @@ def why_no_run(info: ScheduleInfo | None) -> str:
     """Return what to show for a schedule that has no next run."""
     if info is None:
         return "-"
+    if info.resting:
+        return "resting, paused" if info.paused else "resting"
     if info.paused:
         return "paused"
     return f"after {info.waits_for} ends" if info.waits_for else "over" if info.over else "-"

@@ -137,6 +137,8 @@ class ScheduleHistory:
     """The slots that it last passed over: from the first time until before the second."""
     ran_ahead: tuple[tuple[int, int], ...] = field(default=(), compare=False)
     """The first and last slot of each stretch that ran while the server's clock was ahead."""
+    resting: bool = False
+    """Whether it fires nothing because it has been succeeded, or waits to succeed another."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -252,7 +254,7 @@ def definition_of(fields: dict[bytes, bytes]) -> ScheduleDefinition | None:
         dedup=record.text("dedup"),
         dedup_ms=record.number("dedup_ms") or 0,
         dedup_way=record.text("dedup_way", "keep", ("keep", "replace")),
-        owner=record.text("owner"),
+        owner=record.text("owner") or record.text("resting"),
         exclude=record.text("exclude"),
         after_end=b"after_end" in fields and b"every_ms" in fields,
     )
@@ -289,6 +291,7 @@ def history_of(fields: dict[bytes, bytes]) -> ScheduleHistory:
         since_ms=record.number("since_ms"),
         gap=max(record.pairs("gap"), default=None),
         ran_ahead=record.pairs("ran_ahead"),
+        resting=b"resting" in fields and b"owner" not in fields and slot_ms is None,
     )
 
 

@@ -14,8 +14,8 @@ import msgspec
 import pytest
 
 from echomq import Cron, Depends, EchoMQ, Every
-from echomq.app.worker.schedule_sync import sync
 from echomq.errors import JobDefinitionError, SerializationError
+from support.schedule_syncs import sync
 from support.servers import Server
 
 NOWHERE = "valkey://localhost:1"

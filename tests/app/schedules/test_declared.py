@@ -7,8 +7,8 @@ from datetime import UTC, date, datetime, timedelta
 import pytest
 
 from echomq import Cron, EchoMQ, Every, InvalidInputError, current_job
-from echomq.app.worker.schedule_sync import sync
 from echomq.protocol.verbs.lanes import lane_id
+from support.schedule_syncs import sync
 from support.servers import Server
 
 START = datetime(2090, 1, 2, tzinfo=UTC)

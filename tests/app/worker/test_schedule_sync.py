@@ -12,12 +12,13 @@ import pytest
 
 from echomq import Cron, EchoMQ, Every, Worker
 from echomq.app.schedules.declared import ScheduleOption
-from echomq.app.worker.schedule_sync import SyncReport, sync
+from echomq.app.worker.schedule_sync import SyncReport
 from echomq.errors import InvalidInputError, JobDefinitionError, SerializationError
 from echomq.protocol.schedule_records import ScheduleKind
 from echomq.protocol.verbs.repeat import Registration
 from support.apps import burst
 from support.consumer_scene import until
+from support.schedule_syncs import sync
 from support.servers import Server
 
 HOUR = timedelta(hours=1)
@@ -195,7 +196,7 @@ def test_a_schedule_that_is_named_as_its_job_is_one_name_with_that_of_no_name() 
 async def test_they_are_registered_as_soon_as_the_server_takes_them(
     start_server: Callable[..., Server], caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("echomq.app.worker.schedule_watch._RETRY_S", 0.01)
+    monkeypatch.setattr("echomq.app.worker.schedule_watch._WATCH_S", 0.01)
     server = start_server()
     with server.client() as raw:
         async with app(server, "q", Every(hours=1)) as mq:

@@ -12,9 +12,10 @@ import pytest
 
 from echomq import Cron, EchoMQ, Every, ScheduleInfo
 from echomq.app.schedules.declared import ScheduleOption
-from echomq.app.worker.schedule_sync import SyncReport, sync, sync_at_start
+from echomq.app.worker.schedule_sync import SyncReport
 from echomq.protocol.call import Plan
 from support.raw import RawClient
+from support.schedule_syncs import sync
 from support.servers import Server
 
 HOURLY = Every(hours=1, anchor=datetime(2026, 1, 1, tzinfo=UTC))
@@ -121,7 +122,7 @@ async def test_of_many_that_start_at_once_one_takes_it_over(
     before = (await old.arun(sync(old, old.queues))).registered[queue, "old"].next_run
     apps = [app(server, queue, "new", "old") for _ in range(8)]
     with caplog.at_level(logging.INFO, "echomq.worker"):
-        await asyncio.gather(*(sync_at_start(mq, mq.queues, prune=False) for mq in apps))
+        await asyncio.gather(*(mq.arun(sync(mq, mq.queues)) for mq in apps))
     output = [each.getMessage() for each in caplog.records if "goes on" in each.getMessage()]
     assert output == [f"the schedule old of queue {queue} goes on as new of queue {queue}"]
     assert [(each.name, each.next_run) for each in await old.aschedules()] == [("new", before)]

@@ -83,6 +83,12 @@ class Registry:
                     f"{who} a schedule {name!r} in queue {queue!r}: give one of them another name=..."
                 )
             taken[queue, name] = job
+        for former in (each.formerly for other in (*others, job) for each in other.defaults.schedules):
+            if former and former in taken:
+                raise JobDefinitionError(
+                    f"formerly={former!r} names a schedule that job {taken[former].name!r} still declares: give the "
+                    "queue and name that it had before, or leave formerly out"
+                )
 
 
 def _schedules(job: JobFunction[..., Any]) -> list[tuple[str, str]]:

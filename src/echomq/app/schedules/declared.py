@@ -7,7 +7,7 @@ from copy import copy
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
-from typing import Any, Final, Self, TypeAlias, Unpack, cast
+from typing import Any, Final, Literal, Self, TypeAlias, Unpack, cast
 
 from echomq.app.client.client import Client
 from echomq.app.client.send_options import NO_OPTIONS, SendOptions, SendOptionsDict
@@ -26,6 +26,7 @@ from echomq.app.schedules.schedule_options import (
 from echomq.app.times import Seconds
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import wall_clock_ms
+from echomq.protocol.keys import check_queue
 from echomq.protocol.validation import name_of
 
 _NO_KWARGS: Final[Mapping[str, object]] = {}
@@ -50,6 +51,7 @@ class DeclaredSchedule:
         name: str | None,
         args: Iterable[object],
         kwargs: Mapping[str, object],
+        formerly: tuple[str, str] | Literal[False] | None = None,
     ) -> None:
         self._timing_in = partial(timing_of, {key: options[key] for key in options if key not in _SEND_KEYWORDS})
         self._send_options = cast("SendOptionsDict", {key: options[key] for key in options if key in _SEND_KEYWORDS})
@@ -67,6 +69,7 @@ class DeclaredSchedule:
             )
         self.args = tuple(args)
         self.kwargs = dict(kwargs)
+        self.formerly = _checked_formerly(formerly)
 
     def for_job(self, mq: Client, queue: str, sends: SendOptions) -> Self:
         """Return a copy that has the app's zone and the job's queue and options, where it gives none itself."""
@@ -74,6 +77,8 @@ class DeclaredSchedule:
         bound.timing = self._timing_in(mq.tz)
         bound.queue = mq.app_queue_name(self.queue) if self.queue else queue
         bound.sends = replace(sends.updated(self._send_options), queue=bound.queue if self.queue else None)
+        if self.formerly:
+            bound.formerly = (mq.app_queue_name(self.formerly[0]), self.formerly[1])
         return bound
 
     @property
@@ -99,10 +104,24 @@ class DeclaredSchedule:
         return f"{type(self).__name__}({when}{'' if self.name is None else f', name={self.name!r}'})"
 
 
+def _checked_formerly(formerly: object) -> tuple[str, str] | Literal[False] | None:
+    match formerly:
+        case None | False:
+            return formerly
+        case (str() as queue, str() as name):
+            return check_queue(queue), name_of("the name in formerly", name)
+        case _:
+            raise InvalidInputError(
+                f'formerly must be a queue and a name, as in formerly=("default", "tasks.digest"), or False for a '
+                f"separate schedule, not {formerly!r:.200}"
+            )
+
+
 class Every(DeclaredSchedule):
     """`@mq.job(schedule=Every(hours=1))`. Takes the keywords of `every(...)` and `options(...)`.
 
-    `name` defaults to the job's name. `args` and `kwargs` are passed to each occurrence.
+    `name` defaults to the job's name. `args` and `kwargs` are passed to each occurrence. `formerly` is the queue and
+    name of the schedule that this one continues, or False if it continues none.
     """
 
     def __init__(
@@ -113,16 +132,18 @@ class Every(DeclaredSchedule):
         name: str | None = None,
         args: Iterable[object] = (),
         kwargs: Mapping[str, object] = _NO_KWARGS,
+        formerly: tuple[str, str] | Literal[False] | None = None,
         **options: Unpack[DeclaredEveryDict],
     ) -> None:
         check_option_names("every", options, EVERY_KEYWORDS + _SEND_KEYWORDS)
-        super().__init__(partial(every_timing, period), options, name, args, kwargs)
+        super().__init__(partial(every_timing, period), options, name, args, kwargs, formerly)
 
 
 class Cron(DeclaredSchedule):
     """`@mq.job(schedule=Cron("30 2 * * *", tz="Europe/Berlin"))`. Takes the keywords of `cron` and `options`.
 
-    `name` defaults to the job's name. `args` and `kwargs` are passed to each occurrence.
+    `name` defaults to the job's name. `args` and `kwargs` are passed to each occurrence. `formerly` is the queue and
+    name of the schedule that this one continues, or False if it continues none.
     """
 
     def __init__(
@@ -133,10 +154,11 @@ class Cron(DeclaredSchedule):
         name: str | None = None,
         args: Iterable[object] = (),
         kwargs: Mapping[str, object] = _NO_KWARGS,
+        formerly: tuple[str, str] | Literal[False] | None = None,
         **options: Unpack[DeclaredCronDict],
     ) -> None:
         check_option_names("cron", options, CRON_KEYWORDS + _SEND_KEYWORDS)
-        super().__init__(partial(cron_timing, line), options, name, args, kwargs)
+        super().__init__(partial(cron_timing, line), options, name, args, kwargs, formerly)
 
 
 ScheduleOption: TypeAlias = Every | Cron | Sequence[Every | Cron]

@@ -99,14 +99,25 @@ class JobSchedule(Schedule, Generic[P, R]):
 
     def plan(self, args: tuple[object, ...], kwargs: dict[str, object], owner: str = "") -> Plan[Registered]:
         """Return the plan that registers the schedule. `owner` is the package that declares it."""
-        from echomq.app.schedules.preview import read_calendars
-
-        template = self._job.encoded(args, kwargs, self._options)
-        ahead_ms = self.mq.ahead_ms() or 0
-        timing = read_calendars(self._timing, wall_clock_ms() + ahead_ms)
-        definition = _definition_of(timing, template, self._options, owner)
+        definition, timing = definition_for(self._job, self._options, self._timing, args, kwargs, owner)
         rewrite = not owner and self.mq.backend.connections.replicas > 0
-        return register(self.queue, self.name, definition, timing, ahead_ms, rewrite=rewrite)
+        return register(self.queue, self.name, definition, timing, self.mq.ahead_ms() or 0, rewrite=rewrite)
+
+
+def definition_for(
+    job: ScheduledJob,
+    options: SendOptions,
+    timing: Timing,
+    args: tuple[object, ...],
+    kwargs: dict[str, object],
+    owner: str,
+) -> tuple[ScheduleDefinition, Timing]:
+    """Encode the arguments and read the calendars. Return what to store, and the timing to register it with."""
+    from echomq.app.schedules.preview import read_calendars
+
+    template = job.encoded(args, kwargs, options)
+    timing = read_calendars(timing, wall_clock_ms() + (job.mq.ahead_ms() or 0))
+    return _definition_of(timing, template, options, owner), timing
 
 
 def check_expiry(timing: Timing, options: SendOptions) -> None:

@@ -18,6 +18,7 @@ from echomq.protocol.schedule_records import (
     ScheduleRecord,
     ScheduleRecords,
 )
+from echomq.protocol.stored_schedules import SchedulePlace, write
 from echomq.protocol.verbs import cron, repeat
 from echomq.protocol.verbs.repeat import Firing, Registration
 
@@ -136,7 +137,7 @@ def _slots_left_behind(old: ScheduleRecord, new: ScheduleDefinition, next_run: N
     if before is None or slot_ms is None or old.next_ms is None or slot_ms > now_ms:
         return []
     is_due = next_run.slot_ms is not None and next_run.slot_ms <= now_ms
-    if is_due and (new.catch_up != "all" or _same_times(before, new)):
+    if is_due and (new.catch_up != "all" or same_times(before, new)):
         return []
     return schedule_times(old.name, before, slot_ms).due_slots(slot_ms, now_ms, MAX_CATCH_UP)
 
@@ -226,6 +227,10 @@ def resume(queue: str, name: str, ahead_ms: int = 0) -> Plan[bool]:
             raise _unreadable(queue, name)
         if not old.history.paused:
             return True
+        if old.history.resting:  # it must not fire beside the one that runs in its place
+            if (yield write(SchedulePlace(queue, name), old.stamp, old.kind, cron.NEVER, {"paused": ""})):
+                return True
+            continue
         definition, old = old.definition, _corrected(records)
         next_run = next_run_of(old, records.now_ms, name, definition, Timing(definition, paused=False))
         written: bool = yield _put(queue, name, definition, records, next_run, old=old, ahead_ms=ahead_ms)
@@ -278,7 +283,7 @@ def next_run_of(
         # The run that reached `max_runs` or `end` was not waited for, so `ended_ms` is that of the one before.
         slot_ms = schedule_times(name, definition, 0).next_slot(max(history.ended_ms, history.last_slot_ms or 0))
     elif old is None or slot_ms is None or not _next_run_still_fits(old, definition, slot_ms, now_ms):
-        goes_on = before is not None and _same_times(before, definition)
+        goes_on = before is not None and same_times(before, definition)
         slot_ms = _first_slot(name, definition, timing, now_ms, _last_slot(old, now_ms), goes_on=goes_on)
     elif history.paused and not paused and slot_ms <= now_ms and not definition.after_end:
         slot_ms = schedule_times(name, definition, slot_ms).next_slot(now_ms)
@@ -294,7 +299,7 @@ def next_run_of(
     return NextRun(slot_ms, schedule_times(name, definition, slot_ms).due_ms(slot_ms), paused)
 
 
-def _same_times(before: ScheduleDefinition, new: ScheduleDefinition) -> bool:
+def same_times(before: ScheduleDefinition, new: ScheduleDefinition) -> bool:
     """Whether two definitions name the same times, however they are spelled. Exclusions are ignored."""
     from echomq.scheduling.timetable import Timetable
 
@@ -344,7 +349,7 @@ def _history(old: ScheduleRecord) -> ScheduleHistory:
 def _next_run_still_fits(old: ScheduleRecord, new: ScheduleDefinition, slot_ms: int, now_ms: int) -> bool:
     """Whether the schedule's next slot is also valid under its new timing."""
     before = old.definition
-    if before is None or old.score is None or not _same_times(before, new):
+    if before is None or old.score is None or not same_times(before, new):
         return False
     if new.start_ms != before.start_ms:
         if new.every_ms is not None and new.anchor_ms is None:
@@ -360,7 +365,7 @@ def _due_stays(old: ScheduleRecord, new: ScheduleDefinition, slot_ms: int) -> bo
         old.definition is not None
         and old.definition.jitter_ms == new.jitter_ms
         and (not old.history.waits_for or old.definition.overlap == new.overlap)
-        and _same_times(old.definition, new)
+        and same_times(old.definition, new)
         and _history(old).slot_ms == slot_ms
     )
 

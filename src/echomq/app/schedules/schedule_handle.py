@@ -63,6 +63,8 @@ class ScheduleInfo:
     """The stored definition, or None if it is unreadable."""
     waits_for: str | None = None
     """The id of the occurrence that must end before the next can start. Until then `next_run` is None."""
+    resting: bool = False
+    """Whether it fires nothing because it has moved to another queue or name, or waits to take over from one."""
 
     @property
     def text(self) -> str | None:
@@ -198,12 +200,12 @@ def _info(queue: str, name: str, ahead_ms: int) -> Plan[ScheduleInfo | None]:
     return info_of(queue, entry, records.now_ms, name_in(template, len(template)))
 
 
-def schedules(queues: Iterable[str], ahead_ms: int = 0) -> Plan[list[ScheduleInfo]]:
+def schedules(queues: Iterable[str], ahead_ms: int = 0, *, resting: bool = True) -> Plan[list[ScheduleInfo]]:
     """List the schedules of the given queues, sorted by next run within each queue."""
     found: list[ScheduleInfo] = []
     for queue in queues:
         own = [info_of_view(*each, ahead_ms) for each in (yield from listed_schedules(queue))]
-        found += sorted(own, key=by_next_run)
+        found += sorted((each for each in own if resting or not each.resting), key=by_next_run)
     return found
 
 
@@ -267,6 +269,7 @@ def info_of(queue: str, entry: ScheduleRecord, now_ms: int, job: str | None) -> 
         and not plain
         and not history.paused
         and not history.waits_for
+        and not history.resting
         and history.slot_ms is None
         and next_ms is None,
         next_run=moment(next_ms),
@@ -281,4 +284,5 @@ def info_of(queue: str, entry: ScheduleRecord, now_ms: int, job: str | None) -> 
         declared_by=(definition.owner or None) if definition else None,
         definition=definition,
         waits_for=history.waits_for or None,
+        resting=history.resting,
     )

@@ -19,6 +19,7 @@ from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.encoding import Envelope, decode
 from echomq.app.times import Seconds, limit_ms
+from echomq.app.worker.schedule_sync import ScheduleSync
 from echomq.app.worker.worker import Worker
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import StateError
@@ -199,9 +200,9 @@ class _DrainWorker(Worker):
         dispatcher.elsewhere = elsewhere
         self._dispatcher = dispatcher
 
-    async def _sync_schedules(self, stack: AsyncExitStack, who: WorkerIdentity) -> None:
+    async def _sync_schedules(self, stack: AsyncExitStack, schedules: ScheduleSync, who: WorkerIdentity) -> None:
         if self._schedules:
-            await super()._sync_schedules(stack, who)
+            await super()._sync_schedules(stack, schedules, who)
 
 
 async def run_all(

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Mapping
+from difflib import get_close_matches
 from typing import Any, Final, Literal, TypeAlias, cast
 
 from echomq.app.app import App
 from echomq.app.did_you_mean import nearest
 from echomq.app.payload.encoding import envelope_head, name_in
+from echomq.app.truncate import MAX_CHARS
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.validation import integer
 from echomq.runtime.consumer.reserved_slots import ReservedSlots
@@ -46,12 +48,25 @@ def weights_of(mq: App, wanted: Queues | None, order: Order) -> dict[str, int]:
         if not isinstance(queue, str):
             raise InvalidInputError(f"queues must be a list of names, not of {type(queue).__name__}: {queue!r:.200}")
         if mq.queue_name(queue) not in known:
-            raise InvalidInputError(f"no job is in queue {queue!r}; there are jobs in {nearest(queue, known)}")
+            _check_former_queue(mq, queue, weights)
         checked_weight = integer(f"the weight of queue {queue!r}", cast("int", weight), least=1, most=MAX_WEIGHT)
         checked.setdefault(mq.queue_name(queue), checked_weight)
     if not checked:
         raise InvalidInputError("a worker needs one queue or more")
     return checked
+
+
+def _check_former_queue(mq: App, queue: str, wanted: Iterable[object]) -> None:
+    """Let a worker drain a queue that the app has left, beside one of its own, unless that looks like a misspelling."""
+    prefix = mq.scope()[0]
+    own = [each.removeprefix(prefix) for each in mq.queues]
+    is_beside = any(isinstance(each, str) and mq.queue_name(each) in mq.queues for each in wanted)
+    if not is_beside or get_close_matches(queue.removeprefix(prefix)[:MAX_CHARS], own, cutoff=0.7):
+        raise InvalidInputError(
+            f"no job is in queue {queue!r}; there are jobs in {nearest(queue, mq.queues)}; to serve it all the same, "
+            "name it in EchoMQ(queues=[...])"
+        )
+    log.warning("no job of this app is in queue %s; this worker serves it all the same", queue)
 
 
 def reserved_slots(concurrency: int, queues: int) -> ReservedSlots | None:

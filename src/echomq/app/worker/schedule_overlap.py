@@ -7,12 +7,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from echomq.app.worker.schedule_declarers import declarers_in
+from echomq.app.worker.schedule_declarers import live_workers
 from echomq.identity.errors import InvalidInputError
-from echomq.protocol import schedule_moves
 from echomq.protocol.call import Plan
 from echomq.protocol.replies import State
-from echomq.protocol.schedule_moves import StoredSchedule
+from echomq.protocol.stored_schedules import StoredSchedule, update
 from echomq.protocol.verbs import admin
 from echomq.protocol.views import job_details
 
@@ -20,12 +19,15 @@ _CONFIRMED_MS: Final = 60_000
 _UNFINISHED: Final = (State.PENDING, State.SCHEDULED, State.ACTIVE, State.AWAITING_CHILDREN)
 
 
-def left_behind(stored: StoredSchedule) -> Plan[dict[bytes, bytes]]:
-    """Return the fields that name the unfinished occurrence of a schedule that is about to leave its queue."""
-    for job_id in (stored.text("former_id"), stored.text("last_id")):
+def left_behind(stored: StoredSchedule, queue: str) -> Plan[dict[str, str]]:
+    """Return the fields that name a schedule's unfinished occurrence, for its successor in `queue`."""
+    if queue == stored.place.queue:
+        return {}
+    fields = {"former_id": "", "last_id": ""}
+    for job_id in map(stored.text, fields):
         if (yield from _may_run(stored.place.queue, job_id)):
-            return {b"left_queue": stored.place.queue.encode(), b"left_id": job_id.encode()} | _confirmed(stored)
-    return {}
+            return fields | {"left_queue": stored.place.queue, "left_id": job_id} | _confirmed(stored)
+    return fields
 
 
 def check_left_behind(stored: StoredSchedule) -> Plan[None]:
@@ -35,16 +37,16 @@ def check_left_behind(stored: StoredSchedule) -> Plan[None]:
         return
     is_waiting = stored.record.history.waits_for == job_id and stored.record.next_ms is not None
     if (yield from _may_run(queue, job_id)):
-        yield schedule_moves.update(stored, _confirmed(stored))
+        yield update(stored, _confirmed(stored))
         if is_waiting and stored.text("overlap") == "cancel":
             yield admin.cancel_job(queue, job_id, reason="its schedule is due again")
     else:
-        cleared = {b"left_queue": b"", b"left_id": b"", b"left_until_ms": b""}
-        yield schedule_moves.update(stored, cleared, stored.now_ms if is_waiting else None)
+        cleared = {"left_queue": "", "left_id": "", "left_until_ms": ""}
+        yield update(stored, cleared, stored.now_ms if is_waiting else None)
 
 
-def _confirmed(stored: StoredSchedule) -> dict[bytes, bytes]:
-    return {b"left_until_ms": b"%d" % (stored.now_ms + _CONFIRMED_MS)}
+def _confirmed(stored: StoredSchedule) -> dict[str, str]:
+    return {"left_until_ms": str(stored.now_ms + _CONFIRMED_MS)}
 
 
 def _may_run(queue: str, job_id: str) -> Plan[bool]:
@@ -56,4 +58,4 @@ def _may_run(queue: str, job_id: str) -> Plan[bool]:
     job: job_details.JobDetails = yield call
     if job.state is State.ACTIVE and (job.at_ms or 0) > job.now_ms:
         return True
-    return job.state in _UNFINISHED and bool((yield from declarers_in(queue)))
+    return job.state in _UNFINISHED and bool((yield from live_workers(queue)))

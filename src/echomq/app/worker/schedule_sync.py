@@ -1,53 +1,60 @@
-"""Brings the schedules on the server in line with those declared in code, when a worker starts.
+"""Compares the schedules on the server with those declared in code, and mends the difference.
 
-A schedule that the code now has in another queue or under another name is moved there. Each version of the code moves
-it to its own place, so that it exists only once during a rolling deploy and after a rollback. What belongs to
-another host, tenant or app stays where it is. Where a start cannot tell, `schedule_watch` settles it later.
+A starting worker writes its own version. A running one does so only if the schedule was lost, or if no live worker
+declares the stored version, so that two versions never overwrite each other in turn.
 """
 
 from __future__ import annotations
 
 import logging
 import shlex
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, field
-from typing import Any, Final, cast
-
-import msgspec
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from enum import Enum, auto
+from typing import Final, cast
 
 from echomq.app.app import App
-from echomq.app.schedules.job_schedule import JobSchedule
-from echomq.app.schedules.registration import Registered
-from echomq.app.worker.schedule_declarers import Declarer, declarers_in, source_digest
-from echomq.app.worker.schedule_overlap import check_left_behind, left_behind
-from echomq.app.worker.schedule_takeover import Declaration, is_registered_again, owner_of, successors
-from echomq.protocol import queue_index, replaced_schedules, schedule_moves
-from echomq.protocol.call import Call, Plan
-from echomq.protocol.errors import ServerError, WireError
-from echomq.protocol.replaced_schedules import replaced_by
-from echomq.protocol.schedule_moves import SchedulePlace, StoredSchedule
-from echomq.protocol.schedule_records import ScheduleRecords
-from echomq.protocol.verbs import cron
+from echomq.app.schedules.registration import Registered, register
+from echomq.app.worker.schedule_declarations import Declaration, owner_of, predecessors
+from echomq.app.worker.schedule_declarers import declarers_of, source_digest, version_of
+from echomq.app.worker.schedule_handover import Handover, line_up
+from echomq.app.worker.schedule_overlap import check_left_behind
+from echomq.protocol.call import Plan
+from echomq.protocol.errors import ServerError
+from echomq.protocol.older_moves import convert, move_of
+from echomq.protocol.schedule_records import ScheduleRecord, ScheduleRecords
+from echomq.protocol.schedule_rest import links_of
+from echomq.protocol.stored_schedules import SchedulePlace, StoredSchedule, declared_in, delete, is_marked, read, update
 from echomq.protocol.verbs.repeat import Registration
-from echomq.wire import AsyncConnector
+from echomq.runtime.maintenance.heartbeat import DeclaringWorker
 
 log: Final = logging.getLogger("echomq.worker")
 
 _TRIES: Final = 50
 _MOST_NAMED: Final = 20
+_Continued = Mapping[SchedulePlace, StoredSchedule]
+
+
+class Finding(Enum):
+    """What a check has left a declared schedule as."""
+
+    SETTLED = auto()
+    PENDING = auto()
+    """It waits for other workers to stop, or for an occurrence in another queue."""
+    CANCELLED = auto()
+    """Or moved away by an older EchoMQ, which only a search can tell."""
+    LOST = auto()
+    """It has to be created, after a search for the one that it continues."""
 
 
 @dataclass(slots=True)
 class SyncReport:
-    """What a sync did, by queue and name."""
+    """What has been done so far, by queue and name."""
 
     registered: dict[tuple[str, str], Registered] = field(default_factory=dict[tuple[str, str], Registered])
     removed: tuple[SchedulePlace, ...] = ()
     moved: tuple[tuple[SchedulePlace, SchedulePlace], ...] = ()
-    """The old and new place of each schedule that this sync moved."""
-    forgotten: tuple[SchedulePlace, ...] = ()
-    """Those that the code no longer declares, and that go on running."""
+    """The old and new place of each schedule that was handed over."""
 
     @property
     def changed(self) -> int:
@@ -55,298 +62,211 @@ class SyncReport:
         return sum(each.verdict is not Registration.UNCHANGED for each in self.registered.values())
 
 
-def sync(
-    mq: App,
-    queues: Iterable[str],
-    *,
-    prune: bool = False,
-    search: Iterable[str] | None = None,
-    only: SchedulePlace | None = None,
-) -> Plan[SyncReport]:
-    """Bring the declared schedules of `queues` in line with the code. Safe to run from many workers at once.
+class ScheduleSync:
+    """Keeps the declared schedules of a worker's queues in line with its code. Safe beside any number of others.
 
-    `prune` also removes schedules in these queues that the same packages used to declare and no longer do. `search` has
-    the queues in which to look for stored schedules, by default the app's. `only` limits it to one declaration.
+    `prune` also removes the schedules in these queues that the app used to declare, once no live worker does.
     """
-    return _Sync(mq, tuple(queues), mq.scope()[1] if search is None else search, only).run(prune=prune)
 
+    def __init__(self, mq: App, queues: Iterable[str], *, prune: bool = False) -> None:
+        self.mq, self.queues, self.prunes = mq, tuple(queues), prune
+        self._packages = {owner_of(job) for job in mq.jobs.values()}
+        jobs = mq.jobs.values() if mq.fires_schedules else ()
+        declared = (Declaration(job, each, self._packages) for job in jobs for each in job.defaults.schedules)
+        self.declared = {each.place: each for each in declared}
+        self.served = [place for place in self.declared if place.queue in self.queues]
+        self.unstarted = set(self.served)
+        self.findings: dict[SchedulePlace, Finding] = {}
+        """The latest of each schedule, in the order of their checks."""
+        self.leftovers: list[SchedulePlace] | None = None
+        """What the code no longer declares, but a live worker does. None until the first search has ended."""
+        self.created: set[SchedulePlace] = set()
+        """These need a second search, since another version may have created its own at the same moment."""
+        self.report = SyncReport()
 
-class _Sync:
-    """Reads the stored schedules and acts on them, again and again until nothing has moved meanwhile."""
+    def identity(self) -> DeclaringWorker:
+        """Return a worker's identity, whose heartbeats say what it declares."""
+        sources: dict[str, dict[str, str]] = {}
+        versions: dict[str, dict[str, str]] = {}
+        for queue, name in self.served:
+            each = self.declared[SchedulePlace(queue, name)]
+            sources.setdefault(queue, {})[name] = source_digest(each.owner)
+            versions.setdefault(queue, {})[name] = version_of(each.definition)
+        return DeclaringWorker(self.queues, jobs=self.mq.names, schedules=sources, versions=versions)
 
-    def __init__(self, mq: App, queues: Sequence[str], search: Iterable[str], only: SchedulePlace | None) -> None:
-        self._mq = mq
-        self._queues = set(queues)
-        self._declared = {each.place: each for each in declarations(mq)}
-        self._served = [place for place in self._declared if place.queue in self._queues and only in (None, place)]
-        # Its own queues come first, so that a schedule that leaves one during the search is seen in the other.
-        self._search = tuple(dict.fromkeys([*(place.queue for place in self._served), *search]))
-        self._stored: dict[SchedulePlace, StoredSchedule] = {}
-        self._successors: dict[SchedulePlace, SchedulePlace] = {}
-        self._put_off: dict[SchedulePlace, SchedulePlace] = {}
-        """The takeovers that a live worker stands in the way of."""
-        self._declarers: dict[str, list[Declarer]] = {}
-        self._report = SyncReport()
+    def search(self, queues: Sequence[str]) -> Plan[None]:
+        """Read the declared schedules of `queues`, and check all of ours. Repeat it if that has `created` any."""
+        stored = yield from self._read(queues)
+        strays = {place: each for place, each in stored.items() if place not in self.declared}
+        new = [each for place, each in self.declared.items() if place not in stored or place in self.created]
+        continued, self.created = predecessors(new, strays.values()), set()
+        refusal: ServerError | None = None
+        for place in self.served:
+            try:
+                yield from self.check(place, continued)
+            except ServerError as error:  # the other queues may be in order
+                refusal = error
+        if refusal:
+            raise refusal
+        if self.leftovers is None:
+            # What a declared schedule has yet to inherit from stays, whichever worker serves that.
+            heirs = [each for place, each in stored.items() if place in self.declared and each.rests]
+            kept = {old.place for old in continued.values()}.union(*map(links_of, heirs))
+            self.leftovers = [place for place, each in strays.items() if place not in kept and self._may_own(each)]
+            yield from self.clear_up(len(self.leftovers), starting=True)
 
-    def run(self, *, prune: bool) -> Plan[SyncReport]:
+    def _read(self, queues: Sequence[str]) -> Plan[dict[SchedulePlace, StoredSchedule]]:
+        stored: dict[SchedulePlace, StoredSchedule] = {}
         for _ in range(_TRIES):
-            yield from self._read()
-            if self._missing():  # one that moves during a search can be overlooked
-                yield from self._read()
-            if (yield from self._take_over()) and (yield from self._restore()) and (yield from self._register_all()):
+            stored, is_stale, served = {}, False, set(self.served)
+            for queue in dict.fromkeys(queues):
+                stored |= yield from declared_in(queue)
+            for each in stored.values():
+                is_stale |= yield from convert(each, served)
+            if not is_stale:
+                break
+            moves = filter(None, map(move_of, stored.values()))
+            queues = [*queues, *self.queues, *(move.target.queue for move in moves)]
+        return stored
+
+    def check(self, place: SchedulePlace, continued: _Continued | None = None) -> Plan[None]:
+        """Mend one declared schedule. It is created only with `continued`, which a search has found."""
+        each, starting = self.declared[place], place in self.unstarted
+        old, source, finding = (continued or {}).get(place), None, None
+        for _ in range(_TRIES):  # a write that may have met another is followed by a new reading
+            own: StoredSchedule | None = yield read(place)
+            if own is None and not starting and (yield is_marked(place)):
+                finding = Finding.CANCELLED
+            elif own is None:
+                finding, old = Finding.LOST if continued is None else (yield from self._create(each, old)), None
+            elif old and own.owner and not own.rests and old.place not in links_of(own):
+                old = None if (yield line_up(each, own, old)) else old
+            elif (yield from (handover := Handover(each, own, self.declared, starting=starting)).step()):
+                source = handover.has_woken_from or source
+            else:
+                finding = yield from self._compare(each, own, source)
+            if finding:
                 break
         else:
-            log.error("the declared schedules kept changing while they were read, so some may not be up to date")
-        for old, new in self._put_off.items():
-            yield from replaced_schedules.replace_later(new, old)
-        owners = {owner_of(job) for job in self._mq.jobs.values()}
-        for place, stored in self._stored.items():
-            if (
-                place in self._declared
-                or self._successors.get(place) in self._served
-                or stored.text("owner") not in owners
-            ):
-                continue
-            if prune and place.queue in self._queues:
-                self._report.removed += (place,) * (yield cron.cancel(*place))
-            elif place not in self._successors and place not in self._put_off and self._is_forgotten(stored):
-                self._report.forgotten += (place,)
-        return self._report
+            log.error("the schedule %s kept changing while it was read, so it may not be up to date", place)
+        if source and source != place:
+            self.report.moved += ((source, place),)
+        self.findings.pop(place, None)
+        self.findings[place] = finding or Finding.PENDING
+        if finding is not Finding.LOST:
+            self.unstarted.discard(place)
 
-    def _missing(self) -> set[SchedulePlace]:
-        return set(self._served).difference(self._stored, self._successors.values())
+    def _create(self, each: Declaration, old: StoredSchedule | None) -> Plan[Finding | None]:
+        if old := (each.formerly and (yield read(each.formerly))) or old:
+            yield line_up(each, None, old)
+            return None
+        if not (yield from self._register(each, None, with_pause=True)):
+            return None
+        if each.place not in self.unstarted:
+            log.warning("the schedule %s was gone from the server, and is registered again", each.place)
+        elif each.formerly:
+            log.info("the schedule %s starts afresh: formerly names %s, which is not stored", each.place, each.formerly)
+        self.created.add(each.place)
+        return Finding.SETTLED
 
-    def _is_forgotten(self, stored: StoredSchedule) -> bool:
-        is_ours = stored.place.queue in self._queues or stored.text("app") == self._mq.default_queue
-        return is_ours and stored.record.next_ms is not None and not self._belongs_to_another(stored)
+    def _compare(self, each: Declaration, own: StoredSchedule, source: SchedulePlace | None) -> Plan[Finding | None]:
+        """Register a stored schedule if that is due, as it is when it has just woken from `source`."""
+        place, record, starting = each.place, own.record, each.place in self.unstarted
+        is_due, has_inherited = starting or source is not None, source not in (None, place)
+        is_ours = record.definition == each.definition
+        if own.rests and record.definition:
+            yield from _label(each, overwrite=starting)
+            return Finding.PENDING
+        if not is_due and record.score and (is_ours or (yield from _is_declared(own))):
+            yield from _label(each, overwrite=False)
+            yield from check_left_behind(own)
+            return Finding.SETTLED if is_ours and not own.text("left_id") else Finding.PENDING
+        if not (yield from self._register(each, record, with_pause=starting or has_inherited)):
+            return None
+        if not is_due:
+            log.warning("the schedule %s was stored as no live worker declares it, and is reset", place)
+        if has_inherited and record.history.paused and each.timing.paused is None:
+            log.warning("the schedule %s stays paused; to run it: %s", place, _command(place, "resume"))
+        if own.text("left_id") and (again := (yield read(place))):
+            yield from check_left_behind(again)
+        return Finding.PENDING if own.text("left_id") else Finding.SETTLED
 
-    def _declarers_of(self, stored: StoredSchedule) -> list[Declarer]:
-        return [each for each in self._declarers[stored.place.queue] if each.may_declare(stored)]
-
-    def _belongs_to_another(self, stored: StoredSchedule, successor: Declaration | None = None) -> bool:
-        return any(
-            each.is_other_program(stored, self._mq, self._queues, successor) for each in self._declarers_of(stored)
-        )
-
-    def _read(self) -> Plan[None]:
-        self._stored = {}
-        for queue in self._search:
-            self._stored |= {each.place: each for each in (yield from schedule_moves.declared_in(queue))}
-        undeclared = [each for place, each in self._stored.items() if place not in self._declared]
-        for queue in {each.place.queue for each in undeclared}:
-            self._declarers[queue] = yield from declarers_in(queue)
-        self._successors = {}
-        for old, new in successors(undeclared, self._declared.values(), self._stored).items():
-            if self._are_separate(self._stored[old], new):
-                continue
-            if not self._belongs_to_another(self._stored[old], self._declared[new]):
-                self._successors[old] = new
-            elif new in self._served:
-                self._put_off[old] = new
-
-    def _are_separate(self, old: StoredSchedule, new: SchedulePlace) -> bool:
-        """Whether both exist or have run side by side, and nothing shows that `old` is only a double."""
-        target, done = self._stored.get(new), self._report.registered.get(new)
-        if target is None:
-            return bool(old.text("restored") and replaced_by(old).get(new))
-        if done and done.verdict is Registration.REGISTERED:  # two versions started at once
-            return False
-        if old.place.queue == new.queue and old.place.name in self._declared[new].job.defaults.aliases:
-            return False
-        return not is_registered_again(old, target)
-
-    def _take_over(self) -> Plan[bool]:
-        """Finish moves, and make those that the code asks for. Return True if there was nothing to do."""
-        if unfinished := {each.move for each in self._stored.values() if each.move}:
-            for move in unfinished:
-                self._search = tuple(dict.fromkeys((*self._search, move.target.queue)))
-                yield from schedule_moves.finish(move)
-            return False
-        settled = True
-        for old, new in self._successors.items():
-            # If other code has just taken it back, leave it there, or the two would never stop.
-            if new in self._served and (new in self._stored or (old, new) not in self._report.moved):
-                settled = False
-                yield from self._move(old, new)
-        return settled
-
-    def _restore(self) -> Plan[bool]:
-        """Bring back our schedules that another program took over and keeps. Return True if there were none."""
-        missing = self._missing()
-        settled = True
-        for other in self._stored.values():
-            for place, saved in replaced_by(other).items():
-                if not saved or place not in missing:
-                    continue
-                if other.place in self._declared or not self._declared[place].has_job_of(other):
-                    # The name starts afresh. With the saved copy, a later cancel would look like a takeover.
-                    yield from replaced_schedules.replace_later(other.place, place)
-                else:
-                    settled = False
-                    if (yield from replaced_schedules.restore(place, other, for_good=True)):
-                        log.warning(
-                            "the schedule %s of queue %s continues where it was taken over, beside %s of queue %s; "
-                            "if only that one should run, end this one with: %s",
-                            *(place.name, place.queue, other.place.name, other.place.queue, _cancel_command(place)),
-                        )
-        return settled
-
-    def _move(self, old: SchedulePlace, new: SchedulePlace) -> Plan[None]:
-        source: StoredSchedule | None = yield schedule_moves.read(old)
-        target: StoredSchedule | None = yield schedule_moves.read(new)
-        if source is None or source.move or (target and target.move):
-            return
-        if target is not None:
-            if (yield from replaced_schedules.replace(target, source)):
-                self._report.removed += (old,)
-                self._warn_if_declared(source, new)
-            return
-        labels = {b"moved_from": msgspec.json.encode(old), b"restored": b""}
-        labels |= replaced_schedules.as_field(replaced_schedules.with_itself(source))
-        if self._declared[new].job.defaults.aliases:  # so that the old code knows it under its new name at once
-            labels |= self._declared[new].labels
-        if old.queue != new.queue:
-            labels |= yield from left_behind(source)
-        if (yield from schedule_moves.move(source, new, labels)):
-            self._report.moved += ((old, new),)
-            self._warn_if_declared(source, new)
-
-    def _warn_if_declared(self, old: StoredSchedule, new: SchedulePlace) -> None:
-        for each in self._declarers_of(old)[:1]:
-            log.warning(
-                "the schedule %s of queue %s now runs only as %s of queue %s, though worker %s:%d has other code that "
-                "may still declare it; that is right during a deploy, but if both should run, give each app its own "
-                "prefix or job name",
-                *(old.place.name, old.place.queue, new.name, new.queue, each.host, each.pid),
-            )
-
-    def _register_all(self) -> Plan[bool]:
-        """Register the schedules. Return False if one is new or has gone, since other code may be starting too."""
-        settled, elsewhere = True, set(self._successors.values())
-        for place in self._served:
-            known, declaration = self._stored.get(place), self._declared[place]
-            if place in elsewhere or (known and place in self._report.registered):
-                continue
-            if known:
-                yield from check_left_behind(known)
-            done = yield from _register(declaration, existed=known is not None)
-            settled = settled and done is not None and known is not None
-            if done is not None:
-                self._report.registered[place] = done
-                self._warn_about(declaration, done)
-                if known is None or not known.has(declaration.labels):
-                    yield from _label(declaration)
-        return settled
-
-    def _warn_about(self, declaration: Declaration, done: Registered) -> None:
-        queue, name = declaration.place
-        if done.dropped:
-            log.warning("the schedule %s of queue %s has new times; missed runs dropped: %d", name, queue, done.dropped)
-        if done.verdict is not Registration.REGISTERED:
-            return
-        if done.next_run is None and not declaration.schedule.timing.paused:
-            log.warning(
-                "the schedule %s of queue %s, declared by job %s, never runs: no slot lies between now and its end",
-                *(name, queue, declaration.job.name),
-            )
-        twins = (
-            place
-            for place, each in self._stored.items()
-            if place not in self._declared and declaration.has_job_of(each)
-            if place.name == name or self._belongs_to_another(each, declaration)
-        )
-        if twin := next(twins, None):
-            log.warning(
-                "the schedule %s is also in queue %s, as %s, from another app or the same code with other settings; "
-                "if that is gone, end it with: %s",
-                *(name, *twin, _cancel_command(twin)),
-            )
-
-
-def declarations(mq: App) -> list[Declaration]:
-    """Return every schedule that the app declares."""
-    return [Declaration(job, each) for job in mq.jobs.values() for each in job.defaults.schedules]
-
-
-def declared_sources(mq: App) -> dict[str, dict[str, str]]:
-    """Return what a worker's heartbeats say of its schedules: by queue and name, a digest of their source code."""
-    found: dict[str, dict[str, str]] = {}
-    for each in declarations(mq) if mq.fires_schedules else ():
-        found.setdefault(each.place.queue, {})[each.place.name] = source_digest(owner_of(each.job))
-    return found
-
-
-def _register(declaration: Declaration, *, existed: bool) -> Plan[Registered | None]:
-    """Register a schedule. Return None instead if other code has moved it away, or is moving it."""
-    job, each, place = declaration.job, declaration.schedule, declaration.place
-    plan = JobSchedule[..., Any](job, each.sends, place.name, each.timing).plan(each.args, each.kwargs, owner_of(job))
-    answer: object = None
-    while True:
+    def _register(self, each: Declaration, seen: ScheduleRecord | None, *, with_pause: bool) -> Plan[bool]:
+        """Register a schedule. Return False instead if it has been created, cancelled, changed or stopped since."""
+        timing = each.timing if with_pause else replace(each.timing, paused=None)
+        plan, answer = register(*each.place, each.definition, timing, self.mq.ahead_ms() or 0), None
         try:
-            answer = yield plan.send(answer)
+            while True:
+                answer = yield plan.send(answer)
+                # It writes only if the record is still as it was read, so checking each reading is enough.
+                if isinstance(answer, ScheduleRecords) and _essence(answer.entry) != _essence(seen):
+                    return False
         except StopIteration as stop:
-            return cast("Registered", stop.value)
-        # It writes only if the record is still as it was read, so checking each reading is enough.
-        if isinstance(answer, ScheduleRecords):
-            if answer.entry is None and existed:
-                return None
-            if answer.entry is not None and answer.entry.history.paused:
-                stored: StoredSchedule | None = yield schedule_moves.read(place)
-                if stored is None or stored.move:
-                    return None
+            done = cast("Registered", stop.value)
+        if done.verdict is not Registration.UNCHANGED or each.place not in self.report.registered:
+            self.report.registered[each.place] = done
+        if done.dropped:
+            log.warning("the schedule %s has new times; missed runs dropped: %d", each.place, done.dropped)
+        if seen is None and done.next_run is None and not timing.paused:
+            why = "no slot lies between now and its end"
+            log.warning("the schedule %s, declared by job %s, never runs: %s", each.place, each.job.name, why)
+        yield from _label(each, overwrite=True)
+        return True
+
+    def _may_own(self, stored: StoredSchedule) -> bool:
+        """Whether this app may have declared it."""
+        is_ours = stored.owner in self._packages and stored.text("app") == self.mq.default_queue
+        return is_ours or stored.place.queue in self.queues
+
+    def clear_up(self, most: int, *, starting: bool = False) -> Plan[None]:
+        """Prune or name some of the `leftovers`, unless a live worker declares them."""
+        leftovers, forgotten = self.leftovers or [], list[SchedulePlace]()
+        for place in leftovers[:most]:
+            stored: StoredSchedule | None = yield read(place)
+            is_served, stays = place.queue in self.queues, False
+            if stored and stored.owner:
+                # The second is an app that has lost a whole package.
+                is_ours = stored.owner in self._packages or self._packages <= set(stored.text("packages").split("\n"))
+                if (yield from declarers_of(place, starting=starting)):
+                    stays = is_served
+                elif not (self.prunes and is_served and is_ours):
+                    forgotten += [place] * (stored.record.next_ms is not None)
+                elif not (stays := not (yield delete(stored))):
+                    self.report.removed += (place,)
+                    log.info("the schedule %s is removed, since no live worker declares it", place)
+            leftovers.remove(place)
+            leftovers += [place] * stays
+        if forgotten:
+            named, more = ", ".join(map(str, forgotten[:_MOST_NAMED])), len(forgotten) - _MOST_NAMED
+            log.warning(
+                "schedules that the code no longer declares still run: %s; end one with `%s`, or all of the app's in a "
+                "worker's queues by starting it with --prune-schedules",
+                *(f"{named} and {more} more" if more > 0 else named, _command(forgotten[0], "cancel")),
+            )
 
 
-def _label(declaration: Declaration) -> Plan[None]:
-    return schedule_moves.label(declaration.place, lambda _: declaration.labels)
+def _label(each: Declaration, *, overwrite: bool) -> Plan[None]:
+    """Leave the marker, which an older EchoMQ does not. `overwrite` also writes this version's labels."""
+    labels = each.labels if overwrite else {}
+    for _ in range(_TRIES):
+        is_done = yield is_marked(each.place)
+        if is_done and not labels:
+            return
+        own: StoredSchedule | None = yield read(each.place)
+        if not (own and own.owner) or (is_done and all(own.text(name) == value for name, value in labels.items())):
+            return
+        yield update(own, labels)
 
 
-def _cancel_command(place: SchedulePlace) -> str:
-    return shlex.join(("echomq", "schedules", *place, "--cancel"))
+def _is_declared(stored: StoredSchedule) -> Plan[bool]:
+    """Whether a live worker declares the stored version, or may: older ones do not say."""
+    name, version = stored.place.name, version_of(stored.record.definition)
+    return any(each.schedule_versions.get(name, version) == version for each in (yield from declarers_of(stored.place)))
 
 
-async def sync_at_start(mq: App, queues: Iterable[str], *, prune: bool, beats: Sequence[Call[int]] = ()) -> SyncReport:
-    """Run `sync` on a connection of its own, and log the result.
-
-    The worker's `beats` go first, so that nobody who starts at the same time takes its schedules for abandoned.
-    """
-    wanted = tuple(queues)
-    conn = await mq.connection_factory().aconnect("schedules")
-    try:
-        search = await queues_to_search(conn, mq, wanted, may_scan=mq.backend.trial is None)
-        await conn.run_many(beats)
-        done = await conn.run(sync(mq, wanted, prune=prune, search=search))
-    finally:
-        await conn.close()
-    for old, new in done.moved:
-        log.info("the schedule %s of queue %s goes on as %s of queue %s", old.name, old.queue, new.name, new.queue)
-    if done.registered or prune:
-        ended = ", ".join(f"{name} of {queue}" for queue, name in done.removed)
-        removed = f", removed {ended}" if ended else ""
-        log.info("%d schedules are declared, %d new or changed%s", len(done.registered), done.changed, removed)
-    if done.forgotten:
-        named = ", ".join(f"{name} of queue {queue}" for queue, name in done.forgotten[:_MOST_NAMED])
-        more = len(done.forgotten) - _MOST_NAMED
-        log.warning(
-            "schedules that the code no longer declares still run: %s; end one with `%s`, or all in a worker's queues "
-            "by starting it with --prune-schedules",
-            *(f"{named} and {more} more" if more > 0 else named, _cancel_command(done.forgotten[0])),
-        )
-    return done
+def _essence(record: ScheduleRecord | None) -> object:
+    return record and (record.definition, record.history.resting, record.history.paused)
 
 
-async def queues_to_search(conn: AsyncConnector, mq: App, served: Sequence[str], *, may_scan: bool) -> list[str]:
-    """Return the readable queues with schedules. Those of other workers count if one may have moved from there."""
-    queues = dict.fromkeys(served)
-    if places := [each.place for each in declarations(mq) if each.place.queue in queues]:
-        # Only a scan finds the queues of older versions, which is worth it for a schedule that is new here.
-        scans = may_scan and None in await conn.run_many([*map(schedule_moves.read, places)])
-        prefix, known = mq.scope()
-        queues |= dict.fromkeys(known)
-        with suppress(ServerError):  # a user who may not list queues
-            listed = await conn.run(queue_index.candidates() if scans else queue_index.entries())
-            queues |= dict.fromkeys(each for each in listed if each.startswith(prefix))
-    answers = await conn.run_many([schedule_moves.may_have_declared(queue) for queue in queues])
-    for answer in answers:
-        if isinstance(answer, WireError):
-            raise answer
-    return [queue for queue, answer in zip(queues, answers, strict=True) if answer is True]
+def _command(place: SchedulePlace, action: str) -> str:
+    return shlex.join(("echomq", "schedules", *place, f"--{action}"))

@@ -35,7 +35,7 @@ from echomq.app.worker.queue_scan import scanning_for_queues
 from echomq.app.worker.queue_weights import Order, Queues, reserved_slots, weights_of
 from echomq.app.worker.recycling import check_max_rss, limit_reached
 from echomq.app.worker.restart import Restart, call_after
-from echomq.app.worker.schedule_sync import declared_sources
+from echomq.app.worker.schedule_sync import ScheduleSync
 from echomq.app.worker.schedule_watch import syncing
 from echomq.app.worker.server_wait import ServerWait
 from echomq.app.worker.signals import StopSignals
@@ -49,7 +49,7 @@ from echomq.runtime.consumer.lease_keeper import LeaseKeeper
 from echomq.runtime.consumer.queue_group import QueueGroup, group_queues
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 from echomq.runtime.consumer.stop_notice import StopNotice
-from echomq.runtime.maintenance.heartbeat import Heartbeat, WorkerIdentity, identity
+from echomq.runtime.maintenance.heartbeat import Heartbeat, WorkerIdentity
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -109,8 +109,8 @@ class Worker:
 
     `log_payloads`: log each job's arguments, which may contain secrets.
 
-    `prune_schedules`: remove schedules in these queues that the app used to declare and no longer does. Declared
-    schedules are always registered at startup.
+    `prune_schedules`: remove schedules in these queues that the app used to declare, once no live worker does.
+    Declared schedules are always registered at startup.
 
     A plain function that outlasts its timeout keeps its slot until it returns. If such threads hold every slot, the
     worker waits for them, and `echomq health` says so. Only `echomq worker` and a `Supervisor` start a fresh process.
@@ -354,8 +354,9 @@ class Worker:
         shared = self._shared_concurrency if len(self._queues) > 1 or self._max_jobs is not None else None
         if self._max_rss is not None:
             check_max_rss(self._max_rss)
-        who = identity(self._queues, self._mq.names, declared_sources(self._mq))
-        await server.retry(partial(self._sync_schedules, stack, who))
+        schedules = ScheduleSync(self._mq, self._queues, prune=self._prune)
+        who = schedules.identity()
+        await server.retry(partial(self._sync_schedules, stack, schedules, who))
         await stack.enter_async_context(scanning_for_queues(self._mq.connection_factory()))
         groups = group_queues(self._mq.connection_factory(), self._queues, who.name, self._concurrency)
         self._consumers = [self._consumer(queue, keeper, who, shared, groups.get(queue)) for queue in self._queues]
@@ -365,14 +366,14 @@ class Worker:
         for consumer in self._consumers:
             await server.retry(consumer.start)
 
-    async def _sync_schedules(self, stack: AsyncExitStack, who: WorkerIdentity) -> None:
+    async def _sync_schedules(self, stack: AsyncExitStack, schedules: ScheduleSync, who: WorkerIdentity) -> None:
         if self._mq.fires_schedules:
             beats = [
                 Heartbeat(queue, who, (), lambda: self._concurrency, lambda: self._lease_ms).beat()
                 for queue in self._queues
                 if queue in (who.schedules or ())
             ]
-            await stack.enter_async_context(syncing(self._mq, self._queues, prune=self._prune, beats=beats))
+            await stack.enter_async_context(syncing(schedules, beats))
         else:
             log.info("schedules are off (schedules=False or ECHOMQ_SCHEDULES=0): this worker registers and fires none")
 

@@ -121,6 +121,8 @@ def _when(schedule: ScheduleInfo) -> Html:
 
 
 def _next(visit: Visit, schedule: ScheduleInfo) -> Html:
+    if schedule.resting:
+        return html('<span class="soft">{}</span>', "resting, paused" if schedule.paused else "resting")
     if schedule.paused:
         return dot("late", "paused")
     if schedule.waits_for:

@@ -28,7 +28,7 @@ else
   redis.call(
     'HDEL', record, 'every_ms', 'line', 'tz', 'anchor_ms', 'start_ms', 'end_ms', 'jitter_ms', 'catch_up', 'overlap',
     'max_runs', 'expires_in_ms', 'group', 'lane', 'dedup', 'dedup_ms', 'dedup_way', 'owner', 'exclude', 'after_end',
-    'slot_ms', 'slot_offset', 'waits_for', 'paused'
+    'slot_ms', 'slot_offset', 'waits_for', 'paused', 'resting', 'rest'
   )
 end
 for _, other in ipairs(kinds) do

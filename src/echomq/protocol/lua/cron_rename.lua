@@ -3,7 +3,8 @@
 -- slot fires under exactly one name.
 -- KEYS[1] -> cron   KEYS[2] -> the record of the new name
 -- ARGV[1] -> the new name   ARGV[2] -> the old one   ARGV[3] -> its stamp in cron that was read
--- returns 1; 0 when the old name has changed since or is in repeat too, or when the new one is there: nothing written
+-- ARGV[4] -> the stamp of a declared schedule that has the new name and gives way; optional
+-- returns 1; 0 when the old name has changed since or is in repeat too, or when the new one is in the way: nothing written
 -- invariant: the name is in one registry.
 -- @include schedule_record
 -- @include delete_schedule
@@ -13,9 +14,13 @@ local kind = registry_of(old)
 local registry = base .. kind
 local record = registry .. ':' .. old
 if stamp_of(kind, old) ~= ARGV[3] or not is_record(record) or stamp_of('repeat', old) ~= '' then return 0 end
-if stamp_of(registry_of(name), name) ~= '' or stamp_of('repeat', name) ~= '' then return 0 end
+if stamp_of(registry_of(name), name) ~= (ARGV[4] or '') or stamp_of('repeat', name) ~= '' then return 0 end
 local score = redis.call('ZSCORE', registry, old)
 local awaited = redis.call('HGET', record, 'waits_for')
+if ARGV[4] then
+  redis.call('SREM', base .. 'declared', old)
+  delete_schedule(registry_of(name), name)
+end
 if kind == 'cron' then delete_schedule('plans', old) end
 if awaited and read_row(awaited, 'state') then redis.call('HSET', row_of(awaited), 'awaited_by', name) end
 redis.call('RENAME', record, registry .. ':' .. name)

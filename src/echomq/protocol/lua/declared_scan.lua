@@ -11,7 +11,8 @@ local page = best_effort('ZSCAN', base .. kind, ARGV[2], 'COUNT', 100) or { '0',
 local out = { now, page[1] }
 for i = 1, #page[2], 2 do
   local name = page[2][i]
-  if best_effort('HEXISTS', base .. kind .. ':' .. name, 'owner') == 1 and registry_of(name) == kind then
+  local owners = best_effort('HMGET', base .. kind .. ':' .. name, 'owner', 'resting') or {}
+  if (owners[1] or owners[2]) and registry_of(name) == kind then
     out[#out + 1] = { name, schedule_record(kind, name) }
   end
 end

@@ -1,24 +1,30 @@
 #!lua
 -- declared write: set a schedule's score and some fields, or delete it, unless it changed since it was read. Each step
--- of a move to another queue is one such write (protocol §9, ours).
+-- of a handover is one such write (protocol §9, ours).
 -- KEYS[1] -> cron   KEYS[2] -> its record
 -- ARGV[1] -> name   ARGV[2] -> the stamp that was read, or '' to create it   ARGV[3] -> cron | plans
 -- ARGV[4] -> next run ms, inf, or '' to delete it   ARGV[5...] -> field, value ...; an empty value removes the field
 -- returns 1; 0 when the name has changed or is in repeat, nothing written
--- invariant: the name is in one registry.
+-- invariant: the name is in one registry; it is in `declared` after a write, and not after a deletion.
 -- @include schedule_record
 -- @include delete_schedule
 -- @include wake
 local name, kind, score = ARGV[1], ARGV[3], ARGV[4]
-if stamp_of('repeat', name) ~= '' or stamp_of(registry_of(name), name) ~= ARGV[2] then return 0 end
+local was = registry_of(name)
+if stamp_of('repeat', name) ~= '' or stamp_of(was, name) ~= ARGV[2] then return 0 end
 redis.call('ZCARD', base .. 'cron')
 redis.call('ZCARD', base .. 'plans')
+redis.call(score == '' and 'SREM' or 'SADD', base .. 'declared', name)
 if score == '' then
   delete_schedule('cron', name)
   delete_schedule('plans', name)
   return 1
 end
 local record = base .. kind .. ':' .. name
+if was ~= kind and ARGV[2] ~= '' then
+  redis.call('RENAME', base .. was .. ':' .. name, record)
+  redis.call('ZREM', base .. was, name)
+end
 for i = 5, #ARGV, 2 do
   if ARGV[i + 1] == '' then redis.call('HDEL', record, ARGV[i]) else redis.call('HSET', record, ARGV[i], ARGV[i + 1]) end
 end

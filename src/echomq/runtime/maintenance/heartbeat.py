@@ -54,6 +54,13 @@ class WorkerIdentity:
         return f"{self.host}:{self.pid}:{self.nonce}"
 
 
+@dataclass(frozen=True, slots=True)
+class DeclaringWorker(WorkerIdentity):
+    """A worker of an app, which also says which version of each schedule it declares."""
+
+    versions: Mapping[str, Mapping[str, str]] = field(default_factory=dict[str, Mapping[str, str]], compare=False)
+
+
 def identity(
     queues: Iterable[str], jobs: Collection[str] | None = None, schedules: Mapping[str, Mapping[str, str]] | None = None
 ) -> WorkerIdentity:
@@ -111,8 +118,9 @@ class Heartbeat:
             info |= {"timed_out": self._said_timed_out, "stuck": self._timed_out.hold_every_slot}
         if who.jobs is not None and len(who.jobs) * len(who.queues) <= _MAX_NAMES:
             info["jobs"] = sorted(who.jobs)
-        if who.schedules is not None:
-            info["schedules"] = who.schedules.get(self._queue, {})
+        info["schedules"] = (who.schedules or {}).get(self._queue, {})
+        if isinstance(who, DeclaringWorker) and self._queue in who.versions:
+            info["schedule_versions"] = who.versions[self._queue]
         return workers.beat(self._queue, who.name, json.dumps(info))
 
     def unregister(self) -> Call[int]:

@@ -1,0 +1,140 @@
+"""The schedules that an app declares, and the stored schedule that each of them continues."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from functools import cached_property
+from typing import Any
+
+import msgspec
+
+from echomq.app.errors import EnvelopeError
+from echomq.app.jobs.job_function import JobFunction
+from echomq.app.jobs.job_names import job_name
+from echomq.app.payload.encoding import decode, decode_body, name_in
+from echomq.app.schedules.declared import DeclaredSchedule
+from echomq.app.schedules.job_schedule import definition_for
+from echomq.app.schedules.registration import same_times
+from echomq.app.schedules.schedule_options import Timing
+from echomq.protocol.schedule_records import ScheduleDefinition
+from echomq.protocol.stored_schedules import SchedulePlace, StoredSchedule
+
+
+def owner_of(job: JobFunction[..., Any]) -> str:
+    """Return the job's top-level package or module, which owns the schedules declared in it."""
+    return job_name(job.function).partition(".")[0]
+
+
+def job_in(stored: StoredSchedule) -> str:
+    """Return the name of the job that a schedule creates."""
+    template = stored.fields.get(b"template", b"")
+    return name_in(template, len(template)) or ""
+
+
+class Declaration:
+    """One of a job's declared schedules. Its arguments and calendars are read once, so that it stays one version."""
+
+    def __init__(self, job: JobFunction[..., Any], schedule: DeclaredSchedule, packages: Collection[str]) -> None:
+        mq, formerly = job.mq, schedule.formerly
+        self.job, self.owner, self.is_separate = job, owner_of(job), formerly is False
+        self.place = SchedulePlace(mq.full_queue_name(schedule.queue), schedule.name or job.name)
+        self.formerly = SchedulePlace(mq.full_queue_name(formerly[0]), formerly[1]) if formerly else None
+        self.alias_places = [SchedulePlace(self.place.queue, alias) for alias in job.defaults.aliases]
+        self.former_places = [*filter(None, [self.formerly]), *self.alias_places]
+        self._schedule = schedule
+        self.labels = {
+            "app": mq.default_queue,
+            "packages": "\n".join(sorted(packages)),
+            "aliases": "\n".join(job.defaults.aliases),
+            "formerly": msgspec.json.encode(self.formerly).decode() if formerly else "",
+        }
+        """The fields by which other versions of the code recognise the stored schedule."""
+
+    @cached_property
+    def _prepared(self) -> tuple[ScheduleDefinition, Timing]:
+        own = self._schedule
+        return definition_for(self.job, own.sends, own.timing, own.args, own.kwargs, self.owner)
+
+    @property
+    def definition(self) -> ScheduleDefinition:
+        return self._prepared[0]
+
+    @property
+    def timing(self) -> Timing:
+        return self._prepared[1]
+
+    def is_named_with(self, stored: StoredSchedule) -> bool:
+        """Whether one of the two names the other in `formerly`."""
+        is_successor = stored.json("formerly", SchedulePlace) == self.place and not self.is_separate
+        return is_successor or stored.place == self.formerly
+
+    def succeeds(self, stored: StoredSchedule) -> bool:
+        """Whether `formerly` or `aliases` says that this continues `stored`."""
+        is_renamed = job_in(stored) in self.job.defaults.aliases and self.has_job_of(stored)
+        return is_renamed or stored.place == self.formerly
+
+    def precedes(self, stored: StoredSchedule) -> bool:
+        """Whether the code that declared `stored` says that it continues this."""
+        is_renamed = job_in(stored) != self.job.name and self.job.name in stored.text("aliases").split("\n")
+        return stored.json("formerly", SchedulePlace) == self.place or (is_renamed and self.has_job_of(stored))
+
+    def has_job_of(self, stored: StoredSchedule) -> bool:
+        """Whether an earlier or later version of this job declared `stored`."""
+        job, name = self.job, job_in(stored)
+        if job.name in stored.text("aliases").split("\n"):
+            return self.owner in (stored.owner, job.name.partition(".")[0])
+        return name in (job.name, *job.defaults.aliases) and stored.owner in (self.owner, name.partition(".")[0])
+
+    def has_call_of(self, stored: StoredSchedule) -> bool:
+        """Whether `stored` has the same arguments and lane."""
+        theirs = self._arguments_in(stored.fields[b"template"])
+        return (theirs, stored.text("lane")) == (self._arguments_in(self.definition.template), self.definition.lane)
+
+    def fit(self, stored: StoredSchedule) -> tuple[bool, ...] | None:
+        """Return what this has in common with `stored`, the weightiest first, or None if it cannot continue it."""
+        if self.is_separate or (definition := stored.record.definition) is None:
+            return None
+        is_named = self.is_named_with(stored)
+        if not is_named and not (self.has_job_of(stored) and self._has_app_of(stored)):
+            return None
+        queue, name = stored.place
+        has_name = name == self.place.name or (self.place.name == self.job.name and name == job_in(stored))
+        has_call, has_queue = self.has_call_of(stored), queue == self.place.queue
+        if not (is_named or has_name or has_call or len(self.job.defaults.schedules) == 1):
+            return None
+        is_equal = has_call and same_times(definition, self.definition)
+        return is_named, has_queue and (has_name or is_equal), has_name, is_equal, has_call, not stored.rests
+
+    def _has_app_of(self, stored: StoredSchedule) -> bool:
+        """Whether `stored` is this app's. The same code with another prefix or default queue is another app."""
+        mq, queue = self.job.mq, stored.place.queue
+        if queue == self.place.queue:
+            return True
+        if app := stored.text("app"):
+            return app == mq.default_queue
+        prefix, known = mq.scope()  # an older version stored it
+        return queue in known or (self.place.queue != mq.default_queue and ":" not in queue.removeprefix(prefix))
+
+    def _arguments_in(self, template: bytes) -> object:
+        with suppress(EnvelopeError):
+            envelope = decode(template)
+            if envelope.codec is not None and (codec := self.job.mq.codecs.get(envelope.codec)) is not None:
+                envelope = decode_body(envelope, codec)
+            bound = self.job.arguments.bind_received(envelope.args, envelope.kwargs)
+            bound.apply_defaults()
+            return bound.arguments
+        return object()  # they don't fit the job, and so equal nothing
+
+
+def predecessors(new: Sequence[Declaration], old: Collection[StoredSchedule]) -> dict[SchedulePlace, StoredSchedule]:
+    """Return the stored schedule that each new one continues. The best fits go first; of equal ones none is taken."""
+    fits = [(fit, each.place, stored) for each in new for stored in old if (fit := each.fit(stored))]
+    found: dict[SchedulePlace, StoredSchedule] = {}
+    while fits:
+        best, place, stored = max(fits, key=lambda each: each[0])
+        tied = [each for each in fits if each[0] == best]
+        if sum(each[1] == place for each in tied) <= sum(each[2] is stored for each in tied):
+            found[place] = stored
+        fits = [each for each in fits if each[1] != place and each[2] is not found.get(place)]
+    return found

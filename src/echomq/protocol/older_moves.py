@@ -1,0 +1,85 @@
+"""Finishes what older workers leave, which move a schedule instead of copying it (protocol §9, ours).
+
+They pause the record, copy it, delete it and resume the copy, and keep a backup in the copy's `replaces`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from typing import Annotated
+
+import msgspec
+
+from echomq.protocol.call import Call, Plan
+from echomq.protocol.schedule_records import ScheduleKind
+from echomq.protocol.schedule_rest import Rest, linked, resting
+from echomq.protocol.stored_schedules import SchedulePlace, StoredSchedule, delete, read, update, write
+from echomq.protocol.verbs.cron import NEVER
+
+
+class _Move(msgspec.Struct, frozen=True):
+    source: SchedulePlace
+    target: SchedulePlace
+    next_ms: Annotated[int, msgspec.Meta(ge=0)] | None
+    paused: bool
+
+
+class _Backup(msgspec.Struct, frozen=True):
+    kind: ScheduleKind
+    next_ms: Annotated[int, msgspec.Meta(ge=0)] | None
+    fields: dict[bytes, bytes]
+
+
+def replaced_by(stored: StoredSchedule) -> dict[SchedulePlace, _Backup | None]:
+    """Return the schedules that this one has replaced. None stands for one that has run beside it."""
+    return dict(stored.json("replaces", list[tuple[SchedulePlace, _Backup | None]]) or ())
+
+
+def move_of(stored: StoredSchedule | None) -> _Move | None:
+    """Return the move that a schedule is paused for, if any."""
+    return stored.json("moving", _Move) if stored and stored.record.history.paused else None
+
+
+def convert(stored: StoredSchedule, wanted: Container[SchedulePlace]) -> Plan[bool]:
+    """Take a step of a schedule's move, or turn its backup of a wanted schedule into a resting one.
+
+    Return False if there was nothing to do.
+    """
+    if move := move_of(stored):
+        for _ in range(3):
+            target, source, again = (yield read(move.target)), (yield read(move.source)), (yield read(move.target))
+            # A step is right only if the two records were like this at one moment.
+            is_stable = (again and again.record.stamp) == (target and target.record.stamp)
+            if is_stable and (step := _next_step(move, source, target)):
+                yield step
+        return True
+    replaced = replaced_by(stored)
+    for place, saved in replaced.items():
+        if saved and place in wanted and place != stored.place:
+            fields = _by_name(saved.fields) | {"rota": stored.text("rota")} | linked([stored.place])
+            yield write(place, "", saved.kind, NEVER, fields | resting(saved.fields, Rest(next_ms=saved.next_ms)))
+            # With the backup still there, a later cancel would look like a move.
+            others = [pair for pair in replaced.items() if pair[0] != place]
+            yield update(stored, {"replaces": msgspec.json.encode(others)} | linked([place], stored))
+            return True
+    return False
+
+
+def _next_step(move: _Move, source: StoredSchedule | None, target: StoredSchedule | None) -> Call[bool] | None:
+    if source and move_of(source) == move:
+        if target is None:
+            copy = _by_name(source.fields) | {"last_id": "", "former_id": ""}
+            return write(move.target, "", source.record.kind, NEVER, copy)
+        if move_of(target) in (None, move):
+            return delete(source)
+    elif target is None or move_of(target) != move:
+        return None
+    elif source is None:
+        fields = {"moving": "", "paused": "1" if move.paused else ""}
+        return update(target, fields, NEVER if move.next_ms is None else move.next_ms)
+    # Two moves have crossed. Every worker keeps the same record.
+    return delete(min(source, target, key=lambda e: (not move_of(e), e.record.history.last_slot_ms or 0, e.place)))
+
+
+def _by_name(fields: dict[bytes, bytes]) -> dict[str, str | bytes]:
+    return {name.decode("utf-8", "replace"): value for name, value in fields.items()}

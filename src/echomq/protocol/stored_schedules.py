@@ -1,0 +1,131 @@
+"""Reads and writes the records of declared schedules, field by field (protocol §9, ours).
+
+Every write depends on the record's stamp, and returns False if the record has changed since it was read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final, NamedTuple, TypeVar
+
+import msgspec
+
+from echomq.protocol.call import Arg, Call, Plan, Reply
+from echomq.protocol.keys import keys
+from echomq.protocol.replies import as_blobs, as_bytes, as_flag, as_int, as_list, as_text
+from echomq.protocol.schedule_records import ScheduleKind, ScheduleRecord, entry_of
+from echomq.protocol.scripts import script
+from echomq.protocol.verbs import cron
+
+T = TypeVar("T")
+Fields = Mapping[str, str | bytes]
+
+_SCAN: Final = script("declared_scan")
+_WRITE: Final = script("declared_write")
+_RENAME: Final = script("cron_rename")
+_REGISTRIES: Final = (ScheduleKind.CRON, ScheduleKind.PLANS)
+
+
+class SchedulePlace(NamedTuple):
+    """A schedule's queue and name."""
+
+    queue: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.name} of queue {self.queue}"
+
+
+@dataclass(frozen=True, slots=True)
+class StoredSchedule:
+    """A schedule with all its raw fields, as read at `now_ms`."""
+
+    place: SchedulePlace
+    record: ScheduleRecord
+    fields: dict[bytes, bytes]
+    now_ms: int
+
+    @property
+    def rests(self) -> bool:
+        return self.record.history.resting
+
+    @property
+    def owner(self) -> str:
+        return self.text("owner") or self.text("resting")
+
+    def text(self, field: str) -> str:
+        return self.fields.get(field.encode(), b"").decode("utf-8", "replace")
+
+    def json(self, field: str, shape: type[T]) -> T | None:
+        """Decode a field. An unreadable one counts as absent."""
+        try:
+            return msgspec.json.decode(self.text(field), type=shape)
+        except msgspec.DecodeError:
+            return None
+
+
+def _stored(place: SchedulePlace, kind: ScheduleKind, reply: Reply, now_ms: Reply) -> StoredSchedule | None:
+    record, flat = entry_of(kind, place.name, reply), as_blobs(reply)[2:]
+    if record is None:
+        return None
+    return StoredSchedule(place, record, dict(zip(flat[::2], flat[1::2], strict=True)), as_int(now_ms))
+
+
+def read(place: SchedulePlace) -> Call[StoredSchedule | None]:
+    """Read a schedule from whichever registry has it."""
+
+    def decode(reply: Reply) -> StoredSchedule | None:
+        now_ms, plain, other, kind = as_list(reply)
+        return _stored(place, ScheduleKind(as_text(kind)) if other else ScheduleKind.REPEAT, other or plain, now_ms)
+
+    look = cron.look(*place)
+    return Call(look.verb, look.keys, look.args, decode, look.script, subject=place.name)
+
+
+def is_marked(place: SchedulePlace) -> Call[bool]:
+    """Whether a write has left the schedule's marker. A cancel keeps it; an emptied server and pruning do not."""
+    return Call("look", (keys(place.queue).base + "declared",), (place.name,), bool, command="SISMEMBER")
+
+
+def may_have_declared(queue: str) -> Call[bool]:
+    """Whether the queue is worth a search by `declared_in`."""
+    registries = tuple(keys(queue).base + kind for kind in _REGISTRIES)
+    return Call("find schedules", registries, (), bool, command="EXISTS", subject=queue)
+
+
+def declared_in(queue: str) -> Plan[dict[SchedulePlace, StoredSchedule]]:
+    """Return the schedules of a queue that some code declares, or has declared."""
+    found: list[StoredSchedule | None] = []
+    for kind in _REGISTRIES:
+        cursor = None
+        while cursor != b"0":
+            scan = Call("find schedules", (keys(queue).cron,), (kind.value, cursor or 0), as_list, _SCAN, subject=queue)
+            now_ms, following, *page = yield scan
+            cursor = as_bytes(following)
+            for name, reply in page:
+                found.append(_stored(SchedulePlace(queue, name.decode("utf-8", "replace")), kind, reply, now_ms))
+    return {each.place: each for each in found if each and each.record.definition}
+
+
+def write(place: SchedulePlace, stamp: str, kind: ScheduleKind, score: Arg, fields: Fields) -> Call[bool]:
+    """Set a record's registry, score and some fields, and remove the empty ones. An empty stamp creates it."""
+    args = (place.name, stamp, kind.value, score, *(word for pair in fields.items() for word in pair))
+    return Call("write schedule", cron.look(*place).keys, args, as_flag, _WRITE, subject=place.name)
+
+
+def update(stored: StoredSchedule, fields: Fields, score: Arg | None = None) -> Call[bool]:
+    """Write some fields, and by default keep the score."""
+    kept = stored.record.score or cron.NEVER
+    return write(stored.place, stored.record.stamp, stored.record.kind, kept if score is None else score, fields)
+
+
+def delete(stored: StoredSchedule) -> Call[bool]:
+    """Delete a schedule and its marker."""
+    return update(stored, {}, "")
+
+
+def rename(stored: StoredSchedule, onto: StoredSchedule) -> Call[bool]:
+    """Put a schedule in the place of another in its queue, in one step."""
+    args = (onto.place.name, stored.place.name, stored.record.stamp, onto.record.stamp)
+    return Call("rename", cron.look(*onto.place).keys, args, as_flag, _RENAME, subject=stored.place.name)

@@ -1,0 +1,405 @@
+"""A declared schedule follows the code to another queue or name, and nobody's is taken away."""
+
+from __future__ import annotations
+
+import base64
+import json
+import socket
+from collections.abc import Iterator
+from contextlib import ExitStack
+from itertools import count, islice
+from random import Random
+from typing import Any
+
+import pytest
+
+from echomq import Cron, Every, InvalidInputError
+from echomq.errors import JobDefinitionError
+from echomq.protocol.verbs import jobs, workers
+from support.schedule_deploys import HOURLY, Deployment, Live, fire, start, steps
+from support.schedule_syncs import sync
+from support.servers import Server
+
+OLD, NEW = "old code", "new code"
+FORMERLY = Every(hours=1, name="m", formerly=("a", "n"))
+
+
+@pytest.fixture
+def site(server: Server) -> Iterator[Deployment]:
+    with ExitStack() as stack:
+        yield Deployment(server, stack)
+
+
+@pytest.mark.parametrize("paused", [False, True])
+@pytest.mark.parametrize("overlap", ["allow", "wait"])
+@pytest.mark.parametrize(("queue", "name"), [("a", "m"), ("b", "n"), ("b", "m")])
+def test_it_keeps_its_next_run_count_and_pause(
+    site: Deployment, caplog: pytest.LogCaptureFixture, queue: str, name: str, overlap: Any, paused: bool
+) -> None:
+    site.begin_with(old := site.version("a", Every(hours=1, name="n", overlap=overlap, paused=paused)))
+    (before,) = old.schedules()
+    start(new := site.version(queue, Every(hours=1, name=name, overlap=overlap)))
+    assert [(each.name, each.next_run, each.runs, each.paused) for each in new.schedules()] == [
+        (name, before.next_run, 7, paused)
+    ]
+    assert (f"stays paused; to run it: echomq schedules {queue} {name} --resume" in caplog.text) == paused
+    (left,) = (each for each in old.schedules(resting=True) if each.name == "n")
+    assert (left.resting, left.over, left.next_run, left.declared_by) == (True, False, None, "support")
+    assert left in old.inspect.schedules("a")
+
+
+@pytest.mark.parametrize("then", ["a", "b"])
+def test_either_version_finishes_after_a_kill_at_any_step(site: Deployment, then: str) -> None:
+    versions = {queue: site.version(queue) for queue in "ab"}
+    for taken in count():
+        site.begin_with(versions["a"])
+        done = sum(islice(steps(versions["b"]), taken))
+        assert len(site.firing()) <= 1
+        start(versions[then])
+        assert site.firing() == {f"{then}/n": b"7"}
+        if done < taken:
+            break
+
+
+@pytest.mark.parametrize("queues", ["bb", "ab", "abb", "abc"])
+def test_workers_that_start_at_once(site: Deployment, queues: str) -> None:
+    versions = {queue: site.version(queue) for queue in "abc"}
+    for seed in range(12):
+        random = Random(seed)
+        site.begin_with(versions["a"])
+        starting = [steps(versions[queue]) for queue in queues]
+        while starting:
+            worker = random.choice(starting)
+            if not sum(islice(worker, random.choice((1, 1, 2, 5, 12)))):
+                starting.remove(worker)
+            assert list(site.firing().values()) in ([], [b"7"]), seed
+        assert len(site.firing()) == 1, seed
+
+
+def test_two_versions_that_reach_an_empty_server_at_once_leave_one_running(site: Deployment) -> None:
+    first, second = steps(site.version("a")), steps(site.version("b"))
+    while len(site.firing()) < 2:
+        next(first), next(second)
+    list(first), list(second)
+    assert len(site.firing()) == 1
+
+
+@pytest.mark.parametrize("other", [{"queue": "a", "prefix": "staging"}, {"queue": None, "default_queue": "b"}])
+def test_another_app_is_left_alone(site: Deployment, other: dict[str, Any]) -> None:
+    site.begin_with(site.version("a"))
+    start(site.version(**other))
+    assert list(site.firing().values()) == [b"7", None]
+
+
+@pytest.mark.parametrize("heartbeat", [{}, {"schedules": None}], ids=["this EchoMQ", "older EchoMQ"])
+@pytest.mark.parametrize("queue", ["a", "b"])
+def test_a_rolling_deploy_and_its_rollback(site: Deployment, queue: str, heartbeat: dict[str, Any]) -> None:
+    site.begin_with(old_code := site.version("a"))
+    old, new = Live(old_code, OLD, **heartbeat), Live(site.version(queue, Every(hours=1, name="m")), NEW)
+    new.check(), old.check()
+    assert site.firing() == {"a/n": b"7"}
+    old.stop(), new.check()
+    assert site.firing() == {f"{queue}/m": b"7"}
+    assert fire(new.mq) == 1
+    (before,) = new.mq.schedules()
+    old = Live(old_code, OLD)
+    old.check(), new.check()
+    assert site.firing() == {f"{queue}/m": b"8"}
+    new.stop(), old.check()
+    assert site.firing() == {"a/n": b"8"}
+    assert [(each.next_run, each.last_slot) for each in old_code.schedules()] == [(before.next_run, before.last_slot)]
+
+
+def test_a_rollback_over_several_moves_continues_from_the_last(site: Deployment) -> None:
+    site.begin_with(first := site.version("a"))
+    start(site.version("b"))
+    start(last := site.version("c"))
+    assert fire(last) == 1
+    start(first)
+    assert site.firing() == {"a/n": b"8"}
+
+
+@pytest.mark.parametrize(
+    ("heartbeat", "firing"),
+    [({"schedules": {}}, "b/n"), ({"host": socket.gethostname(), "pid": 2**30}, "b/n"), ({"schedules": 5}, "b/n")],
+    ids=["not declared", "killed", "unreadable"],
+)
+def test_a_heartbeat_that_holds_nothing_up(site: Deployment, heartbeat: dict[str, Any], firing: str) -> None:
+    site.begin_with(old := site.version("a"))
+    Live(old, OLD, **heartbeat)
+    Live(site.version("a", schedules=False))
+    start(site.version("b"))
+    assert site.firing() == {firing: b"7"}
+
+
+def test_after_15_minutes_both_run_and_stay_separate(site: Deployment, caplog: pytest.LogCaptureFixture) -> None:
+    site.begin_with(first := site.version("a"))
+    one, two = Live(first, OLD), Live(site.version("b"), NEW)
+    assert "n of queue b waits while workers with other code declare n of queue a" in caplog.text
+    for minutes, firing in ((14, {"a/n"}), (1, {"a/n", "b/n"})):
+        site.age_wait("b", "n", minutes=minutes)
+        two.check(), one.check()
+        assert site.firing() == dict.fromkeys(firing, b"7")
+    one.stop(), two.check()
+    assert fire(two.mq) == 1
+    assert site.firing() == {"b/n": b"8"}
+    Live(first, OLD)
+    assert site.firing() == {"a/n": b"7", "b/n": b"8"}
+
+
+def test_the_wait_of_an_abandoned_deploy_does_not_count(site: Deployment) -> None:
+    site.begin_with(old := site.version("a"))
+    Live(old, OLD)
+    Live(new := site.version("b"), NEW).stop()
+    site.age_wait("b", "n", minutes=20, kept_up=False)
+    Live(new, NEW).check()
+    assert site.firing() == {"a/n": b"7"}
+
+
+@pytest.mark.parametrize(("source", "formerly"), [("", None), (OLD, False)], ids=["same code", "formerly=False"])
+@pytest.mark.parametrize("queue", ["a", "b"])
+def test_a_second_tenant_starts_afresh_at_once(site: Deployment, queue: str, source: str, formerly: Any) -> None:
+    site.begin_with(first := site.version("a"))
+    one = Live(first, source)
+    first.schedule("n", queue="a").pause()
+    two = Live(site.version(queue, Every(hours=1, name="ada", after_end=True, formerly=formerly)), source and NEW)
+    one.check(), two.check()
+    assert site.firing() == {f"{queue}/ada": None}
+    first.schedule("n", queue="a").resume()
+    assert site.firing() == {"a/n": b"7", f"{queue}/ada": None}
+
+
+def test_formerly_false_ends_a_wait(site: Deployment) -> None:
+    site.begin_with(first := site.version("a"))
+    Live(first, OLD)
+    start(site.version("b"))
+    start(site.version("b", Every(hours=1, name="n", formerly=False)))
+    assert site.firing() == {"a/n": b"7", "b/n": None}
+
+
+@pytest.mark.parametrize("paused", [False, True])
+def test_a_tenant_that_was_down_continues_where_it_was(site: Deployment, paused: bool) -> None:
+    site.begin_with(first := site.version("a"))
+    if paused:
+        first.schedule("n", queue="a").pause()
+    (before,) = first.schedules()
+    two = Live(site.version("a", Every(hours=1, name="ada", args=["ada"], paused=False)))
+    site.raw.execute("HSET", "emq:{a}:cron:ada", "runs", 9)
+    assert site.firing() == {"a/ada": b"9"}
+    Live(first), two.check()
+    assert [(each.next_run, each.paused) for each in first.schedules() if each.name == "n"] == [
+        (before.next_run, paused)
+    ]
+    assert site.stored() == {"a/n": b"7", "a/ada": b"9"}
+
+
+def test_a_tenant_outlasts_a_freeze(site: Deployment) -> None:
+    site.begin_with(first := site.version("a"))
+    frozen, other = Live(first), Live(site.version("a", Every(hours=1, name="ada")))
+    both = {"a/n": b"7", "a/ada": None}
+    for firing in (both, {"a/ada": None}):
+        site.raw.execute("ZINCRBY", "emq:{a}:workers", -15_001, frozen.who.name)
+        other.check()
+        assert site.firing() == firing
+    frozen.beat(), frozen.check(), other.check()
+    assert site.firing() == both
+
+
+def test_of_several_that_fit_only_formerly_takes_one(site: Deployment) -> None:
+    site.begin_with(site.version("a"))
+    start(site.version("b", Every(hours=1, name="n", formerly=False)))
+    start(site.version("c"))
+    assert site.firing() == {"a/n": b"7", "b/n": None, "c/n": None}
+    start(site.version("c", FORMERLY))
+    assert site.firing() == {"b/n": None, "c/n": None, "c/m": b"7"}
+
+
+@pytest.mark.parametrize("change", [{"args": ["some"]}, {"lane": "slow"}])
+def test_a_jobs_only_schedule_moves_whatever_else_changes(site: Deployment, change: dict[str, Any]) -> None:
+    site.begin_with(old := site.version("a"))
+    start(site.version("a", Every(hours=2, name="m", **change)))
+    assert site.firing() == {"a/m": b"7"}
+    start(old)
+    assert site.firing() == {"a/n": b"7"}
+
+
+def test_each_of_a_jobs_schedules_finds_its_own(site: Deployment) -> None:
+    start(site.version("a", [Every(hours=1, name="n"), Every(hours=2, name="m"), Every(9, name="o", args=["o"])]))
+    for runs, name in enumerate("nmo"):
+        site.raw.execute("HSET", f"emq:{{a}}:cron:{name}", "runs", runs)
+    start(site.version("b", [Every(9, name="z", args=["z"]), Every(hours=2, name="y"), Every(hours=1, name="x")]))
+    assert site.firing() == {"a/o": b"2", "b/x": b"0", "b/y": b"1", "b/z": None}
+
+
+def test_a_count_that_would_end_it_is_inherited_only_with_the_same_limit(site: Deployment) -> None:
+    site.begin_with(site.version("a"))
+    start(once := site.version("a", Every(hours=1, name="m", max_runs=1)))
+    assert fire(once) == 1
+    start(moved := site.version("b", Every(hours=1, name="m", max_runs=1)))
+    assert [(each.runs, each.over) for each in moved.schedules()] == [(1, True)]
+
+
+def test_it_never_fires_with_the_arguments_of_the_one_before(site: Deployment) -> None:
+    site.begin_with(site.version("a", Every(hours=1, name="n", args=["theirs"])))
+    for _ in steps(site.version("b", Every(hours=2, name="n", args=["ours"], overlap="wait"))):
+        for kind in ("cron", "plans"):
+            assert b"theirs" not in (site.raw.execute("HGET", f"emq:{{b}}:{kind}:n", "template") or b"")
+    assert site.firing() == {"b/n": b"7"}
+
+
+@pytest.mark.parametrize("how", ["formerly", "aliases"])
+@pytest.mark.parametrize("source", ["", OLD], ids=["same code", "other code"])
+def test_a_stated_move_never_runs_side_by_side(site: Deployment, how: str, source: str) -> None:
+    site.begin_with(old_code := site.version("a", Every(hours=1), "n"))
+    new_code = site.version("a", FORMERLY, "other") if how == "formerly" else site.version("a", Every(3600), "m", "n")
+    old, new = Live(old_code, source), Live(new_code, source and NEW)
+    assert site.firing() == {"a/n": b"7"}
+    site.age_wait("a", "m", minutes=15)
+    new.check(), old.check()
+    site.age_wait("a", "n", minutes=15)
+    old.check(), new.check()
+    assert site.firing() == {"a/m": b"7"}
+    new.stop(), old.check()
+    assert site.firing() == {"a/n": b"7"}
+
+
+@pytest.mark.parametrize("options", [{}, {"overlap": "skip"}], ids=["plain", "with options"])
+def test_formerly_takes_over_from_register(site: Deployment, options: dict[str, Any]) -> None:
+    new = site.version("b", FORMERLY, prefix="staging", queues=["a"])
+    before = new.jobs["report"].options(queue="a").every(hours=1, name="n", first_in=99, **options).register()
+    start(new)
+    assert [(each.queue, each.next_run) for each in new.schedules()] == [("staging:b", before.next_run)]
+
+
+@pytest.mark.parametrize("formerly", [True, "a", ("a",), ("a", "n", "x"), ("a", 5), ("a", ""), ("a b", "n"), 0])
+def test_a_wrong_formerly_is_refused_where_it_is_written(formerly: Any) -> None:
+    for make in (lambda: Every(1, formerly=formerly), lambda: Cron("@daily", formerly=formerly)):
+        with pytest.raises(InvalidInputError, match=r"formerly|queue name"):
+            make()
+
+
+@pytest.mark.parametrize("schedule", [Every(1, name="n", formerly=("a", "n")), [HOURLY, FORMERLY]])
+def test_formerly_cannot_name_what_is_still_declared(site: Deployment, schedule: Any) -> None:
+    with pytest.raises(JobDefinitionError, match="names a schedule that job 'report' still declares"):
+        site.version("a", schedule)
+
+
+def test_what_an_operator_does_to_a_resting_schedule_counts_when_it_runs(site: Deployment) -> None:
+    site.begin_with(old := site.version("a"))
+    own = old.schedule("n", queue="a")
+    own.pause()
+    start(new := site.version("b"))
+    new.schedule("n", queue="b").resume()
+    start(old)
+    assert site.firing() == {"a/n": b"7"}
+    resting = new.schedule("n", queue="b")
+    for action in (resting.pause, resting.resume, resting.pause):
+        assert action()
+        assert site.firing() == {"a/n": b"7"}
+    start(new)
+    assert site.firing() == {}
+
+
+def test_a_name_that_is_used_again_runs_beside_its_successor(site: Deployment) -> None:
+    site.begin_with(site.version("a"))
+    start(site.version("b", Every(hours=1, name="m")))
+    start(site.version("a", [HOURLY, Every(hours=1, name="m", queue="b")]))
+    assert set(site.firing()) == {"a/n", "b/m"}
+
+
+def test_pruning_spares_a_schedule_until_it_is_handed_over(site: Deployment) -> None:
+    site.begin_with(site.version("a"))
+    new = site.version("b", queues=["a"])
+    assert new.run(sync(new, ["a"], prune=True)).removed == ()
+    start(new)
+    assert site.firing() == {"b/n": b"7"}
+    assert new.run(sync(new, ["a"], prune=True)).removed == (("a", "n"),)
+
+
+def test_it_yields_to_an_older_echomq_that_registers_the_old_one_again(site: Deployment) -> None:
+    site.begin_with(old := site.version("a"))
+    new = Live(site.version("b"), NEW)
+    site.raw.execute("HSET", "emq:{a}:cron:n", "owner", "support", "slot_ms", 5)
+    site.raw.execute("ZADD", "emq:{a}:cron", 5, "n")
+    old.run(workers.beat("a", "older", json.dumps({"host": "far", "pid": 1})))
+    new.check()
+    assert set(site.firing()) == {"a/n"}
+    old.run(workers.unregister("a", "older"))
+    new.check()
+    assert set(site.firing()) == {"b/n"}
+
+
+def move_as_older_echomq(site: Deployment, done: int) -> None:
+    """Take so many of the four steps from a/n to b/n."""
+    fields = site.raw.execute("HGETALL", "emq:{a}:cron:n")
+    fields = fields if isinstance(fields, dict) else dict(zip(fields[::2], fields[1::2], strict=True))
+    next_ms = int(float(site.raw.execute("ZSCORE", "emq:{a}:cron", "n")))
+    saved = {base64.b64encode(name).decode(): base64.b64encode(value).decode() for name, value in fields.items()}
+    fields[b"replaces"] = json.dumps([[["a", "n"], {"kind": "cron", "next_ms": next_ms, "fields": saved}]])
+    if done < 4:
+        move = {"source": ["a", "n"], "target": ["b", "n"], "next_ms": next_ms, "paused": False}
+        fields |= {b"moving": json.dumps(move), b"paused": "1"}
+    site.raw.execute("DEL", "emq:{a}:cron", "emq:{a}:cron:n")
+    for queue in ("a", "ab", "b", "b")[done - 1]:
+        site.raw.execute("HSET", f"emq:{{{queue}}}:cron:n", *(word for pair in fields.items() for word in pair))
+        site.raw.execute("ZADD", f"emq:{{{queue}}}:cron", next_ms if done == 4 else "inf", "n")
+
+
+@pytest.mark.parametrize("then", ["a", "b"])
+@pytest.mark.parametrize("done", [1, 2, 3, 4])
+def test_a_move_of_an_older_echomq_is_finished(site: Deployment, done: int, then: str) -> None:
+    site.begin_with(old := site.version("a"))
+    (before,) = old.schedules()
+    move_as_older_echomq(site, done)
+    start(mq := site.version(then))
+    assert site.firing() == {f"{then}/n": b"7"}
+    assert [(each.next_run, each.paused) for each in mq.schedules()] == [(before.next_run, False)]
+
+
+@pytest.mark.parametrize("source", ["", NEW], ids=["a tenant", "a deploy"])
+def test_a_live_worker_gets_back_what_an_older_echomq_has_taken(site: Deployment, source: str) -> None:
+    site.begin_with(old := site.version("a"))
+    owner = Live(old, source and OLD)
+    move_as_older_echomq(site, 4)
+    site.raw.execute("HSET", "emq:{b}:cron:n", "runs", 9)
+    other = Live(site.version("b"), source)
+    owner.check()
+    assert site.firing() == {"b/n": b"9"} | ({} if source else {"a/n": b"7"})
+    other.stop(), owner.check()
+    assert site.firing() == {"a/n": b"9" if source else b"7"}
+    old.schedule("n", queue="a").cancel()
+    owner.check()
+    assert "a/n" not in site.stored()
+
+
+@pytest.mark.parametrize("rule", [{"overlap": "skip"}, {"overlap": "wait"}, {"overlap": "cancel"}, {"after_end": True}])
+def test_overlap_sees_what_runs_in_the_old_queue(site: Deployment, rule: dict[str, Any]) -> None:
+    old, new = (site.version(queue, Every(milliseconds=10, name="n", **rule)) for queue in "ab")
+    start(old)
+    assert fire(old) == 1
+    running = old.run(jobs.claim("a", lease_ms=600_000))
+    assert running is not None
+    worker = Live(new)
+    assert fire(new) == 0
+    worker.check()
+    if rule != {"overlap": "skip"}:
+        assert site.raw.execute("HGET", "emq:{b}:plans:n", "waits_for") == running.id.encode()
+    kept = old.run(workers.keep_leases("a", [(running.id, running.attempts)]))
+    assert bool(kept.cancelled) == (rule == {"overlap": "cancel"})
+    old.run(jobs.complete("a", running.id, running.attempts))
+    assert set(site.firing()) == {"b/n"}
+    worker.check()
+    if "after_end" in rule:  # this starts its interval
+        assert fire(new) == 0
+    assert fire(new) == 1
+
+
+@pytest.mark.parametrize("is_served", [False, True])
+def test_what_waits_in_the_old_queue_counts_only_if_that_has_workers(site: Deployment, is_served: bool) -> None:
+    old, new = (site.version(queue, Every(milliseconds=10, name="n", overlap="skip")) for queue in "ab")
+    start(old)
+    assert fire(old) == 1
+    if is_served:
+        Live(site.version("a", []))
+    start(new)
+    assert fire(new) == (0 if is_served else 1)

@@ -1,0 +1,124 @@
+"""A declared schedule runs, as declared, while a live worker declares it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import ExitStack
+from datetime import timedelta
+from typing import Any
+
+import pytest
+
+from echomq import Cron, EchoMQ, Every, Worker, admin
+from support.consumer_scene import until
+from support.schedule_deploys import Deployment, Live, start
+from support.servers import Server
+
+YEARLY = Cron("@yearly", name="n")
+
+
+@pytest.fixture
+def site(server: Server) -> Iterator[Deployment]:
+    with ExitStack() as stack:
+        yield Deployment(server, stack)
+
+
+def lines(mq: EchoMQ) -> list[str | None]:
+    return [each.line for each in mq.schedules()]
+
+
+async def test_a_running_worker_mends_an_emptied_server_and_a_withdrawn_canary(
+    site: Deployment, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("echomq.app.worker.schedule_watch._WATCH_S", 0.01)
+    monkeypatch.setattr("echomq.app.worker.schedule_watch._SETTLE_S", 0.01)
+    async with site.version("a", YEARLY) as mq, site.version("a", Cron("@monthly", name="n")) as canary:
+        worker = Worker(mq, grace=timedelta(0))
+        serving = asyncio.ensure_future(worker.serve())
+        await until(lambda: bool(worker.consumers), "it has started")
+        site.raw.execute("DEL", "emq:{a}:cron", "emq:{a}:cron:n", "emq:{a}:declared")
+        await until(lambda: "n of queue a was gone from the server" in caplog.text, "it is registered again")
+        await Worker(canary, burst=True).serve()
+        await until(lambda: "n of queue a was stored as no live worker declares it" in caplog.text, "it is reset")
+        worker.stop()
+        await serving
+        assert [each.line for each in await mq.aschedules()] == ["0 0 1 1 *"]
+
+
+@pytest.mark.parametrize("by_older", [False, True], ids=["this EchoMQ", "older EchoMQ"])
+def test_a_cancel_holds_until_a_worker_starts(site: Deployment, by_older: bool) -> None:
+    worker = Live(mq := site.version("a"))
+    if by_older:  # it has registered the schedule again on an emptied server
+        site.raw.execute("DEL", "emq:{a}:declared")
+        worker.check()
+    assert mq.schedule("n", queue="a").cancel()
+    worker.check()
+    assert site.stored() == {}
+    start(mq)
+    assert set(site.firing()) == {"a/n"}
+
+
+def test_it_comes_back_after_obliterate(site: Deployment) -> None:
+    worker = Live(mq := site.version("a"))
+    mq.run(admin.pause_queue("a"))
+    mq.run(admin.obliterate("a"))
+    worker.check()
+    assert set(site.firing()) == {"a/n"}
+
+
+@pytest.mark.parametrize("heartbeat", [{}, {"schedule_versions": {}}], ids=["this EchoMQ", "older EchoMQ"])
+def test_the_stored_version_stays_while_a_live_worker_declares_it(site: Deployment, heartbeat: dict[str, Any]) -> None:
+    first = Live(mq := site.version("a", Every(hours=1, name="n", paused=False)))
+    later = [Live(site.version("a", YEARLY), **heartbeat) for _ in range(2)]
+    mq.schedule("n", queue="a").pause()
+    while later:
+        first.check()
+        assert lines(mq) == ["0 0 1 1 *"]
+        later.pop().stop()
+    first.check()
+    assert [(each.line, each.paused) for each in mq.schedules()] == [(None, True)]
+
+
+def test_a_version_whose_workers_have_gone_is_replaced_once(site: Deployment) -> None:
+    one, two, gone = (Live(site.version("a", Cron(f"0 {hour} * * *", name="n"))) for hour in range(3))
+    gone.stop()
+    for worker in (one, two, one, two):
+        worker.check()
+        assert lines(one.mq) == ["0 0 * * *"]
+
+
+@pytest.mark.parametrize("damage", ["register", "corrupt", "unlisted"])
+def test_a_record_that_is_not_as_declared_is_reset(site: Deployment, damage: str) -> None:
+    worker = Live(mq := site.version("a", YEARLY))
+    if damage == "register":
+        mq.jobs["report"].every(hours=1, name="n").register()
+    elif damage == "corrupt":
+        site.raw.execute("HSET", "emq:{a}:cron:n", "jitter_ms", "x")
+    else:
+        site.raw.execute("DEL", "emq:{a}:cron")
+    worker.check()
+    assert (lines(mq), set(site.firing())) == (["0 0 1 1 *"], {"a/n"})
+
+
+def test_pruning_waits_for_the_workers_that_declare_it(site: Deployment) -> None:
+    old, new = Live(site.version("a")), Live(site.version("a", []), prune=True)
+    new.check()
+    assert set(site.firing()) == {"a/n"}
+    old.stop(), new.check()
+    assert site.stored() == {}
+    old.beat(), old.check()  # it was only frozen
+    assert set(site.firing()) == {"a/n"}
+
+
+def test_a_schedule_whose_whole_package_has_gone_is_named_and_pruned(
+    site: Deployment, caplog: pytest.LogCaptureFixture
+) -> None:
+    namespace: dict[str, Any] = {"__name__": "reports"}
+    exec("def hourly() -> None: ...", namespace)
+    old, new = site.version("a", []), site.version("a", [])
+    old.job(queue="a", schedule=Every(hours=1))(namespace["hourly"])
+    start(old), start(new)
+    assert "`echomq schedules a reports.hourly --cancel`" in caplog.text
+    start(new, prune=True)
+    assert site.stored() == {}
