@@ -123,7 +123,7 @@ def show_details(info: JobInfo, details: JobDetails, *, payload: bool) -> None:
     if details.result_ms is not None:
         result = details.result
         fields.append(("result", payload_text(result.value, result.size) if payload else f"{result.size:,} bytes"))
-    output.fields(fields)
+    output.fields(fields, whole=True)
     _block("failed attempts", [_attempt(each) for each in runs.failed])
     _block("last error", (details.text("last_error") or "").splitlines())
     if details.log_lines:

@@ -9,10 +9,11 @@ import shutil
 import sys
 import textwrap
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, cast
 
 from echomq.cli.formatting import printable
 from echomq.identity.url_passwords import without_passwords
+from echomq.protocol.limits import MAX_TEXT, cut_to, listed
 
 __all__ = ["clear", "document", "fields", "fits", "line", "on_terminal", "prepare", "table", "warn"]
 
@@ -45,16 +46,27 @@ def clear() -> None:
 
 
 def line(text: str) -> None:
-    print(printable(without_passwords(text)))
+    print(printable(cut_to(without_passwords(text), MAX_TEXT)))
 
 
 def warn(text: str) -> None:
-    print(f"echomq: {printable(without_passwords(text))}", file=sys.stderr)
+    print(f"echomq: {printable(cut_to(without_passwords(text), MAX_TEXT))}", file=sys.stderr)
 
 
-def document(value: object) -> None:
-    """Print a command's JSON document. It is ASCII, so the terminal's encoding does not matter."""
-    print(json.dumps(value, indent=2))
+def document(value: object, *, whole: bool = False) -> None:
+    """Print a command's JSON document. It is ASCII, so the terminal's encoding does not matter.
+
+    Texts are cut as in a listing, unless the document is about one thing and wanted `whole`.
+    """
+    print(json.dumps(value if whole else _listed(value), indent=2))
+
+
+def _listed(value: object) -> object:
+    if isinstance(value, dict):
+        return {_listed(key): _listed(each) for key, each in cast("dict[object, object]", value).items()}
+    if isinstance(value, list | tuple):
+        return [_listed(each) for each in cast("Sequence[object]", value)]
+    return listed(value) if isinstance(value, str) else value
 
 
 def _print_rich(headings: Sequence[str], cells: Sequence[Sequence[str]]) -> None:
@@ -103,7 +115,7 @@ def _visible_columns(headings: Sequence[str], cells: Sequence[Sequence[str]], wi
 
 def table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
     """Print a table. Prefix a heading with RIGHT to right-align its column."""
-    cells = [[printable(cell) for cell in row] for row in rows]
+    cells = [[printable(listed(cell)) for cell in row] for row in rows]
     if on_terminal():
         _print_rich(headings, cells)
         return
@@ -122,16 +134,19 @@ def _padded(cell: str, width: int, heading: str) -> str:
 
 def fits(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> bool:
     """Whether the terminal, if there is one, is wide enough for a table."""
-    *widths, last = _widths(headings, rows)
+    *widths, last = _widths(headings, [[listed(cell) for cell in row] for row in rows])
     needed = sum(widths) + _GAP * len(widths) + min(last, _LAST_COLUMN_WIDTH)
     return not on_terminal() or needed <= shutil.get_terminal_size().columns
 
 
-def fields(pairs: Sequence[tuple[str, str]], *, wrap: bool = False) -> None:
-    """Print aligned `name: value` lines. An empty name continues the one before. `wrap` fits them to a terminal."""
+def fields(pairs: Sequence[tuple[str, str]], *, wrap: bool = False, whole: bool = False) -> None:
+    """Print aligned `name: value` lines. An empty name continues the one before. `wrap` fits them to a terminal.
+
+    Values are cut at the limit of a stored text, unless they are wanted `whole`.
+    """
     width = max((len(name) for name, _ in pairs), default=0) + 1 + _GAP
     for name, value in pairs:
-        text = f"{name and name + ':':<{width}}{printable(value)}".rstrip()
+        text = f"{name and name + ':':<{width}}{printable(value if whole else cut_to(value, MAX_TEXT))}".rstrip()
         if wrap and on_terminal():
             columns = max(shutil.get_terminal_size().columns, width + _LAST_COLUMN_WIDTH)
             text = textwrap.fill(text, columns, subsequent_indent=" " * width, break_on_hyphens=False)

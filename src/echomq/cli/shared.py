@@ -203,9 +203,12 @@ def known_queue(conn: Connector, queue: str, *, new: bool = False) -> str:
     from echomq.app.did_you_mean import nearest
     from echomq.cli.queue_names import all_queues
     from echomq.protocol import discovery
+    from echomq.protocol.keys import keys_for_adding
 
-    if conn.run(discovery.exists(queue)) or new:
+    if conn.run(discovery.exists(queue)):
         return queue
+    if new:
+        return keys_for_adding(queue).queue
     names = all_queues(conn)
     if queue in names:
         return queue

@@ -9,6 +9,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 from urllib.parse import quote, urlencode
 
 from echomq.app.echomq import EchoMQ
+from echomq.app.inspect.lanes import group_of
 from echomq.app.inspect.queue_names import all_queues
 from echomq.app.inspect.steps import Steps, one
 from echomq.dashboard.first_queues import first_few, some_listed
@@ -17,6 +18,7 @@ from echomq.dashboard.read_cache import MANY_QUEUES, Readings, StillReadingError
 from echomq.dashboard.request_response import Request
 from echomq.protocol import discovery
 from echomq.protocol.errors import ConnectError, InvalidInputError
+from echomq.protocol.limits import MAX_NAME, listed
 
 T = TypeVar("T")
 
@@ -108,7 +110,7 @@ class Visit:
 
     def url(self, path: str, /, **query: object) -> str:
         """Return the address of a page, such as "jobs". Empty values are left out."""
-        given = {name: value for name, value in query.items() if value not in (None, "")}
+        given = {name: _for_address(name, value) for name, value in query.items() if value not in (None, "")}
         tail = f"?{urlencode(given, doseq=True, errors='replace')}" if given else ""
         return f"{quote(self.request.prefix.rstrip('/'))}/{path}{tail}"
 
@@ -176,3 +178,10 @@ class Visit:
             then_ms, at = self._get("clock", lambda: one(discovery.clock()))
             self._now_ms = then_ms + int((time.monotonic() - at) * 1_000)
         return self._now_ms
+
+
+def _for_address(name: str, value: object) -> object:
+    """Keep the endless names of earlier versions out of links. Such a lane is still reached by its id."""
+    if not isinstance(value, str) or len(value) <= MAX_NAME:
+        return value
+    return group_of(value) if name == "lane" else listed(value)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import lru_cache
 
 from echomq.protocol.errors import QueueNameError
+from echomq.protocol.limits import MAX_NAME, within
 
 VERSION = "{emq}:version"
 NODE_PREFIX = "{emq}:node:"
@@ -13,15 +14,15 @@ NODE_PREFIX = "{emq}:node:"
 def check_queue(name: str) -> str:
     """Return `name`, or raise `QueueNameError` if it is empty, unprintable, or has braces, NUL or whitespace."""
     if not isinstance(name, str):
-        raise QueueNameError(f"queue name must be str, not {type(name).__name__}: {name!r}")
+        raise QueueNameError(f"queue name must be str, not {type(name).__name__}: {name!r:.200}")
     if not name:
         raise QueueNameError("queue name is empty: use one or more printable characters")
-    for char in name:
-        if char in "{}" or char.isspace() or not char.isprintable():
-            raise QueueNameError(
-                f"queue name {name!r} holds {char!r}: printable characters only, without braces, NUL or whitespace"
-            )
-    return name
+    if name.isprintable() and "{" not in name and "}" not in name and " " not in name:
+        return name
+    char = next(each for each in name if each in "{} " or not each.isprintable())
+    raise QueueNameError(
+        f"queue name {name!r:.200} holds {char!r}: printable characters only, without braces, NUL or whitespace"
+    )
 
 
 class Keys:
@@ -108,3 +109,13 @@ def keys(queue: str) -> Keys:
     """Return the cached keys of `queue`, validating its name the first time."""
     # An unhashable name would fail in the cache before validation could explain the problem.
     return _keys(queue) if isinstance(queue, str) else Keys(queue)
+
+
+@lru_cache(maxsize=1024)
+def _keys_for_adding(queue: str) -> Keys:
+    return _keys(within("queue name", queue, MAX_NAME, QueueNameError))
+
+
+def keys_for_adding(queue: str) -> Keys:
+    """Like `keys`, for a verb that adds jobs or schedules: it also refuses a name that is too long."""
+    return _keys_for_adding(queue) if isinstance(queue, str) else Keys(queue)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from echomq.identity.id_format import check, check_job
 from echomq.protocol.errors import IdError, InvalidInputError, PayloadTooLargeError
+from echomq.protocol.limits import MAX_NAME, MAX_TEXT, cut_to, within
 
 MAX_MS = 2**53 - 1
 """Times are scores, and scores are doubles (protocol §4)."""
@@ -31,6 +32,7 @@ __all__ = [
     "milliseconds",
     "moment",
     "name_of",
+    "new_name",
     "payload_of",
     "span",
     "token_of",
@@ -72,10 +74,10 @@ def encoded(name: str, value: str) -> bytes:
 
 
 def error_of(value: str) -> bytes:
-    """Encode an error text for storage, escaping anything that UTF-8 cannot hold."""
+    """Encode an error text for storage, cut at its limit, escaping anything that UTF-8 cannot hold."""
     if not isinstance(value, str):
         raise InvalidInputError(f"error must be str, not {type(value).__name__}: {value!r}")
-    return value.encode("utf-8", "backslashreplace")
+    return cut_to(value, MAX_TEXT).encode("utf-8", "backslashreplace")
 
 
 def group_of(value: str) -> str:
@@ -121,8 +123,13 @@ def name_of(what: str, value: str) -> str:
     if not isinstance(value, str):
         raise InvalidInputError(f"{what} must be str, not {type(value).__name__}: {value!r}")
     if not value or not (value.isprintable() or _is_printable(value)):
-        raise InvalidInputError(f"{what} {value!r} must be printable text, at least one character")
+        raise InvalidInputError(f"{what} {value!r:.200} must be printable text, at least one character")
     return value
+
+
+def new_name(what: str, value: str, limit: int = MAX_NAME) -> str:
+    """Like `name_of`, for a name that is about to be stored: it has a limit too."""
+    return name_of(what, within(what, value, limit))
 
 
 def any_name(what: str, value: str) -> str:

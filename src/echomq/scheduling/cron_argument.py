@@ -10,6 +10,7 @@ from datetime import UTC, date, tzinfo
 from typing import Final, cast
 
 from echomq.identity.errors import InvalidInputError
+from echomq.protocol.limits import MAX_CALENDAR, within
 from echomq.scheduling.calendar_text import CalendarRule, calendar_rule, days_off, unfolded
 from echomq.scheduling.cron_syntax import parse_new_cron
 from echomq.scheduling.next_run import SEPARATOR, CronSlots, utc_datetime
@@ -74,7 +75,9 @@ def typed_lines(given: object, tz: str | None) -> TypedLines:
     many = isinstance(given, Sequence) and not isinstance(given, (str, bytes))
     lines: list[str] = []
     exdates: list[date] = []
-    for typed in cast("Sequence[object]", given if many else [given]):
+    each_given = cast("Sequence[object]", given if many else [given])
+    within("cron line", "".join(each for each in each_given if isinstance(each, str)), MAX_CALENDAR)
+    for typed in each_given:
         if not isinstance(typed, str):
             raise InvalidInputError(
                 f"a cron line must be text such as '30 2 * * *', not {type(typed).__name__}: {typed!r:.80}"

@@ -12,6 +12,7 @@ from operator import contains
 from typing import Final, TypeAlias, cast
 
 from echomq.identity.errors import InvalidInputError
+from echomq.protocol.limits import MAX_CALENDAR, within
 from echomq.scheduling.cron_argument import tidied
 from echomq.scheduling.cron_matching import six_fields
 from echomq.scheduling.cron_syntax import parse_new_cron
@@ -119,7 +120,7 @@ def _day(item: object) -> int | None:
 
 def _line(text: str) -> str:
     """Return the line with its seconds: five fields leave out the whole minute."""
-    line = tidied(text)
+    line = tidied(within("exclude", text, MAX_CALENDAR))
     if "=" in line or line.lower().startswith("@every") or not (" " in line or line.startswith("@")):
         raise InvalidInputError(f"exclude takes {_FORMS}, not {text!r:.80}")
     second, *fields = six_fields(parse_new_cron(line))

@@ -18,8 +18,9 @@ from echomq.app.times import Seconds, first_ms, limit_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.call import Call
 from echomq.protocol.keys import check_queue
+from echomq.protocol.limits import MAX_KEY, within
 from echomq.protocol.replies import Admission
-from echomq.protocol.validation import MAX_MS, flag, integer, name_of
+from echomq.protocol.validation import MAX_MS, flag, integer, name_of, new_name
 from echomq.protocol.verbs import admission, jobs
 from echomq.protocol.verbs.admission import Admitted, Debounce, Throttle, admit
 from echomq.protocol.verbs.lanes import lane_id
@@ -113,7 +114,7 @@ class SendOptions:
         if (queue := options.get("queue")) is not None:
             out = replace(out, queue=check_queue(queue))
         if (lane := options.get("lane")) is not None:
-            out = replace(out, lane=name_of("lane", lane))
+            out = replace(out, lane=new_name("lane", lane))
         if (dedup := options.get("dedup")) is not None:
             if self.pace is not None:
                 raise _two_keys(self.pace)
@@ -146,6 +147,7 @@ class SendOptions:
         """Return debounced or throttled options. Raises `InvalidInputError` if they have a key already."""
         if self.dedup is not None:
             raise _two_keys(pace)
+        within(f"{type(pace).__name__.lower()} key", pace.key, MAX_KEY)
         return replace(self, pace=pace, dedup=Dedup(pace.key, replace=isinstance(pace, Debounce) or pace.replace))
 
     def envelope_fields(self) -> dict[str, object]:
@@ -225,11 +227,10 @@ def _two_keys(pace: Debounce | Throttle) -> InvalidInputError:
 
 
 def _dedup(value: str | Dedup) -> Dedup:
-    if isinstance(value, Dedup):
-        return value
-    if isinstance(value, str):
-        return Dedup(value)
-    raise InvalidInputError(f"dedup must be a key or a Dedup, not {type(value).__name__}: {value!r}")
+    if not isinstance(value, Dedup | str):
+        raise InvalidInputError(f"dedup must be a key or a Dedup, not {type(value).__name__}: {value!r}")
+    within("deduplication key", value if isinstance(value, str) else value.key, MAX_KEY)
+    return Dedup(value) if isinstance(value, str) else value
 
 
 def _meta(value: Mapping[str, object]) -> msgspec.Raw:

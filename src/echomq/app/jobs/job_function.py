@@ -26,6 +26,7 @@ from echomq.app.schedules.job_schedule import JobSchedule
 from echomq.app.schedules.schedule_options import CronOptionsDict, EveryOptionsDict, cron_timing, every_timing
 from echomq.app.times import Seconds, SpanDict, instant_ms, limit_ms, span_ms, wait_ms
 from echomq.identity.errors import InvalidInputError
+from echomq.protocol.limits import MAX_NAME, within
 from echomq.protocol.replies import Admission
 from echomq.protocol.validation import check_job, flag
 from echomq.protocol.verbs.admission import Admitted, Debounce, Throttle
@@ -359,6 +360,7 @@ class JobFunction(BoundJob[P, R]):
 
     @cached_property
     def _fast_path(self) -> tuple[list[object] | None, bytes]:
+        within("the name of a job", self.name, MAX_NAME)
         exact = self.arguments.exact if self.mq.codecs.first is None else None  # a codec sees all arguments
         return None if exact is None else list(exact), encoding.envelope_head(self.name) + b',"args":'
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -22,6 +23,7 @@ from echomq.cli.shared import (
     report,
 )
 from echomq.identity.errors import InvalidInputError
+from echomq.protocol.limits import listed
 
 if TYPE_CHECKING:
     from echomq.wire import Connector
@@ -90,8 +92,10 @@ def job(
         if not exists(seen):
             raise _not_found(where, job_id)
         info = conn.run(info_of_details(where, job_id, seen))
+        if not payload:
+            info = replace(info, lane=info.lane and listed(info.lane), why=info.why and listed(info.why))
         if json:
-            output.document(details_json(info, seen, payload=payload))
+            output.document(details_json(info, seen, payload=payload), whole=True)
         else:
             show_details(info, seen, payload=payload)
 

@@ -99,7 +99,8 @@ def schedules(
         runs = None if name is None or count is None else conn.run(preview(queue, name, count))
     if json:
         shown = [_as_json(each, info, now_ms, runs, payload=payload) for each, info in listed]
-        output.document({"queue": queue, "now_ms": now_ms, "total": total, "schedules": shown, "repeats": shown})
+        about = {"queue": queue, "now_ms": now_ms, "total": total}
+        output.document({**about, "schedules": shown, "repeats": shown}, whole=name is not None)
     elif name is None:
         _list(listed, now_ms, payload=payload)
         output.line(f"{len(found):,} listed, of {counted(total, 'schedule')} in queue {queue}")

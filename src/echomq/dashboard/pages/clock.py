@@ -16,6 +16,7 @@ from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import moment, short
 from echomq.dashboard.pages.time_tabs import time_tabs
+from echomq.protocol.limits import listed
 from echomq.protocol.replies import State
 from echomq.protocol.views.queue_view import JobView, minted_ms
 from echomq.scheduling.next_run import utc_datetime
@@ -88,7 +89,7 @@ def _queue_field(queue: str, queues: tuple[str, ...]) -> Html:
     if len(queues) > _MOST_QUEUES:
         return html('<input id="queue" name="queue" value="{}" data-keep>', queue)
     options = (
-        html('<option value="{}"{}>{}</option>', each, html(" selected" if each == queue else ""), short(each))
+        html('<option value="{}"{}>{}</option>', listed(each), html(" selected" if each == queue else ""), short(each))
         for each in sorted({queue, *queues})
     )
     return html('<select id="queue" name="queue" data-keep>{}</select>', join(options))

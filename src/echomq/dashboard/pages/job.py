@@ -16,6 +16,7 @@ from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import counted, dot, duration, link, moment, section
 from echomq.protocol.call import Plan
+from echomq.protocol.limits import MAX_LOG_LINE, MAX_TEXT, cut_to, listed
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_details import LONG, JobDetails, details
 
@@ -40,13 +41,14 @@ def page(visit: Visit) -> Page:
         gone = page_parts.empty("This job has completed and left nothing, was deleted, or was never sent.")
         return Page(job_id, gone, place="jobs", status=404)
     payload = seen.row.get("payload")
+    log = "\n".join(cut_to(line, MAX_LOG_LINE) for line in seen.logs)
     story = {
         "Arguments": _box("\n".join(arguments(visit, payload)) if payload else ""),
         "Failed attempts": _attempts(job),
-        "Last error": _box(job.error or ""),
+        "Last error": _box(cut_to(job.error or "", MAX_TEXT)),
         "Result": _box(result(visit, seen.result)),
         "Meta": _box("\n".join(f"{name}={masked(visit, name, value)}" for name, value in (job.meta or {}).items())),
-        "Log" if seen.log_lines == len(seen.logs) else "End of the log": _box("\n".join(seen.logs)),
+        "Log" if seen.log_lines == len(seen.logs) else "End of the log": _box(log),
     }
     aside = {"Job": _facts(visit, job), "Flow": _flow(visit, job, seen)}
     body = html(
@@ -146,9 +148,9 @@ def _attempts(job: JobInfo) -> Html:
 def _facts(visit: Visit, job: JobInfo) -> Html:
     facts: dict[str, object] = {
         "Id": html("<code>{}</code>", job.id),
-        "Name": job.name and job.name != page_parts.short(job.name) and _box(job.name),
-        "Queue": link(visit.url("jobs", queue=job.queue), job.queue),
-        "Lane": job.lane and link(visit.url("lanes", queue=job.queue, lane=job.lane), job.lane),
+        "Name": job.name and job.name != page_parts.short(job.name) and _box(listed(job.name)),
+        "Queue": link(visit.url("jobs", queue=job.queue), listed(job.queue)),
+        "Lane": job.lane and link(visit.url("lanes", queue=job.queue, lane=job.lane), listed(job.lane)),
         "Sent": moment(job.enqueued),
         "Due": moment(job.due),
         "Started": moment(job.started),

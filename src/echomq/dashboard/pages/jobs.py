@@ -15,6 +15,7 @@ from echomq.dashboard.job_filter import FIELDS, job_filter
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import below, counted, field, link, short
+from echomq.protocol.limits import listed
 from echomq.protocol.views.job_details import Field
 from echomq.protocol.views.queue_view import LONG
 
@@ -87,7 +88,11 @@ def _row(visit: Visit, job: JobInfo, payload: Field) -> list[object]:
         job.why or (job.worker and not job.error and f"on {job.worker}") or None
     )
     return [
-        html('<input type="checkbox" name="job" value="{}" aria-label="Pick {}">', page_parts.job_key(job), job.id),
+        html(
+            '<input type="checkbox" name="job" value="{}" aria-label="Pick {}">',
+            listed(page_parts.job_key(job)),
+            job.id,
+        ),
         html(
             '{} <code class="soft">{}</code>{}',
             page_parts.job_link(visit, job),

@@ -13,6 +13,7 @@ from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import repeat_if_moved
 from echomq.protocol.errors import InvalidInputError, StateError
 from echomq.protocol.keys import keys
+from echomq.protocol.limits import MAX_LOG_LINE, MAX_LOG_LINES, MAX_TEXT, cut_to
 from echomq.protocol.replies import as_bytes, as_done, as_flag, as_int, as_list, as_text
 from echomq.protocol.scanning import DELETE_STEP, repeat_until_empty, scan
 from echomq.protocol.scripts import script
@@ -222,28 +223,35 @@ def update_data(queue: str, job_id: str, payload: bytes | str) -> Call[bool]:
     return Call("update payload", names, (payload_of(payload),), as_flag, _UPDATE_DATA, subject=job_id)
 
 
-def _text(what: str, value: str) -> bytes:
+def _text(what: str, value: str, limit: int) -> bytes:
     if not isinstance(value, str):
         raise InvalidInputError(f"{what} must be text, not {type(value).__name__}: {value!r:.200}")
-    return encoded(what, value)
+    return encoded(what, cut_to(value, limit))
 
 
 def update_progress(queue: str, job_id: str, value: str, *, number: bool = False) -> Call[bool]:
-    """Store and publish a job's progress, marked if it spells a `number`. Return False if the job has no row."""
+    """Store and publish a job's progress, marked if it spells a `number`. Return False if the job has no row.
+
+    It is cut at 65,536 characters.
+    """
     k = keys(queue)
-    args: tuple[Arg, ...] = (_text("progress", value), job_id, k.base, *(("1",) if number else ()))
+    args: tuple[Arg, ...] = (_text("progress", value, MAX_TEXT), job_id, k.base, *(("1",) if number else ()))
     return Call("progress", (k.job(check_job(job_id)),), args, as_flag, _UPDATE_PROGRESS, subject=job_id)
 
 
 def add_log(queue: str, job_id: str, line: str, *, keep: int | None = None) -> Call[int | None]:
-    """Append to a job's log, keeping the newest `keep` lines. Return the line count, or None if it has no row."""
+    """Append to a job's log, keeping the newest `keep` lines. Return the line count, or None if it has no row.
+
+    At most 100,000 lines are kept, and a line is cut at 16,384 characters.
+    """
     row = keys(queue).job(check_job(job_id))
 
     def decode(reply: Reply) -> int | None:
         lines = as_int(reply)
         return lines if lines >= 0 else None
 
-    args = (_text("a log line", line), "" if keep is None else integer("keep", keep, least=1))
+    most = MAX_LOG_LINES if keep is None else min(integer("keep", keep, least=1), MAX_LOG_LINES)
+    args = (_text("a log line", line, MAX_LOG_LINE), most)
     return Call("add log", (row, row + ":logs"), args, decode, _ADD_LOG, subject=job_id)
 
 

@@ -11,10 +11,11 @@ import msgspec
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.errors import EchoMQError, InvalidInputError, WireError
 from echomq.protocol.fast_values import Record
-from echomq.protocol.keys import keys
+from echomq.protocol.keys import keys_for_adding
+from echomq.protocol.limits import MAX_KEY, MAX_NAME, within
 from echomq.protocol.replies import Admission, as_bytes, as_int, as_text
 from echomq.protocol.scripts import script
-from echomq.protocol.validation import check_job, group_of, integer, moment, name_of, payload_of
+from echomq.protocol.validation import check_job, group_of, integer, moment, new_name, payload_of
 
 __all__ = ["Admitted", "Debounce", "Dedup", "Throttle", "admit", "admit_fresh"]
 
@@ -90,10 +91,10 @@ def admit(
     """Enqueue a job with options. `lane_text` is the lane's readable name, stored for display."""
     mode, value = ("", 0) if at_ms is None and delay_ms is None else moment(at_ms, delay_ms)
     if lane_text and group is None:
-        raise InvalidInputError(f"lane_text {lane_text!r} needs the group that it names")
+        raise InvalidInputError(f"lane_text {lane_text!r:.200} needs the group that it names")
     key, window_ms, way = "", 0, "keep"
     if dedup is not None:
-        key = name_of("deduplication key", dedup.key)
+        key = new_name("deduplication key", dedup.key, MAX_KEY)
         window_ms, way = _span_and_way(dedup)
 
     def decode(reply: Reply) -> Admitted:
@@ -107,7 +108,7 @@ def admit(
 
     return Call(
         "admit",
-        (keys(queue).job(check_job(job_id)),),
+        (keys_for_adding(queue).job(check_job(job_id)),),
         (
             job_id,
             payload_of(payload),
@@ -117,7 +118,7 @@ def admit(
             key,
             window_ms,
             way,
-            lane_text,
+            within("lane", lane_text, MAX_NAME),
         ),
         decode,
         _ENQUEUE_WITH_OPTIONS,

@@ -13,7 +13,8 @@ from enum import StrEnum
 from typing import Final
 
 from echomq.protocol.call import Arg, Call, Reply
-from echomq.protocol.keys import keys
+from echomq.protocol.keys import keys, keys_for_adding
+from echomq.protocol.limits import MAX_CALENDAR, MAX_KEY, MAX_NAME, within
 from echomq.protocol.replies import as_bytes, as_flag, as_int, as_list, as_text, as_texts
 from echomq.protocol.schedule_records import (
     MAX_CATCH_UP,
@@ -25,7 +26,7 @@ from echomq.protocol.schedule_records import (
     entry_of,
 )
 from echomq.protocol.scripts import script
-from echomq.protocol.validation import any_name, check_job, integer, milliseconds, name_of, payload_of
+from echomq.protocol.validation import any_name, check_job, integer, milliseconds, name_of, new_name, payload_of
 from echomq.protocol.verbs.repeat import Due, Firing, dues_of
 
 __all__ = [
@@ -116,6 +117,13 @@ class CronFired:
         return len(self.ids)
 
 
+_LIMITS = {
+    **dict.fromkeys(("line", "exclude"), MAX_CALENDAR),
+    **dict.fromkeys(("tz", "lane", "group", "owner"), MAX_NAME),
+    "dedup": MAX_KEY,
+}
+
+
 class ManualRun(StrEnum):
     """The outcome of `run`. CHANGED means that the record is unreadable or has changed since it was read."""
 
@@ -146,6 +154,17 @@ def look(queue: str, name: str) -> Call[ScheduleRecords]:
     return Call("look", _names(queue, name), (name,), decode, _READ, subject=name)
 
 
+def _check_new_texts(queue: str, name: str, definition: ScheduleDefinition, stored: ScheduleRecord | None) -> None:
+    """Refuse texts beyond their limits, except those that are stored already."""
+    if stored is None:
+        keys_for_adding(queue)
+        within("schedule name", name, MAX_NAME)
+    name_of("schedule name", name)
+    for field, limit in _LIMITS.items():
+        if (text := getattr(definition, field)) != getattr(stored and stored.definition, field, ""):
+            within(f"the schedule's {field}", text, limit)
+
+
 def put(
     queue: str,
     name: str,
@@ -162,7 +181,7 @@ def put(
     Returns False without writing if it has changed since `standing` was read. `state` has further fields to write; an
     empty value removes one.
     """
-    name_of("schedule name", name)
+    _check_new_texts(queue, name, definition, standing.entry)
     payload_of(definition.template)
     kind = definition.registry(paused=paused)
     fields: dict[str, str | bytes] = {**definition.fields(), **(state or {})}
@@ -184,7 +203,7 @@ def rename(queue: str, entry: ScheduleRecord, name: str) -> Call[bool]:
 
     Returns False without writing if it has changed since `entry` was read, or if the new name exists.
     """
-    name_of("schedule name", name)
+    new_name("schedule name", name)
     args = (name, entry.name, entry.stamp)
     return Call("rename", _names(queue, name), args, as_flag, _RENAME, subject=f"{entry.name} to {name}")
 

@@ -19,7 +19,7 @@ import msgspec
 from echomq.protocol import flow_backups
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.errors import DisconnectedError, EchoMQError, InvalidInputError, ServerFullError, StateError
-from echomq.protocol.keys import check_queue, keys
+from echomq.protocol.keys import check_queue, keys, keys_for_adding
 from echomq.protocol.large_flows import (
     REFUSALS,
     UPLOAD_TRIES,
@@ -426,7 +426,10 @@ def add_bulk(roots: Iterable[Node]) -> Plan[tuple[Mapping[str, Admission], ...]]
     All flows are validated before any write, and ids must be unique across them.
     """
     seen: set[str] = set()
-    return _add_flows([_levels(root, seen) for root in roots])
+    flows = [_levels(root, seen) for root in roots]
+    for queue in {node.queue for levels in flows for node, _ in _flat(levels)}:
+        keys_for_adding(queue)
+    return _add_flows(flows)
 
 
 def _only(plan: Plan[tuple[Mapping[str, Admission], ...]]) -> Plan[Mapping[str, Admission]]:

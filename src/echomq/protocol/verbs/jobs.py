@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from echomq.protocol.call import Arg, Call, Reply
 from echomq.protocol.errors import InvalidInputError, ServerError, from_reply
-from echomq.protocol.keys import keys
+from echomq.protocol.keys import keys, keys_for_adding
 from echomq.protocol.long_calls import fitted
 from echomq.protocol.replies import (
     Admission,
@@ -97,7 +97,7 @@ def _scheduled(reply: Reply) -> Admission:
 
 def enqueue(queue: str, job_id: str, payload: bytes | str) -> Call[Admission]:
     """Enqueue a job that can be claimed at once."""
-    k = keys(queue)
+    k = keys_for_adding(queue)
     return Call(
         "enqueue",
         (k.job(check_job(job_id)), k.pending),
@@ -115,7 +115,8 @@ def enqueue_many(queue: str, jobs: Iterable[tuple[str, bytes | str]]) -> Call[tu
         args += (check_job(job_id), payload_of(payload))
     if not args:
         raise InvalidInputError("enqueue_many needs at least one job")
-    return fitted(Call("enqueue_many", (keys(queue).pending,), tuple(args), admissions, _ENQUEUE_MANY, subject=queue))
+    names = (keys_for_adding(queue).pending,)
+    return fitted(Call("enqueue_many", names, tuple(args), admissions, _ENQUEUE_MANY, subject=queue))
 
 
 def enqueue_fresh(queue: str, ids: Sequence[str], payloads: Sequence[bytes]) -> Call[tuple[Admission, ...]]:
@@ -123,11 +124,12 @@ def enqueue_fresh(queue: str, ids: Sequence[str], payloads: Sequence[bytes]) -> 
     args: list[Arg] = [""] * (2 * len(ids))
     args[::2] = ids
     args[1::2] = payloads
-    return Call("enqueue_many", (keys(queue).pending,), tuple(args), admissions, _ENQUEUE_MANY, subject=queue)
+    names = (keys_for_adding(queue).pending,)
+    return Call("enqueue_many", names, tuple(args), admissions, _ENQUEUE_MANY, subject=queue)
 
 
 def _schedule(queue: str, job_id: str, payload: bytes | str, mode: str, value: int) -> Call[Admission]:
-    k = keys(queue)
+    k = keys_for_adding(queue)
     return Call(
         "schedule",
         (k.job(check_job(job_id)), k.schedule),

@@ -10,7 +10,8 @@ from hashlib import sha256
 
 from echomq.identity.id_format import encode
 from echomq.protocol.call import Call, Plan
-from echomq.protocol.keys import Keys, keys
+from echomq.protocol.keys import Keys, keys, keys_for_adding
+from echomq.protocol.limits import MAX_NAME, cut_to
 from echomq.protocol.replies import Admission, Claimed, Claims, admitted, as_done, as_int, claims_of, first_claim
 from echomq.protocol.scanning import DELETE_STEP, repeat_until_empty
 from echomq.protocol.scripts import script
@@ -54,12 +55,13 @@ def _lane_keys(k: Keys) -> tuple[str, ...]:
 
 
 def _name(name: str | None) -> tuple[str, ...]:
-    return () if name is None else (name_of("lane", name),)
+    """A setting is not refused for a long name, because the lane may be one that an earlier version made."""
+    return () if name is None else (cut_to(name_of("lane", name), MAX_NAME),)
 
 
 def enqueue(queue: str, job_id: str, payload: bytes | str, group: str) -> Call[Admission]:
     """Enqueue a job in a lane, to be claimed when the lane's turn comes."""
-    k = keys(queue)
+    k = keys_for_adding(queue)
     return Call(
         "enqueue to lane",
         (k.job(check_job(job_id)), k.lane(group_of(group)), *_lane_keys(k)),

@@ -11,10 +11,10 @@ from hashlib import sha1
 
 from echomq.protocol.call import Arg, Call, Reply
 from echomq.protocol.errors import InvalidInputError
-from echomq.protocol.keys import keys
+from echomq.protocol.keys import keys, keys_for_adding
 from echomq.protocol.replies import as_bytes, as_flag, as_int, as_list, as_text, unexpected
 from echomq.protocol.scripts import script
-from echomq.protocol.validation import any_name, check_job, integer, milliseconds, name_of, payload_of, span
+from echomq.protocol.validation import any_name, check_job, integer, milliseconds, new_name, payload_of, span
 
 __all__ = [
     "Due",
@@ -90,13 +90,14 @@ def _record(queue: str, name: str) -> tuple[str, str]:
     return k.repeat, k.repeat_record(name)
 
 
-def _definition(name: str, every_ms: int, template: bytes | str) -> tuple[Arg, ...]:
-    return name_of("schedule name", name), integer("every_ms", every_ms, least=1), payload_of(template)
+def _definition(queue: str, name: str, every_ms: int, template: bytes | str) -> tuple[Arg, ...]:
+    keys_for_adding(queue)
+    return new_name("schedule name", name), integer("every_ms", every_ms, least=1), payload_of(template)
 
 
 def register(queue: str, name: str, *, every_ms: int, template: bytes | str, first_run_ms: int) -> Call[bool]:
     """Create a schedule that is first due at `first_run_ms` (Unix ms). Return False if the name exists."""
-    args = (*_definition(name, every_ms, template), milliseconds("first_run_ms", first_run_ms))
+    args = (*_definition(queue, name, every_ms, template), milliseconds("first_run_ms", first_run_ms))
     return Call("register", _record(queue, name), args, as_flag, _REGISTER, subject=name)
 
 
@@ -124,7 +125,7 @@ def upsert(
         if first_run_ms is not None
         else ("in", span("first_in_ms", first_in_ms or 0))
     )
-    args = (*_definition(name, every_ms, template), *first)
+    args = (*_definition(queue, name, every_ms, template), *first)
     return Call("upsert", _record(queue, name), args, _registration, _UPSERT, subject=name)
 
 

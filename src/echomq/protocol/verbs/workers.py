@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from echomq.protocol.call import Arg, Call, Reply
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.keys import keys
+from echomq.protocol.limits import MAX_NAME, within
 from echomq.protocol.long_calls import fitted
 from echomq.protocol.replies import as_bytes, as_int, as_list, as_text, as_texts
 from echomq.protocol.scripts import script
@@ -93,7 +94,7 @@ def beat(queue: str, name: str, info: bytes | str, *, forget_ms: int = FORGET_MS
     encoded_info = payload_of(info)
     if not encoded_info:
         raise InvalidInputError(f"info of worker {name!r} is empty: give at least {{}}, or call unregister")
-    return _heartbeat(queue, name, encoded_info, forget_ms)
+    return _heartbeat(queue, within("worker name", name, MAX_NAME), encoded_info, forget_ms)
 
 
 def unregister(queue: str, name: str) -> Call[int]:

@@ -1,0 +1,19 @@
+"""Listings cut the endless texts that earlier versions could store."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from support.long_texts import LONG, store_long_texts
+
+
+def test_the_terminal_prints_little_of_them_unless_asked(run_cli: Any, shop: Any) -> None:
+    job_id = store_long_texts(shop.run, shop.queue)
+    for command in ("jobs", "lanes", "schedules", "queues", "stats", "health", "job"):
+        for form in ((), ("--json",)):
+            subject = {"job": (job_id,), "queues": (), "health": ()}.get(command, (shop.queue,))
+            result = run_cli(command, *subject, *form)
+            assert result.code != 2, result.err
+            assert len(result.out + result.err) < 250_000, (command, form)
+    assert "x... [cut from 1,000,000 characters]" in run_cli("jobs", shop.queue).out
+    assert run_cli("job", job_id, "--payload", "--json").json["lane_text"] == LONG
