@@ -20,6 +20,7 @@ from support.deployments.certificates import Authority
 from support.deployments.sentinel import SentinelServers
 from support.own_scripts import count
 from support.servers import Kind, Server, find_binary, free_port
+from support.subprocesses import python
 
 pytestmark = [
     pytest.mark.skipif(find_binary(Kind.REDIS) is None, reason="no Redis here, the one server built with TLS"),
@@ -189,3 +190,16 @@ def test_a_plain_url_for_a_tls_port_is_told_the_scheme(secured: Secured) -> None
     fails(f"redis://127.0.0.1:{secured.port}", "if it takes only TLS, begin the URL with valkeys:// or rediss://")
     with socket.create_server(("127.0.0.1", 0)) as silent:  # as some providers' proxies are
         fails(f"redis://127.0.0.1:{silent.getsockname()[1]}", "(no answer); if it takes only TLS", timeout=0.2)
+
+
+def test_gevent_may_patch_after_a_connection_was_made(secured: Secured, queue: str) -> None:
+    program = f"""
+from echomq import EchoMQ
+hello = EchoMQ({secured.url()!r}, default_queue={queue!r}).job(name="hello")(lambda: None)
+hello.enqueue()
+import gevent.monkey
+gevent.monkey.patch_all()
+print(len({{each.get().id for each in gevent.joinall([gevent.spawn(hello.enqueue) for _ in range(8)])}}))
+"""
+    done = python("-W", "ignore", "-c", program)
+    assert done.stdout == "8\n", done.stderr
