@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import secrets
 from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
 
 from echomq import EchoMQ, InvalidInputError, Worker
+from echomq.errors import UndeclaredQueueWarning
 from echomq.runtime.consumer import reserved_slots
 from support.consumer_scene import Lockstep, until
 
@@ -59,6 +61,18 @@ def test_in_a_strict_order_a_queue_waits_for_those_before_it(mq: EchoMQ, queue: 
     assert steps.order == [name for name in names for _ in range(20)]
 
 
+def test_a_queue_that_the_app_has_left_is_served_beside_its_own(
+    mq: EchoMQ, queue: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    left = f"left-{secrets.token_urlsafe(30)}"
+    work = mq.job(name="work", result_ttl=60)(lambda: 5)
+    with pytest.warns(UndeclaredQueueWarning):
+        job = work.options(queue=left).enqueue()
+    Worker(mq, queues=[queue, left], burst=True).run()
+    assert job.get() == 5
+    assert f"no job of this app is in queue {left}" in caplog.text
+
+
 @pytest.mark.parametrize(
     ("options", "why"),
     [
@@ -66,6 +80,7 @@ def test_in_a_strict_order_a_queue_waits_for_those_before_it(mq: EchoMQ, queue: 
         ({"queues": {"mail": 1_001}}, "the weight of queue 'mail' must be from 1 to 1000, not 1001"),
         ({"queues": {"mail": 1.5}}, "the weight of queue 'mail' must be"),
         ({"queues": {"maill": 3}}, "no job is in queue 'maill'; there are jobs in 'mail'"),
+        ({"queues": ["mail", "maill"]}, r"there are jobs in 'mail'; to serve it all the same, name it in EchoMQ"),
         ({"queues": {"mail": 3}, "order": "strict"}, "in a strict order a queue has no weight"),
         ({"order": "strict"}, "a strict order is that of the queues given: give queues="),
         ({"order": "random"}, "order must be 'shares' or 'strict', not 'random'"),

@@ -205,6 +205,26 @@ def test_a_tenant_outlasts_a_freeze(site: Deployment) -> None:
     assert site.firing() == both
 
 
+def test_the_first_tenant_lets_the_second_rest(site: Deployment) -> None:
+    site.begin_with(first := site.version("a"))
+    one = Live(first)
+    Live(site.version("a", Every(hours=1, name="ada"))).stop()
+    one.check()
+    assert site.firing() == {"a/n": b"7"}
+
+
+def test_pruning_spares_what_took_over_during_a_freeze(site: Deployment) -> None:
+    site.begin_with(old_code := site.version("a"))
+    first, new = Live(old_code, OLD), Live(site.version("a", Every(hours=1, name="m")), NEW)
+    frozen = Live(old_code, OLD, prune=True)
+    first.stop(), frozen.stop(), new.check()
+    assert fire(new.mq) == 1
+    frozen.beat(), frozen.check(), new.stop()
+    old_code.run(frozen.sync.clear_up(20))
+    frozen.check()
+    assert site.stored() == {"a/n": b"8"}
+
+
 def test_of_several_that_fit_only_formerly_takes_one(site: Deployment) -> None:
     site.begin_with(site.version("a"))
     start(site.version("b", Every(hours=1, name="n", formerly=False)))
@@ -305,6 +325,34 @@ def test_a_name_that_is_used_again_runs_beside_its_successor(site: Deployment) -
     start(site.version("b", Every(hours=1, name="m")))
     start(site.version("a", [HOURLY, Every(hours=1, name="m", queue="b")]))
     assert set(site.firing()) == {"a/n", "b/m"}
+
+
+@pytest.mark.parametrize(
+    ("job", "schedule"),
+    [("other", HOURLY), ("report", Every(hours=1, name="n", formerly=False))],
+    ids=["job", "tenant"],
+)
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_another_may_use_the_place_that_it_has_left(
+    site: Deployment, job: str, schedule: Any, is_cancelled: bool
+) -> None:
+    site.begin_with(old := site.version("a"))
+    moved = Live(site.version("b"), NEW)
+    if is_cancelled:
+        old.schedule("n", queue="a").cancel()
+    other = Live(site.version("a", schedule, job), OLD)
+    moved.check(), other.check()
+    assert set(site.firing()) == {"a/n", "b/n"}
+
+
+def test_a_renamed_jobs_other_schedule_goes_on_during_the_deploy(site: Deployment) -> None:
+    both = [Every(hours=2), HOURLY]
+    old = Live(site.version("a", both, "old"), OLD)
+    site.raw.execute("HSET", "emq:{a}:cron:old", "runs", 7)
+    new = Live(site.version("a", both, "new", "old"), NEW)
+    assert site.firing() == {"a/old": b"7", "a/n": None}
+    old.stop(), new.check()
+    assert site.stored() == {"a/new": b"7", "a/n": None}
 
 
 def test_pruning_spares_a_schedule_until_it_is_handed_over(site: Deployment) -> None:

@@ -7,9 +7,12 @@ from typing import Any
 
 import pytest
 
+from echomq import EchoMQ, Every
 from echomq.identity.minter import mint
 from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleRecords
 from echomq.protocol.verbs import cron, repeat
+from support.schedule_syncs import sync
+from support.servers import Server
 
 HOUR_MS = 3_600_000
 TEMPLATE = json.dumps({"v": 1, "job": "digest", "args": ["secret@example.org"], "kwargs": {}})
@@ -175,3 +178,19 @@ def test_a_plain_period_keeps_its_last_run_through_a_pause(run_cli: Any, shop: A
     for action in ("--pause", "--resume", "--now"):
         assert run_cli("schedules", shop.queue, "tick", action).code == 0
         assert (last() == first) == (action != "--now")
+
+
+def test_one_that_has_moved_is_listed_as_resting(run_cli: Any, shop: Any, server: Server) -> None:
+    for name in ("old", "new"):
+        with EchoMQ(server.url, default_queue=shop.queue) as mq:
+            mq.job(name="report", schedule=Every(hours=1, name=name))(lambda: None)
+            mq.run(sync(mq, mq.queues))
+    listed = run_cli("schedules", shop.queue, "--json").json["schedules"]
+    assert [(each["name"], each["resting"], each["over"]) for each in listed] == [
+        ("new", False, False),
+        ("old", True, False),
+    ]
+    assert run_cli("schedules", shop.queue).lines[2].split()[:3] == ["old", "1h", "resting"]
+    assert run_cli("schedules", shop.queue, "old", "--pause").code == 0
+    assert "resting, paused" in run_cli("schedules", shop.queue, "old").out
+    assert run_cli("schedules", shop.queue, "old", "--resume").out.strip().endswith("resting")

@@ -40,8 +40,9 @@ class Declaration:
         self.job, self.owner, self.is_separate = job, owner_of(job), formerly is False
         self.place = SchedulePlace(mq.full_queue_name(schedule.queue), schedule.name or job.name)
         self.formerly = SchedulePlace(mq.full_queue_name(formerly[0]), formerly[1]) if formerly else None
-        self.alias_places = [SchedulePlace(self.place.queue, alias) for alias in job.defaults.aliases]
-        self.former_places = [*filter(None, [self.formerly]), *self.alias_places]
+        aliases = job.defaults.aliases if self.place.name == job.name else ()
+        self.alias_places = [SchedulePlace(self.place.queue, alias) for alias in aliases]
+        """Where it was under the job's former names, if it has the job's name."""
         self._schedule = schedule
         self.labels = {
             "app": mq.default_queue,

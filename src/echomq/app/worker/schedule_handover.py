@@ -52,6 +52,10 @@ def line_up(each: Declaration, own: StoredSchedule | None, old: StoredSchedule) 
     return write(each.place, "", each.definition.registry(), NEVER, fields | {"paused": "1" if first.paused else ""})
 
 
+def _new_rota() -> dict[str, str]:
+    return {"rota": secrets.token_hex(4)}
+
+
 class Handover:
     """One look at a declared schedule and its relatives. `declared` has all the places that this code declares."""
 
@@ -70,10 +74,15 @@ class Handover:
         own = self._own
         if (yield from convert(own, ())):
             return True
-        for other in (yield from self._relatives()) if own.owner and own.record.definition else ():
+        if not (own.owner and own.record.definition):
+            return False
+        if self._each.is_separate and not own.text("rota"):
+            yield update(own, _new_rota())
+            return True
+        for other in (yield from self._relatives()):
             if (yield from convert(other, ())) or (yield from self._settle(other)):
                 return True
-        if not (own.rests and own.record.definition):
+        if not own.rests:
             if self._running:  # an older EchoMQ has registered the other again, or both were registered at once
                 yield update(own, resting(own.fields, rest_of(own)), NEVER)
             return bool(self._running)
@@ -88,7 +97,9 @@ class Handover:
         declarers = yield from declarers_of(other.place, starting=self._starting)
         is_mate = each.is_named_with(other) and not is_ours
         if not is_mate and (is_mate := self._shares_rota(other)) and self._runs_beside(other, declarers):
-            if (yield update(own, {"rota": secrets.token_hex(4)})):
+            if not each.is_separate and own.place not in links_of(other):
+                yield update(other, linked([own.place], other))
+            elif (yield update(own, _new_rota())):
                 log.info("the schedule %s is separate from %s", own.place, other.place)
             return True
         self._mates += [other] * is_mate
@@ -103,8 +114,8 @@ class Handover:
     def _relatives(self) -> Plan[list[StoredSchedule]]:
         """Read the linked schedules that run. If this one rests, read all, and those linked with them."""
         each, own = self._each, self._own
-        links = [*links_of(own), *replaced_by(own)]
-        places = list(dict.fromkeys([own.place, *links, *each.former_places]))
+        stated = filter(None, [each.formerly, *each.alias_places])
+        places = list(dict.fromkeys([own.place, *stated, *links_of(own), *replaced_by(own)]))
         found: list[StoredSchedule] = []
         for place in islice(places, 1, _MOST_RELATIVES):
             other: StoredSchedule | None = None
@@ -116,7 +127,10 @@ class Handover:
                 adopted = replace(other.record.definition, owner=each.owner)
                 yield from register(*place, adopted, Timing(adopted))
                 other = yield read(place)
-            if other and other.owner and (place in links or place == each.formerly or each.has_job_of(other)):
+            if not (other and other.owner):
+                continue
+            # A stranger may have taken the place since.
+            if each.has_job_of(other) or each.is_named_with(other) or not set(places).isdisjoint(links_of(other)):
                 found.append(other)
                 places += [link for link in links_of(other) if own.rests and link not in places]
         return found
@@ -146,11 +160,10 @@ class Handover:
         if is_new or now_ms - seen_ms > _ABANDONED_MS / 4:
             yield update(self._own, {"waiting": f"[{since_ms},{now_ms}]"})
         if is_new or self._starting:
-            log.warning(
-                "the schedule %s waits while workers with other code declare %s%s; if the two are separate schedules, "
-                "declare it with formerly=False",
-                *(each.place, running[0].place, ", for 15 minutes at most" if has_limit else ""),
-            )
+            limit = ", for 15 minutes at most" if has_limit else ""
+            hint = "" if each.succeeds(running[0]) else "; if the two are separate, declare it with formerly=False"
+            why = f"workers with other code declare {running[0].place}{limit}{hint}"
+            log.warning("the schedule %s waits while %s", each.place, why)
         return False
 
     def _rest(self, other: StoredSchedule) -> Call[bool]:
@@ -173,10 +186,10 @@ class Handover:
             is_done = yield rename(last, own)
         else:
             fields = linked([other.place for other in mates], own) | (yield from left_behind(last, own.place.queue))
-            is_done = yield self._copy(last, fields | ({"rota": secrets.token_hex(4)} if beside else {}))
+            is_done = yield self._copy(last, fields | (_new_rota() if beside else {}))
         self.has_woken_from = last.place if is_done else None
         if is_done and last is not own:
-            hint = "" if each.succeeds(last) else ", with its next run and count (formerly=False would start it afresh)"
+            hint = "" if each.succeeds(last) else ", which inherits its next run and count"
             log.info("the schedule %s goes on as %s%s", last.place, own.place, hint)
         elif is_done:
             log.info("the schedule %s no longer rests", own.place)

@@ -227,7 +227,8 @@ class ScheduleSync:
             if stored and stored.owner:
                 # The second is an app that has lost a whole package.
                 is_ours = stored.owner in self._packages or self._packages <= set(stored.text("packages").split("\n"))
-                if (yield from declarers_of(place, starting=starting)):
+                has_heir = any(self.findings.get(link) is Finding.PENDING for link in links_of(stored))
+                if has_heir or (yield from declarers_of(place, starting=starting)):
                     stays = is_served
                 elif not (self.prunes and is_served and is_ours):
                     forgotten += [place] * (stored.record.next_ms is not None)

@@ -42,7 +42,7 @@ _KEY_TYPES = {
     **dict.fromkeys(("metrics:completed:data", "metrics:failed:data"), "list"),
     **dict.fromkeys(("limiter", "turn", "ring:mended"), "string"),
     **dict.fromkeys(("flow:held", "flow:backup", "metrics:failing", "history"), "zset"),
-    "paused": "set",
+    **dict.fromkeys(("paused", "declared"), "set"),
 }
 """The keys of a queue whose name is fixed, and the type of each (protocol §2)."""
 
