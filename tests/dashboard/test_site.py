@@ -16,11 +16,12 @@ from urllib.parse import parse_qs, urlencode
 
 import pytest
 
-from echomq import Depends, EchoMQ, Worker, flow, jobs, mint, workers
+from echomq import Depends, EchoMQ, Every, Worker, flow, jobs, mint, workers
 from echomq.app.inspect.queues import queue_infos
 from echomq.dashboard.request_response import Request
 from echomq.dashboard.routes import PAGES
 from echomq.dashboard.site import Site
+from support.schedule_syncs import sync
 from support.servers import Server, wait_until
 
 
@@ -254,6 +255,15 @@ def test_lanes_and_schedules_are_paged_and_changed(mq: EchoMQ, send: Any) -> Non
     send.cron("0 3 * * *", name="nightly").register()
     assert "At 03:00 every day" in show(mq, "schedules").press("Pause").press("Run now").press("Run it now").text
     assert (mq.schedules()[0].paused, len(left(mq, "pending"))) == (True, 52)
+
+
+def test_a_schedule_that_has_moved_is_shown_as_resting(mq: EchoMQ, server: Server) -> None:
+    for name in ("old", "new"):
+        with EchoMQ(server.url, default_queue=mq.default_queue) as version:
+            version.job(name="report", schedule=Every(hours=1, name=name))(lambda: None)
+            version.run(sync(version, version.queues))
+    text = show(mq, "schedules").text
+    assert (text.count("resting"), "ended" in text, "never" in text) == (1, False, False)
 
 
 def test_many_schedules_are_each_on_one_page_and_can_be_found(mq: EchoMQ, send: Any) -> None:
