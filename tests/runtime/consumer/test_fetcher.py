@@ -1,4 +1,4 @@
-"""However high the concurrency, no call of a consumer holds the server for long."""
+"""What a consumer's round trips carry: no call holds the server for long, and no claimed job is overlooked."""
 
 from __future__ import annotations
 
@@ -34,3 +34,11 @@ async def test_a_claim_is_smaller_where_jobs_cost_more(
     async with scene.consuming(concurrency=2_000) as consumer:
         await until(lambda: consumer.tally.completed == 200)
     assert max(sizes) == (fetcher.MAX_IN_LANES_PER_TRIP if lane else flat)
+
+
+async def test_a_consumer_that_fires_no_schedules_runs_all_that_it_claims(server: Server, scene: ConsumerScene) -> None:
+    with connect(server.url) as conn:
+        conn.run_many(jobs.enqueue(scene.queue, mint(), b"x") for _ in range(20))
+    async with scene.consuming(concurrency=2, pump=False, lease_ms=600_000) as consumer:
+        await until(lambda: consumer.idle)
+        assert consumer.tally.completed == 20

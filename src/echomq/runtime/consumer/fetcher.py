@@ -291,7 +291,8 @@ class Fetcher:
             trip.long_slots = 0 if self.long_jobs is None else self.long_jobs.ask(free)
         if (claim := self._claims.get(free)) is None:
             claim = self._claims[free] = jobs.claim_many(self._queue, free, lease_ms=self._lease_ms)
-        trip.joined = alone and bool(trip.batch.done)
+        # A joined claim's reply is put last, so no call may follow it.
+        trip.joined = alone and bool(trip.batch.done) and self._fires_schedules
         if trip.joined:
             calls[0] = join_complete_and_claim(calls[0], claim)
         else:
