@@ -123,6 +123,14 @@ def test_a_server_that_is_full_says_so(start_server: StartServer) -> None:
         client.execute("CONFIG", "SET", "maxclients", "100")  # for the check after the test
 
 
+def test_tls_is_not_suggested_for_a_server_that_has_answered_without(start_server: StartServer) -> None:
+    server = start_server(tcp=True)
+    connect(server.tcp_url, timeout=50).close()
+    server.freeze()
+    with pytest.raises(ConnectError, match=r"\(no answer\)$"):
+        connect(server.tcp_url, timeout=0.1)
+
+
 def test_a_database_is_selected(server: Server) -> None:
     with connect(f"{server.url}?db=5") as conn:
         info = conn.execute("CLIENT", "INFO")

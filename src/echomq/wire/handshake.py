@@ -47,6 +47,9 @@ _UNKNOWN_AUTHORITY: Final = (2, 18, 19, 20, 21)
 _OTHER_HOST: Final = (62, 64)
 _ONLY_IF_STRICT: Final = range(78, 95)
 
+_answer_without_tls: Final[set[str]] = set()
+"""The addresses that have done so in this process. If one falls silent, TLS is not the reason."""
+
 
 class ServerRefusedError(ConnectError):
     """The server refused the connection for a reason that retrying will not fix."""
@@ -196,6 +199,8 @@ def _greet(target: Target, name: str) -> Generator[HandshakeStep, list[Outcome],
     greeted = yield from _ask(_greeting(target, name))
     yield from _check_version(target, greeted[0])
     server = _check_greeting(target, greeted[0])
+    if target.tls is None:
+        _answer_without_tls.add(target.address)
     cluster = server.get(b"mode") == b"cluster"
     if isinstance(greeted[-1], ServerError):
         advice = "; a cluster has only database 0 (unless Valkey 9's cluster-databases is set): leave it out of the URL"
@@ -234,7 +239,7 @@ def not_trusted(target: Target, error: ssl.SSLCertVerificationError) -> ServerRe
 
 def tls_advice(target: Target, options: ConnectorOptions) -> str:
     """Return what to append to the error for a server that has accepted a connection, but not answered the greeting."""
-    if target.path is not None or target.tls or options.tls:
+    if target.path is not None or target.tls or options.tls or target.address in _answer_without_tls:
         return ""
     schemes = "valkeys:// or rediss://" if target.service is None else "valkeys+sentinel://"
     return f"; if it takes only TLS, begin the URL with {schemes}"

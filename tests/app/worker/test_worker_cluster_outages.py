@@ -48,7 +48,7 @@ class Scene:
 
     @asynccontextmanager
     async def serving(self, **options: Any) -> AsyncGenerator[Worker, None]:
-        worker = Worker(self.mq, queues=[*self.far_queues, self.near], concurrency=SLOTS, grace=0, **options)
+        worker = Worker(self.mq, queues=[*self.far_queues, self.near], concurrency=SLOTS, **{"grace": 0} | options)
         task = asyncio.ensure_future(worker.serve())
         try:
             yield worker
@@ -115,3 +115,14 @@ async def test_leases_on_other_primaries_are_still_renewed(own_cluster: ClusterS
         first = lease_ends_ms()
         await until(lambda: worker.consumers[1].tally.claimed > 1 or lease_ends_ms() > first + 2_000)
         assert worker.consumers[1].tally.claimed == 1
+
+
+async def test_other_primaries_are_told_that_the_worker_is_stopping(own_cluster: ClusterServers) -> None:
+    scene = Scene(own_cluster)
+    await scene.hold.options(queue=scene.far_queues[0]).aenqueue("far")
+    job = await scene.hold.aenqueue("near")
+    async with scene.serving(grace=600) as worker:
+        await until(lambda: len(scene.running) == 2)
+        scene.far.kill9()
+        worker.stop()
+        await until(lambda: scene.home.execute("HGET", keys(scene.near).job(job.id), "run") == b"1 stopping")

@@ -186,7 +186,8 @@ def test_a_primary_announced_by_address_may_have_a_certificate_for_a_sentinel_s_
     works(f"{servers.url.replace('127.0.0.1', 'localhost')}?connect_timeout=30&ssl_ca_certs={tmp_path}/ca.pem")
 
 
-def test_a_plain_url_for_a_tls_port_is_told_the_scheme(secured: Secured) -> None:
+def test_a_plain_url_for_a_tls_port_is_told_the_scheme(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("echomq.wire.handshake._answer_without_tls", set())  # an earlier test may have had the port
     fails(f"redis://127.0.0.1:{secured.port}", "if it takes only TLS, begin the URL with valkeys:// or rediss://")
     with socket.create_server(("127.0.0.1", 0)) as silent:  # as some providers' proxies are
         fails(f"redis://127.0.0.1:{silent.getsockname()[1]}", "(no answer); if it takes only TLS", timeout=0.2)

@@ -65,8 +65,16 @@ class StopNotice:
         ]
         if not unwritten:
             return
+        batches = [
+            (queue, jobs[first : first + _PER_CALL])
+            for queue, jobs in unwritten
+            for first in range(0, len(jobs), _PER_CALL)
+        ]
         with closing(self._connections.connect("stopping")) as conn:
-            for queue, jobs in unwritten:
-                for first in range(0, len(jobs), _PER_CALL):
-                    conn.run(mark_lapse_cause(queue, jobs[first : first + _PER_CALL], "stopping"))
+            # Together, so that a primary that is away does not keep the notice from the others.
+            answers = conn.run_many(mark_lapse_cause(queue, jobs, "stopping") for queue, jobs in batches)
+        for (queue, jobs), answer in zip(batches, answers, strict=True):
+            if not isinstance(answer, EchoMQError):
                 self._written.update((queue, job.id, job.attempts) for job in jobs)
+        if failure := next((answer for answer in answers if isinstance(answer, EchoMQError)), None):
+            raise failure
