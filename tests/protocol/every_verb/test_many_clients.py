@@ -14,7 +14,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from echomq.conformance.invariants import HELD, Snapshot, breaches
+from echomq.conformance.invariants import breaches
+from echomq.protocol.errors import ServerError
 from echomq.protocol.replies import Completion
 from echomq.protocol.verbs import admin, flows, jobs, lanes
 from echomq.protocol.verbs.audit import audit
@@ -43,14 +44,14 @@ def check_burst(scenes: list[Scene], expected_jobs: ExpectedJobs) -> None:
     for scene in scenes:
         queue, shot = scene.queue, scene.snapshot()
         assert breaches(shot) == []
-        assert held_for_good(scene) <= explained(scenes)
+        assert scene.finish(audit(queue)) == ()
         alive = lives[queue] - ended[queue] - expected_jobs.removed[queue]
         assert len(shot.rows) == alive, f"{queue}: {len(shot.rows)} jobs are there, {alive} should be"
         assert int(scene.execute("HGET", scene.keys.metrics_completed, "count") or 0) == ended[queue]
 
 
 def work_off(scene: Scene, expected_jobs: ExpectedJobs) -> None:
-    """One turn of a worker, a pump and an operator without any limits; the dead are reprocessed."""
+    """One turn of a worker, a pump and an operator without any limits; the dead are reprocessed, or else removed."""
     queue = scene.queue
     scene.run(admin.resume_queue(queue))
     scene.run(admin.set_ceiling(queue, None))
@@ -65,7 +66,9 @@ def work_off(scene: Scene, expected_jobs: ExpectedJobs) -> None:
     scene.run(jobs.promote(queue, 10_000))
     scene.run(jobs.reap(queue))
     for job_id in shot.places["dead"]:
-        scene.run(admin.reprocess_job(queue, job_id))
+        if isinstance(refusal := scene.outcome(admin.reprocess_job(queue, job_id)), ServerError):
+            assert refusal.reply.endswith("is a deleted child")
+            expected_jobs.removed[queue] += scene.run(admin.remove_job(queue, job_id))
     for entry in scene.run(flows.outbox(queue, limit=10_000)):
         scene.run(flows.deliver(entry))
         scene.run(flows.settle(queue, entry))
@@ -73,47 +76,6 @@ def work_off(scene: Scene, expected_jobs: ExpectedJobs) -> None:
         expected_jobs.claimed[queue, job.id, job.attempts] += 1
         assert scene.run(jobs.complete(queue, job.id, job.token)) is Completion.RETIRED
         expected_jobs.completed[queue, job.id] += 1
-
-
-def held_for_good(scene: Scene) -> set[str]:
-    """The parents of which the audit says that nothing can release them; it says nothing else."""
-    found = scene.finish(audit(scene.queue))
-    assert all(breach.what.startswith("held for good: ") for breach in found), found
-    return {breach.subject for breach in found}
-
-
-def explained(scenes: list[Scene]) -> set[str]:
-    """Those whose child had failed them and was removed before they were reprocessed, and those above them: they
-    are held again, as protocol §7 says, until an operator removes them.
-    """
-    rows: dict[str, dict[str, bytes]] = {}
-    needs: dict[str, set[str]] = {}
-    for scene in scenes:
-        for job_id, row in scene.snapshot().rows.items():
-            rows[job_id] = row
-            needs[job_id] = {child.decode() for child in scene.execute("HKEYS", f"{scene.keys.job(job_id)}:failed")}
-    for job_id, row in rows.items():
-        needs.get(row.get("parent", b"").decode(), set()).add(job_id)
-    found: set[str] = set()
-    while True:
-        stuck = {parent for parent, children in needs.items() if children - set(rows) or children & found}
-        if stuck <= found:
-            return found
-        found |= stuck
-
-
-def check_held(scenes: list[Scene]) -> None:
-    """When all is worked off, what is left is held and explained; the audit names it, or it waits for such a child."""
-    rows = {job_id: row for scene in scenes for job_id, row in scene.snapshot().rows.items()}
-    waits = set(rows) - explained(scenes)
-    assert not waits, f"parents wait for nothing: {waits}"
-    named = {job_id for scene in scenes for job_id in held_for_good(scene)}
-    above = {row.get("parent", b"").decode() for row in rows.values()}
-    assert set(rows) == named | (above & set(rows))
-
-
-def idle(shot: Snapshot) -> bool:
-    return all(row["state"] == HELD for row in shot.rows.values())
 
 
 @pytest.mark.deadline(120 if not THOROUGH else 86_400)
@@ -138,15 +100,13 @@ def test_a_crowd_of_clients_loses_nothing(server: Server, queue: str) -> None:
                 check_burst(scenes, total)
             expected_jobs.add(total)
             for _ in range(50):
-                if all(idle(scene.snapshot()) and not scene.execute("LLEN", scene.keys.outbox) for scene in scenes):
+                if all(not scene.snapshot().rows and not scene.execute("LLEN", scene.keys.outbox) for scene in scenes):
                     break
                 for scene in scenes:
                     work_off(scene, expected_jobs)
             check_burst(scenes, expected_jobs)
             for scene in scenes:
-                shot = scene.snapshot()
-                assert idle(shot), f"{scene.queue} is not worked off: {shot.rows}"
-            check_held(scenes)
+                assert scene.snapshot().rows == {}, f"{scene.queue} is not worked off"
             steps += expected_jobs.verbs.total()
             verbs += expected_jobs.verbs
             scenes[0].execute("FLUSHALL")

@@ -17,7 +17,6 @@ from echomq.app.payload.user_codecs import Codec, decoded, encoded
 from echomq.app.payload.value_errors import reason_without_value
 from echomq.app.truncate import cut
 from echomq.protocol.errors import PayloadTooLargeError
-from echomq.protocol.limits import MAX_NAME, within
 from echomq.protocol.validation import MAX_MS, MAX_PAYLOAD, MAX_SPAN_MS
 
 VERSION: Final = 1
@@ -72,7 +71,6 @@ def encode(
 
     `more` has the envelope fields set by options (protocol §13).
     """
-    within("the name of a job", arguments.job, MAX_NAME)
     arguments.encode_arguments(args, kwargs)
     if arguments.names_enums:
         args, kwargs = arguments.with_names(args, kwargs)

@@ -14,6 +14,7 @@ from echomq.app.schedules.schedule_options import Timing
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import wall_clock_ms
 from echomq.protocol.call import Plan
+from echomq.protocol.limits import MAX_NAME, within
 from echomq.protocol.schedule_records import ScheduleDefinition
 from echomq.protocol.validation import name_of
 from echomq.protocol.verbs.lanes import lane_id
@@ -115,6 +116,7 @@ def definition_for(
     """Encode the arguments and read the calendars. Return what to store, and the timing to register it with."""
     from echomq.app.schedules.preview import read_calendars
 
+    within("the name of a job", job.name, MAX_NAME)
     template = job.encoded(args, kwargs, options)
     timing = read_calendars(timing, wall_clock_ms() + (job.mq.ahead_ms() or 0))
     return _definition_of(timing, template, options, owner), timing

@@ -7,12 +7,15 @@ from typing import Any
 
 import pytest
 
+from echomq import EchoMQ, State
+from echomq.identity.minter import mint
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.errors import EchoMQError, ServerFullError
 from echomq.protocol.flow_backups import index_key
-from echomq.protocol.verbs import flows, jobs
+from echomq.protocol.verbs import admin, flows, jobs, metrics
 from echomq.protocol.verbs.flows import Node
 from support.call_runner import Runner, Scene
+from support.deployments.cluster import ClusterServers
 from support.flow_scenes import add, add_in_part, beside, finish_later, node, work_off
 from support.servers import Server
 
@@ -101,3 +104,24 @@ def test_the_copy_of_an_earlier_version_goes_at_once_if_it_has_no_root(scene: Sc
     limit(scene, 1)
     finish_later(scene)
     assert (scene.dump(), scene.run(jobs.pending_size(scene.queue))) == ({}, 0)
+
+
+def test_on_a_cluster_one_full_node_refuses_the_whole_flow(start_cluster: Callable[..., ClusterServers]) -> None:
+    cluster = start_cluster()
+    upper, lower, _ = cluster.primaries
+    parents, children = cluster.queue_on(upper), cluster.queue_on(lower)
+    with EchoMQ(cluster.url) as mq:
+        root = Node(parents, mint(), b"p", tuple(Node(children, mint(), b"c") for _ in range(120)))
+        mq.connection()
+        for full in (lower, upper):
+            full.execute("CONFIG", "SET", "maxmemory", 1)
+            with pytest.raises(ServerFullError):
+                mq.run(flows.add(root))
+            full.execute("CONFIG", "SET", "maxmemory", 0)
+            assert [each.execute("KEYS", "emq:*") for each in (upper, lower)] == [[], []]
+        mq.run(flows.add(root))
+        for full in (lower, upper):
+            full.execute("CONFIG", "SET", "maxmemory", 1)
+        mq.run(admin.pause_queue(children))
+        mq.run(admin.obliterate(children))
+        assert (mq.run(metrics.state(parents, root.id)), lower.execute("KEYS", "emq:*")) == (State.DEAD, [])
