@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from datetime import timedelta
 from typing import Any
@@ -11,7 +11,11 @@ from typing import Any
 import pytest
 
 from echomq import Cron, EchoMQ, Every, Worker, admin
+from echomq.app.worker.schedule_sync import ScheduleSync
+from echomq.app.worker.schedule_watch import syncing
+from echomq.protocol.keys import keys
 from support.consumer_scene import until
+from support.deployments.cluster import ClusterServers
 from support.schedule_deploys import Deployment, Live, start
 from support.servers import Server
 
@@ -44,6 +48,27 @@ async def test_a_running_worker_mends_an_emptied_server_and_a_withdrawn_canary(
         worker.stop()
         await serving
         assert [each.line for each in await mq.aschedules()] == ["0 0 1 1 *"]
+
+
+async def test_a_silent_primary_holds_up_only_its_own_schedules(
+    start_cluster: Callable[..., ClusterServers], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("echomq.app.worker.schedule_watch._SETTLE_S", 0.01)
+    monkeypatch.setattr("echomq.app.worker.schedule_watch._WATCH_S", 0.01)
+    cluster = start_cluster()
+    home, silent = cluster.primary_of("emq"), cluster.nodes[0]
+    near, far = cluster.queue_on(home), cluster.queue_on(silent)
+    async with EchoMQ(f"{home.tcp_url}?call_timeout=600") as mq:
+        for queue in (far, near):
+            mq.job(name=queue, queue=queue, schedule=YEARLY)(lambda: None)
+        silent.freeze()
+        try:
+            async with syncing(ScheduleSync(mq, mq.queues)):
+                await until(lambda: home.execute("ZCARD", keys(near).cron) == 1, "the near one is registered")
+                silent.thaw()
+                await until(lambda: silent.execute("ZCARD", keys(far).cron) == 1, "the far one is registered")
+        finally:
+            silent.thaw()
 
 
 @pytest.mark.parametrize("by_older", [False, True], ids=["this EchoMQ", "older EchoMQ"])

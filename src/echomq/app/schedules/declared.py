@@ -69,7 +69,7 @@ class DeclaredSchedule:
             )
         self.args = tuple(args)
         self.kwargs = dict(kwargs)
-        self.formerly = _checked_formerly(formerly)
+        self.formerly: tuple[str, str] | Literal[False] | None = _checked_formerly(formerly)
 
     def for_job(self, mq: Client, queue: str, sends: SendOptions) -> Self:
         """Return a copy that has the app's zone and the job's queue and options, where it gives none itself."""
@@ -106,8 +106,10 @@ class DeclaredSchedule:
 
 def _checked_formerly(formerly: object) -> tuple[str, str] | Literal[False] | None:
     match formerly:
-        case None | False:
-            return formerly
+        case None:
+            return None
+        case False:
+            return False
         case (str() as queue, str() as name):
             return check_queue(queue), name_of("the name in formerly", name)
         case _:

@@ -130,6 +130,7 @@ class Declaration:
 
 def predecessors(new: Sequence[Declaration], old: Collection[StoredSchedule]) -> dict[SchedulePlace, StoredSchedule]:
     """Return the stored schedule that each new one continues. The best fits go first; of equal ones none is taken."""
+    fits: list[tuple[tuple[bool, ...], SchedulePlace, StoredSchedule]]
     fits = [(fit, each.place, stored) for each in new for stored in old if (fit := each.fit(stored))]
     found: dict[SchedulePlace, StoredSchedule] = {}
     while fits:

@@ -20,7 +20,7 @@ from echomq.app.worker.schedule_declarers import declarers_of, source_digest, ve
 from echomq.app.worker.schedule_handover import Handover, line_up
 from echomq.app.worker.schedule_overlap import check_left_behind
 from echomq.protocol.call import Plan
-from echomq.protocol.errors import ServerError
+from echomq.protocol.errors import ServerError, WireError
 from echomq.protocol.older_moves import convert, move_of
 from echomq.protocol.schedule_records import ScheduleRecord, ScheduleRecords
 from echomq.protocol.schedule_rest import links_of
@@ -94,21 +94,23 @@ class ScheduleSync:
             versions.setdefault(queue, {})[name] = version_of(each.definition)
         return DeclaringWorker(self.queues, jobs=self.mq.names, schedules=sources, versions=versions)
 
-    def search(self, queues: Sequence[str]) -> Plan[None]:
+    def search(self, queues: Sequence[str], *, is_complete: bool = True) -> Plan[None]:
         """Read the declared schedules of `queues`, and check all of ours. Repeat it if that has `created` any."""
         stored = yield from self._read(queues)
         strays = {place: each for place, each in stored.items() if place not in self.declared}
         new = [each for place, each in self.declared.items() if place not in stored or place in self.created]
-        continued, self.created = predecessors(new, strays.values()), set()
-        refusal: ServerError | None = None
+        continued = predecessors(new, strays.values())
+        if is_complete:
+            self.created = set()
+        failure: ServerError | WireError | None = None
         for place in self.served:
             try:
                 yield from self.check(place, continued)
-            except ServerError as error:  # the other queues may be in order
-                refusal = error
-        if refusal:
-            raise refusal
-        if self.leftovers is None:
+            except (ServerError, WireError) as error:  # the other queues may be in order
+                failure = error
+        if failure:
+            raise failure
+        if self.leftovers is None and is_complete:
             # What a declared schedule has yet to inherit from stays, whichever worker serves that.
             heirs = [each for place, each in stored.items() if place in self.declared and each.rests]
             kept = {old.place for old in continued.values()}.union(*map(links_of, heirs))

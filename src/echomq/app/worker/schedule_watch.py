@@ -4,24 +4,29 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import asynccontextmanager, suppress
 from itertools import cycle, islice
-from typing import Final
+from typing import Final, TypeVar
 
+from echomq.app.inspect.steps import one
 from echomq.app.worker.schedule_sync import Finding, ScheduleSync
 from echomq.protocol import queue_index
-from echomq.protocol.call import Call
+from echomq.protocol.call import Call, Plan
 from echomq.protocol.errors import ServerError, WireError
 from echomq.protocol.stored_schedules import may_have_declared, read
 from echomq.runtime.maintenance.heartbeat import HEARTBEAT_S
 from echomq.wire import AsyncConnector
+from echomq.wire.calls import run_plan
 
+T = TypeVar("T")
 log: Final = logging.getLogger("echomq.worker")
 
 _WATCH_S: Final = 2.0
 _SETTLE_S: Final = HEARTBEAT_S
 """After an outage or a loss of data, live workers look dead until their next heartbeat."""
+_PRIMARY_S: Final = 2.0
+_AT_ONCE: Final = 500
 _PER_ROUND: Final = 20
 """How many schedules a round checks in turn. It checks five times as many of those that are pending."""
 
@@ -35,9 +40,10 @@ async def syncing(sync: ScheduleSync, beats: Sequence[Call[int]] = ()) -> AsyncG
     watch = ScheduleWatch(sync)
     try:
         with suppress(ServerError):
-            await (await watch.connection()).run_many(beats)
+            await watch.connect()
+            await watch.run_each(map(one, beats))
         await watch.round()
-        task = asyncio.create_task(watch.run())
+        task = asyncio.create_task(watch.keep_in_sync())
         try:
             yield
         finally:
@@ -55,22 +61,45 @@ class ScheduleWatch:
         self._conn: AsyncConnector | None = None
         self._rounds_with_cancelled = 0
         self._logged: set[type[BaseException]] = set()
+        self._silent: set[int] = set()
+        """The cluster slots that have not answered in this round."""
+        self._was_incomplete = False
 
-    async def connection(self) -> AsyncConnector:
+    async def connect(self) -> None:
         self._conn = self._conn or await self._sync.mq.connection_factory().aconnect("schedules")
-        return self._conn
 
     async def close(self) -> None:
         conn, self._conn = self._conn, None
         if conn is not None:
             await conn.close()
 
-    async def run(self) -> None:
+    async def _call(self, call: Call[T]) -> T:
+        """Run a call. On a cluster, give up soon on a silent primary, so that it holds up only its own queues."""
+        assert self._conn is not None
+        if call.slot not in self._silent:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_PRIMARY_S if self._conn.is_cluster else None):
+                    return await self._conn.run(call)
+            self._silent.add(call.slot)
+        raise WireError(f"{call.verb} {call.subject}: its primary does not answer")
+
+    async def run_each(self, plans: Iterable[Plan[T]]) -> list[T | BaseException]:
+        """Run plans side by side. Return their results, or the errors of the server or the connection."""
+        results, waiting = list[T | BaseException](), iter(plans)
+        while some := [run_plan(plan, self._call) for plan in islice(waiting, _AT_ONCE)]:
+            results += await asyncio.gather(*some, return_exceptions=True)
+        for each in results:
+            if isinstance(each, BaseException) and not isinstance(each, (ServerError, WireError)):
+                raise each
+        return results
+
+    async def keep_in_sync(self) -> None:
         sync, is_calm = self._sync, True
         try:
             while sync.served or sync.leftovers != []:
                 # Nobody announces that a worker has gone, or what older code registers.
                 await asyncio.sleep(_WATCH_S if is_calm else _SETTLE_S)
+                self._silent.clear()
                 is_calm = await self.round()
         except Exception:
             log.exception("the declared schedules cannot be brought up to date")
@@ -78,52 +107,61 @@ class ScheduleWatch:
 
     async def round(self) -> bool:
         """Check some schedules, or search if one is missing. Return False after an outage, or if one was lost."""
-        sync, errors = self._sync, list[object]()
+        sync, errors = self._sync, list[BaseException]()
         findings = set(sync.findings.values())
         self._rounds_with_cancelled = self._rounds_with_cancelled + 1 if Finding.CANCELLED in findings else 0
         # A cancel is far likelier than a move by an older EchoMQ, so that search gets ever rarer.
         searches = Finding.LOST in findings or self._rounds_with_cancelled.bit_count() == 1
         try:
+            await self.connect()
             if searches or sync.leftovers is None or sync.created:
                 await self._search()
                 return True
-            await (await self.connection()).run(sync.clear_up(_PER_ROUND))
+            await run_plan(sync.clear_up(_PER_ROUND), self._call)
         except (ServerError, WireError) as failure:
             errors.append(failure)
-        if conn := self._conn:  # each by itself, so that one queue's failure holds up no other
+        if self._conn:
             pending = (place for place, found in sync.findings.items() if found is Finding.PENDING)
             places = {*islice(self._turns, _PER_ROUND), *islice(pending, 5 * _PER_ROUND), *sync.unstarted}
-            errors += await asyncio.gather(*(conn.run(sync.check(place)) for place in places), return_exceptions=True)
-        for error in (each for each in errors if isinstance(each, BaseException)):
-            if not isinstance(error, (ServerError, WireError)):
-                raise error
-            # The consumers report an outage.
+            errors += filter(None, await self.run_each(map(sync.check, places)))
+        for error in errors:  # the consumers report an outage
             if type(error) not in self._logged and (sync.unstarted or isinstance(error, ServerError)):
                 self._logged.add(type(error))
                 log.error("the declared schedules were not brought up to date: %s; it keeps trying", error)
         return Finding.LOST not in sync.findings.values() and not any(isinstance(each, WireError) for each in errors)
 
     async def _search(self) -> None:
-        sync, conn, is_first = self._sync, await self.connection(), self._sync.leftovers is None
-        await conn.run(sync.search(await self._queues_to_search(conn, may_scan=is_first)))
-        if sync.created:
-            await conn.run(sync.search(await self._queues_to_search(conn, may_scan=False)))
+        sync, is_first = self._sync, self._sync.leftovers is None
+        for may_scan in (is_first, False):
+            # A schedule that is new here waits for a second try. Then it starts without knowing what that primary has.
+            may_go_on = self._was_incomplete and self._conn is not None and self._conn.is_cluster
+            queues, failure = await self._queues_to_search(may_scan=may_scan and not may_go_on)
+            self._was_incomplete = failure is not None
+            if not failure or may_go_on:
+                await run_plan(sync.search(queues, is_complete=not failure), self._call)
+            if failure:
+                raise failure
+            if not sync.created:
+                break
         if is_first and (sync.served or sync.prunes):
             log.info("%d schedules are declared, %d new or changed", len(sync.served), sync.report.changed)
 
-    async def _queues_to_search(self, conn: AsyncConnector, *, may_scan: bool) -> list[str]:
-        """Return the readable queues with schedules. Those of other workers count if one may have moved from there."""
+    async def _queues_to_search(self, *, may_scan: bool) -> tuple[list[str], WireError | None]:
+        """Return the readable queues with schedules, and why some may be missing.
+
+        Those of other workers count if a schedule may have moved from there.
+        """
         sync, (prefix, known) = self._sync, self._sync.mq.scope()
         queues = dict.fromkeys((*sync.queues, *(known if sync.declared else ())))
-        is_new = None in await conn.run_many([*map(read, sync.served)])
-        if sync.served:
-            # Only a scan finds the queues of older versions, which is worth it for a schedule that is new here.
-            scans = may_scan and is_new and sync.mq.backend.trial is None
-            with suppress(ServerError):  # a user who may not list queues
-                listed = await conn.run(queue_index.candidates() if scans else queue_index.entries())
+        # Only a scan finds the queues of older versions, which is worth it for a schedule that is new here.
+        may_scan = may_scan and sync.mq.backend.trial is None
+        scans = may_scan and None in await self.run_each(one(read(place)) for place in sync.served)
+        lists = await self.run_each(
+            [queue_index.candidates() if scans else queue_index.entries()] if sync.served else ()
+        )
+        for listed in lists:
+            if not isinstance(listed, BaseException):  # a user may not be allowed to list queues
                 queues |= dict.fromkeys(each for each in listed if each.startswith(prefix))
-        answers = await conn.run_many([may_have_declared(queue) for queue in queues])
-        for answer in answers:
-            if isinstance(answer, WireError):
-                raise answer
-        return [queue for queue, answer in zip(queues, answers, strict=True) if answer is True]
+        answers = await self.run_each(one(may_have_declared(queue)) for queue in queues)
+        failure = next((each for each in (*lists, *answers) if isinstance(each, WireError)), None)
+        return [queue for queue, answer in zip(queues, answers, strict=True) if answer is True], failure
