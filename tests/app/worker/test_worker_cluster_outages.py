@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from echomq import EchoMQ, Worker
+from echomq import EchoMQ, Every, Worker
 from echomq.protocol.keys import keys
 from echomq.runtime import connection_factory
 from support.consumer_scene import until
@@ -126,3 +126,12 @@ async def test_other_primaries_are_told_that_the_worker_is_stopping(own_cluster:
         scene.far.kill9()
         worker.stop()
         await until(lambda: scene.home.execute("HGET", keys(scene.near).job(job.id), "run") == b"1 stopping")
+
+
+async def test_a_starting_worker_serves_the_other_queues(own_cluster: ClusterServers) -> None:
+    scene = Scene(own_cluster, far_queues=2)
+    scene.mq.job(name="report", queue=scene.far_queues[0], schedule=Every(hours=1))(lambda: None)
+    await scene.tick.aenqueue()
+    scene.far.freeze()
+    async with scene.serving(order="strict"):
+        await until(lambda: scene.ticks)

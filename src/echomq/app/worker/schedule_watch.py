@@ -26,6 +26,8 @@ _WATCH_S: Final = 2.0
 _SETTLE_S: Final = HEARTBEAT_S
 """After an outage or a loss of data, live workers look dead until their next heartbeat."""
 _PRIMARY_S: Final = 2.0
+_PRIMARY_AGAIN_S: Final = 0.5
+"""How long a cluster's primary is waited for, and how long once one has been silent: a start waits for their sum."""
 _AT_ONCE: Final = 500
 _PER_ROUND: Final = 20
 """How many schedules a round checks in turn. It checks five times as many of those that are pending."""
@@ -77,8 +79,9 @@ class ScheduleWatch:
         """Run a call. On a cluster, give up soon on a silent primary, so that it holds up only its own queues."""
         assert self._conn is not None
         if call.slot not in self._silent:
+            seconds = _PRIMARY_AGAIN_S if self._silent else _PRIMARY_S
             with suppress(TimeoutError):
-                async with asyncio.timeout(_PRIMARY_S if self._conn.is_cluster else None):
+                async with asyncio.timeout(seconds if self._conn.is_cluster else None):
                     return await self._conn.run(call)
             self._silent.add(call.slot)
         raise WireError(f"{call.verb} {call.subject}: its primary does not answer")
