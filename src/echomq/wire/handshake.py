@@ -27,7 +27,6 @@ from echomq.protocol.guard_key import guarded_script
 from echomq.protocol.keys import VERSION
 from echomq.protocol.scripts import Script, registered
 from echomq.wire import native_or_script, server_limits, server_warnings
-from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.native_or_script import Wire
 from echomq.wire.primary_changes import Primary, primary_at
 from echomq.wire.resp import raw
@@ -237,9 +236,9 @@ def not_trusted(target: Target, error: ssl.SSLCertVerificationError) -> ServerRe
     return ServerRefusedError(f"{target.address} is not trusted: {error.verify_message.rstrip('.')}{advice}")
 
 
-def tls_advice(target: Target, options: ConnectorOptions) -> str:
+def tls_advice(target: Target, tls: ssl.SSLContext | None) -> str:
     """Return what to append to the error for a server that has accepted a connection, but not answered the greeting."""
-    if target.path is not None or target.tls or options.tls or target.address in _answer_without_tls:
+    if target.path is not None or target.tls or tls or target.address in _answer_without_tls:
         return ""
     schemes = "valkeys:// or rediss://" if target.service is None else "valkeys+sentinel://"
     return f"; if it takes only TLS, begin the URL with {schemes}"

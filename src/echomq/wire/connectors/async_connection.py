@@ -85,7 +85,7 @@ class AsyncConnection(asyncio.Protocol):
         except TimeoutError as error:
             state = "(no answer)"
             if self._transport is not None:
-                state += tls_advice(self.target, options)
+                state += tls_advice(self.target, options.tls)
             elif options.tls or self.target.tls:
                 state = "(does it speak TLS?)"
             raise ConnectError(f"cannot connect to {address}: not within {timeout:g} s {state}") from error
@@ -95,7 +95,7 @@ class AsyncConnection(asyncio.Protocol):
             # A full server closes the connection at once, and its error message may never reach us.
             raise ConnectError(
                 f"cannot connect to {address}: it closed the connection ({self.ended}); it may be at its maxclients"
-                f"{tls_advice(self.target, options)}"
+                f"{tls_advice(self.target, options.tls)}"
             ) from error
 
     async def _open(self, tls: ssl.SSLContext | None) -> None:

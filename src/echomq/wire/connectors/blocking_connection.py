@@ -90,11 +90,11 @@ class BlockingConnection:
             self._run_handshake(steps, options)
         except TimeoutError as error:
             self.close()
-            advice = tls_advice(target, options)
+            advice = tls_advice(target, options.tls)
             raise ConnectError(f"cannot connect to {address}: not within {timeout:g} s (no answer){advice}") from error
         except OSError as error:
             self.close()
-            advice = tls_advice(target, options)
+            advice = tls_advice(target, options.tls)
             raise ConnectError(f"cannot connect to {address}: {error.strerror or error}{advice}") from error
         except BaseException:
             self.close()
