@@ -63,8 +63,10 @@ class Scene:
 @pytest.fixture
 def own_cluster(start_cluster: Callable[..., ClusterServers], monkeypatch: pytest.MonkeyPatch) -> ClusterServers:
     """A cluster whose nodes a worker waits for longer than the test lasts."""
-    aconnect = connection_factory.aconnect
-    monkeypatch.setattr(connection_factory, "aconnect", lambda where, **own: aconnect(where, **own | {"timeout": 600}))
+    patient = {"timeout": 600, "connect_timeout": 2}
+    for name in ("connect", "aconnect"):
+        real = getattr(connection_factory, name)
+        monkeypatch.setattr(connection_factory, name, lambda where, real=real, **own: real(where, **own | patient))
     return start_cluster()
 
 
@@ -109,12 +111,12 @@ async def test_leases_on_other_primaries_are_still_renewed(own_cluster: ClusterS
     def lease_ends_ms() -> float:
         return float(scene.home.execute("ZSCORE", keys(scene.near).active, job.id))
 
-    async with scene.serving(lease=6) as worker:
+    async with scene.serving(lease=16):
         await until(lambda: len(scene.running) == 2)
         scene.far.freeze()
         first = lease_ends_ms()
-        await until(lambda: worker.consumers[1].tally.claimed > 1 or lease_ends_ms() > first + 2_000)
-        assert worker.consumers[1].tally.claimed == 1
+        await until(lambda: lease_ends_ms() > first + 1_000)
+        assert int(scene.home.execute("TIME")[0]) * 1_000 < first - 1_000  # or it is the sweep's reprieve
 
 
 async def test_other_primaries_are_told_that_the_worker_is_stopping(own_cluster: ClusterServers) -> None:
