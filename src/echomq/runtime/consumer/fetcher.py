@@ -53,6 +53,8 @@ _LAPSE_S: Final = 0.005
 _SLOT_WAIT_S: Final = 0.25
 """How long a promotion may wait for a slot, to share its round trip with the claim."""
 
+_MERGE_EVERY_S: Final = 0.05
+
 _NEVER_S: Final = 10 * 365 * 86_400.0
 
 
@@ -114,6 +116,7 @@ class Fetcher:
         self._resizes = self._jobs_per_trip > MAX_IN_LANES_PER_TRIP
         self._in_lanes = True
         self._asked = 0
+        self._merge_at = 0.0
         self._retried_due_ms: int | None = None
         self.timer = DueTimer()
         self.timer.yields = pooled  # in a pool, the metronome runs the timer and the beats
@@ -198,6 +201,17 @@ class Fetcher:
         if self.timer.due(now):
             return self.free() > 0 or (self.timer.is_keeper and not self._waits_for_slot(now))
         return self.may_find_jobs and self.free() > 0
+
+    def should_merge(self, now: float) -> bool:
+        """Return whether the finished jobs should wait a moment for those just claimed, as they do now and then.
+
+        Another queue's claim splits the slots into two batches. Without overlapping round trips these would take turns
+        for good, each with a round trip of its own.
+        """
+        if not self._grouped or self._jobs_per_trip != self._concurrency or now < self._merge_at:
+            return False
+        self._merge_at = now + _MERGE_EVERY_S
+        return True
 
     def _waits_for_slot(self, now: float) -> bool:
         """Get in line instead of promoting at once, which halves the work when many queues are due together."""
