@@ -8,9 +8,11 @@ from __future__ import annotations
 import sys
 from collections.abc import AsyncGenerator, Callable, Generator
 from contextlib import asynccontextmanager, contextmanager, nullcontext
+from functools import partial
 from importlib import import_module
 from typing import Any, TypeVar
 
+from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
 
 T = TypeVar("T")
@@ -20,12 +22,15 @@ def framework_layers() -> list[Layer]:
     """Return the outermost middleware, for the frameworks that are set up at this moment and in this context."""
     layers: list[Layer] = []
     if _django_is_set_up():
-        layers.append(Layer(around=lambda _: _django_connections(), aaround=lambda _: _django_thread()))
+        layers.append(Layer(around=_django_connections, aaround=_django_thread))
     flask: Any = sys.modules.get("flask")
     if flask is not None and flask.has_app_context():
-        new_context = flask.current_app.app_context
-        layers.append(Layer(around=lambda _: new_context()))
+        layers.append(Layer(around=partial(_flask_context, flask.current_app.app_context)))
     return layers
+
+
+def _flask_context(new_context: Callable[[], T], _: JobContext) -> T:
+    return new_context()
 
 
 def _django_is_set_up() -> bool:
@@ -40,7 +45,7 @@ def call_with_connections(function: Callable[[], T]) -> T:
 
 
 @contextmanager
-def _django_connections() -> Generator[None]:
+def _django_connections(_: JobContext | None = None) -> Generator[None]:
     """Close this thread's broken and expired connections, before and after the block."""
     _close_connections()
     try:
@@ -50,7 +55,7 @@ def _django_connections() -> Generator[None]:
 
 
 @asynccontextmanager
-async def _django_thread() -> AsyncGenerator[None]:
+async def _django_thread(_: JobContext) -> AsyncGenerator[None]:
     """Give a coroutine's queries a thread of their own, as Django does for an async view, and close what they open."""
     sync: Any = import_module("asgiref.sync")
     async with sync.ThreadSensitiveContext() as context:

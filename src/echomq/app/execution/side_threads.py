@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextvars import Context, copy_context
-from functools import partial
 from typing import Any, Final, TypeVar
 
 from echomq.app.execution.framework_scopes import call_with_connections
@@ -35,7 +34,7 @@ class SideThreads:
             self._threads = ThreadPool(self._size, "echomq side", _resolve_future)
         context = copy_context()
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        self._threads.run(future, partial(context.run, call_with_connections, function))
+        self._threads.run(future, lambda: context.run(lambda: call_with_connections(function)))
         try:
             return await future
         finally:
