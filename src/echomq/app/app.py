@@ -202,14 +202,14 @@ class App(Client, HookMethods):
         `resting` includes those that have moved to another queue or name, or wait to take over from one.
         """
         self.warn_on_a_loop("schedules")
-        return self.run(self._list_schedules(queue, resting))
+        return self.run(self._list_schedules(None if queue is None else self._queue_or_default(queue), resting))
 
     async def aschedules(self, *, queue: str | None = None, resting: bool = False) -> list[ScheduleInfo]:
         """Async version of `schedules`."""
-        return await self.arun(self._list_schedules(queue, resting))
+        return await self.arun(self._list_schedules(None if queue is None else self._queue_or_default(queue), resting))
 
     def _list_schedules(self, queue: str | None, resting: bool) -> Plan[list[ScheduleInfo]]:
-        queues = self.queues if queue is None else (self._queue_or_default(queue),)
+        queues = self.queues if queue is None else (queue,)
         return schedules(queues, self.ahead_ms() or 0, resting=flag("resting", resting))
 
     def handle(self, job_id: str, *, queue: str | None = None) -> Job[object]:
