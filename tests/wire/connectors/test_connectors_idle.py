@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
+from functools import partial
 from typing import Any
 
 import pytest
 
 from echomq import jobs, metrics
-from echomq.errors import DisconnectedError
+from echomq.errors import ConnectError, DisconnectedError
 from echomq.identity import mint
-from echomq.wire import aconnect, connect
+from echomq.wire import AsyncConnector, Connector, ConnectorOptions
 from echomq.wire.connectors import async_reconnect, blocking_connection
 from support.own_scripts import count
 from support.proxy import Proxy
@@ -23,15 +24,29 @@ pytestmark = pytest.mark.parametrize("kind", ["blocking", "awaited"])
 
 @asynccontextmanager
 async def running(kind: str, url: str, **options: Any) -> AsyncGenerator[Callable[[Any], Awaitable[Any]]]:
-    if kind == "awaited":
-        async with aconnect(url, lease_node=False, **options) as awaited:
-            yield awaited.run
-    else:
-        with connect(url, lease_node=False, **options) as blocking:
-            yield lambda call: asyncio.to_thread(blocking.run, call)
+    settings = ConnectorOptions(lease_node=False, **options)
+    awaited, blocking = AsyncConnector(url, settings), Connector(url, settings)
+    run = awaited.run if kind == "awaited" else partial(asyncio.to_thread, blocking.run)
+    try:
+        while True:  # a first connect is tried only once, and its limit may be short
+            with suppress(ConnectError):
+                await (awaited.open() if kind == "awaited" else asyncio.to_thread(blocking.open))
+                break
+        yield run
+    finally:
+        await awaited.close()
+        blocking.close()
 
 
-async def test_a_read_is_repeated_once_and_a_write_is_not(server: Server, queue: str, kind: str) -> None:
+def ping_after(seconds: float, monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (async_reconnect, blocking_connection):
+        monkeypatch.setattr(module, "IDLE_S", seconds)
+
+
+async def test_a_read_is_repeated_and_a_write_is_not(
+    server: Server, queue: str, kind: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ping_after(600, monkeypatch)
     with Proxy(server) as proxy:
         async with running(kind, proxy.url) as run:
             job_id = mint()
@@ -52,8 +67,7 @@ async def test_a_read_is_repeated_once_and_a_write_is_not(server: Server, queue:
 async def test_a_write_after_a_long_rest_runs_once(
     server: Server, queue: str, kind: str, forgotten: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in (async_reconnect, blocking_connection):
-        monkeypatch.setattr(module, "IDLE_S", 0.1)
+    ping_after(0.1, monkeypatch)
     with Proxy(server) as proxy:
         async with running(kind, proxy.url, connect_timeout=1, patience=30) as run:
             assert await run(count(queue)) == 1
