@@ -37,8 +37,8 @@ IDLE_S: Final = 5.0
 
 _READS: Final = frozenset(
     {
-        *("DBSIZE", "EXISTS", "GET", "GETRANGE", "HEXISTS", "HGET", "HGETALL", "HLEN", "HMGET", "HSCAN", "LLEN"),
-        *("LRANGE", "SCAN", "SCARD", "TIME", "ZCARD", "ZCOUNT", "ZRANGE", "ZSCAN"),
+        *("DBSIZE", "EXISTS", "GET", "GETRANGE", "HELLO", "HEXISTS", "HGET", "HGETALL", "HLEN", "HMGET", "HSCAN"),
+        *("INFO", "LLEN", "LRANGE", "SCAN", "SCARD", "SISMEMBER", "TIME", "ZCARD", "ZCOUNT", "ZRANGE", "ZSCAN"),
     }
 )
 """The plain commands by which verbs read."""

@@ -11,8 +11,11 @@ from typing import Any
 import pytest
 
 from echomq import jobs, metrics
+from echomq.app.inspect.server_memory import is_full
 from echomq.errors import ConnectError, DisconnectedError
 from echomq.identity import mint
+from echomq.protocol.cluster_nodes import IS_CLUSTER
+from echomq.protocol.stored_schedules import SchedulePlace, is_marked
 from echomq.wire import AsyncConnector, Connector, ConnectorOptions
 from echomq.wire.connectors import async_reconnect, blocking_connection
 from support.own_scripts import count
@@ -51,10 +54,16 @@ async def test_a_read_is_repeated_and_a_write_is_not(
         async with running(kind, proxy.url) as run:
             job_id = mint()
             await run(jobs.enqueue(queue, job_id, b"payload"))
-            for read in (metrics.counts(queue), metrics.row(queue, job_id)):
-                answer = await run(read)
+            for read in (
+                lambda: metrics.counts(queue),
+                lambda: metrics.row(queue, job_id),
+                lambda: is_marked(SchedulePlace(queue, "nightly")),
+                lambda: is_full(queue),
+                lambda: IS_CLUSTER,
+            ):
+                answer = await run(read())
                 proxy.lose_next_reply()
-                assert await run(read) == answer
+                assert await run(read()) == answer
             assert await run(count(queue)) == 1
             proxy.lose_next_reply()
             with pytest.raises(DisconnectedError) as lost:
