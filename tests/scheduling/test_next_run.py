@@ -12,8 +12,9 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.times import utc_datetime
 from echomq.scheduling.cron_syntax import parse_cron
-from echomq.scheduling.next_run import CronSlots, PeriodSlots, utc_datetime
+from echomq.scheduling.next_run import CronSlots, PeriodSlots
 from echomq.scheduling.time_zones import zone
 
 BERLIN, NEW_YORK, LORD_HOWE = "Europe/Berlin", "America/New_York", "Australia/Lord_Howe"

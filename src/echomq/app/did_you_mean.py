@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from difflib import get_close_matches
 
 from echomq.app.migration_hints import keyword_advice
-from echomq.app.truncate import MAX_CHARS
+from echomq.identity.text import MAX_CHARS
 
 
 def nearest(name: str, known: Iterable[str]) -> str:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from echomq.app.control_characters import escaped
 from echomq.identity.errors import EchoMQError, InvalidInputError
+from echomq.identity.text import escaped
 from echomq.protocol.replies import State
 
 _FRAMES: Final = re.compile(

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import math
-from datetime import UTC, date, datetime, timedelta
+from datetime import date, datetime, timedelta
 from numbers import Real
 from typing import Any, Final, TypeAlias, TypedDict
 
 from echomq.app.did_you_mean import check_keywords
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.times import EPOCH, MS
 from echomq.protocol.validation import MAX_SPAN_MS
 
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_MS: Final = timedelta(milliseconds=1)
 _ZERO: Final = timedelta(0)
 _SECOND: Final = timedelta(seconds=1)
 _MAX_SPAN: Final = timedelta(milliseconds=MAX_SPAN_MS)
@@ -67,7 +66,7 @@ def unix_ms(what: str, when: datetime) -> int:
     if (localize := getattr(when.tzinfo, "localize", None)) and when.tzname() == "LMT":
         # Given as tzinfo=, a zone of pytz has its offset of the 19th century, such as +00:53 for Berlin.
         when = localize(when.replace(tzinfo=None))
-    return _ceil_ms(when - _EPOCH)
+    return _ceil_ms(when - EPOCH)
 
 
 def _instant_hint(what: str, given: object) -> str:
@@ -152,9 +151,9 @@ def period_ms(what: str, delta: Seconds | None, parts: SpanDict = _NO_PARTS) -> 
     span = duration(what, delta, parts)
     if span <= _ZERO:
         raise InvalidInputError(f"{what} needs a period above zero, not {_as_seconds(span)}")
-    if span % _MS:
+    if span % MS:
         raise InvalidInputError(f"{what} needs a whole number of milliseconds, not {_as_seconds(span)}")
-    return span // _MS
+    return span // MS
 
 
 def first_ms(what: str, span: Seconds) -> int:
@@ -168,7 +167,7 @@ def first_ms(what: str, span: Seconds) -> int:
 
 
 def _ceil_ms(span: timedelta) -> int:
-    return span // _MS + (1 if span % _MS else 0)
+    return span // MS + (1 if span % MS else 0)
 
 
 def _check_maximum(what: str, span: timedelta) -> timedelta:
@@ -182,8 +181,3 @@ def _as_seconds(span: timedelta) -> str:
     seconds, rest = divmod(abs(span), _SECOND)
     digits = f"{seconds}.{rest.microseconds:06d}".rstrip("0").rstrip(".")
     return f"{'-' if span < _ZERO else ''}{digits} s"
-
-
-def utc_text(at_ms: int) -> str:
-    """Write a past instant, given in Unix ms, for people."""
-    return f"{_EPOCH + at_ms * _MS:%Y-%m-%d %H:%M:%S} UTC"

@@ -7,11 +7,9 @@ from typing import TYPE_CHECKING, Final
 from echomq.app.payload.encoding import Envelope
 from echomq.app.queue_overview import envelope_of
 from echomq.cli import output
-from echomq.cli.formatting import first_line, format_duration, local_and_utc, printable, utc_time
 from echomq.cli.job_rows import age_ms, info_json, payload_json, payload_text, relative_time
-from echomq.cli.shared import (
-    counted,
-)
+from echomq.identity.text import counted, first_line, printable
+from echomq.identity.times import format_duration, local_and_utc, utc_text
 from echomq.protocol.replies import State
 from echomq.protocol.views import job_runs, queue_view
 
@@ -139,7 +137,7 @@ def _run_fields(info: JobInfo, runs: job_runs.JobRuns) -> list[tuple[str, str]]:
 
 def _attempt(run: job_runs.FailedAttempt) -> str:
     ran = "" if run.started_ms is None else f", after {format_duration(run.failed_ms - run.started_ms)} on {run.worker}"
-    return f"{utc_time(run.failed_ms)}{ran}: {first_line(run.error)}"
+    return f"{utc_text(run.failed_ms)}{ran}: {first_line(run.error)}"
 
 
 def _block(title: str, lines: Sequence[str]) -> None:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from echomq.app.inspect import values
-from echomq.cli.formatting import first_line, format_duration, utc_time
+from echomq.identity.text import first_line
+from echomq.identity.times import format_duration, utc_text
 from echomq.protocol.replies import State
 from echomq.protocol.views import queue_view
 
@@ -59,7 +60,7 @@ def row(found: Found, info: JobInfo, *, payload: bool = False) -> list[str]:
         info.name or "-",
         "no row" if job.state is State.ABSENT else job.state.value,
         format_duration(age_ms(job.id, now_ms)),
-        "-" if job.at_ms is None else f"{utc_time(job.at_ms)}, {relative_time(job.id, job.state, job.at_ms, now_ms)}",
+        "-" if job.at_ms is None else f"{utc_text(job.at_ms)}, {relative_time(job.id, job.state, job.at_ms, now_ms)}",
         f"{job.attempts:,}",
         f"{job.failures:,}",
         f"{job.stalled:,}",

@@ -16,8 +16,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final, TypeAlias
 
-from echomq.app.control_characters import escaped, escaped_json
 from echomq.app.disabled_loggers import enable_loggers
+from echomq.identity.text import escaped, escaped_json
 from echomq.identity.url_passwords import without_passwords
 
 log: Final = logging.getLogger("echomq.worker")

@@ -11,9 +11,9 @@ import textwrap
 from collections.abc import Sequence
 from typing import Final, cast
 
-from echomq.cli.formatting import printable
+from echomq.identity.text import cut_to, printable
 from echomq.identity.url_passwords import without_passwords
-from echomq.protocol.limits import MAX_TEXT, cut_to, listed
+from echomq.protocol.limits import MAX_TEXT, listed
 
 __all__ = ["clear", "document", "fields", "fits", "line", "on_terminal", "prepare", "table", "warn"]
 

@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 import typer
 
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.text import counted as counted
+from echomq.identity.times import MAX_MS, parse_duration
 from echomq.identity.url_passwords import without_passwords
 from echomq.protocol.errors import EchoMQError
-from echomq.protocol.validation import MAX_MS
 
 if TYPE_CHECKING:
     from echomq.protocol.views.lane_view import LaneView
@@ -38,10 +39,10 @@ __all__ = [
     "confirm",
     "confirm_by_typing",
     "connected",
-    "counted",
     "find_lane",
     "known_queue",
     "known_queues",
+    "number_or_none",
     "queue_name",
     "report",
     "require_yes",
@@ -107,8 +108,6 @@ def seconds(least: float) -> Callable[[str], float]:
     """Return a parser for an option in seconds, which also takes a duration such as `2m`."""
 
     def parse(text: str) -> float:
-        from echomq.app.durations import parse_duration
-
         try:
             number = parse_duration("it", text) / 1_000 if str(text)[-1:].isalpha() else float(text)
         except (ValueError, OverflowError, InvalidInputError):
@@ -263,9 +262,12 @@ def report(outcome: dict[str, object], sentence: str, *, json: bool) -> None:
         output.line(sentence)
 
 
-def counted(n: int, noun: str) -> str:
-    """Format a count with its noun: `1 job`, `2 jobs`."""
-    return f"{n:,} {noun}" if n == 1 else f"{n:,} {noun}s"
+def number_or_none(what: str, text: str, *, least: int) -> int | None:
+    if text == "none":
+        return None
+    if not (text.isascii() and text.isdigit()) or not least <= int(text) <= MAX_MS:
+        raise InvalidInputError(f"{what} {text!r}: a whole number of {least} or more is allowed, or none for no limit")
+    return int(text)
 
 
 def _prompt(question: str) -> str:

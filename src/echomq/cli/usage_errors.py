@@ -11,8 +11,8 @@ import sys
 from collections.abc import Sequence
 from typing import Any, Final
 
-from echomq.app.control_characters import escaped
 from echomq.app.did_you_mean import nearest
+from echomq.identity.text import escaped
 from echomq.identity.url_passwords import without_passwords
 
 __all__ = ["fail", "sentence"]

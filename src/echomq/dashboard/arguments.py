@@ -12,10 +12,10 @@ from echomq.app.inspect.jobs import JobInfo
 from echomq.app.payload.depends import signature_of
 from echomq.app.payload.encoding import decode, decode_body
 from echomq.app.payload.return_values import CODED
-from echomq.app.truncate import cut
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import job_link
+from echomq.identity.text import cut
 from echomq.protocol.views.job_details import Field
 
 _HIDDEN: Final = "(hidden)"

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 
-from echomq.app.durations import format_duration
-from echomq.app.truncate import cut
 from echomq.dashboard.markup import Html, html, join
+from echomq.identity.text import cut
+from echomq.identity.times import format_duration
 
 
 def spark(rates: Sequence[float]) -> Html:

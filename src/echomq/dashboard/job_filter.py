@@ -9,7 +9,8 @@ from echomq.app.inspect.lanes import group_of
 from echomq.app.inspect.search import Query, places_of
 from echomq.app.queue_overview import job_name
 from echomq.dashboard.page_context import Visit
-from echomq.dashboard.page_parts import digest, first_line
+from echomq.dashboard.page_parts import digest
+from echomq.identity.text import first_line
 from echomq.protocol.replies import State
 from echomq.protocol.views.queue_view import JobView, minted_ms
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from html import escape
 from typing import LiteralString
 
-from echomq.app.control_characters import escaped
+from echomq.identity.text import escaped
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,12 +8,13 @@ from hashlib import blake2s
 from typing import Final, TypeVar
 from urllib.parse import urlencode
 
-from echomq.app.durations import format_duration
 from echomq.app.inspect.jobs import JobInfo
-from echomq.app.inspect.values import MS
-from echomq.app.truncate import cut
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Visit
+from echomq.identity.text import counted as counted
+from echomq.identity.text import cut
+from echomq.identity.text import first_line as first_line
+from echomq.identity.times import MS, format_duration
 
 T = TypeVar("T")
 
@@ -27,14 +28,6 @@ def digest(*values: object) -> str:
 
 def short(name: str | None) -> str:
     return cut(name or "(no name)", 60)
-
-
-def first_line(text: str | None) -> str:
-    return (text or "").strip().partition("\n")[0].strip()
-
-
-def counted(count: int, noun: str) -> str:
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 def sentence(text: str) -> str:

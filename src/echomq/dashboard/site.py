@@ -9,16 +9,16 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from echomq.app.echomq import EchoMQ
-from echomq.app.inspect.values import instant
-from echomq.app.truncate import cut
 from echomq.dashboard import actions
 from echomq.dashboard.layout import framed
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Mask, Page, Visit
-from echomq.dashboard.page_parts import counted, duration, empty, moment, note, sentence
+from echomq.dashboard.page_parts import duration, empty, moment, note, sentence
 from echomq.dashboard.read_cache import AWAY, Readings, StillReadingError, in_background
 from echomq.dashboard.request_response import Request, Response
 from echomq.dashboard.routes import PAGES
+from echomq.identity.text import counted, cut
+from echomq.identity.times import instant
 from echomq.protocol.errors import EchoMQError, InvalidInputError
 
 _OLD: Final = timedelta(seconds=5)

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from echomq.identity.text import MAX_CHARS
+from echomq.identity.text import cut_to as cut_to
 from echomq.protocol.errors import InvalidInputError
 
 MAX_NAME: Final = 4_096
@@ -24,8 +26,6 @@ MAX_LOG_LINE: Final = 16_384
 MAX_LOG_LINES: Final = 100_000
 """The number of lines in a job's log. The oldest are dropped."""
 
-_SHOWN: Final = 200
-
 
 def within(what: str, text: str, limit: int, error: type[InvalidInputError] = InvalidInputError) -> str:
     """Return `text`, or refuse it if it is too long. Its type is left to other checks."""
@@ -36,14 +36,6 @@ def within(what: str, text: str, limit: int, error: type[InvalidInputError] = In
     return text
 
 
-def cut_to(text: str, limit: int) -> str:
-    """Return `text` in at most `limit` characters. A cut is marked with the full length."""
-    if len(text) <= limit:
-        return text
-    mark = f"... [cut from {len(text):,} characters]"
-    return text[: limit - len(mark)] + mark
-
-
 def listed(text: str) -> str:
     """Return `text` for a listing: whole, unless it is longer than any name or key may be."""
-    return text if len(text) <= MAX_KEY else cut_to(text, _SHOWN)
+    return text if len(text) <= MAX_KEY else cut_to(text, MAX_CHARS)

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 from echomq.identity.id_format import check, check_job
+from echomq.identity.text import cut_to
+from echomq.identity.times import MAX_MS, MAX_PERIOD_MS
 from echomq.protocol.errors import IdError, InvalidInputError, PayloadTooLargeError
-from echomq.protocol.limits import MAX_NAME, MAX_TEXT, cut_to, within
-
-MAX_MS = 2**53 - 1
-"""Times are scores, and scores are doubles (protocol §4)."""
+from echomq.protocol.limits import MAX_NAME, MAX_TEXT, within
 
 MAX_SPAN_MS = MAX_MS - 2**42
 """The longest span that can be added to the server's time without exceeding `MAX_MS`, until the year 2109."""
-
-MAX_PERIOD_MS = 2**46
-"""The longest rate period that every server accepts as an expiry. The scripts ignore a longer one in `meta`."""
 
 MAX_PAYLOAD = 512 * 1024 * 1024
 """A server's default `proto-max-bulk-len`: the longest string it takes."""

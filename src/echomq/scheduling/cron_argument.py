@@ -10,10 +10,11 @@ from datetime import UTC, date, tzinfo
 from typing import Final, cast
 
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.times import utc_datetime
 from echomq.protocol.limits import MAX_CALENDAR, within
 from echomq.scheduling.calendar_text import CalendarRule, calendar_rule, days_off, unfolded
 from echomq.scheduling.cron_syntax import parse_new_cron
-from echomq.scheduling.next_run import SEPARATOR, CronSlots, utc_datetime
+from echomq.scheduling.next_run import SEPARATOR, CronSlots
 from echomq.scheduling.recurrence_rule import is_rule, recurrence_rule
 from echomq.scheduling.time_zones import zone
 from echomq.scheduling.wall_clock import DAY

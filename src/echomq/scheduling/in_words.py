@@ -8,6 +8,7 @@ from typing import Final
 
 from cronsim import CronSim
 
+from echomq.identity.text import counted
 from echomq.scheduling.cron_matching import DAY_OF_MONTH, QUARTZ_DAY, field_values, six_fields
 from echomq.scheduling.cron_syntax import MONTHS, WEEKDAYS, parse_cron
 from echomq.scheduling.exclusions import STORED_DAYS
@@ -22,7 +23,7 @@ _MOST_LISTED: Final = 6
 def span_words(span_ms: int) -> str:
     """Say a span in the largest unit that divides it: `90 minutes`."""
     unit = next(unit for unit, size in _UNITS.items() if span_ms % size == 0)
-    return _counted(span_ms // _UNITS[unit], unit)
+    return counted(span_ms // _UNITS[unit], unit)
 
 
 def period_words(every_ms: int) -> str:
@@ -75,7 +76,7 @@ def _day_words(value: object) -> str:
 
 def _rule_words(rule: RecurrenceRule) -> str:
     unit = "day" if rule.frequency == "DAILY" else rule.frequency.lower().removesuffix("ly")
-    every = f"every {_counted(rule.interval, unit).removeprefix('1 ')}"
+    every = f"every {counted(rule.interval, unit).removeprefix('1 ')}"
     words = " ".join([every, *_rule_day_words(rule.days), *_rule_time_words(rule.times)])
     if rule.positions:
         words += f", only the {_listed(map(_nth, rule.positions))} of these in each {unit}"
@@ -110,10 +111,6 @@ def _nth(number: int) -> str:
     if number < 0:
         return "last" if number == -1 else f"{_nth(-number)} last"
     return f"{number}{'th' if number // 10 % 10 == 1 else {1: 'st', 2: 'nd', 3: 'rd'}.get(number % 10, 'th')}"
-
-
-def _counted(count: int, unit: str) -> str:
-    return f"{count} {unit}{'' if count == 1 else 's'}"
 
 
 def _listed(words: Iterable[str]) -> str:

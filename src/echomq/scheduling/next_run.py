@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta, tzinfo
+from datetime import UTC, datetime, tzinfo
 from functools import lru_cache, partial
 from itertools import pairwise
 from typing import Final, TypeAlias
 
+from echomq.identity.times import utc_datetime as utc_datetime
 from echomq.scheduling.cron_matching import CronLine, cron_line
 from echomq.scheduling.cron_syntax import parse_cron
 from echomq.scheduling.recurrence_rule import RecurrenceRule, is_rule, recurrence_rule
@@ -24,17 +25,8 @@ SEPARATOR: Final = " | "
 
 ParsedLine: TypeAlias = CronLine | RecurrenceRule
 
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _SAMPLE: Final = 200
 _SAMPLED_FROM_MS: Final = int(datetime(2026, 1, 1, tzinfo=UTC).timestamp()) * 1_000
-
-
-def utc_datetime(ms: int) -> datetime:
-    """Convert Unix ms to an aware UTC datetime, or `datetime.max` on overflow."""
-    try:
-        return _EPOCH + timedelta(milliseconds=ms)
-    except OverflowError:
-        return datetime.max.replace(tzinfo=UTC)
 
 
 @dataclass(frozen=True, slots=True)

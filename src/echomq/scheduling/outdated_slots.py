@@ -6,9 +6,9 @@ from dataclasses import replace
 from datetime import timedelta
 from typing import Final
 
+from echomq.identity.times import utc_datetime
 from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleHistory, ScheduleKind, ScheduleRecord
 from echomq.scheduling.missed_runs import ScheduleTimes, schedule_times
-from echomq.scheduling.next_run import utc_datetime
 from echomq.scheduling.time_zones import zone
 
 CLOCK_SLACK_MS: Final = 2_000

@@ -7,11 +7,12 @@ from datetime import MAXYEAR, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
 
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.times import utc_datetime
 from echomq.protocol.schedule_records import ScheduleDefinition
 from echomq.scheduling.cron_matching import CronLine
 from echomq.scheduling.exclusions import exclusions
 from echomq.scheduling.in_words import exclusion_words, line_words, period_words, span_words
-from echomq.scheduling.next_run import CronSlots, ParsedLine, PeriodSlots, parsed_lines, utc_datetime
+from echomq.scheduling.next_run import CronSlots, ParsedLine, PeriodSlots, parsed_lines
 from echomq.scheduling.time_zones import offsets_of, zone
 from echomq.scheduling.wall_clock import DAY, SEARCH_DAYS, first_reading, instant_of, next_clock_change, offset_at
 

@@ -7,9 +7,9 @@ from typing import Any, Literal, TypedDict, Unpack
 
 from echomq.app.client.client import Client
 from echomq.app.did_you_mean import check_keywords
-from echomq.app.durations import parse_rate
 from echomq.app.inspect.queues import QueueInfo, queue_info
 from echomq.app.times import Seconds, span_ms
+from echomq.identity.times import parse_rate
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.validation import integer
 from echomq.protocol.verbs import admin

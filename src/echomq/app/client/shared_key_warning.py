@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from echomq.app.payload.encoding import name_in
-from echomq.app.truncate import cut
+from echomq.identity.text import cut
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.verbs.admission import Admitted, Debounce, Throttle, sharer_in
 

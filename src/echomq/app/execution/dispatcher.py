@@ -28,8 +28,8 @@ from echomq.app.payload.encoding import Envelope, decode, decode_body, renamed
 from echomq.app.payload.signature import is_mismatch
 from echomq.app.payload.user_codecs import missing
 from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUnavailableError, ProcessPool
-from echomq.app.times import utc_text
-from echomq.app.truncate import cut
+from echomq.identity.text import cut
+from echomq.identity.times import utc_text
 from echomq.protocol.replies import Claimed
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken, current

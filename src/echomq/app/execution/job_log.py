@@ -20,13 +20,13 @@ from typing import Any, Final
 import msgspec
 
 from echomq.app.client.server_clock import QueueClock, host_clock
-from echomq.app.control_characters import escaped
 from echomq.app.disabled_loggers import enable_loggers
 from echomq.app.errors import split_traceback
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.json_values import encode_value
 from echomq.identity.id_format import unix_ms
+from echomq.identity.text import escaped
 from echomq.protocol.replies import Claimed, RetryReply
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.error_text import one_line

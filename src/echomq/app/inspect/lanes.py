@@ -6,10 +6,10 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import timedelta
 
-from echomq.app.inspect.values import span
 from echomq.app.inspect.why import why_lane
 from echomq.app.queue_overview import lanes_of
 from echomq.identity.id_format import check
+from echomq.identity.times import span
 from echomq.protocol import discovery
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import InvalidInputError

@@ -1,31 +1,16 @@
-"""Times in the results of inspection, and those results as JSON."""
+"""The results of inspection as JSON."""
 
 from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import fields, is_dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from enum import Enum
-from typing import Any, Final, cast
+from typing import Any, cast
 
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-MS: Final = timedelta(milliseconds=1)
+from echomq.identity.times import EPOCH, MS, instant, span
 
-
-def instant(ms: int | None) -> datetime | None:
-    """Convert Unix ms to UTC. None if it is unknown, or beyond the calendar."""
-    try:
-        return None if ms is None else _EPOCH + ms * MS
-    except OverflowError:
-        return None
-
-
-def span(ms: int | None) -> timedelta | None:
-    """Convert ms to a timedelta. None if it is unknown, or too long for one."""
-    try:
-        return None if ms is None else ms * MS
-    except OverflowError:
-        return None
+__all__ = ["MS", "as_json", "instant", "span"]
 
 
 def as_json(info: Any, without: Collection[str] = ()) -> dict[str, object]:
@@ -41,7 +26,7 @@ def as_json(info: Any, without: Collection[str] = ()) -> dict[str, object]:
 
 def _plain(value: object) -> object:
     if isinstance(value, datetime):
-        return (value - _EPOCH) // MS
+        return (value - EPOCH) // MS
     if isinstance(value, timedelta):
         return value // MS
     if isinstance(value, Enum):

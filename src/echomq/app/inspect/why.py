@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from echomq.app.durations import format_duration
-from echomq.app.inspect.values import instant
 from echomq.app.inspect.workers import WorkerInfo
 from echomq.app.queue_overview import HeldBack, HoldReason, QueueOverview, job_name
-from echomq.app.truncate import cut
+from echomq.identity.text import cut
+from echomq.identity.times import format_duration, instant
 from echomq.protocol.replies import State
 from echomq.protocol.views.lane_view import LaneView
 from echomq.protocol.views.queue_view import JobView, QueueView

@@ -18,6 +18,7 @@ from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.placeholders import Child
 from echomq.app.times import Seconds, SpanDict, duration, first_ms
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.times import utc_datetime
 from echomq.protocol.call import Call
 from echomq.protocol.errors import EchoMQError, ServerFullError
 from echomq.protocol.replies import Claimed
@@ -116,7 +117,6 @@ class JobContext:
         """
         if self._envelope.slot_ms is None:
             return None
-        from echomq.scheduling.next_run import utc_datetime
 
         return utc_datetime(self._envelope.slot_ms)
 

@@ -15,7 +15,7 @@ from echomq.app.payload.json_values import encode_value
 from echomq.app.payload.signature import Arguments
 from echomq.app.payload.user_codecs import Codec, decoded, encoded
 from echomq.app.payload.value_errors import reason_without_value
-from echomq.app.truncate import cut
+from echomq.identity.text import cut
 from echomq.protocol.errors import PayloadTooLargeError
 from echomq.protocol.validation import MAX_MS, MAX_PAYLOAD, MAX_SPAN_MS
 

@@ -15,7 +15,7 @@ from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.json_values import EMPTY, Placeholder
 from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.user_codecs import Codecs
-from echomq.app.truncate import cut
+from echomq.identity.text import cut
 from echomq.protocol.call import Plan
 from echomq.protocol.verbs import flows
 

@@ -19,7 +19,7 @@ from echomq.app.payload.json_values import encode_value, has_nan, why_changed_by
 from echomq.app.payload.signature import Parameter
 from echomq.app.payload.user_codecs import Codecs
 from echomq.app.payload.value_errors import WITHOUT_VALUES, full_reason, reason_without_value
-from echomq.app.truncate import cut
+from echomq.identity.text import cut
 
 log: Final = logging.getLogger("echomq.worker")
 

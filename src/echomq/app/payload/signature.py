@@ -30,7 +30,7 @@ from echomq.app.payload.json_values import (
     why_not_json,
 )
 from echomq.app.payload.value_errors import annotation_error, full_reason, reason_without_value
-from echomq.app.truncate import cut
+from echomq.identity.text import cut
 
 _EMPTY: Final = inspect.Parameter.empty
 _VARIADIC: Final = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)

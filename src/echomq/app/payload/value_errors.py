@@ -14,7 +14,7 @@ from typing import Any, Final, cast
 
 import msgspec
 
-from echomq.app.truncate import cut
+from echomq.identity.text import cut
 
 _PATH: Final = re.compile(r" - at (?:`key` in )?`\$[^`]*`$")
 _VALUELESS: Final = re.compile(

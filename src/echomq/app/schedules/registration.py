@@ -9,6 +9,7 @@ from typing import Final
 from echomq.app.schedules.schedule_options import Timing
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.identity.minter import mint
+from echomq.identity.times import utc_datetime
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.schedule_records import (
     MAX_CATCH_UP,
@@ -384,8 +385,6 @@ def _is_unchanged(
 
 
 def _datetime_of(at_ms: int | None) -> datetime | None:
-    from echomq.scheduling.next_run import utc_datetime
-
     return None if at_ms is None else utc_datetime(at_ms)
 
 

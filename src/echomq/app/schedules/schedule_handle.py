@@ -15,6 +15,7 @@ from echomq.app.client.job_handle import Job
 from echomq.app.payload.encoding import name_in
 from echomq.app.schedules.registration import pause, read_schedule, registered, resume, run_now
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.times import utc_datetime
 from echomq.protocol.call import Plan
 from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleKind, ScheduleRecord
 from echomq.protocol.validation import integer
@@ -242,7 +243,6 @@ def info_of_view(
 def info_of(queue: str, entry: ScheduleRecord, now_ms: int, job: str | None) -> ScheduleInfo:
     """Convert a `ScheduleRecord` to a `ScheduleInfo`."""
     from echomq.scheduling.coming_runs import coming_runs
-    from echomq.scheduling.next_run import utc_datetime
 
     def moment(at_ms: int | None) -> datetime | None:
         return None if at_ms is None else utc_datetime(at_ms)

@@ -19,6 +19,7 @@ from echomq.app.testing import sent_options
 from echomq.app.times import Seconds, first_ms, instant_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.id_format import unix_ms
+from echomq.identity.times import utc_datetime
 from echomq.protocol.call import Plan
 from echomq.protocol.discovery import waiting_parents
 from echomq.protocol.replies import State
@@ -104,8 +105,6 @@ def _lane_names(queue: str, groups: Sequence[str]) -> Plan[dict[str, str]]:
 
 
 def _enqueued(mq: App, queue: str, seen: queue_view.JobView, lane_names: Mapping[str, str]) -> Enqueued:
-    from echomq.scheduling.next_run import utc_datetime
-
     name, args, kwargs, meta = read_payload(mq, seen.payload)
     sent = KEYED_SENDS.get(mq.backend.trial, {}).get(seen.id)
     return Enqueued(
@@ -210,8 +209,6 @@ class ExpectedJob:
         lane = "" if self._lane is None else f", lane {self._lane}"
         when = ""
         if self._at_ms is not None:
-            from echomq.scheduling.next_run import utc_datetime
-
             when = f", at {utc_datetime(self._at_ms).isoformat(timespec='milliseconds')}"
         elif self._delay_ms is not None:
             when = f", after {timedelta(milliseconds=self._delay_ms)}"

@@ -10,8 +10,8 @@ from typing import Any, Final, Literal, TypeAlias, cast
 from echomq.app.app import App
 from echomq.app.did_you_mean import nearest
 from echomq.app.payload.encoding import envelope_head, name_in
-from echomq.app.truncate import MAX_CHARS
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.text import MAX_CHARS
 from echomq.protocol.validation import integer
 from echomq.runtime.consumer.reserved_slots import ReservedSlots
 from echomq.runtime.consumer.shared_concurrency import MAX_WEIGHT

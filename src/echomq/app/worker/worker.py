@@ -23,7 +23,6 @@ from echomq.app.jobs.registry import check_callbacks
 from echomq.app.processes.app_loader import Address, address_of
 from echomq.app.processes.process_pool import JobProcess, ProcessPool
 from echomq.app.times import Seconds, first_ms, span_ms
-from echomq.app.truncate import cut
 from echomq.app.worker import host_program
 from echomq.app.worker.container_init import leave_pid_1
 from echomq.app.worker.event_loop import new_runner, run_to_completion
@@ -40,6 +39,7 @@ from echomq.app.worker.schedule_watch import syncing
 from echomq.app.worker.server_wait import ServerWait
 from echomq.app.worker.signals import StopSignals
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.text import cut
 from echomq.protocol.validation import flag, integer
 from echomq.protocol.verbs.jobs import LEASE_MS
 from echomq.runtime.consumer import abandoned_tasks

@@ -18,14 +18,16 @@ from echomq.cli.shared import (
     chosen_action,
     confirm,
     connected,
-    counted,
     find_lane,
     integer,
     known_queue,
+    number_or_none,
     report,
     require_yes,
 )
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.text import counted
+from echomq.identity.times import format_duration
 
 if TYPE_CHECKING:
     from echomq.protocol.views.lane_view import LaneView
@@ -84,7 +86,6 @@ def lanes(
       echomq lanes mail LAN0KHTOWnGLuC --drain
     """
     from echomq.app.queue_overview import lanes_of
-    from echomq.cli import formatting
     from echomq.protocol import discovery
 
     action = chosen_action(
@@ -94,7 +95,7 @@ def lanes(
         raise InvalidInputError(f"{action} acts on one lane: echomq lanes {queue} LANE {action}")
     if drain:
         require_yes(json=json, yes=yes)
-    ceiling = None if limit is None else formatting.number_or_none("--limit", limit, least=1)
+    ceiling = None if limit is None else number_or_none("--limit", limit, least=1)
     with connected(url, fence, wire, creates=new) as conn:
         known_queue(conn, queue, new=new)
         if lane is None:
@@ -133,8 +134,6 @@ def _list(queue: str, found: tuple[LaneView, ...], now_ms: int, most: int, *, js
 
 
 def _row(each: LaneView, now_ms: int) -> list[str]:
-    from echomq.cli.formatting import format_duration
-
     return [
         each.text or "-",
         each.group,

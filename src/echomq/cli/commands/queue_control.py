@@ -18,11 +18,13 @@ from echomq.cli.shared import (
     confirm,
     confirm_by_typing,
     connected,
-    counted,
     known_queue,
+    number_or_none,
     report,
     require_yes,
 )
+from echomq.identity.text import counted
+from echomq.identity.times import parse_duration, parse_rate
 
 if TYPE_CHECKING:
     from echomq.app.queue_overview import QueueOverview
@@ -208,16 +210,16 @@ def set_(
       echomq set mail --rate none
     """
     from echomq.app.queue_overview import overview
-    from echomq.cli import formatting, output, queue_rows
+    from echomq.cli import output, queue_rows
     from echomq.protocol.verbs import admin
 
     # Parse every option before writing any, so that an invalid one changes nothing.
-    most = None if ceiling is None else formatting.number_or_none("--ceiling", ceiling, least=1)
-    pace = None if rate is None else formatting.parse_rate(rate)
-    number = None if keep_dead is None else formatting.number_or_none("--keep-dead", keep_dead, least=0)
+    most = None if ceiling is None else number_or_none("--ceiling", ceiling, least=1)
+    pace = None if rate is None else parse_rate(rate)
+    number = None if keep_dead is None else number_or_none("--keep-dead", keep_dead, least=0)
     age_ms = None
     if keep_dead_for not in (None, "none"):
-        age_ms = formatting.parse_duration("--keep-dead-for", keep_dead_for or "")
+        age_ms = parse_duration("--keep-dead-for", keep_dead_for or "")
     with connected(url, fence, wire, creates=new) as conn:
         each = conn.run(overview(known_queue(conn, queue, new=new)))
         kept = each.seen.setting("dead_max") if keep_dead is None else number

@@ -18,12 +18,13 @@ from echomq.cli.shared import (
     WireText,
     chosen_action,
     connected,
-    counted,
     integer,
     known_queue,
     report,
 )
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.text import counted
+from echomq.identity.times import format_duration, utc_datetime
 
 if TYPE_CHECKING:
     from echomq.app.schedules.schedule_handle import ScheduleInfo
@@ -127,7 +128,6 @@ def _show(each: ScheduleView, info: ScheduleInfo, now_ms: int, runs: list[dateti
     from echomq.cli.job_rows import payload_text
     from echomq.cli.schedule_report import run_fields, run_text, why_no_run, zone_or_utc
     from echomq.scheduling.exclusions import last_calendar_day
-    from echomq.scheduling.next_run import utc_datetime
 
     zone, now = zone_or_utc(info.tz), utc_datetime(now_ms)
     last_day = None
@@ -230,8 +230,6 @@ def _cancel(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], 
 
 def _timing(each: ScheduleView, info: ScheduleInfo) -> str:
     """Return the period or cron expression, or the raw fields if another client wrote the record."""
-    from echomq.cli.formatting import format_duration
-
     if info.every is not None:
         return format_duration(info.every // timedelta(milliseconds=1))
     if info.line is not None:
@@ -252,7 +250,6 @@ def _next_ms(each: ScheduleView, info: ScheduleInfo) -> int | None:
 
 
 def _row(each: ScheduleView, info: ScheduleInfo, now_ms: int, *, payload: bool) -> list[str]:
-    from echomq.cli.formatting import format_duration
     from echomq.cli.job_rows import payload_text
 
     next_ms = _next_ms(each, info)

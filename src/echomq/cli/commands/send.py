@@ -13,6 +13,7 @@ from echomq.cli.instants import parse_instant
 from echomq.cli.schedule_flags import End, Exclude, Start, Zone, calendar_options, zone_of
 from echomq.cli.shared import Json, WireText, chosen_action, integer, parse_wire, seconds
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.times import utc_datetime
 
 if TYPE_CHECKING:
     from echomq.app.app import App
@@ -98,7 +99,6 @@ def send(
     """
     from echomq.cli import output
     from echomq.cli.job_arguments import parse_arguments
-    from echomq.scheduling.next_run import utc_datetime
 
     when = chosen_action({"--at": at, "--after": after, "--cron": cron or None, "--every": every})
     timing: dict[str, Any] = {

@@ -6,13 +6,13 @@ import json
 from dataclasses import asdict, dataclass, replace
 from typing import Final
 
-from echomq.app.durations import format_duration
 from echomq.app.jobs.default_retries import SHORTEST, default_backoff
 from echomq.app.jobs.job_options import JobOptions
-from echomq.app.truncate import cut
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.pages.time_tabs import time_tabs
+from echomq.identity.text import cut
+from echomq.identity.times import format_duration
 from echomq.protocol.backoff import Exponential, Fixed, Jitter, Policy, delay_ms
 from echomq.protocol.errors import InvalidInputError
 

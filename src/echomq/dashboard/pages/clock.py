@@ -6,20 +6,19 @@ import json
 from dataclasses import asdict, dataclass
 from typing import Final
 
-from echomq.app.durations import format_duration
 from echomq.app.inspect.timeline import ComingRun, Timeline, timeline
 from echomq.app.payload.encoding import Envelope
 from echomq.app.queue_overview import envelope_of, job_name
-from echomq.app.truncate import cut
 from echomq.dashboard import shared_reads
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import moment, short
 from echomq.dashboard.pages.time_tabs import time_tabs
+from echomq.identity.text import cut
+from echomq.identity.times import format_duration, utc_datetime
 from echomq.protocol.limits import listed
 from echomq.protocol.replies import State
 from echomq.protocol.views.queue_view import JobView, minted_ms
-from echomq.scheduling.next_run import utc_datetime
 
 _MOST_QUEUES: Final = 100
 _KINDS: Final = {"job": "job", "retry": "retry", "slot": "occurrence"}

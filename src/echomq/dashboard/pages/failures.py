@@ -8,7 +8,8 @@ from echomq.app.inspect.failures import FailureInfo
 from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
-from echomq.dashboard.page_parts import counted, empty, link, number, short, table
+from echomq.dashboard.page_parts import empty, link, number, short, table
+from echomq.identity.text import counted
 
 _HOUR: Final = 3_600
 _PERIODS: Final = {

@@ -7,12 +7,12 @@ from typing import Final
 
 from echomq.app.inspect.jobs import JobInfo
 from echomq.app.inspect.workers import WorkerInfo
-from echomq.app.truncate import cut
 from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.arguments import job_with_arguments
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
-from echomq.dashboard.page_parts import counted, duration, short
+from echomq.dashboard.page_parts import duration, short
+from echomq.identity.text import counted, cut
 
 _JOBS: Final = 8
 

@@ -9,11 +9,12 @@ from typing import Final
 
 import msgspec
 
+from echomq.identity.text import cut_to
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import repeat_if_moved
 from echomq.protocol.errors import InvalidInputError, StateError
 from echomq.protocol.keys import keys
-from echomq.protocol.limits import MAX_LOG_LINE, MAX_LOG_LINES, MAX_TEXT, cut_to
+from echomq.protocol.limits import MAX_LOG_LINE, MAX_LOG_LINES, MAX_TEXT
 from echomq.protocol.replies import as_bytes, as_done, as_flag, as_int, as_list, as_text
 from echomq.protocol.scanning import DELETE_STEP, repeat_until_empty, scan
 from echomq.protocol.scripts import script

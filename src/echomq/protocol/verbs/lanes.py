@@ -9,9 +9,10 @@ from __future__ import annotations
 from hashlib import sha256
 
 from echomq.identity.id_format import encode
+from echomq.identity.text import cut_to
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.keys import Keys, keys, keys_for_adding
-from echomq.protocol.limits import MAX_NAME, cut_to
+from echomq.protocol.limits import MAX_NAME
 from echomq.protocol.replies import Admission, Claimed, Claims, admitted, as_done, as_int, claims_of, first_claim
 from echomq.protocol.scanning import DELETE_STEP, repeat_until_empty
 from echomq.protocol.scripts import script

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
+from echomq.identity.times import utc_datetime
 from echomq.protocol.schedule_records import ScheduleDefinition
 from echomq.runtime.error_text import one_line
 from echomq.runtime.periodic_loop import log
 from echomq.scheduling.exclusions import last_calendar_day
-from echomq.scheduling.next_run import utc_datetime
 
 _DAY_MS: Final = 86_400_000
 _NOTICE_MS: Final = 100 * _DAY_MS

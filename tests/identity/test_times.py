@@ -1,4 +1,4 @@
-"""Parsing and formatting of durations and times, and escaping of untrusted text."""
+"""Parsing and formatting of durations and times."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from echomq.cli import formatting
+from echomq.identity import times
 from echomq.identity.errors import InvalidInputError
 
 
@@ -15,13 +15,13 @@ from echomq.identity.errors import InvalidInputError
     [("500ms", 500), ("90s", 90_000), ("15m", 900_000), ("2h", 7_200_000), ("1.5h", 5_400_000), ("1d12h", 129_600_000)],
 )
 def test_durations_are_read_as_people_write_them(text: str, ms: int) -> None:
-    assert formatting.parse_duration("--x", text) == ms
+    assert times.parse_duration("--x", text) == ms
 
 
 @pytest.mark.parametrize("text", ["", "5", "h", "1h 5m", "-1s", "٣s", "1e3s", "nan"])
 def test_what_is_no_duration_is_refused(text: str) -> None:
     with pytest.raises(InvalidInputError, match="15m, 2h"):
-        formatting.parse_duration("--x", text)
+        times.parse_duration("--x", text)
 
 
 @pytest.mark.parametrize(
@@ -32,27 +32,21 @@ def test_what_is_no_duration_is_refused(text: str) -> None:
     ],
 )
 def test_durations_are_shown_by_their_two_largest_units(ms: int | None, text: str) -> None:
-    assert formatting.format_duration(ms) == text
+    assert times.format_duration(ms) == text
 
 
 def test_instants_beyond_the_calendar_are_shown_as_they_are() -> None:
-    assert formatting.local_and_utc(2**53) == f"{2**53} ms"
-    assert formatting.local_and_utc(None) == "-"
-    assert formatting.local_and_utc(1_704_067_200_000).endswith("2024-01-01 00:00:00.000 UTC") or (
-        "(2024-01-01 00:00:00.000 UTC)" in formatting.local_and_utc(1_704_067_200_000)
+    assert times.local_and_utc(2**53) == f"{2**53} ms"
+    assert times.local_and_utc(None) == "-"
+    assert times.local_and_utc(1_704_067_200_000).endswith("2024-01-01 00:00:00.000 UTC") or (
+        "(2024-01-01 00:00:00.000 UTC)" in times.local_and_utc(1_704_067_200_000)
     )
-
-
-def test_control_characters_are_escaped() -> None:
-    assert formatting.printable("a\x1b[2J\r\u202eb\n") == r"a\x1b[2J\r\u202eb\n"
-    assert formatting.first_line("\n  \n first \x07\nsecond") == r"first \x07"
-    assert formatting.first_line(None) == ""
 
 
 def test_tables_show_utc_in_any_time_zone() -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("TZ", "JST-9")
         time.tzset()
-        shown = formatting.utc_time(1_704_067_200_000)
+        shown = times.utc_text(1_704_067_200_000)
     time.tzset()
     assert shown == "2024-01-01 00:00:00 UTC"

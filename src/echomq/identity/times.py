@@ -1,0 +1,111 @@
+"""Milliseconds as datetimes and as text, and back: `2026-01-05 09:00:00 UTC`, `1h30m`, `10/s`."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime, timedelta
+from typing import Final
+
+from echomq.identity.errors import InvalidInputError
+
+EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+MS: Final = timedelta(milliseconds=1)
+
+MAX_MS: Final = 2**53 - 1
+"""Times are scores, and scores are doubles (protocol §4)."""
+
+MAX_PERIOD_MS: Final = 2**46
+"""The longest rate period that every server accepts as an expiry. The scripts ignore a longer one in `meta`."""
+
+_UNITS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
+_PART: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d|w)")
+_DURATION: Final = re.compile(rf"(?:{_PART.pattern})+")
+
+
+def instant(ms: int | None) -> datetime | None:
+    """Convert Unix ms to UTC. None if it is unknown, or beyond the calendar."""
+    try:
+        return None if ms is None else EPOCH + ms * MS
+    except OverflowError:
+        return None
+
+
+def utc_datetime(ms: int) -> datetime:
+    """Convert Unix ms to UTC. What is beyond the calendar becomes its last moment."""
+    return instant(ms) or datetime.max.replace(tzinfo=UTC)
+
+
+def span(ms: int | None) -> timedelta | None:
+    """Convert ms to a timedelta. None if it is unknown, or too long for one."""
+    try:
+        return None if ms is None else ms * MS
+    except OverflowError:
+        return None
+
+
+def utc_text(ms: int | None) -> str:
+    """Format a Unix time in UTC, like the worker's log."""
+    if (moment := instant(ms)) is None:
+        return "-" if ms is None else f"{ms} ms"
+    return f"{moment:%Y-%m-%d %H:%M:%S} UTC"
+
+
+def local_and_utc(ms: int | None) -> str:
+    """Format a Unix time in this machine's zone, and to the millisecond in UTC."""
+    if (moment := instant(ms)) is None:
+        return utc_text(ms)
+    utc = f"{moment:%Y-%m-%d %H:%M:%S.%f}"[:-3] + " UTC"
+    here = moment.astimezone()
+    return f"{here:%Y-%m-%d %H:%M:%S %Z} ({utc})" if here.utcoffset() else utc
+
+
+def parse_duration(what: str, text: str) -> int:
+    """Parse a duration such as `90s`, `2h` or `1d12h` into milliseconds."""
+    if not _DURATION.fullmatch(text):
+        raise InvalidInputError(f"{what} {text!r} is not a duration: write it as 500ms, 90s, 15m, 2h, 7d or 1d12h")
+    total = round(sum(float(number) * _UNITS[unit] for number, unit in _PART.findall(text)))
+    if total > MAX_MS:
+        raise InvalidInputError(f"{what} {text!r} is too long: at most {MAX_MS} ms")
+    return total
+
+
+def parse_rate(text: str, what: str = "--rate") -> tuple[int, int] | None:
+    """Parse a rate such as `10/s` or `100/1m` into (jobs, period in ms); `none` gives None."""
+    if text == "none":
+        return None
+    number, slash, period = text.partition("/")
+    if not slash or not (number.isascii() and number.isdigit()) or int(number) < 1:
+        raise InvalidInputError(
+            f"{what} {text!r} is not a rate: write it as 10/s, 100/1m or 5000/1h, or none for no limit"
+        )
+    if not _DURATION.fullmatch(period if period[:1].isdigit() else f"1{period}"):
+        raise InvalidInputError(
+            f"{what} {text!r}: {period!r} is not a duration: write it as in 10/s, 100/1m or 10/500ms"
+        )
+    period_ms = parse_duration(f"the period of {what}", period if period[:1].isdigit() else f"1{period}")
+    if period_ms < 1:
+        raise InvalidInputError(f"{what} {text!r} has too short a period: at least 1ms")
+    if period_ms > MAX_PERIOD_MS:
+        raise InvalidInputError(f"{what} {text!r} has too long a period: at most {MAX_PERIOD_MS}ms")
+    return int(number), period_ms
+
+
+def format_duration(ms: int | None) -> str:
+    """Format a duration using its two largest units."""
+    if ms is None:
+        return "-"
+    if ms < 0:
+        return "-" + format_duration(-ms)
+    if ms < 1_000:
+        return f"{ms}ms"
+    seconds = ms // 1_000
+    if seconds < 10 and ms % 1_000:
+        return f"{ms // 100 / 10:.1f}s"
+    parts: list[str] = []
+    for name, size in (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)):
+        count, seconds = divmod(seconds, size)
+        if count:
+            parts.append(f"{count}{name}")
+        elif parts:
+            break
+    return " ".join(parts[:2])
