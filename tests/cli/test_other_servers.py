@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from echomq import EchoMQ, Worker, connect, flow, flows, mint, results
-from echomq.app.inspect import steps
 from echomq.app.inspect.queue_names import all_queues
 from echomq.dashboard import dashboard_wsgi
 from echomq.dashboard.routes import PAGES
@@ -132,9 +131,9 @@ def test_unlisted_queues_are_found_on_every_primary(cluster: ClusterServers, mon
     with connect(cluster.url) as conn:
         old = write_unlisted("old")
         conn.run(queue_index.add([("gone", "meta")]))
-        assert set(steps.run(conn, all_queues())) == old
+        assert set(conn.run(all_queues())) == old
         new = write_unlisted("new")
-        first, *_, last = [set(steps.run(conn, all_queues())) for _ in range(6)]
+        first, *_, last = [set(conn.run(all_queues())) for _ in range(6)]
         assert first < last == old | new
 
 

@@ -16,11 +16,12 @@ from echomq.app.inspect.lanes import LaneInfo, group_of, lanes
 from echomq.app.inspect.queue_names import all_queues
 from echomq.app.inspect.queues import QueueInfo, queue_infos
 from echomq.app.inspect.search import SCAN, Query, Search, places_of
-from echomq.app.inspect.steps import Steps, of_readable
 from echomq.app.inspect.workers import WorkerInfo, workers
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.schedules.schedule_handle import ScheduleInfo, schedules
 from echomq.app.times import Seconds, span_ms
+from echomq.protocol.call import Plan
+from echomq.protocol.composition import of_readable
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.replies import State
 from echomq.protocol.validation import MAX_MS, integer
@@ -39,29 +40,29 @@ class Inspect:
     def queues(self) -> list[QueueInfo]:
         """List the queues by name, with their counts and why their jobs wait."""
         self._mq.warn_on_a_loop("queues")
-        return self._mq.run_steps(self._over(None, queue_infos))
+        return self._mq.run(self._over(None, queue_infos))
 
     async def aqueues(self) -> list[QueueInfo]:
         """Async version of `queues`."""
-        return await self._mq.arun_steps(self._over(None, queue_infos))
+        return await self._mq.arun(self._over(None, queue_infos))
 
     def running(self, queue: str | None = None) -> list[JobInfo]:
         """List the active jobs with their workers, the longest running first."""
         self._mq.warn_on_a_loop("running")
-        return self._mq.run_steps(self._over(queue, running))
+        return self._mq.run(self._over(queue, running))
 
     async def arunning(self, queue: str | None = None) -> list[JobInfo]:
         """Async version of `running`."""
-        return await self._mq.arun_steps(self._over(queue, running))
+        return await self._mq.arun(self._over(queue, running))
 
     def workers(self, queue: str | None = None) -> list[WorkerInfo]:
         """List the workers, most recent heartbeat first. One that has died stays for a while, but is not `alive`."""
         self._mq.warn_on_a_loop("workers")
-        return self._mq.run_steps(self._over(queue, workers))
+        return self._mq.run(self._over(queue, workers))
 
     async def aworkers(self, queue: str | None = None) -> list[WorkerInfo]:
         """Async version of `workers`."""
-        return await self._mq.arun_steps(self._over(queue, workers))
+        return await self._mq.arun(self._over(queue, workers))
 
     def failures(self, queue: str | None = None, *, since: Seconds = 3600, scan: int = SCAN) -> list[FailureInfo]:
         """Group the jobs that died within `since`, and those being retried, by name and the first line of the error.
@@ -69,44 +70,44 @@ class Inspect:
         The largest group comes first. It looks at the newest `scan` dead jobs of each queue.
         """
         self._mq.warn_on_a_loop("failures")
-        return self._mq.run_steps(self._failures(queue, since, scan))
+        return self._mq.run(self._failures(queue, since, scan))
 
     async def afailures(
         self, queue: str | None = None, *, since: Seconds = 3600, scan: int = SCAN
     ) -> list[FailureInfo]:
         """Async version of `failures`."""
-        return await self._mq.arun_steps(self._failures(queue, since, scan))
+        return await self._mq.arun(self._failures(queue, since, scan))
 
     def history(
         self, queue: str | None = None, *, name: str | JobFunction[..., Any] | None = None, period: Period = "hour"
     ) -> list[JobHistory]:
         """List rates, waiting times and run times by queue and job name, over the last "hour", "day" or "month"."""
         self._mq.warn_on_a_loop("history")
-        return self._mq.run_steps(self._history(queue, _names(name), period))
+        return self._mq.run(self._history(queue, _names(name), period))
 
     async def ahistory(
         self, queue: str | None = None, *, name: str | JobFunction[..., Any] | None = None, period: Period = "hour"
     ) -> list[JobHistory]:
         """Async version of `history`."""
-        return await self._mq.arun_steps(self._history(queue, _names(name), period))
+        return await self._mq.arun(self._history(queue, _names(name), period))
 
     def lanes(self, queue: str | None = None) -> list[LaneInfo]:
         """List the lanes, the longest first within each queue."""
         self._mq.warn_on_a_loop("lanes")
-        return self._mq.run_steps(self._over(queue, _lanes))
+        return self._mq.run(self._over(queue, _lanes))
 
     async def alanes(self, queue: str | None = None) -> list[LaneInfo]:
         """Async version of `lanes`."""
-        return await self._mq.arun_steps(self._over(queue, _lanes))
+        return await self._mq.arun(self._over(queue, _lanes))
 
     def schedules(self, queue: str | None = None) -> list[ScheduleInfo]:
         """List the schedules, by next run within each queue."""
         self._mq.warn_on_a_loop("schedules")
-        return self._mq.run_steps(self._over(queue, self._schedules))
+        return self._mq.run(self._over(queue, self._schedules))
 
     async def aschedules(self, queue: str | None = None) -> list[ScheduleInfo]:
         """Async version of `schedules`."""
-        return await self._mq.arun_steps(self._over(queue, self._schedules))
+        return await self._mq.arun(self._over(queue, self._schedules))
 
     def jobs(
         self,
@@ -130,20 +131,20 @@ class Inspect:
         query = Query(places, _names(name), error, text, None if lane is None else group_of(lane), reverse=True)
         return JobSearch(self._mq, None if queue is None else self._mq.queue_name(queue), query)
 
-    def _over(self, queue: str | None, read: Callable[[Sequence[str]], Steps[T]]) -> Steps[T]:
+    def _over(self, queue: str | None, read: Callable[[Sequence[str]], Plan[T]]) -> Plan[T]:
         return (yield from read((yield from _queues(self._mq, queue))))
 
-    def _failures(self, queue: str | None, since: Seconds, scan: int) -> Steps[list[FailureInfo]]:
+    def _failures(self, queue: str | None, since: Seconds, scan: int) -> Plan[list[FailureInfo]]:
         since_ms = MAX_MS if since == math.inf else span_ms("since", since)
         integer("scan", scan, least=1)
         found, _ = yield from failures((yield from _queues(self._mq, queue)), since_ms, scan)
         return found
 
-    def _history(self, queue: str | None, names: Sequence[str], period: str) -> Steps[list[JobHistory]]:
+    def _history(self, queue: str | None, names: Sequence[str], period: str) -> Plan[list[JobHistory]]:
         ring = ring_of("period", period)
         return self._over(queue, lambda queues: history(queues, names, ring))
 
-    def _schedules(self, queues: Sequence[str]) -> Steps[list[ScheduleInfo]]:
+    def _schedules(self, queues: Sequence[str]) -> Plan[list[ScheduleInfo]]:
         return of_readable([schedules([queue], self._mq.ahead_ms() or 0) for queue in queues])
 
 
@@ -174,89 +175,89 @@ class JobSearch:
 
     def __iter__(self) -> Iterator[JobInfo]:
         self._mq.warn_on_a_loop("jobs", "use async for")
-        search = self._mq.run_steps(self._start())
+        search = self._mq.run(self._start())
         while search.next:
-            yield from self._mq.run_steps(_next_jobs(search, _BATCH))
+            yield from self._mq.run(_next_jobs(search, _BATCH))
 
     async def __aiter__(self) -> AsyncIterator[JobInfo]:
-        search = await self._mq.arun_steps(self._start())
+        search = await self._mq.arun(self._start())
         while search.next:
-            for job in await self._mq.arun_steps(_next_jobs(search, _BATCH)):
+            for job in await self._mq.arun(_next_jobs(search, _BATCH)):
                 yield job
 
     def page(self, after: str | None = None, size: int = 50) -> JobPage:
         """Return up to `size` matches, looking at no more than 10,000 jobs. `after` is the `next` of a page."""
         self._mq.warn_on_a_loop("page")
-        return self._mq.run_steps(self._page(after, size))
+        return self._mq.run(self._page(after, size))
 
     async def apage(self, after: str | None = None, size: int = 50) -> JobPage:
         """Async version of `page`."""
-        return await self._mq.arun_steps(self._page(after, size))
+        return await self._mq.arun(self._page(after, size))
 
     def count(self) -> int:
         """Search to the end, and return how many jobs match."""
         self._mq.warn_on_a_loop("count")
-        return self._mq.run_steps(self._count())
+        return self._mq.run(self._count())
 
     async def acount(self) -> int:
         """Async version of `count`."""
-        return await self._mq.arun_steps(self._count())
+        return await self._mq.arun(self._count())
 
     def retry(self) -> int:
         """Run all matching dead jobs again, and return how many."""
         self._mq.warn_on_a_loop("retry")
-        return self._mq.run_steps(self._apply("retry"))
+        return self._mq.run(self._apply("retry"))
 
     async def aretry(self) -> int:
         """Async version of `retry`."""
-        return await self._mq.arun_steps(self._apply("retry"))
+        return await self._mq.arun(self._apply("retry"))
 
     def cancel(self, reason: str = "cancelled") -> int:
         """Cancel all matching jobs that are not dead, and return how many. Active ones are asked to stop."""
         self._mq.warn_on_a_loop("cancel")
-        return self._mq.run_steps(self._apply("cancel", reason))
+        return self._mq.run(self._apply("cancel", reason))
 
     async def acancel(self, reason: str = "cancelled") -> int:
         """Async version of `cancel`."""
-        return await self._mq.arun_steps(self._apply("cancel", reason))
+        return await self._mq.arun(self._apply("cancel", reason))
 
     def remove(self) -> int:
         """Delete all matching jobs that are not active, and return how many."""
         self._mq.warn_on_a_loop("remove")
-        return self._mq.run_steps(self._apply("remove"))
+        return self._mq.run(self._apply("remove"))
 
     async def aremove(self) -> int:
         """Async version of `remove`."""
-        return await self._mq.arun_steps(self._apply("remove"))
+        return await self._mq.arun(self._apply("remove"))
 
-    def _start(self, after: str | None = None) -> Steps[Search]:
+    def _start(self, after: str | None = None) -> Plan[Search]:
         return Search((yield from _queues(self._mq, self._queue)), self._query, after)
 
-    def _page(self, after: str | None, size: int) -> Steps[JobPage]:
+    def _page(self, after: str | None, size: int) -> Plan[JobPage]:
         integer("size", size, least=1)
         search = yield from self._start(after)
         return JobPage((yield from _next_jobs(search, size)), search.next, search.looked_at)
 
-    def _count(self) -> Steps[int]:
+    def _count(self) -> Plan[int]:
         search, total = (yield from self._start()), 0
         while search.next:
             total += len((yield from search.take(_BATCH)))
         return total
 
-    def _apply(self, action: actions.Action, reason: str = "cancelled") -> Steps[int]:
+    def _apply(self, action: actions.Action, reason: str = "cancelled") -> Plan[int]:
         chosen = yield from actions.targets((yield from _queues(self._mq, self._queue)), self._query, action)
         return (yield from actions.apply(action, chosen, reason))
 
 
-def _queues(mq: Client, queue: str | None) -> Steps[Sequence[str]]:
+def _queues(mq: Client, queue: str | None) -> Plan[Sequence[str]]:
     return (yield from all_queues(*mq.scope())) if queue is None else [mq.queue_name(queue)]
 
 
-def _lanes(queues: Sequence[str]) -> Steps[list[LaneInfo]]:
+def _lanes(queues: Sequence[str]) -> Plan[list[LaneInfo]]:
     return of_readable([lanes(queue) for queue in queues])
 
 
-def _next_jobs(search: Search, size: int) -> Steps[list[JobInfo]]:
+def _next_jobs(search: Search, size: int) -> Plan[list[JobInfo]]:
     return (yield from described((yield from search.take(size, SCAN))))
 
 

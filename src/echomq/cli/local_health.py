@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from echomq.app.inspect import steps
 from echomq.app.inspect.values import MS
 from echomq.app.inspect.workers import WorkerInfo, process_exists, workers
 from echomq.cli import queue_rows
@@ -29,7 +28,7 @@ class LocalWorker:
 
 def local_workers(conn: Connector, queues: Sequence[str], *, live_ms: int, late_ms: int) -> list[LocalWorker]:
     """Return this host's workers on these queues. Silent ones that have ended or were replaced are left out."""
-    here = [each for each in steps.run(conn, workers(queues)) if each.host == socket.gethostname()]
+    here = [each for each in conn.run(workers(queues)) if each.host == socket.gethostname()]
     live = [each for each in here if each.silent <= live_ms * MS]
     hung = [each for each in here if each not in live and process_exists(each.pid) and not _replaced(each, live)]
     if waiting := _waiting_for_idle(conn, live, late_ms):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from echomq.app.inspect import queue_names, steps
+from echomq.app.inspect import queue_names
 
 if TYPE_CHECKING:
     from echomq.wire import Connector
@@ -12,4 +12,4 @@ if TYPE_CHECKING:
 
 def all_queues(conn: Connector, *, scan_all: bool = False) -> tuple[str, ...]:
     """Return the sorted names of the queues that exist, including those that this user may not read."""
-    return steps.run(conn, queue_names.all_queues(scan_all=scan_all))
+    return conn.run(queue_names.all_queues(scan_all=scan_all))

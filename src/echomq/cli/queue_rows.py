@@ -6,11 +6,12 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from echomq.app.inspect import queues as reading
-from echomq.app.inspect import steps, values
+from echomq.app.inspect import values
 from echomq.app.inspect.queues import QueueInfo, next_run_ms
 from echomq.app.queue_overview import HeldBack, HoldReason, QueueOverview, job_name
 from echomq.cli.formatting import first_line, format_duration, local_and_utc
 from echomq.cli.shared import counted
+from echomq.protocol.composition import together
 from echomq.protocol.views import queue_view
 
 if TYPE_CHECKING:
@@ -48,12 +49,12 @@ def read(
     conn: Connector, queues: Sequence[str], *, live_ms: int = queue_view.LIVE_MS, exact: bool = False
 ) -> tuple[list[QueueOverview], list[tuple[str, str]]]:
     """Return the overviews of the readable queues, and (name, reason) for the others."""
-    return steps.run(conn, reading.overviews(queues, live_ms=live_ms, exact=exact))
+    return conn.run(reading.overviews(queues, live_ms=live_ms, exact=exact))
 
 
 def explain(conn: Connector, overviews: Sequence[QueueOverview]) -> list[QueueInfo]:
     """Return what `mq.inspect.queues()` gives for these queues."""
-    return steps.run(conn, steps.together(map(reading.explained, overviews)))
+    return conn.run(together(map(reading.explained, overviews)))
 
 
 def notes(each: QueueOverview) -> str:

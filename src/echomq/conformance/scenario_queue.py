@@ -62,6 +62,13 @@ class ScenarioQueue(QueueReader):
 
         return run_plan_blocking(work, within)
 
+    def next_call(self, plan: Plan[Any], answer: object = None) -> Call[Any]:
+        """Advance a plan that makes one call at a time, and return that call without running it."""
+        call = plan.send(answer)
+        if not isinstance(call, Call):
+            raise TypeError("the plan makes several calls at once")
+        return call
+
     def outcome(self, call: Call[T]) -> T | ServerError:
         """Like `run`, but return a refusal instead of raising it."""
         try:

@@ -11,7 +11,6 @@ from echomq.app.inspect import actions
 from echomq.app.inspect.actions import Action, FoundJob
 from echomq.app.inspect.lanes import group_of
 from echomq.app.inspect.queue_names import all_queues
-from echomq.app.inspect.steps import one, together
 from echomq.app.truncate import cut
 from echomq.dashboard import edit_and_resend
 from echomq.dashboard.job_filter import FIELDS, job_filter
@@ -20,6 +19,7 @@ from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import counted, first_line, link, short
 from echomq.dashboard.routes import PAGES
 from echomq.protocol import discovery
+from echomq.protocol.composition import one, together
 from echomq.protocol.errors import EchoMQError, InvalidInputError
 from echomq.protocol.replies import State
 from echomq.protocol.validation import check_job
@@ -83,7 +83,7 @@ def ask(visit: Visit) -> Page:
     if not chosen:
         return Page("No job matches", html("<p>Nothing to do. {}</p>", link(_back(visit), "Go back")), live=False)
     clocks = (one(discovery.clock(queue)) for queue in {each.queue for each in chosen})
-    asked_ms = max(visit.mq.run_steps(together(clocks)))
+    asked_ms = max(visit.mq.run(together(clocks)))
     bounds = {"count": len(chosen), "newest": max(each.id for each in chosen), "asked": asked_ms}
     carried = [*bounds.items(), *(("job", each) for each in visit.request.form.get("job", ()))]
     hidden = join(html('<input type="hidden" name="{}" value="{}">', *each) for each in carried)
@@ -138,7 +138,7 @@ def _change(visit: Visit, do: str) -> int:
         action, count = _ON_JOBS[do].action, visit.number("count")
         if count is None and not visit.param("job"):
             raise InvalidInputError("a change to all matching jobs needs their count: use the button below the list")
-        return mq.run_steps(actions.apply(action, _targets(visit, action)[:count]))
+        return mq.run(actions.apply(action, _targets(visit, action)[:count]))
     if do == "promote":
         return sum(mq.run(actions.promote(each.queue, each.id)) for each in _picked(visit))
     queue = mq.queue_name(visit.param("queue"))
@@ -162,8 +162,8 @@ def _change(visit: Visit, do: str) -> int:
 def _targets(visit: Visit, action: Action) -> list[FoundJob]:
     if visit.param("job") or visit.param("picked"):
         return _picked(visit)
-    queues = [visit.queue] if visit.queue else visit.mq.run_steps(all_queues(*visit.mq.scope()))
-    return visit.mq.run_steps(actions.targets(queues, job_filter(visit), action))
+    queues = [visit.queue] if visit.queue else visit.mq.run(all_queues(*visit.mq.scope()))
+    return visit.mq.run(actions.targets(queues, job_filter(visit), action))
 
 
 def _picked(visit: Visit) -> list[FoundJob]:

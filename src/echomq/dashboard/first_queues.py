@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from echomq.app.inspect.steps import Steps, one, or_refusal, together
 from echomq.protocol import discovery, queue_index
 from echomq.protocol.call import Plan
+from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
 
 _FEW: Final = 10
@@ -19,7 +19,7 @@ def some_listed(prefix: str, enough: int) -> Plan[tuple[str, ...]]:
     return () if isinstance(listed, ServerError) else tuple(sorted(listed))
 
 
-def first_few(own: Sequence[str], listed: Sequence[str]) -> Steps[tuple[str, ...]]:
+def first_few(own: Sequence[str], listed: Sequence[str]) -> Plan[tuple[str, ...]]:
     """Return a few of the app's own queues and a few others, all of which exist."""
     names = sorted({*own[:_FEW], *listed[:_FEW]})
     answers = yield from together(or_refusal(one(discovery.exists(name))) for name in names)

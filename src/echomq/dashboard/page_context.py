@@ -11,12 +11,13 @@ from urllib.parse import quote, urlencode
 from echomq.app.echomq import EchoMQ
 from echomq.app.inspect.lanes import group_of
 from echomq.app.inspect.queue_names import all_queues
-from echomq.app.inspect.steps import Steps, one
 from echomq.dashboard.first_queues import first_few, some_listed
 from echomq.dashboard.markup import Html
 from echomq.dashboard.read_cache import MANY_QUEUES, Readings, StillReadingError
 from echomq.dashboard.request_response import Request
 from echomq.protocol import discovery
+from echomq.protocol.call import Plan
+from echomq.protocol.composition import one
 from echomq.protocol.errors import ConnectError, InvalidInputError
 from echomq.protocol.limits import MAX_NAME, listed
 
@@ -114,9 +115,9 @@ class Visit:
         tail = f"?{urlencode(given, doseq=True, errors='replace')}" if given else ""
         return f"{quote(self.request.prefix.rstrip('/'))}/{path}{tail}"
 
-    def read(self, key: Hashable, steps: Callable[[], Steps[T]]) -> T:
-        """Run steps, or reuse what a recent visit read under the same key. Do not change the result."""
-        value, at = self._get(("preview", key) if self.preview else key, steps)
+    def read(self, key: Hashable, plan: Callable[[], Plan[T]]) -> T:
+        """Run a plan, or reuse what a recent visit read under the same key. Do not change the result."""
+        value, at = self._get(("preview", key) if self.preview else key, plan)
         self.read_at = min(self.read_at, at)
         return value
 
@@ -144,9 +145,9 @@ class Visit:
         """Whether the page is about so many queues that it cannot wait for them."""
         return self.readings.many_queues and not self.param("queue") and not self.patient
 
-    def _get(self, key: Hashable, steps: Callable[[], Steps[T]]) -> tuple[T, float]:
+    def _get(self, key: Hashable, plan: Callable[[], Plan[T]]) -> tuple[T, float]:
         def read() -> T:
-            return self.mq.run_steps(steps() if self.preview else self.readings.giving_way(steps()))
+            return self.mq.run(plan() if self.preview else self.readings.giving_way(plan()))
 
         # Once late, start no more readings: they would build on outdated ones, and be kept as fresh.
         if not self.late:

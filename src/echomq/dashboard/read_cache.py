@@ -10,8 +10,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
-from echomq.app.inspect.steps import Steps
-from echomq.protocol.errors import ConnectError, DisconnectedError, ServerError
+from echomq.protocol.call import Plan, RoundTrip
+from echomq.protocol.errors import ConnectError, DisconnectedError
+from echomq.wire.calls import each_trip_through
 
 T = TypeVar("T")
 
@@ -106,23 +107,16 @@ class Readings:
         finally:
             self._no_hurry.set()
 
-    def giving_way(self, steps: Steps[T]) -> Steps[T]:
-        """Once steps have proved slow, pause between them during a `hurry`."""
+    def giving_way(self, plan: Plan[T]) -> Plan[T]:
+        """Once a plan has proved slow, pause between its round trips during a `hurry`."""
         slow_at = time.monotonic() + _SLOW_S / 2
-        try:
-            step = next(steps)
-            while True:
-                if time.monotonic() > slow_at:
-                    self._no_hurry.wait(_GIVE_WAY_S)
-                try:
-                    answer = yield step
-                except ServerError as error:
-                    step = steps.throw(error)
-                else:
-                    step = steps.send(answer)
-        except StopIteration as stop:
-            result: T = stop.value
-            return result
+
+        def after_a_pause(trip: RoundTrip) -> Plan[Any]:
+            if time.monotonic() > slow_at:
+                self._no_hurry.wait(_GIVE_WAY_S)
+            return (yield trip)
+
+        return each_trip_through(plan, after_a_pause)
 
     def kept(self, key: Hashable) -> tuple[Any, float, bool]:
         """Return the last value, when it was read and whether it is recent, without asking the server."""

@@ -9,10 +9,11 @@ from typing import Final
 from echomq.app.inspect.failures import FailureInfo, failures
 from echomq.app.inspect.jobs import JobInfo, running
 from echomq.app.inspect.queues import QueueInfo, queue_infos
-from echomq.app.inspect.steps import Steps, of_readable
 from echomq.app.inspect.workers import WorkerInfo, workers
 from echomq.app.schedules.schedule_handle import ListedSchedule, listed_schedules
 from echomq.dashboard.page_context import Visit
+from echomq.protocol.call import Plan
+from echomq.protocol.composition import of_readable
 from echomq.protocol.validation import MAX_MS
 
 SCAN: Final = 2_000
@@ -30,7 +31,7 @@ def queues(visit: Visit) -> Sequence[QueueInfo]:
     """Return the queue that the address names, or all."""
     names = visit.chosen_queues()
 
-    def read() -> Steps[list[QueueInfo]]:
+    def read() -> Plan[list[QueueInfo]]:
         found: list[QueueInfo] = []
         for start in range(0, len(names), _AT_ONCE):
             found += yield from queue_infos(names[start : start + _AT_ONCE])
@@ -64,7 +65,7 @@ def recurring(visit: Visit, needed: int = sys.maxsize, *, brief: bool = False) -
     is_partial = max(counts.values(), default=0) > needed
     most = needed if is_partial else sys.maxsize
 
-    def read() -> Steps[list[ListedSchedule]]:
+    def read() -> Plan[list[ListedSchedule]]:
         found = yield from of_readable([listed_schedules(name, most, brief=brief) for name in counts])
         # Ties stay in the server's order, so that reading more only adds to the end.
         return sorted(found, key=lambda each: (each.view.next_ms is None, each.view.next_ms))

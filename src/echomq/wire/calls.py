@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Generator, Iterable
+from functools import partial
 from types import coroutine
 from typing import Any, Final, TypeVar
 
-from echomq.protocol.call import Arg, Call, Plan
+from echomq.protocol.call import Arg, Call, Plan, RoundTrip
 from echomq.protocol.errors import EchoMQError, InvalidInputError
 
 T = TypeVar("T")
@@ -27,22 +28,30 @@ _ADVICE: Final[dict[str, str]] = {
 }
 
 
-async def run_plan(plan: Plan[T], submit: Callable[[Call[Any]], Awaitable[Any]]) -> T:
+async def run_plan(
+    plan: Plan[T],
+    submit: Callable[[Call[Any]], Awaitable[Any]],
+    submit_many: Callable[[list[Call[Any]]], Awaitable[Any]] | None = None,
+) -> T:
     """Run the plan's calls through `submit` and return its result. A call's `EchoMQError` is thrown into the plan.
 
-    Connectors pass anything that is not a `Call` here, so this raises `InvalidInputError` if it is not a plan either.
+    A list of calls goes to `submit_many`, or without it to `submit`, one after the other. Connectors pass anything that
+    is not a `Call` here, so this raises `InvalidInputError` if it is not a plan either.
     """
     if not isinstance(plan, Generator):
         raise not_a_call(plan)
     try:
-        call = next(plan)
+        trip = next(plan)
         while True:
             try:
-                value = await submit(call)
+                if isinstance(trip, list):
+                    value = await (_in_turn(trip, submit) if submit_many is None else submit_many(trip))
+                else:
+                    value = await submit(trip)
             except EchoMQError as error:
-                call = plan.throw(error)
+                trip = plan.throw(error)
             else:
-                call = plan.send(value)
+                trip = plan.send(value)
     except StopIteration as stop:
         result: T = stop.value
         return result
@@ -50,28 +59,40 @@ async def run_plan(plan: Plan[T], submit: Callable[[Call[Any]], Awaitable[Any]])
         plan.close()
 
 
-def run_plan_blocking(plan: Plan[T], run: Callable[[Call[Any]], Any]) -> T:
-    """Like `run_plan`, but `run` returns each result directly, so the coroutine never suspends."""
+async def _in_turn(calls: list[Call[Any]], submit: Callable[[Call[Any]], Awaitable[Any]]) -> list[Any]:
+    answers: list[Any] = []
+    for call in calls:
+        try:
+            answers.append(await submit(call))
+        except EchoMQError as error:
+            answers.append(error)
+    return answers
 
-    async def submit(call: Call[Any]) -> Any:
-        return run(call)
 
+def run_plan_blocking(
+    plan: Plan[T], run: Callable[[Call[Any]], Any], run_many: Callable[[list[Call[Any]]], Any] | None = None
+) -> T:
+    """Like `run_plan`, but the functions return their results directly, so the coroutine never suspends."""
     try:
-        run_plan(plan, submit).send(None)
+        run_plan(plan, partial(_at_once, run), run_many and partial(_at_once, run_many)).send(None)
     except StopIteration as stop:
         result: T = stop.value
         return result
     raise AssertionError("a plan waited, though every answer was there")
 
 
-def map_calls(plan: Plan[T], change: Callable[[Call[Any]], Call[Any]]) -> Plan[T]:
-    """Return the plan with `change` applied to each of its calls."""
+async def _at_once(run: Callable[[T], Any], trip: T) -> Any:
+    return run(trip)
+
+
+def each_trip_through(plan: Plan[T], make: Callable[[RoundTrip], Plan[Any]]) -> Plan[T]:
+    """Return the plan with each of its round trips replaced by the plan `make(trip)`, whose result is the answer."""
 
     @coroutine
-    def submit(call: Call[Any]) -> Generator[Call[Any], Any, Any]:
-        return (yield change(call))
+    def submit(trip: RoundTrip) -> Plan[Any]:
+        return (yield from make(trip))
 
-    return (yield from run_plan(plan, submit).__await__())
+    return (yield from run_plan(plan, submit, submit).__await__())
 
 
 def not_a_call(value: object) -> InvalidInputError:

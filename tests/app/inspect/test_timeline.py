@@ -23,7 +23,7 @@ def job(server, queue):
 def test_jobs_beyond_the_first_are_counted(job, queue):
     pending = job.mq.enqueue_many(job.s() for _ in range(50))
     job.mq.enqueue_many(job.after(hours=hours).s() for hours in [1] * 210 + [5] * 7 + [25])
-    line = job.mq.run_steps(timeline(queue))
+    line = job.mq.run(timeline(queue))
     assert (line.pending, len(line.jobs)) == (50, MOST_PENDING + MOST_MARKS)
     assert [each.id for each in line.jobs[:MOST_PENDING]] == [each.id for each in pending[:MOST_PENDING]]
     assert sum(each.count for each in line.unlisted) == 17
@@ -38,7 +38,7 @@ def test_a_frequent_schedule_does_not_hide_the_others(job, queue):
     job.every(hours=1, name="paused").register()
     job.cron(f"0 {(soon.hour + 12) % 24} * * *", name="daily").register()
     job.mq.schedule("paused").pause()
-    line = job.mq.run_steps(timeline(queue))
+    line = job.mq.run(timeline(queue))
     listed = Counter(each.schedule for each in line.occurrences)
     assert listed == {"often": MOST_MARKS - 6, "twice": 2, "ends": 3, "daily": 1}
     assert [each.count for each in line.unlisted] == [5_000 - listed["often"]]

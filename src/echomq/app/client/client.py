@@ -18,11 +18,10 @@ from echomq.app.client.lost_replies import FailedSend
 from echomq.app.client.polling import must_poll, poll
 from echomq.app.client.send_hooks import SendHook
 from echomq.app.client.send_options import NO_OPTIONS, SendOptions
-from echomq.app.client.sender_events import announce_added, is_observed, observer_of_calls
+from echomq.app.client.sender_events import announce_added, is_observed, observed
 from echomq.app.did_you_mean import nearest
 from echomq.app.errors import BlockingCallWarning, UndeclaredQueueWarning
 from echomq.app.inspect.queue_names import queue_of
-from echomq.app.inspect.steps import Step, Steps, adrive, drive
 from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.user_codecs import Codec, Codecs
 from echomq.identity.errors import EchoMQError
@@ -194,72 +193,32 @@ class Client:
         """
         if (eager := self._backend.eager) is not None:
             return eager.answer(call)
-        observer = observer_of_calls(events=self.events)
-        if observer is None:
-            return self.connection().run(call)
-        conn = self.connection()
-        try:
-            return conn.run(observer.wrap(call))
-        finally:
-            calls = observer.announce()
-            while calls:
-                calls = observer.on_replies(conn.run_many(calls))
+        return self.connection().run(observed(call, events=self.events))
 
     async def arun(self, call: Call[T] | Plan[T]) -> T:
         """Async version of `run`. Concurrent verbs share a round trip."""
         if (eager := self._backend.eager) is not None:
             return eager.answer(call)
-        observer = observer_of_calls(events=self.events)
-        conn = await self.aconnection()
-        if observer is None:
-            return await conn.run(call)
-        try:
-            return await conn.run(observer.wrap(call))
-        finally:
-            calls = observer.announce()
-            while calls:
-                calls = observer.on_replies(await conn.run_many(calls))
+        return await (await self.aconnection()).run(observed(call, events=self.events))
 
-    def run_steps(self, steps: Steps[T]) -> T:
-        """Like `run`, for a plan that may send several calls at once."""
-        return drive(steps, self._run_step)
+    def run_steps(self, steps: Plan[T]) -> T:
+        """An older name of `run`."""
+        return self.run(steps)
 
-    async def arun_steps(self, steps: Steps[T]) -> T:
-        """Async version of `run_steps`."""
-        return await adrive(steps, self._arun_step)
-
-    def _run_step(self, step: Step) -> object:
-        if isinstance(step, Call):
-            return self.run(step)
-        conn, observer = self.connection(), observer_of_calls(events=self.events)
-        if observer is None:
-            return conn.run_many(step)
-        answers = conn.run_many([observer.wrap_call(call) for call in step])
-        calls = observer.announce()
-        while calls:
-            calls = observer.on_replies(conn.run_many(calls))
-        return answers
-
-    async def _arun_step(self, step: Step) -> object:
-        if isinstance(step, Call):
-            return await self.arun(step)
-        conn, observer = await self.aconnection(), observer_of_calls(events=self.events)
-        if observer is None:
-            return await conn.run_many(step)
-        answers = await conn.run_many([observer.wrap_call(call) for call in step])
-        calls = observer.announce()
-        while calls:
-            calls = observer.on_replies(await conn.run_many(calls))
-        return answers
+    async def arun_steps(self, steps: Plan[T]) -> T:
+        """An older name of `arun`."""
+        return await self.arun(steps)
 
     def scope(self) -> tuple[str, tuple[str, ...]]:
         """Return what the names of all the app's queues begin with, and the queues that it knows."""
         known = dict.fromkeys((self.default_queue, *self.queues))
         return self._backend.test_prefix + self._prefix, tuple(known)
 
-    def queue_of(self, job_id: str) -> Steps[str | None]:
-        """Return the steps that find a job's queue."""
-        check_job(job_id)
+    def queue_of(self, job_id: str) -> Plan[str | None]:
+        """Return the plan that finds a job's queue. Raises `IdError` for an invalid id."""
+        return self._queue_of(check_job(job_id))
+
+    def _queue_of(self, job_id: str) -> Plan[str | None]:
         return None if self._backend.eager is not None else (yield from queue_of(job_id, *self.scope()))
 
     def server_ms(self) -> int:
@@ -344,13 +303,13 @@ class Client:
 
         Raises `IdError` for an invalid id before sending anything; otherwise raises like `run`.
         """
-        where = self.run_steps(self.queue_of(job_id)) if queue is None else self._queue_or_default(queue)
+        where = self.run(self.queue_of(job_id)) if queue is None else self._queue_or_default(queue)
         self.warn_on_a_loop("cancel")
         return self.run(admin.cancel_job(where or self.default_queue, job_id, reason=reason))
 
     async def acancel(self, job_id: str, *, queue: str | None = None, reason: str = "cancelled") -> Cancellation:
         """Async version of `cancel`."""
-        where = await self.arun_steps(self.queue_of(job_id)) if queue is None else self._queue_or_default(queue)
+        where = await self.arun(self.queue_of(job_id)) if queue is None else self._queue_or_default(queue)
         return await self.arun(admin.cancel_job(where or self.default_queue, job_id, reason=reason))
 
     def ending(self, queue: str, job_id: str, timeout_s: float | None) -> JobStatus:

@@ -222,10 +222,10 @@ class JobById(Job[object], frozen=True, eq=False):
     found: bool = False
 
     def _queue(self) -> str:
-        return self.queue if self.found else self._remember(self.mq.run_steps(self.mq.queue_of(self.id)))
+        return self.queue if self.found else self._remember(self.mq.run(self.mq.queue_of(self.id)))
 
     async def _aqueue(self) -> str:
-        return self.queue if self.found else self._remember(await self.mq.arun_steps(self.mq.queue_of(self.id)))
+        return self.queue if self.found else self._remember(await self.mq.arun(self.mq.queue_of(self.id)))
 
     def _remember(self, queue: str | None) -> str:
         if queue is not None:

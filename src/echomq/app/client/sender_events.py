@@ -9,16 +9,17 @@ import sys
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import cache
-from itertools import islice
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from echomq.protocol.call import Call, Plan, Reply
+from echomq.protocol.call import Call, Plan, Reply, RoundTrip
+from echomq.protocol.composition import one
 from echomq.protocol.discovery import queue_of
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs.admin import BURIED
 from echomq.protocol.verbs.admission import Admitted
 from echomq.protocol.verbs.cron import ManualRun
-from echomq.wire.calls import map_calls
+from echomq.wire.calls import each_trip_through
 
 if TYPE_CHECKING:
     from echomq.runtime.events.observers import Step, Telemetry
@@ -54,12 +55,14 @@ def announce_added(queue: str, admitted: Admitted, *, events: bool) -> Call[None
     return publication(step) if events else None
 
 
-def observer_of_calls(*, events: bool) -> CallObserver | None:
-    """Return an observer for one verb, or None if there are no observers and events are off."""
-    return CallObserver(events=events) if events or is_observed() else None
+def observed(work: Call[T] | Plan[T], *, events: bool) -> Call[T] | Plan[T]:
+    """Make a verb announce what it does, if there are observers or events are on."""
+    if not events and not is_observed():
+        return work
+    return each_trip_through(one(work) if isinstance(work, Call) else work, _CallObserver(events=events).watch)
 
 
-class CallObserver:
+class _CallObserver:
     """Watches a verb's calls for added flow nodes, added occurrences and cancelled waiting jobs.
 
     An ordinary send announces itself, because only it knows whether a taken id will be replaced.
@@ -69,43 +72,32 @@ class CallObserver:
         self._events = events
         self._steps: list[Step] = []
         self._publications: list[Call[None]] = []
-        self._parent_deaths: list[ParentDeaths] = []
-        self._publication_count = 0
-        self._check_counts: list[int] = []
 
-    def wrap(self, work: Call[T] | Plan[T]) -> Call[T] | Plan[T]:
-        """Wrap a call or plan so that its replies are recorded."""
-        return self.wrap_call(work) if isinstance(work, Call) else map_calls(work, self.wrap_call)
+    def watch(self, trip: RoundTrip) -> Plan[Any]:
+        """Make a round trip, and announce what it did."""
+        answer = yield list(map(self._recorded, trip)) if isinstance(trip, list) else self._recorded(trip)
+        if self._steps:
+            yield from self._announce()
+        return answer
 
-    def announce(self) -> list[Call[Any]]:
-        """Notify observers and return the follow-up calls, whose replies go to `on_replies`.
-
-        These calls publish events and check which parents died with a cancelled job.
-        """
+    def _announce(self) -> Plan[None]:
+        """Notify observers, publish events, and check which parents died with a cancelled job."""
         from echomq.runtime.events.observers import Cancelled, Telemetry
         from echomq.runtime.maintenance.parent_deaths import ParentDeaths
 
         steps, self._steps = self._steps, []
+        parent_deaths: list[ParentDeaths] = []
         for step in steps:
             self._emit(step)
             if isinstance(step, Cancelled):
-                deaths = ParentDeaths(step.queue, Telemetry(self._emit))
-                deaths.child_died(step.job)
-                self._parent_deaths.append(deaths)
-        return self._next_calls()
-
-    def on_replies(self, replies: list[Any]) -> list[Call[Any]]:
-        """Take one reply or error per follow-up call, and return the next calls, if any."""
-        rest = iter(replies[self._publication_count :])
-        for deaths, count in zip(self._parent_deaths, self._check_counts, strict=True):
-            deaths.answered(islice(rest, count))
-        return self._next_calls()
-
-    def _next_calls(self) -> list[Call[Any]]:
-        publications, self._publications = self._publications, []
-        checks = [each.calls() for each in self._parent_deaths]
-        self._publication_count, self._check_counts = len(publications), [len(each) for each in checks]
-        return [*publications, *(call for each in checks for call in each)]
+                parent_deaths.append(ParentDeaths(step.queue, Telemetry(self._emit)))
+                parent_deaths[-1].child_died(step.job)
+        while any(checks := [each.calls() for each in parent_deaths]) or self._publications:
+            publications, self._publications = self._publications, []
+            replies = yield [*publications, *chain.from_iterable(checks)]
+            rest = iter(replies[len(publications) :])
+            for deaths, calls in zip(parent_deaths, checks, strict=True):
+                deaths.answered(islice(rest, len(calls)))
 
     def _emit(self, step: Step) -> None:
         from echomq.runtime.events.observers import Cancelled, hub
@@ -116,7 +108,7 @@ class CallObserver:
         if self._events and not isinstance(step, Cancelled) and (call := publication(step)) is not None:
             self._publications.append(call)
 
-    def wrap_call(self, call: Call[T]) -> Call[T]:
+    def _recorded(self, call: Call[T]) -> Call[T]:
         steps = _STEPS.get(call.script.name) if call.script is not None else None
         if steps is None:
             return call

@@ -1,1 +1,1 @@
-"""What `mq.inspect`, the handles and the terminal read and do. Nothing here does I/O but `steps`, which runs it."""
+"""What `mq.inspect`, the handles and the terminal read and do. Nothing here does I/O."""

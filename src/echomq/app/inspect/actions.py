@@ -9,8 +9,8 @@ from dataclasses import replace
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from echomq.app.inspect.search import PLACES, SCAN, Query, Search
-from echomq.app.inspect.steps import Steps, together
 from echomq.protocol.call import Plan
+from echomq.protocol.composition import together
 from echomq.protocol.errors import InvalidInputError, LockedError, StateError
 from echomq.protocol.replies import Rescheduling, State
 from echomq.protocol.verbs import admin, jobs
@@ -44,7 +44,7 @@ def check_not_blank(what: str, value: str | None) -> None:
         raise InvalidInputError(f"nothing was changed: the filter {what!r} is empty; give it a value, or leave it out")
 
 
-def targets(queues: Sequence[str], query: Query, action: Action, most: int = sys.maxsize) -> Steps[list[FoundJob]]:
+def targets(queues: Sequence[str], query: Query, action: Action, most: int = sys.maxsize) -> Plan[list[FoundJob]]:
     """List the matching jobs that an action applies to, so that their number is known before anything changes."""
     for what, value in (("error", query.error), ("text", query.text), *(("name", name) for name in query.names)):
         check_not_blank(what, value)
@@ -61,7 +61,7 @@ def targets(queues: Sequence[str], query: Query, action: Action, most: int = sys
     return [FoundJob(queue, job_id, state) for (queue, job_id), state in found.items()]
 
 
-def apply(action: Action, chosen: Sequence[FoundJob], reason: str = "cancelled") -> Steps[int]:
+def apply(action: Action, chosen: Sequence[FoundJob], reason: str = "cancelled") -> Plan[int]:
     """Act on the jobs, and return on how many it worked. Others may have got there first."""
     done = sum((yield from together(_apply(action, each, reason, alone=len(chosen) == 1) for each in chosen)))
     if action == "remove":

@@ -7,9 +7,10 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from echomq.app.inspect.search import SCAN, Found, Query, Search
-from echomq.app.inspect.steps import Steps, one, or_refusal, together
 from echomq.app.inspect.values import instant
 from echomq.app.queue_overview import job_name
+from echomq.protocol.call import Plan
+from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
 from echomq.protocol.replies import State
 from echomq.protocol.views import failing_jobs, job_runs, job_walk, queue_view
@@ -37,7 +38,7 @@ class FailureInfo:
     """Like `first_death` and `last_death`, but they also count the failed attempts of jobs that are being retried."""
 
 
-def failures(queues: Sequence[str], since_ms: int, scan: int = SCAN) -> Steps[tuple[list[FailureInfo], list[str]]]:
+def failures(queues: Sequence[str], since_ms: int, scan: int = SCAN) -> Plan[tuple[list[FailureInfo], list[str]]]:
     """Return the groups, largest first, and the queues that have more than `scan` jobs to look at."""
     found: list[FailureInfo] = []
     unfinished: list[str] = []

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any, Literal, TypeAlias
 
-from echomq.app.inspect.steps import Steps, of_readable
 from echomq.protocol import discovery
 from echomq.protocol.call import Plan
+from echomq.protocol.composition import of_readable
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.verbs import history as stored
 from echomq.protocol.verbs.history import RINGS, Ring, Totals
@@ -52,7 +52,7 @@ def ring_of(option: str, period: str) -> Ring:
     return RINGS[period]
 
 
-def history(queues: Sequence[str], names: Sequence[str], ring: Ring) -> Steps[list[JobHistory]]:
+def history(queues: Sequence[str], names: Sequence[str], ring: Ring) -> Plan[list[JobHistory]]:
     """Read the history of these names, or of all. Names without a run in the period are left out."""
     found = yield from of_readable([_names(queue, names) for queue in queues])
     return (yield from of_readable([_read(queue, name, ring, now_ms) for queue, name, now_ms in found]))

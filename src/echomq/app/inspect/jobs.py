@@ -11,13 +11,13 @@ from typing import Any, Final
 from echomq.app.errors import ResultError
 from echomq.app.inspect.search import Found, Query, Search
 from echomq.app.inspect.server_memory import is_full
-from echomq.app.inspect.steps import Steps, together
 from echomq.app.inspect.values import instant
 from echomq.app.inspect.why import why_job
 from echomq.app.inspect.workers import WorkerInfo, workers_of
 from echomq.app.payload.encoding import Envelope
 from echomq.app.queue_overview import envelope_of, job_name
 from echomq.protocol.call import Plan
+from echomq.protocol.composition import together
 from echomq.protocol.errors import ServerError
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import State
@@ -82,14 +82,14 @@ class _Surroundings:
     server_full: bool = False
 
 
-def running(queues: Sequence[str]) -> Steps[list[JobInfo]]:
+def running(queues: Sequence[str]) -> Plan[list[JobInfo]]:
     """List the active jobs, the longest running first."""
     found = yield from Search(queues, Query(("active",))).take()
     infos = yield from described([each for each in found if each.job.state is State.ACTIVE])
     return sorted(infos, key=lambda job: (job.started is None, job.started, job.id))
 
 
-def described(found: Sequence[Found]) -> Steps[list[JobInfo]]:
+def described(found: Sequence[Found]) -> Plan[list[JobInfo]]:
     """Describe the jobs that a search has found."""
     by_queue: dict[str, list[JobView]] = {}
     for each in found:

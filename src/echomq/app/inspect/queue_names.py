@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 
-from echomq.app.inspect.steps import Steps, one, or_refusal, together
 from echomq.protocol import discovery, queue_index
+from echomq.protocol.call import Plan
+from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import InvalidInputError, ServerError
 
 
-def all_queues(prefix: str = "", own: Sequence[str] = (), *, scan_all: bool = False) -> Steps[tuple[str, ...]]:
+def all_queues(prefix: str = "", own: Sequence[str] = (), *, scan_all: bool = False) -> Plan[tuple[str, ...]]:
     """Return the sorted names of the queues that exist, including those that this user may not read.
 
     `own` are checked even if the index lacks them, as it does a test's.
@@ -24,13 +25,13 @@ def all_queues(prefix: str = "", own: Sequence[str] = (), *, scan_all: bool = Fa
     return tuple(sorted(listed.keys() - gone))
 
 
-def queues_with(job_id: str, queues: Sequence[str]) -> Steps[list[str]]:
+def queues_with(job_id: str, queues: Sequence[str]) -> Plan[list[str]]:
     """Return those of the queues that have the job or its result."""
     answers = yield from together(or_refusal(one(discovery.has_job(queue, job_id))) for queue in queues)
     return [queue for queue, answer in zip(queues, answers, strict=True) if answer is True]
 
 
-def queue_of(job_id: str, prefix: str, own: Sequence[str]) -> Steps[str | None]:
+def queue_of(job_id: str, prefix: str, own: Sequence[str]) -> Plan[str | None]:
     """Find a job's queue among an app's own, in one round trip, or else among all that have its prefix."""
     found = yield from queues_with(job_id, own)
     if not found:

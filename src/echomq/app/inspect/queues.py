@@ -10,12 +10,12 @@ from typing import Final
 from echomq.app.durations import format_duration
 from echomq.app.inspect.health import QueueProblem, problems
 from echomq.app.inspect.server_memory import is_full, on_full_servers
-from echomq.app.inspect.steps import Steps, one, or_refusal, together
 from echomq.app.inspect.values import MS, instant, span
 from echomq.app.inspect.why import unknown_names, why_queue
 from echomq.app.inspect.workers import WorkerInfo, workers_of
 from echomq.app.queue_overview import MANY_LANES, QueueOverview, job_name, overview
 from echomq.protocol.call import Plan
+from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
 from echomq.protocol.keys import keys
 from echomq.protocol.views import job_walk, queue_view
@@ -66,7 +66,7 @@ class QueueInfo:
 
 def overviews(
     queues: Sequence[str], *, live_ms: int = queue_view.LIVE_MS, exact: bool = False
-) -> Steps[tuple[list[QueueOverview], list[tuple[str, str]]]]:
+) -> Plan[tuple[list[QueueOverview], list[tuple[str, str]]]]:
     """Return the overviews of the readable queues, and (name, reason) for the others.
 
     Unless `exact` is set, the jobs in a queue with very many lanes are estimated from a sample of them.
@@ -83,7 +83,7 @@ def overviews(
     return found, broken
 
 
-def queue_infos(queues: Sequence[str]) -> Steps[list[QueueInfo]]:
+def queue_infos(queues: Sequence[str]) -> Plan[list[QueueInfo]]:
     """Read queues, sorted by name."""
     found, broken = yield from overviews(queues)
     infos = yield from together(map(explained, found))

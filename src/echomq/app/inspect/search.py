@@ -14,9 +14,9 @@ from typing import Final
 import msgspec
 
 from echomq.app.did_you_mean import nearest
-from echomq.app.inspect.steps import Steps, one, or_refusal, together
 from echomq.app.queue_overview import job_name
 from echomq.protocol.call import Plan
+from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import InvalidInputError, ServerError
 from echomq.protocol.keys import keys
 from echomq.protocol.validation import MAX_PAYLOAD
@@ -118,7 +118,7 @@ class Search:
         position = (self._queue, self._place, self._group, self._mark)
         return urlsafe_b64encode(msgspec.msgpack.encode(position)).decode() if self._queues else None
 
-    def take(self, most: int = sys.maxsize, scan: int = sys.maxsize) -> Steps[list[Found]]:
+    def take(self, most: int = sys.maxsize, scan: int = sys.maxsize) -> Plan[list[Found]]:
         """Return the next matches: up to `most`, among up to `scan` jobs."""
         # By id, because a job that moves meanwhile may be met again.
         found: dict[tuple[str, str], Found] = {}
@@ -150,7 +150,7 @@ class Search:
         elif mark is None:
             self._place, self._group, self._groups = self._place + 1, "", None
 
-    def _skip_empty(self) -> Steps[bool]:
+    def _skip_empty(self) -> Plan[bool]:
         """Move on to a place that may have jobs. Return False if none is left."""
         while self._queues:
             if self._queue != self._queues[0]:

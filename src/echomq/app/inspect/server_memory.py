@@ -6,10 +6,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from echomq.app.inspect.steps import Steps, one, or_refusal, together
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.cluster_nodes import IS_CLUSTER, SLOT_RANGES, SlotRange, primaries
 from echomq.protocol.cluster_slots import slot_of
+from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
 from echomq.protocol.keys import keys
 from echomq.wire.server_warnings import parse_info
@@ -26,12 +26,12 @@ def is_full(home: str) -> Plan[bool]:
     return not isinstance(answer, ServerError) and says_full(answer)
 
 
-def any_is_full() -> Steps[bool]:
+def any_is_full() -> Plan[bool]:
     """Ask the server, or every primary of a cluster."""
     return any((yield from together(map(is_full, (yield from primaries())))))
 
 
-def on_full_servers(queues: Sequence[str]) -> Steps[set[str]]:
+def on_full_servers(queues: Sequence[str]) -> Plan[set[str]]:
     """Return the queues whose server is full, asking each server once."""
     homes = {queue: keys(queue).base for queue in queues}
     ranges = (yield from _slot_ranges(homes[queues[0]])) if len(queues) > 1 else []

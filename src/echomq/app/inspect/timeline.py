@@ -10,8 +10,9 @@ from typing import Final, Literal
 
 from echomq.app.inspect.queues import queue_info
 from echomq.app.inspect.search import Query, Search
-from echomq.app.inspect.steps import Steps, one, together
 from echomq.app.payload.encoding import name_in
+from echomq.protocol.call import Plan
+from echomq.protocol.composition import one, together
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.replies import State
 from echomq.protocol.schedule_records import ScheduleDefinition
@@ -65,7 +66,7 @@ class Timeline:
         return self.now_ms + DAY_MS
 
 
-def timeline(queue: str) -> Steps[Timeline]:
+def timeline(queue: str) -> Plan[Timeline]:
     """Read a queue's next 24 hours, with an effort that does not grow with the queue."""
     pages = yield from together(
         schedule_view.first_schedules(queue, MOST_MARKS // 2, cron=cron) for cron in (False, True)
@@ -82,7 +83,7 @@ def timeline(queue: str) -> Steps[Timeline]:
     return line
 
 
-def _count_the_rest(queue: str, from_ms: int, end_ms: int) -> Steps[list[Unlisted]]:
+def _count_the_rest(queue: str, from_ms: int, end_ms: int) -> Plan[list[Unlisted]]:
     times = [from_ms, *range((from_ms // _STEP_MS + 1) * _STEP_MS, end_ms, _STEP_MS), end_ms]
     totals = yield from together(one(job_walk.due_by(queue, at_ms)) for at_ms in times)
     steps = pairwise([(from_ms, MOST_MARKS), *zip(times, totals, strict=True)])

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import cast
 
-from echomq.app.inspect.steps import Steps, of_readable
 from echomq.app.inspect.values import MS, instant, span
 from echomq.protocol import discovery
 from echomq.protocol.call import Plan
+from echomq.protocol.composition import of_readable
 from echomq.protocol.verbs import workers as registry
 from echomq.protocol.verbs.jobs import LEASE_MS
 from echomq.protocol.verbs.workers import LiveWorker
@@ -47,7 +47,7 @@ class WorkerInfo:
     """Whether those hold every slot, so that it starts no job."""
 
 
-def workers(queues: Sequence[str]) -> Steps[list[WorkerInfo]]:
+def workers(queues: Sequence[str]) -> Plan[list[WorkerInfo]]:
     """Return the workers of these queues, most recent heartbeat first."""
     now_ms: int = yield discovery.clock()
     records: dict[str, list[tuple[str, LiveWorker]]] = {}

@@ -32,6 +32,7 @@ from echomq.app.testing.sent_options import by_name
 from echomq.identity.id_format import unix_ms
 from echomq.identity.minter import mint, wall_clock_ms
 from echomq.protocol.call import Call, Plan
+from echomq.protocol.composition import one
 from echomq.protocol.replies import Admission, Claimed, State
 from echomq.protocol.validation import flag, payload_of
 from echomq.protocol.verbs.admin import Cancellation
@@ -173,7 +174,8 @@ class Eager(Trial):
 
     def answer(self, work: Call[T] | Plan[T]) -> T:
         """Answer a call as a server would. Raises `EagerError` if that takes a real server."""
-        return self._reply_to(work) if isinstance(work, Call) else run_plan_blocking(work, self._reply_to)
+        plan = one(work) if isinstance(work, Call) else work
+        return run_plan_blocking(plan, self._reply_to, lambda _: self.refuse("a connection"))
 
     def refuse(self, what: str) -> NoReturn:
         """Raise `EagerError` for a feature that needs a server."""

@@ -9,10 +9,10 @@ from contextlib import asynccontextmanager, suppress
 from itertools import cycle, islice
 from typing import Final, TypeVar
 
-from echomq.app.inspect.steps import one
 from echomq.app.worker.schedule_sync import Finding, ScheduleSync
 from echomq.protocol import queue_index
 from echomq.protocol.call import Call, Plan
+from echomq.protocol.composition import one
 from echomq.protocol.errors import ServerError, WireError
 from echomq.protocol.stored_schedules import may_have_declared, read
 from echomq.runtime.maintenance.heartbeat import HEARTBEAT_S

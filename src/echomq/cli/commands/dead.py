@@ -76,7 +76,7 @@ def dead(
       echomq dead mail --retry --name tasks.send
       echomq dead mail --purge --older-than 7d --yes
     """
-    from echomq.app.inspect import actions, steps
+    from echomq.app.inspect import actions
     from echomq.app.inspect.search import Query
     from echomq.cli.formatting import parse_duration
 
@@ -94,11 +94,11 @@ def dead(
             return
         known_queue(conn, queue)
         change: actions.Action = "retry" if retry else "remove"
-        ids = steps.run(conn, actions.targets([queue], query, change, limit or sys.maxsize))
+        ids = conn.run(actions.targets([queue], query, change, limit or sys.maxsize))
         doing = "Retry" if retry else "Permanently delete"
         if ids:
             confirm(f"{doing} {counted(len(ids), 'dead job')} of queue {queue}{filters}?", yes=yes)
-        done = steps.run(conn, actions.apply(change, ids))
+        done = conn.run(actions.apply(change, ids))
     outcome = "retried" if retry else "purged"
     why_left = "no longer dead, or with a child that is deleted" if retry else "no longer dead"
     left = f"; {len(ids) - done:,} {why_left}" if len(ids) > done else ""
@@ -119,18 +119,18 @@ def _in_words(query: Query) -> str:
 
 
 def _list(conn: Connector, queue: str | None, query: Query, limit: int, *, payload: bool, json: bool) -> None:
-    from echomq.app.inspect import steps
     from echomq.app.inspect.jobs import described
     from echomq.app.inspect.search import Search
     from echomq.cli import job_rows, output
     from echomq.protocol import discovery
+    from echomq.protocol.composition import one, or_refusal, together
     from echomq.protocol.views import queue_view
 
     queues = known_queues(conn, [queue] if queue else [])
     search = Search(queues, query)
-    found = steps.run(conn, search.take(limit))
-    listed = list(zip(found, steps.run(conn, described(found)), strict=True))
-    views = steps.run(conn, steps.together(steps.or_refusal(steps.one(queue_view.queue(each))) for each in queues))
+    found = conn.run(search.take(limit))
+    listed = list(zip(found, conn.run(described(found)), strict=True))
+    views = conn.run(together(or_refusal(one(queue_view.queue(each))) for each in queues))
     if queue and isinstance(views[0], Exception):
         raise views[0]
     total, looked_at = sum(seen.dead for seen in views if isinstance(seen, queue_view.QueueView)), search.looked_at

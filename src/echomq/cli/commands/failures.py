@@ -43,14 +43,14 @@ def failures(
       echomq failures mail --since 12h --json
     """
     from echomq.app.inspect import failures as reading
-    from echomq.app.inspect import steps, values
+    from echomq.app.inspect import values
     from echomq.cli import output
     from echomq.cli.formatting import format_duration, parse_duration
 
     since_ms = parse_duration("--since", since)
     with connected(url, fence, wire) as conn:
         queues = known_queues(conn, [queue] if queue else [])
-        found, unfinished = steps.run(conn, reading.failures(queues, since_ms, scan))
+        found, unfinished = conn.run(reading.failures(queues, since_ms, scan))
     warnings = [f"queue {name} has more than {scan:,} jobs to look at: raise --scan" for name in unfinished]
     shown = found[:limit]
     if json:

@@ -74,7 +74,7 @@ def health(
       echomq health mail images --late 30
       echomq health --url valkey://localhost:6379/0 --json
     """
-    from echomq.app.inspect import server_memory, steps
+    from echomq.app.inspect import server_memory
     from echomq.app.inspect.why import SERVER_FULL
     from echomq.cli import output, queue_rows
 
@@ -87,7 +87,7 @@ def health(
         raise typer.Exit(_report_workers(workers, json=json))
     with connected(url, fence, wire) as conn:
         found, broken = queue_rows.read(conn, known_queues(conn, queues or []), live_ms=round(silence * 1_000))
-        full_and_unused = not (found or broken) and steps.run(conn, server_memory.any_is_full())
+        full_and_unused = not (found or broken) and conn.run(server_memory.any_is_full())
     verdicts = [_verdict(each, round(late * 1_000)) for each in found]
     verdicts += [Verdict(name, BROKEN, f"cannot be read: {why}") for name, why in broken]
     code = min((each.code for each in verdicts if each.code != HEALTHY), default=FULL if full_and_unused else HEALTHY)

@@ -42,13 +42,13 @@ def history(
       echomq history --period month --json
     """
     from echomq.app.inspect import history as reading
-    from echomq.app.inspect import steps, values
+    from echomq.app.inspect import values
     from echomq.cli import output
 
     ring = reading.ring_of("--period", period)
     with connected(url, fence, wire) as conn:
         queues = known_queues(conn, [queue] if queue else [])
-        found = steps.run(conn, reading.history(queues, [name] if name else [], ring))
+        found = conn.run(reading.history(queues, [name] if name else [], ring))
     if json:
         output.document({"period": period, "history": [values.as_json(each) for each in found]})
     elif not found:

@@ -102,10 +102,10 @@ def job(
 
 def _find(conn: Connector, job_id: str) -> str:
     """Find the job's queue."""
-    from echomq.app.inspect import queue_names, steps
+    from echomq.app.inspect import queue_names
 
     queues = known_queues(conn, ())
-    found = steps.run(conn, queue_names.queues_with(job_id, queues))
+    found = conn.run(queue_names.queues_with(job_id, queues))
     if not found:
         asked = counted(len(queues), "queue")
         raise InvalidInputError(f"job {job_id} is in none of {asked} here: it completed, was removed, or never existed")

@@ -103,7 +103,7 @@ def jobs(
       echomq jobs --name tasks.send --error timeout --retry
       echomq jobs --name tasks.send --cancel
     """
-    from echomq.app.inspect import actions, steps
+    from echomq.app.inspect import actions
     from echomq.app.inspect.lanes import group_of
     from echomq.app.inspect.search import Query, Search, places_of
 
@@ -121,16 +121,16 @@ def jobs(
         if queue and lane is not None:
             find_lane(conn, queue, lane)
         if action:
-            chosen = steps.run(conn, actions.targets(queues, query, action, limit or sys.maxsize))
+            chosen = conn.run(actions.targets(queues, query, action, limit or sys.maxsize))
             _act(conn, queue, action, chosen, yes=yes, json=json)
             return
         search = Search(queues, query, after)
-        found = steps.run(conn, search.take(limit or 50, scan if query.filters else sys.maxsize))
+        found = conn.run(search.take(limit or 50, scan if query.filters else sys.maxsize))
         _list(conn, queue, queues, search, found, filtered=query.filters, payload=payload, json=json)
 
 
 def _act(conn: Connector, queue: str | None, action: Action, chosen: list[FoundJob], *, yes: bool, json: bool) -> None:
-    from echomq.app.inspect import actions, steps
+    from echomq.app.inspect import actions
 
     doing, outcome = _WORDS[action]
     if chosen:
@@ -138,7 +138,7 @@ def _act(conn: Connector, queue: str | None, action: Action, chosen: list[FoundJ
         queues = len({job.queue for job in chosen})
         where = f"queue {chosen[0].queue}" if queues == 1 else counted(queues, "queue")
         confirm(f"{doing} {counted(len(chosen), 'job')} of {where} ({states})?", yes=yes)
-    done = steps.run(conn, actions.apply(action, chosen))
+    done = conn.run(actions.apply(action, chosen))
     why_left = "had moved on, or had a child that is deleted" if action == "retry" else "had moved on"
     left = f"; {len(chosen) - done:,} {why_left}" if len(chosen) > done else ""
     report(
@@ -159,12 +159,11 @@ def _list(
     payload: bool,
     json: bool,
 ) -> None:
-    from echomq.app.inspect import steps
     from echomq.app.inspect.jobs import described
     from echomq.cli import job_rows, output, queue_rows
     from echomq.protocol import discovery
 
-    listed = list(zip(found, steps.run(conn, described(found)), strict=True))
+    listed = list(zip(found, conn.run(described(found)), strict=True))
     overviews, broken = queue_rows.read(conn, queues, exact=queue is not None)
     totals = _totals(overviews)
     for warning in queue_rows.unreadable(broken):

@@ -37,12 +37,12 @@ def running(
       echomq running
       echomq running mail --json
     """
-    from echomq.app.inspect import jobs, steps
+    from echomq.app.inspect import jobs
     from echomq.cli import job_rows, output
     from echomq.protocol import discovery
 
     with connected(url, fence, wire) as conn:
-        found = steps.run(conn, jobs.running(known_queues(conn, [queue] if queue else [])))
+        found = conn.run(jobs.running(known_queues(conn, [queue] if queue else [])))
         now_ms = conn.run(discovery.clock(queue or ""))
         clocks = {name: conn.run(discovery.clock(name)) for name in {job.queue for job in found}}
     if json:

@@ -39,12 +39,12 @@ def workers(
       echomq workers
       echomq workers mail --json
     """
-    from echomq.app.inspect import steps, values
+    from echomq.app.inspect import values
     from echomq.app.inspect import workers as reading
     from echomq.cli import output
 
     with connected(url, fence, wire) as conn:
-        found = steps.run(conn, reading.workers(known_queues(conn, [queue] if queue else [])))
+        found = conn.run(reading.workers(known_queues(conn, [queue] if queue else [])))
     if json:
         output.document({"workers": [values.as_json(each) for each in found]})
         return

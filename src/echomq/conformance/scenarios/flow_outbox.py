@@ -125,9 +125,9 @@ def _flow_late_stranger(scene: ScenarioQueue) -> None:
     a, b = other.mint_many(2)
     flow = Node(scene.queue, parent, b"p", (Node(other.queue, a, b"c"), Node(other.queue, b, b"c")))
     plan = flows.add(flow)
-    call = next(plan)
+    call = scene.next_call(plan)
     while call.subject != a or call.verb != "flow add":
-        call = plan.send(scene.run(call))
+        call = scene.next_call(plan, scene.run(call))
     other.run(jobs.enqueue(other.queue, b, b"another"))
     other.expect_refused(call, f"EMQSTATE flow add {b} not of this flow")
     plan.close()

@@ -100,7 +100,9 @@ def _kind(scene: ScenarioQueue) -> None:
         jobs.enqueue_in(scene.queue, job_id, b"p", delay_ms=5),
         lanes.enqueue(scene.queue, job_id, b"p", group),
         admission.admit(scene.queue, job_id, b"p", dedup=admission.Dedup("kind")),
-        next(flows.add(flows.Node(scene.queue, job_id, b"p", (flows.Node(scene.queue, scene.mint(), b"c"),)))),
+        scene.next_call(
+            flows.add(flows.Node(scene.queue, job_id, b"p", (flows.Node(scene.queue, scene.mint(), b"c"),)))
+        ),
     ]
     scene.key("de:kind")
     scene.row_key(order)

@@ -60,9 +60,9 @@ def _drain(scene: ScenarioQueue) -> None:
 def _obliterate(scene: ScenarioQueue) -> None:
     scene.active_job()
     scene.jobs(3)
-    scene.expect_refused(next(admin.obliterate(scene.queue)), "EMQSTATE not paused")
+    scene.expect_refused(scene.next_call(admin.obliterate(scene.queue)), "EMQSTATE not paused")
     scene.run(admin.pause_queue(scene.queue))
-    scene.expect_refused(next(admin.obliterate(scene.queue)), "EMQSTATE active jobs present")
+    scene.expect_refused(scene.next_call(admin.obliterate(scene.queue)), "EMQSTATE active jobs present")
     scene.run(admin.obliterate(scene.queue, force=True))
     scene.expect("the keys left", scene.existing_keys(), [])
 
@@ -71,7 +71,7 @@ def _obliterate(scene: ScenarioQueue) -> None:
 def _obliterate_bounded(scene: ScenarioQueue) -> None:
     scene.jobs(25)
     scene.run(admin.pause_queue(scene.queue))
-    step = next(admin.obliterate(scene.queue, budget=10))
+    step = scene.next_call(admin.obliterate(scene.queue, budget=10))
     scene.expect("the answer", scene.run(step), 1)
     scene.expect_between("left after one call of 10", scene.raw("ZCARD", scene.keys.pending), 15, 24)
     scene.expect("still paused", scene.raw("HEXISTS", scene.keys.meta, "paused"), 1)

@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 
 from echomq.app.inspect.jobs import JobInfo, described, info_of_details
 from echomq.app.inspect.search import Search, places_of
-from echomq.app.inspect.steps import Steps, together
 from echomq.app.truncate import cut
 from echomq.dashboard import charts, edit_and_resend, page_parts, shared_reads
 from echomq.dashboard.arguments import arguments, masked, result
@@ -16,6 +15,7 @@ from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import counted, dot, duration, link, moment, section
 from echomq.protocol.call import Plan
+from echomq.protocol.composition import together
 from echomq.protocol.limits import MAX_LOG_LINE, MAX_TEXT, cut_to, listed
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_details import LONG, JobDetails, details
@@ -195,7 +195,7 @@ def _child_count(seen: JobDetails) -> int:
     return max(seen.outstanding or 0, seen.failed.total) + seen.processed.total + seen.ignored.total
 
 
-def _family(queue: str, parent_id: str) -> Steps[_Family]:
+def _family(queue: str, parent_id: str) -> Plan[_Family]:
     """A parent records only the children that have ended; the others are searched for in its queue."""
     parent, seen = yield from _read(queue, parent_id)
     kinds = (

@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 
 from echomq.app.inspect.jobs import JobInfo, described
 from echomq.app.inspect.search import Found, Search
-from echomq.app.inspect.steps import Steps
 from echomq.app.truncate import cut
 from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.arguments import arguments
@@ -15,6 +14,7 @@ from echomq.dashboard.job_filter import FIELDS, job_filter
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import below, counted, field, link, short
+from echomq.protocol.call import Plan
 from echomq.protocol.limits import listed
 from echomq.protocol.views.job_details import Field
 from echomq.protocol.views.queue_view import LONG
@@ -64,7 +64,7 @@ def page(visit: Visit) -> Page:
     return Page("Jobs", body + html('<form id="jobs" class="pickable" method="post">{}{}</form>', listing, bar))
 
 
-def _read(search: Search) -> Steps[_Listing]:
+def _read(search: Search) -> Plan[_Listing]:
     found: Sequence[Found] = yield from search.take(page_parts.ROWS, shared_reads.SCAN)
     payloads = (Field(each.job.payload_bytes, each.job.payload[:LONG]) for each in found)
     return _Listing(list(zip((yield from described(found)), payloads, strict=True)), search.next, search.looked_at)

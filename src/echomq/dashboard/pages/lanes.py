@@ -7,7 +7,6 @@ from typing import Final
 
 from echomq.app.inspect.jobs import JobInfo
 from echomq.app.inspect.lanes import LaneInfo, group_of, lane_info, lanes, longest_first
-from echomq.app.inspect.steps import Steps, of_readable
 from echomq.app.queue_overview import MANY_LANES
 from echomq.dashboard import charts, page_parts, shared_reads
 from echomq.dashboard.arguments import job_with_arguments
@@ -16,6 +15,7 @@ from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import counted, number, short
 from echomq.protocol import discovery
 from echomq.protocol.call import Call, Plan
+from echomq.protocol.composition import of_readable
 from echomq.protocol.keys import keys
 from echomq.protocol.views import lane_view
 
@@ -86,7 +86,7 @@ def _some(queue: str, wanted: str) -> Plan[list[LaneInfo]]:
     return [lane_info(queue, each, now_ms) for each in longest_first(found)]
 
 
-def _read(queues: Sequence[str], large: frozenset[str], wanted: str) -> Steps[tuple[list[LaneInfo], int]]:
+def _read(queues: Sequence[str], large: frozenset[str], wanted: str) -> Plan[tuple[list[LaneInfo], int]]:
     found = yield from of_readable([_some(queue, wanted) if queue in large else lanes(queue) for queue in queues])
     return sorted(found, key=lambda each: (-each.depth, -each.active)), sum(each.active for each in found)
 

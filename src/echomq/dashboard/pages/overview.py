@@ -9,7 +9,6 @@ from echomq.app.inspect.health import QueueProblem
 from echomq.app.inspect.history import JobHistory, history, ring_of
 from echomq.app.inspect.queues import QueueInfo
 from echomq.app.inspect.server_memory import any_is_full
-from echomq.app.inspect.steps import Steps
 from echomq.app.inspect.values import MS
 from echomq.app.inspect.why import WORKERS_STUCK
 from echomq.app.truncate import cut
@@ -19,6 +18,7 @@ from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import below, counted, empty, link, number, section, short, table
 from echomq.dashboard.pages import failures, schedules
+from echomq.protocol.call import Plan
 
 _FEW: Final = 5
 _NOTES: Final = 3
@@ -153,7 +153,7 @@ def _running(visit: Visit, most: int) -> Html:
     return table("Active jobs", columns, rows, "stack") if rows else empty("No job is running.")
 
 
-def _hours(queues: Sequence[str]) -> Steps[dict[str, _Hour]]:
+def _hours(queues: Sequence[str]) -> Plan[dict[str, _Hour]]:
     by_queue: dict[str, list[JobHistory]] = {}
     for each in (yield from history(queues, (), ring_of("period", "hour"))):
         by_queue.setdefault(each.queue, []).append(each)

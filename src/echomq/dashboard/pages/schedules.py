@@ -6,13 +6,14 @@ from collections.abc import Sequence
 from datetime import timedelta
 from typing import Final
 
-from echomq.app.inspect.steps import Steps, one, or_refusal, together
 from echomq.app.payload.encoding import name_in
 from echomq.app.schedules.schedule_handle import ListedSchedule, ScheduleInfo, by_next_run, info_of_view
 from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import below, counted, dot, duration, link, short
+from echomq.protocol.call import Plan
+from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.replies import State
 from echomq.protocol.schedule_records import ScheduleKind
 from echomq.protocol.verbs import metrics
@@ -89,7 +90,7 @@ def _with_records(visit: Visit, schedules: Sequence[ListedSchedule]) -> list[Lis
     """Read the records that a brief listing has left out."""
     names = tuple((each.queue, each.view.name, each.kind is ScheduleKind.CRON) for each in schedules)
 
-    def read() -> Steps[list[ListedSchedule]]:
+    def read() -> Plan[list[ListedSchedule]]:
         pages = yield from together(one(one_schedule(queue, name, cron=cron)) for queue, name, cron in names)
         return [
             each._replace(view=page.recurrences[0], now_ms=page.now_ms) if page.recurrences else each
@@ -106,7 +107,7 @@ def _parsed(schedules: Sequence[ListedSchedule]) -> list[ScheduleInfo]:
 def _dead_runs(visit: Visit, schedules: Sequence[ScheduleInfo]) -> set[str]:
     runs = tuple((each.queue, each.last_id) for each in schedules if each.last_id)
 
-    def read() -> Steps[set[str]]:
+    def read() -> Plan[set[str]]:
         states = yield from together(or_refusal(one(metrics.state(*run))) for run in runs)
         return {job_id for (_, job_id), state in zip(runs, states, strict=True) if state is State.DEAD}
 

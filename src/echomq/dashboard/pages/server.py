@@ -7,13 +7,13 @@ from datetime import timedelta
 from typing import TypeAlias
 
 from echomq.app.inspect.server_memory import says_full
-from echomq.app.inspect.steps import Steps, one, or_refusal, together
 from echomq.dashboard import charts, page_parts
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.pages import server_timing
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import primaries_by_address
+from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
 from echomq.wire.server_warnings import QUESTIONS, WITHOUT_CONFIG, parse_info, risks_of_loss
 
@@ -55,7 +55,7 @@ def _advice(setting: str, config: dict[Reply, Reply] | None) -> Html:
     return html("<code>CONFIG SET {}</code>", setting)
 
 
-def _read() -> Steps[dict[str, _Reading]]:
+def _read() -> Plan[dict[str, _Reading]]:
     homes = yield from primaries_by_address()
     return dict(zip(homes, (yield from together(map(_read_primary, homes.values()))), strict=True))
 

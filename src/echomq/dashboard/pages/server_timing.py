@@ -8,13 +8,13 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from echomq.app.inspect.steps import one, or_refusal
 from echomq.app.inspect.values import instant
 from echomq.dashboard import page_parts
 from echomq.dashboard.markup import html
 from echomq.dashboard.page_context import Visit
 from echomq.protocol import discovery
 from echomq.protocol.call import Call, Plan, Reply
+from echomq.protocol.composition import one, or_refusal
 from echomq.protocol.errors import ServerError
 from echomq.protocol.replies import as_int, as_list
 from echomq.protocol.views.queue_view import text_of

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Generator, Iterable
+from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Literal, TypeVar, Unpack
 
@@ -132,7 +133,7 @@ class AsyncConnector:
         """
         if isinstance(work, Call):
             return await self.submit(work, timeout=timeout)
-        return await run_plan(work, lambda call: self.submit(call, timeout=timeout))
+        return await run_plan(work, partial(self.submit, timeout=timeout), partial(self.run_many, timeout=timeout))
 
     async def run_many(
         self,

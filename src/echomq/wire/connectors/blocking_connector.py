@@ -160,7 +160,7 @@ class Connector:
         self._renew_node_lease()
         if isinstance(work, Call):
             return self._run_one(work, timeout)
-        return run_plan_blocking(work, lambda call: self._run_one(call, timeout))
+        return run_plan_blocking(work, partial(self._run_one, timeout=timeout), partial(self.run_many, timeout=timeout))
 
     def admit(self, queue: str, job_id: str, payload: bytes) -> Admission:
         """Fast path for `run(jobs.enqueue(...))`, for a freshly made id and payload.

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from echomq.app.client.sender_events import CallObserver
+from echomq.app.client.sender_events import observed
 from echomq.app.payload.placeholders import read_child_results
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import StateError
@@ -138,10 +138,13 @@ def test_large_payloads_travel_apart_and_arrive_unchanged(scene: Scene) -> None:
 
 
 def test_each_node_is_announced_once(scene: Scene) -> None:
-    observer = CallObserver(events=True)
-    plan: Any = observer.wrap(flows.add(wide(scene)))
-    scene.finish(plan)
-    assert len(observer.announce()) == 121
+    plan: Any = observed(flows.add(wide(scene)), events=True)
+    trip = next(plan)
+    while not isinstance(trip, list):
+        trip = plan.send(scene.run(trip))
+    assert len(trip) == 121
+    with pytest.raises(StopIteration):
+        plan.send([None] * 121)
 
 
 def test_results_are_read_in_pages(scene: Scene) -> None:

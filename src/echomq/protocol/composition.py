@@ -1,0 +1,61 @@
+"""Builds plans out of calls and other plans."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import islice
+from typing import Any, Final, TypeVar
+
+from echomq.protocol.call import Call, Plan, RoundTrip
+from echomq.protocol.errors import EchoMQError, ServerError
+
+T = TypeVar("T")
+
+_PER_TRIP: Final = 100
+
+
+def one(call: Call[T]) -> Plan[T]:
+    """Make a plan of one call."""
+    result: T = yield call
+    return result
+
+
+def together(plans: Iterable[Plan[T]]) -> Plan[list[T]]:
+    """Run plans side by side, so that they share their round trips. Return their results in order."""
+    results: dict[int, T] = {}
+    rest = enumerate(plans)
+    while running := dict(islice(rest, _PER_TRIP)):
+        answers: dict[int, Any] = dict.fromkeys(running)
+        while answers:
+            trips: dict[int, RoundTrip] = {}
+            for at, answer in answers.items():
+                try:
+                    trips[at] = (
+                        running[at].throw(answer) if isinstance(answer, EchoMQError) else running[at].send(answer)
+                    )
+                except StopIteration as stop:
+                    results[at] = stop.value
+            calls = [call for trip in trips.values() for call in (trip if isinstance(trip, list) else [trip])]
+            replies = iter((yield calls) if calls else ())
+            answers = {
+                at: list(islice(replies, len(trip))) if isinstance(trip, list) else next(replies)
+                for at, trip in trips.items()
+            }
+    return [results[at] for at in range(len(results))]
+
+
+def or_refusal(plan: Plan[T]) -> Plan[T | ServerError]:
+    """Return the server's refusal instead of raising it, so that one unreadable queue does not hide the others."""
+    try:
+        return (yield from plan)
+    except ServerError as error:
+        return error
+
+
+def of_readable(plans: Sequence[Plan[list[T]]]) -> Plan[list[T]]:
+    """Join the lists of several queues, leaving out those that cannot be read. If none can, raise the refusal."""
+    answers = yield from together(map(or_refusal, plans))
+    refusals = [answer for answer in answers if isinstance(answer, ServerError)]
+    if refusals and len(refusals) == len(answers):
+        raise refusals[0]
+    return [each for answer in answers if not isinstance(answer, ServerError) for each in answer]
