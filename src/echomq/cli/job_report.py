@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from echomq.app.inspect.overview import envelope_of
 from echomq.app.payload.encoding import Envelope
-from echomq.app.queue_overview import envelope_of
 from echomq.cli import output
 from echomq.cli.job_rows import age_ms, info_json, payload_json, payload_text, relative_time
 from echomq.identity.text import counted, first_line, printable

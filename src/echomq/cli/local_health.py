@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from echomq.app.inspect.values import MS
 from echomq.app.inspect.workers import WorkerInfo, process_exists, workers
 from echomq.cli import queue_rows
+from echomq.identity.times import MS
 from echomq.wire import Connector
 
 SECOND_LOOK_S: Final = 2.0

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Final
 
 from echomq.app.inspect import queues as reading
 from echomq.app.inspect import values
+from echomq.app.inspect.overview import HeldBack, HoldReason, QueueOverview, job_name
 from echomq.app.inspect.queues import QueueInfo, next_run_ms
-from echomq.app.queue_overview import HeldBack, HoldReason, QueueOverview, job_name
-from echomq.cli.formatting import first_line, format_duration, local_and_utc
-from echomq.cli.shared import counted
+from echomq.identity.text import counted, first_line
+from echomq.identity.times import format_duration, local_and_utc
 from echomq.protocol.composition import together
 from echomq.protocol.views import queue_view
 

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 import typer
 
 from echomq.identity.errors import InvalidInputError
-from echomq.identity.text import counted as counted
 from echomq.identity.times import MAX_MS, parse_duration
 from echomq.identity.url_passwords import without_passwords
 from echomq.protocol.errors import EchoMQError
@@ -229,7 +228,7 @@ def find_lane(conn: Connector, queue: str, lane: str, *, new: bool = False) -> L
     """Look up a lane by name or id. Unless `new` is set, it must exist, or may have until its last job ended."""
     from echomq.app.did_you_mean import nearest
     from echomq.app.inspect.lanes import group_of
-    from echomq.app.queue_overview import lanes_of
+    from echomq.app.inspect.overview import lanes_of
     from echomq.cli import output
     from echomq.protocol.views import lane_view, queue_view
 

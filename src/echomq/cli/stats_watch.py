@@ -13,7 +13,7 @@ from echomq.cli.queue_names import all_queues
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from echomq.app.queue_overview import QueueOverview
+    from echomq.app.inspect.overview import QueueOverview
     from echomq.wire import Connector
 
 __all__ = ["Watch"]

@@ -11,13 +11,13 @@ from echomq.app.inspect import actions
 from echomq.app.inspect.actions import Action, FoundJob
 from echomq.app.inspect.lanes import group_of
 from echomq.app.inspect.queue_names import all_queues
-from echomq.app.truncate import cut
 from echomq.dashboard import edit_and_resend
 from echomq.dashboard.job_filter import FIELDS, job_filter
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
-from echomq.dashboard.page_parts import counted, first_line, link, short
+from echomq.dashboard.page_parts import link, short
 from echomq.dashboard.routes import PAGES
+from echomq.identity.text import counted, cut, first_line
 from echomq.protocol import discovery
 from echomq.protocol.composition import one, together
 from echomq.protocol.errors import EchoMQError, InvalidInputError

@@ -10,8 +10,8 @@ import msgspec
 from echomq.app.client.send_options import SendOptions
 from echomq.app.errors import EnvelopeError
 from echomq.app.inspect.jobs import info_of_details
+from echomq.app.inspect.overview import envelope_of
 from echomq.app.payload.encoding import Envelope, write_envelope
-from echomq.app.queue_overview import envelope_of
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
 from echomq.protocol.errors import InvalidInputError

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from echomq.app.inspect.lanes import group_of
+from echomq.app.inspect.overview import job_name
 from echomq.app.inspect.search import Query, places_of
-from echomq.app.queue_overview import job_name
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import digest
 from echomq.identity.text import first_line

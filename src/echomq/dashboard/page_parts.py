@@ -11,9 +11,7 @@ from urllib.parse import urlencode
 from echomq.app.inspect.jobs import JobInfo
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Visit
-from echomq.identity.text import counted as counted
 from echomq.identity.text import cut
-from echomq.identity.text import first_line as first_line
 from echomq.identity.times import MS, format_duration
 
 T = TypeVar("T")

@@ -9,8 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from echomq.identity.text import MAX_CHARS
-from echomq.identity.text import cut_to as cut_to
+from echomq.identity.text import MAX_CHARS, cut_to
 from echomq.protocol.errors import InvalidInputError
 
 MAX_NAME: Final = 4_096

@@ -14,7 +14,6 @@ from functools import lru_cache, partial
 from itertools import pairwise
 from typing import Final, TypeAlias
 
-from echomq.identity.times import utc_datetime as utc_datetime
 from echomq.scheduling.cron_matching import CronLine, cron_line
 from echomq.scheduling.cron_syntax import parse_cron
 from echomq.scheduling.recurrence_rule import RecurrenceRule, is_rule, recurrence_rule

@@ -6,9 +6,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
+from echomq.app.inspect.overview import job_name
 from echomq.app.inspect.search import SCAN, Found, Query, Search
-from echomq.app.inspect.values import instant
-from echomq.app.queue_overview import job_name
+from echomq.identity.text import first_line
+from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
@@ -60,7 +61,7 @@ def failures(queues: Sequence[str], since_ms: int, scan: int = SCAN) -> Plan[tup
             unfinished.append(queue)
         groups: dict[tuple[str | None, str], list[JobView]] = {}
         for job in jobs.values():
-            line = (job.last_error or "").strip().partition("\n")[0].strip()
+            line = first_line(job.last_error)
             groups.setdefault((job_name(job), line), []).append(job)
         alive = [job.id for job in jobs.values() if job.state is not State.DEAD]
         times = yield from together(or_refusal(one(job_runs.failure_times(queue, each))) for each in alive)

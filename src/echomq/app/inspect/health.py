@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final
 
-from echomq.app.queue_overview import QueueOverview
+from echomq.app.inspect.overview import QueueOverview
 
 LATE_MS: Final = 60_000
 """How long a scheduled job or a schedule may be overdue."""

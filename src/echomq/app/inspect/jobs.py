@@ -9,13 +9,13 @@ from datetime import datetime
 from typing import Any, Final
 
 from echomq.app.errors import ResultError
+from echomq.app.inspect.overview import envelope_of, job_name
 from echomq.app.inspect.search import Found, Query, Search
 from echomq.app.inspect.server_memory import is_full
-from echomq.app.inspect.values import instant
 from echomq.app.inspect.why import why_job
 from echomq.app.inspect.workers import WorkerInfo, workers_of
 from echomq.app.payload.encoding import Envelope
-from echomq.app.queue_overview import envelope_of, job_name
+from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
 from echomq.protocol.errors import ServerError

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import timedelta
 
+from echomq.app.inspect.overview import lanes_of
 from echomq.app.inspect.why import why_lane
-from echomq.app.queue_overview import lanes_of
 from echomq.identity.id_format import check
 from echomq.identity.times import span
 from echomq.protocol import discovery

@@ -7,13 +7,12 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import Final
 
-from echomq.app.durations import format_duration
 from echomq.app.inspect.health import QueueProblem, problems
+from echomq.app.inspect.overview import MANY_LANES, QueueOverview, job_name, overview
 from echomq.app.inspect.server_memory import is_full, on_full_servers
-from echomq.app.inspect.values import MS, instant, span
 from echomq.app.inspect.why import unknown_names, why_queue
 from echomq.app.inspect.workers import WorkerInfo, workers_of
-from echomq.app.queue_overview import MANY_LANES, QueueOverview, job_name, overview
+from echomq.identity.times import MS, format_duration, instant, span
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError

@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 
 from echomq.app.did_you_mean import nearest
-from echomq.app.queue_overview import job_name
+from echomq.app.inspect.overview import job_name
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import InvalidInputError, ServerError

@@ -8,9 +8,7 @@ from datetime import datetime, timedelta
 from enum import Enum
 from typing import Any, cast
 
-from echomq.identity.times import EPOCH, MS, instant, span
-
-__all__ = ["MS", "as_json", "instant", "span"]
+from echomq.identity.times import EPOCH, MS
 
 
 def as_json(info: Any, without: Collection[str] = ()) -> dict[str, object]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from echomq.app.inspect.overview import HeldBack, HoldReason, QueueOverview, job_name
 from echomq.app.inspect.workers import WorkerInfo
-from echomq.app.queue_overview import HeldBack, HoldReason, QueueOverview, job_name
 from echomq.identity.text import cut
 from echomq.identity.times import format_duration, instant
 from echomq.protocol.replies import State

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import cast
 
-from echomq.app.inspect.values import MS, instant, span
+from echomq.identity.times import MS, instant, span
 from echomq.protocol import discovery
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import of_readable

@@ -20,7 +20,6 @@ from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.side_threads import ExecutorThreads
 from echomq.app.execution.unknown_jobs import UnknownJobs
 from echomq.app.inspect.jobs import JobInfo, with_result
-from echomq.app.inspect.values import instant
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.encoding import decode
@@ -31,6 +30,7 @@ from echomq.app.testing.mode import Trial
 from echomq.app.testing.sent_options import by_name
 from echomq.identity.id_format import unix_ms
 from echomq.identity.minter import mint, wall_clock_ms
+from echomq.identity.times import instant, utc_datetime
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.composition import one
 from echomq.protocol.replies import Admission, Claimed, State
@@ -369,8 +369,6 @@ def _present(*callbacks: Callback | None) -> list[Callback]:
 
 
 def _record(mq: App, job: _EagerJob, options: SendOptions) -> Enqueued:
-    from echomq.scheduling.next_run import utc_datetime
-
     name, args, kwargs, meta = read_payload(mq, job.payload)
     timed = options.when.at_ms is not None or options.when.delay_ms is not None
     run_at = utc_datetime(options.when.expected_ms(wall_clock_ms())) if timed else None

@@ -17,7 +17,6 @@ from echomq.cli.shared import (
     chosen_action,
     confirm,
     connected,
-    counted,
     integer,
     known_queue,
     known_queues,
@@ -25,6 +24,8 @@ from echomq.cli.shared import (
     require_yes,
 )
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.text import counted
+from echomq.identity.times import format_duration, parse_duration, utc_text
 
 if TYPE_CHECKING:
     from echomq.app.inspect.jobs import JobInfo
@@ -78,7 +79,6 @@ def dead(
     """
     from echomq.app.inspect import actions
     from echomq.app.inspect.search import Query
-    from echomq.cli.formatting import parse_duration
 
     action = chosen_action({"--retry": retry, "--purge": purge})
     if action and queue is None:
@@ -111,8 +111,6 @@ def dead(
 
 
 def _in_words(query: Query) -> str:
-    from echomq.cli.formatting import format_duration
-
     text = f" named {query.names[0]!r}" if query.names else ""
     text += f" with {query.error!r} in the error" if query.error is not None else ""
     return text + (f" that died over {format_duration(query.dead_for_ms)} ago" if query.dead_for_ms is not None else "")
@@ -148,8 +146,7 @@ def _list(conn: Connector, queue: str | None, query: Query, limit: int, *, paylo
 
 def _row(found: Found, info: JobInfo, headings: list[str]) -> list[str]:
     from echomq.cli import job_rows
-    from echomq.cli.formatting import utc_time
 
     cells = dict(zip((*job_rows.HEADINGS, "payload"), job_rows.row(found, info, payload=True), strict=True))
-    cells["queue"], cells["died"] = found.queue, utc_time(found.job.died_ms)
+    cells["queue"], cells["died"] = found.queue, utc_text(found.job.died_ms)
     return [cells[heading] for heading in headings]

@@ -6,7 +6,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from echomq.cli.shared import AnyQueue, Fence, Json, Url, WireText, connected, counted, integer, known_queues
+from echomq.cli.shared import AnyQueue, Fence, Json, Url, WireText, connected, integer, known_queues
+from echomq.identity.text import counted
+from echomq.identity.times import format_duration, parse_duration, utc_text
 
 if TYPE_CHECKING:
     from echomq.app.inspect.failures import FailureInfo
@@ -45,7 +47,6 @@ def failures(
     from echomq.app.inspect import failures as reading
     from echomq.app.inspect import values
     from echomq.cli import output
-    from echomq.cli.formatting import format_duration, parse_duration
 
     since_ms = parse_duration("--since", since)
     with connected(url, fence, wire) as conn:
@@ -70,8 +71,7 @@ def failures(
 
 def _row(each: FailureInfo) -> list[str]:
     from echomq.app.times import instant_ms
-    from echomq.cli.formatting import utc_time
 
-    died = utc_time(None if each.last_death is None else instant_ms("last_death", each.last_death))
+    died = utc_text(None if each.last_death is None else instant_ms("last_death", each.last_death))
     counts = [f"{n:,}{'+' if each.at_least else ''}" for n in (each.dead, each.retrying)]
     return [each.queue, each.name or "-", *counts, died, each.example, each.error or "-"]

@@ -8,11 +8,13 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from echomq.cli.shared import Fence, Json, Url, WireText, connected, counted, known_queues, queue_name, seconds
+from echomq.cli.shared import Fence, Json, Url, WireText, connected, known_queues, queue_name, seconds
+from echomq.identity.text import counted
+from echomq.identity.times import format_duration
 
 if TYPE_CHECKING:
     from echomq.app.inspect.health import QueueProblem
-    from echomq.app.queue_overview import QueueOverview
+    from echomq.app.inspect.overview import QueueOverview
     from echomq.cli.local_health import LocalWorker
 
 HEALTHY: Final = 0
@@ -172,7 +174,6 @@ def _verdict(each: QueueOverview, late_ms: int) -> Verdict:
 def _how_served(each: QueueOverview, problem: QueueProblem | None) -> str:
     from echomq.app.inspect.health import QueueProblem
     from echomq.app.inspect.why import WORKERS_STUCK
-    from echomq.cli.formatting import format_duration
     from echomq.cli.queue_rows import blocked_notes, lapsed_note
 
     seen = each.seen

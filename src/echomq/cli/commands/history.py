@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from echomq.cli.shared import AnyQueue, Fence, Json, Url, WireText, connected, known_queues
+from echomq.identity.times import format_duration
 
 if TYPE_CHECKING:
     from echomq.app.inspect.history import HistoryPoint
@@ -66,8 +67,6 @@ def history(
 
 
 def _numbers(point: HistoryPoint) -> list[str]:
-    from echomq.cli.formatting import format_duration
-
     times = (point.mean_wait, point.max_wait, point.mean_run, point.max_run)
     return [
         *(f"{count:,}" for count in (point.completed, point.failed, point.dead)),

@@ -15,7 +15,6 @@ from echomq.cli.shared import (
     WireText,
     chosen_action,
     connected,
-    counted,
     integer,
     known_queue,
     known_queues,
@@ -23,6 +22,7 @@ from echomq.cli.shared import (
     report,
 )
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.text import counted
 from echomq.protocol.limits import listed
 
 if TYPE_CHECKING:

@@ -18,7 +18,6 @@ from echomq.cli.shared import (
     chosen_action,
     confirm,
     connected,
-    counted,
     find_lane,
     integer,
     known_queues,
@@ -26,13 +25,14 @@ from echomq.cli.shared import (
     require_yes,
 )
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.text import counted
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from echomq.app.inspect.actions import Action, FoundJob
+    from echomq.app.inspect.overview import QueueOverview
     from echomq.app.inspect.search import Found, Search
-    from echomq.app.queue_overview import QueueOverview
     from echomq.wire import Connector
 
 _WORDS: Final = {

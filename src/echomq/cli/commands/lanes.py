@@ -85,7 +85,7 @@ def lanes(
       echomq lanes mail acme --weight 3 --new
       echomq lanes mail LAN0KHTOWnGLuC --drain
     """
-    from echomq.app.queue_overview import lanes_of
+    from echomq.app.inspect.overview import lanes_of
     from echomq.protocol import discovery
 
     action = chosen_action(

@@ -27,7 +27,7 @@ from echomq.identity.text import counted
 from echomq.identity.times import parse_duration, parse_rate
 
 if TYPE_CHECKING:
-    from echomq.app.queue_overview import QueueOverview
+    from echomq.app.inspect.overview import QueueOverview
     from echomq.wire import Connector
 
 _PAGE: Final = 100
@@ -144,7 +144,7 @@ def obliterate(
       echomq pause mail && echomq obliterate mail
       echomq obliterate mail --force --yes
     """
-    from echomq.app.queue_overview import overview
+    from echomq.app.inspect.overview import overview
     from echomq.protocol.errors import StateError
     from echomq.protocol.verbs import admin
 
@@ -209,7 +209,7 @@ def set_(
       echomq set mail --keep-dead 10000 --keep-dead-for 7d
       echomq set mail --rate none
     """
-    from echomq.app.queue_overview import overview
+    from echomq.app.inspect.overview import overview
     from echomq.cli import output, queue_rows
     from echomq.protocol.verbs import admin
 

@@ -6,7 +6,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from echomq.cli.shared import AnyQueue, Fence, Json, Url, WireText, connected, counted, known_queues
+from echomq.cli.shared import AnyQueue, Fence, Json, Url, WireText, connected, known_queues
+from echomq.identity.text import counted, first_line
+from echomq.identity.times import format_duration
 
 if TYPE_CHECKING:
     from echomq.app.inspect.jobs import JobInfo
@@ -56,7 +58,6 @@ def running(
 
 def _row(job: JobInfo, now_ms: int) -> list[str]:
     from echomq.app.times import instant_ms
-    from echomq.cli.formatting import first_line, format_duration
 
     ran_ms = None if job.started is None else max(0, now_ms - instant_ms("started", job.started))
     arguments = [*map(repr, job.args or ()), *(f"{name}={value!r}" for name, value in (job.kwargs or {}).items())]

@@ -6,7 +6,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from echomq.cli.shared import Fence, Json, Url, WireText, connected, counted, known_queues, queue_name
+from echomq.cli.shared import Fence, Json, Url, WireText, connected, known_queues, queue_name
+from echomq.identity.text import counted
+from echomq.identity.times import MS, format_duration
 
 if TYPE_CHECKING:
     from echomq.app.inspect.workers import WorkerInfo
@@ -56,8 +58,6 @@ def workers(
 
 
 def _row(worker: WorkerInfo) -> list[str]:
-    from echomq.app.inspect.values import MS
-    from echomq.cli.formatting import format_duration
 
     of = "" if worker.concurrency is None else f" of {worker.concurrency:,}"
     return [

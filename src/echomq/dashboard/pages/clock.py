@@ -6,9 +6,9 @@ import json
 from dataclasses import asdict, dataclass
 from typing import Final
 
+from echomq.app.inspect.overview import envelope_of, job_name
 from echomq.app.inspect.timeline import ComingRun, Timeline, timeline
 from echomq.app.payload.encoding import Envelope
-from echomq.app.queue_overview import envelope_of, job_name
 from echomq.dashboard import shared_reads
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit

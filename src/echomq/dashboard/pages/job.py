@@ -7,16 +7,16 @@ from typing import Final, NamedTuple
 
 from echomq.app.inspect.jobs import JobInfo, described, info_of_details
 from echomq.app.inspect.search import Search, places_of
-from echomq.app.truncate import cut
 from echomq.dashboard import charts, edit_and_resend, page_parts, shared_reads
 from echomq.dashboard.arguments import arguments, masked, result
 from echomq.dashboard.job_filter import JobFilter
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
-from echomq.dashboard.page_parts import counted, dot, duration, link, moment, section
+from echomq.dashboard.page_parts import dot, duration, link, moment, section
+from echomq.identity.text import counted, cut, cut_to, first_line
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
-from echomq.protocol.limits import MAX_LOG_LINE, MAX_TEXT, cut_to, listed
+from echomq.protocol.limits import MAX_LOG_LINE, MAX_TEXT, listed
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_details import LONG, JobDetails, details
 
@@ -72,7 +72,7 @@ def _read(queue: str, job_id: str, *, whole: bool = False) -> Plan[tuple[JobInfo
 def _verdict(visit: Visit, job: JobInfo) -> Html:
     if job.state is State.DEAD:
         tried, when = counted(job.attempts or 0, "attempt"), page_parts.relative(visit, job.finished)
-        return html('<span class="soft">{} after {}:</span> {}', when, tried, cut(page_parts.first_line(job.error)))
+        return html('<span class="soft">{} after {}:</span> {}', when, tried, cut(first_line(job.error)))
     if job.why:
         return html('<span class="soft">·</span> {}', page_parts.sentence(cut(job.why, 600)))
     when = page_parts.relative(visit, job.finished or job.started)

@@ -7,13 +7,13 @@ from typing import Final, NamedTuple
 
 from echomq.app.inspect.jobs import JobInfo, described
 from echomq.app.inspect.search import Found, Search
-from echomq.app.truncate import cut
 from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.arguments import arguments
 from echomq.dashboard.job_filter import FIELDS, job_filter
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
-from echomq.dashboard.page_parts import below, counted, field, link, short
+from echomq.dashboard.page_parts import below, field, link, short
+from echomq.identity.text import counted, cut, first_line
 from echomq.protocol.call import Plan
 from echomq.protocol.limits import listed
 from echomq.protocol.views.job_details import Field
@@ -84,7 +84,7 @@ def _tabs(visit: Visit) -> Html:
 
 
 def _row(visit: Visit, job: JobInfo, payload: Field) -> list[object]:
-    reasons = below(page_parts.first_line(job.error)) + below(
+    reasons = below(first_line(job.error)) + below(
         job.why or (job.worker and not job.error and f"on {job.worker}") or None
     )
     return [

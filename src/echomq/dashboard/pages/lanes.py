@@ -7,12 +7,13 @@ from typing import Final
 
 from echomq.app.inspect.jobs import JobInfo
 from echomq.app.inspect.lanes import LaneInfo, group_of, lane_info, lanes, longest_first
-from echomq.app.queue_overview import MANY_LANES
+from echomq.app.inspect.overview import MANY_LANES
 from echomq.dashboard import charts, page_parts, shared_reads
 from echomq.dashboard.arguments import job_with_arguments
 from echomq.dashboard.markup import html, join
 from echomq.dashboard.page_context import Page, Visit
-from echomq.dashboard.page_parts import counted, number, short
+from echomq.dashboard.page_parts import number, short
+from echomq.identity.text import counted
 from echomq.protocol import discovery
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.composition import of_readable

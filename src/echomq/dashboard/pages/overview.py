@@ -9,15 +9,15 @@ from echomq.app.inspect.health import QueueProblem
 from echomq.app.inspect.history import JobHistory, history, ring_of
 from echomq.app.inspect.queues import QueueInfo
 from echomq.app.inspect.server_memory import any_is_full
-from echomq.app.inspect.values import MS
 from echomq.app.inspect.why import WORKERS_STUCK
-from echomq.app.truncate import cut
 from echomq.dashboard import charts, page_parts, shared_reads
 from echomq.dashboard.arguments import job_with_arguments
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
-from echomq.dashboard.page_parts import below, counted, empty, link, number, section, short, table
+from echomq.dashboard.page_parts import below, empty, link, number, section, short, table
 from echomq.dashboard.pages import failures, schedules
+from echomq.identity.text import counted, cut
+from echomq.identity.times import MS
 from echomq.protocol.call import Plan
 
 _FEW: Final = 5

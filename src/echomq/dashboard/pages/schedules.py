@@ -11,7 +11,8 @@ from echomq.app.schedules.schedule_handle import ListedSchedule, ScheduleInfo, b
 from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Page, Visit
-from echomq.dashboard.page_parts import below, counted, dot, duration, link, short
+from echomq.dashboard.page_parts import below, dot, duration, link, short
+from echomq.identity.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.replies import State

@@ -8,10 +8,10 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from echomq.app.inspect.values import instant
 from echomq.dashboard import page_parts
 from echomq.dashboard.markup import html
 from echomq.dashboard.page_context import Visit
+from echomq.identity.times import instant
 from echomq.protocol import discovery
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.composition import one, or_refusal

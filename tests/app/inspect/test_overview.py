@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from echomq.app.queue_overview import overview
+from echomq.app.inspect.overview import overview
 from echomq.identity.minter import Minter, wall_clock_ms
 from echomq.protocol.verbs import admin, admission, jobs, lanes
 from echomq.wire import Connector, connect

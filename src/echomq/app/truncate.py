@@ -1,5 +1,0 @@
-"""Now in `identity/text.py`."""
-
-from echomq.identity.text import cut
-
-__all__ = ["cut"]
