@@ -145,7 +145,7 @@ class AdminModel(FlowModel):
         if job_id not in self.dead:
             return "EMQSTATE not dead"
         books, child = self.books.get(job_id), row.deleted_child
-        if books and books.left and child and child not in self.rows and not books.counted(child):
+        if books and books.left and child and child not in self.rows:
             return f"EMQSTATE {child} is a deleted child"
         self.dead.discard(job_id)
         if row.parent and row.parent_queue:

@@ -25,7 +25,8 @@ local waits_for = tonumber(redis.call('GET', row_of(id) .. ':dependencies') or n
 -- Older versions name a deleted child only in the error.
 local killer, reason = string.match(row[6] or '', '^child (%w+) failed: (%l+)$')
 local deleted = row[8] or (is_deletion(reason) and killer)
-if waits_for > 0 and deleted and redis.call('EXISTS', row_of(deleted)) == 0 and not counted(row_of(id), deleted) then
+-- The row names only the last such child, so it proves nothing about the others if that one has been counted since.
+if waits_for > 0 and deleted and redis.call('EXISTS', row_of(deleted)) == 0 then
   return redis.error_reply('EMQSTATE ' .. deleted .. ' is a deleted child')
 end
 local key = row[7]

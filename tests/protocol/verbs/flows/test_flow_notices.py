@@ -90,3 +90,21 @@ def test_a_child_whose_own_error_sounds_like_a_deletion_is_waited_for(scene: Sce
     for each in (root, child):
         assert scene.run(admin.reprocess_job(scene.queue, each.id))
     assert list(claimed(scene)) == [child.id]
+
+
+def test_a_late_notice_of_an_earlier_flow_does_not_hide_a_deleted_child(scene: Scene) -> None:
+    other = beside(scene, "other")
+    again, deleted = node(other), node(scene)
+    root = node(scene, again, deleted)
+    add(scene, root)
+    other.run(admin.remove_job(other.queue, again.id))
+    (late,) = outbox(other)
+    scene.finish(deliver_outbox(other.queue))
+    scene.run(admin.remove_job(scene.queue, root.id))
+    add(scene, root)
+    scene.run(admin.remove_job(scene.queue, deleted.id))
+    scene.run(flows.deliver(late))
+    claimed(other)
+    finish(other, again, b"r")
+    scene.finish(deliver_outbox(other.queue))
+    assert isinstance(scene.refusal(admin.reprocess_job(scene.queue, root.id)), StateError)
