@@ -1,12 +1,16 @@
 """Several clients at once: each runs random verbs of the same jobs on a connection of its own and keeps a ledger.
 
 Nobody can foresee a reply here. What must hold is in the ledger: who was admitted, claimed, completed and removed.
+A server does one call at a time, so all that clients can do to each other is in the order of their calls. A seed draws
+that order too, and so repeats a run.
 """
 
 from __future__ import annotations
 
+import threading
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from random import Random
 from typing import Any, TypeVar
@@ -22,12 +26,61 @@ from echomq.protocol.verbs.admission import Dedup
 from echomq.protocol.verbs.flows import Node, OnDeath
 from echomq.protocol.verbs.repeat import Firing
 from support.call_runner import PAST, Runner
+from support.raw import RawClient
 
 T = TypeVar("T")
 
 HOUR = 3_600_000
 GROUPS = ["LAN00000000001", "USR0KHTOWnGLuC"]
 REFUSALS = (StaleTokenError, StateError, LockedError, RateError)
+
+
+class Turns:
+    """Runs functions in threads, one thread at a time; at each `pass_on` a draw says which goes on."""
+
+    def __init__(self, seed: str) -> None:
+        self._random = Random(seed)
+        self._changed = threading.Condition()
+        self._unfinished: list[int] = []
+        self._turn = 0
+
+    def run(self, functions: Sequence[Callable[[], None]]) -> None:
+        self._unfinished, self._turn = list(range(len(functions))), 0
+        with ThreadPoolExecutor(len(functions)) as threads:
+            list(threads.map(self._take_part, range(len(functions)), functions))
+
+    def _take_part(self, me: int, function: Callable[[], None]) -> None:
+        with self._changed:
+            self._changed.wait_for(lambda: self._turn == me)
+            try:
+                function()
+            finally:
+                self._unfinished.remove(me)
+                self._draw()
+
+    def pass_on(self) -> None:
+        me = self._turn
+        # Mostly the same thread goes on, so that another can stand still through several of its verbs.
+        if self._random.random() < 0.2:
+            self._draw()
+            self._changed.wait_for(lambda: self._turn == me)
+
+    def _draw(self) -> None:
+        if self._unfinished:
+            self._turn = self._random.choice(self._unfinished)
+            self._changed.notify_all()
+
+
+class TurnTaker(Runner):
+    """A connection that may let others go first before each call."""
+
+    def __init__(self, client: RawClient, turns: Turns) -> None:
+        super().__init__(client)
+        self._turns = turns
+
+    def reply(self, call: Call[Any]) -> Any:
+        self._turns.pass_on()
+        return super().reply(call)
 
 
 @dataclass
@@ -158,7 +211,8 @@ class RandomClient:
             self.runner.execute("DEL", f"{keys(queue).base}de:{self.random.choice('kl')}")
 
     def fire(self, queue: str) -> None:
-        self.run(repeat.register(queue, "r", every_ms=1, template=b"t", first_run_ms=0))
+        self.run(repeat.register(queue, "r", every_ms=HOUR, template=b"t", first_run_ms=0))
+        self.runner.execute("ZADD", keys(queue).repeat, "XX", PAST, "r")
         for due in self.run(repeat.due(queue, now_ms=self.runner.now_ms())) or ():
             job_id = self.pool.minter.mint()
             fired = self.run(repeat.fire(queue, due.name, score=due.score, job_id=job_id))

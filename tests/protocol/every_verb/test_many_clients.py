@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import os
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 
 import pytest
 
@@ -20,7 +20,7 @@ from echomq.protocol.replies import Completion
 from echomq.protocol.verbs import admin, flows, jobs, lanes
 from echomq.protocol.verbs.audit import audit
 from support.call_runner import PAST, Runner, Scene
-from support.many_clients import GROUPS, HOUR, ExpectedJobs, Pool, RandomClient
+from support.many_clients import GROUPS, HOUR, ExpectedJobs, Pool, RandomClient, Turns, TurnTaker
 from support.servers import Server
 
 CLIENTS = 3
@@ -83,17 +83,15 @@ def test_a_crowd_of_clients_loses_nothing(server: Server, queue: str) -> None:
     steps, verbs = 0, Counter[str]()
     for number in range(ROUNDS):
         with ExitStack() as stack:
-            runners = [Runner(stack.enter_context(server.client())) for _ in range(CLIENTS + 1)]
+            print(f"round {number}")
+            turns, judge = Turns(f"{number}"), Runner(stack.enter_context(server.client()))
+            runners = [TurnTaker(stack.enter_context(server.client()), turns) for _ in range(CLIENTS)]
             names = f"{queue}-{number}", f"{queue}-{number}-other"
             pool, expected_jobs = Pool(names), ExpectedJobs()
-            scenes = [Scene(runners[-1], name) for name in names]
-            seed = os.urandom(4).hex()
-            print(f"round {number}: seed {seed}")
-            random_clients = [RandomClient(runners[n], pool, f"{seed}-{number}-{n}") for n in range(CLIENTS)]
-            threads = stack.enter_context(ThreadPoolExecutor(CLIENTS))
+            scenes = [Scene(judge, name) for name in names]
+            random_clients = [RandomClient(runners[n], pool, f"{number}-{n}") for n in range(CLIENTS)]
             for _ in range(BURSTS):
-                for done in [threads.submit(random_client.work, VERBS) for random_client in random_clients]:
-                    done.result(60)
+                turns.run([partial(random_client.work, VERBS) for random_client in random_clients])
                 total = ExpectedJobs()
                 for random_client in random_clients:
                     total.add(random_client.expected_jobs)
