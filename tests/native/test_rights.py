@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from echomq.protocol.call import Call
+from echomq.protocol.errors import Refusal, decode_refusal
 from echomq.protocol.verbs import jobs
 from echomq.protocol.verbs.jobs import complete_and_claim
-from echomq.wire.native_or_script import is_missing
 from support.call_runner import Scene
 from support.native import NativeRunner, ScriptRunner
 from support.raw import RawClient, ReplyError
@@ -86,7 +86,7 @@ def test_a_key_that_the_call_names_as_another_is_held_to_the_rights_of_the_user(
     client.send(*bent.native_words())
     refused = str(client.receive())
     assert refused == FORBIDDEN
-    assert not is_missing(refused)
+    assert decode_refusal(refused)[0] is Refusal.OTHER_DENIED
     assert scene.dump() == before
     in_script = ScriptRunner(client).reply(bent)
     assert isinstance(in_script, ReplyError)

@@ -7,6 +7,7 @@ from typing import Final
 
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.identity.text import escaped
+from echomq.protocol.errors import is_cancellation, last_attempt
 from echomq.protocol.replies import State
 
 _FRAMES: Final = re.compile(
@@ -110,10 +111,9 @@ class JobCancelled(JobFailed):
 
 
 def failure_of(job_id: str, name: str, queue: str, *, reason: str, failures: int, stalled: int) -> JobFailed:
-    """Build the exception for a dead job's row. An attempt that ended in a lapsed lease is not in `failures`."""
-    kind = JobCancelled if reason.startswith("cancelled") else JobFailed
-    attempt = failures + 1 if stalled and reason.startswith("stalled") else failures
-    return kind(job_id, name, queue, attempt, reason)
+    """Build the exception for a dead job's row."""
+    kind = JobCancelled if is_cancellation(reason) else JobFailed
+    return kind(job_id, name, queue, last_attempt(reason, failures=failures, stalled=stalled), reason)
 
 
 def split_traceback(failure: str) -> tuple[str, str]:

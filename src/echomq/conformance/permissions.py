@@ -4,19 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Generator
 from contextlib import contextmanager
-from typing import Final
 
 from echomq.conformance.errors import NotSupportedError
-from echomq.protocol.errors import ServerError
+from echomq.protocol.errors import DENIED, Refusal, ServerError, refusal_of
 
 __all__ = ["is_denied", "skip_if_denied", "skip_reason"]
-
-_IN_SCRIPT: Final = ("ACL failure in script", "The user executing the script can't")
 
 
 def is_denied(error: ServerError) -> bool:
     """Return whether an ACL denied the command, a key, a channel, or a command inside a script."""
-    return error.reply.startswith("NOPERM") or any(text in error.reply for text in _IN_SCRIPT)
+    return refusal_of(error) in {Refusal.DENIED_IN_SCRIPT, *DENIED}
 
 
 def skip_reason(error: ServerError) -> str:

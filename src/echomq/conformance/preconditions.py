@@ -11,7 +11,7 @@ from functools import partial
 
 from echomq.conformance.permissions import is_denied
 from echomq.conformance.scenario_queue import FAR_MS, PAST, ScenarioQueue
-from echomq.protocol.errors import EchoMQError, ServerError, ServerFullError, WireError
+from echomq.protocol.errors import EchoMQError, Refusal, ServerError, ServerFullError, WireError, refusal_of
 from echomq.protocol.verbs import admin, jobs
 from echomq.wire.handshake import ServerRefusedError
 
@@ -36,9 +36,8 @@ def check(scene: ScenarioQueue) -> None:
                 ) from error
             except ServerError as error:
                 if is_denied(error):
-                    message = str(error)
-                    if "ACL SETUSER" not in message:
-                        message = f"{error.reply}{scene.target.advice()}"
+                    has_advice = refusal_of(error) is Refusal.NATIVE_DENIED
+                    message = str(error) if has_advice else f"{error.reply}{scene.target.advice()}"
                     raise ServerRefusedError(f"this user may not do what a run does: {message}") from error
             except WireError:
                 raise

@@ -15,7 +15,7 @@ from echomq.conformance.time_limit import TimeLimit, run_within
 from echomq.identity.minter import Minter
 from echomq.protocol.call import Arg, Reply
 from echomq.protocol.cluster_nodes import primaries
-from echomq.protocol.errors import EchoMQError, ServerError
+from echomq.protocol.errors import UNKNOWN, EchoMQError, ServerError, refusal_of
 from echomq.protocol.replies import as_list, as_text
 from echomq.protocol.scanning import scan_page
 from echomq.runtime import ConnectionFactory
@@ -131,7 +131,7 @@ class ServerUnderTest:
             with skip_if_denied():
                 return self.conn.run(replace(raw(*command), home=home))
         except ServerError as error:
-            if error.reply.lower().startswith(("err unknown command", "err unknown subcommand")):
+            if refusal_of(error) in UNKNOWN:
                 raise NotSupportedError(f"this server has no {command[0]!s} {command[1]!s}") from error
             raise
 

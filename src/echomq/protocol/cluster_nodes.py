@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.cluster_slots import slot_of
-from echomq.protocol.errors import ServerError
+from echomq.protocol.errors import DENIED, ServerError, refusal_of
 from echomq.protocol.replies import as_int, as_list, as_text
 
 T = TypeVar("T")
@@ -79,7 +79,7 @@ def primaries_by_address() -> Plan[dict[str, str]]:
     try:
         ranges: list[SlotRange] = (yield SLOT_RANGES) if (yield IS_CLUSTER) else []
     except ServerError as error:
-        if not error.reply.startswith("NOPERM"):
+        if refusal_of(error) not in DENIED:
             raise
         ranges = []
     homes: dict[str, str] = {}

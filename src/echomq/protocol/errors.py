@@ -1,8 +1,14 @@
-"""Errors for invalid input, for refusals by the server and for connection failures (protocol §11)."""
+"""Errors for invalid input, for refusals by the server and for connection failures (protocol §11).
+
+Only this file reads the wording of an error reply, or of a dead job's reason. All other code asks it for a value.
+"""
 
 from __future__ import annotations
 
 import re
+from enum import Enum
+from functools import cache
+from typing import Final
 
 from echomq.identity.errors import EchoMQError, IdError, InvalidInputError
 
@@ -33,7 +39,68 @@ __all__ = [
 ]
 
 
-_TEMPORARY = ("LOADING ", "BUSY ", "MASTERDOWN ", "CLUSTERDOWN ", "TRYAGAIN ", "ASK ", "MISCONF ", "NOREPLICAS ")
+class Refusal(Enum):
+    """Why a server refused a call. A value is the pattern that such a reply begins with; the first that fits counts."""
+
+    NOT_DEAD = r"EMQSTATE not dead$"
+    NO_FLOW_COPY = r"EMQSTATE flow add \S+ has no copy$"
+    FLOW_ID_TAKEN = r"EMQSTATE flow add (\S+) "
+    LEFT_TO_SCRIPT = r"EMQSTATE .* not native$"
+    """The native command declines a call that only the script can handle."""
+    OTHER_RULE = "EMQ"
+
+    MOVED = r"MOVED (\d+ \S+)"
+    ASK = "ASK "
+    TRY_AGAIN = "TRYAGAIN "
+    CLUSTER_DOWN = "CLUSTERDOWN The cluster is down"
+    SLOT_DOWN = "CLUSTERDOWN "
+    CROSS_SLOT = ".*CROSSSLOT"
+    HELD_BACK = "not sent, because the node refused a call for another slot"
+    """Stands in for a reply, between a node's pipeline and the router."""
+    REPLICA = "READONLY"
+    PRIMARY_DOWN = "MASTERDOWN"
+    UNBLOCKED = "UNBLOCKED "
+    WRITES_WAIT = "(?:LOADING|BUSY|MISCONF|NOREPLICAS) "
+    """The server is loading or busy, or lacks disk or replicas."""
+    FULL = "OOM"
+    NO_SCRIPT = "NOSCRIPT"
+
+    NO_PASSWORD = "NOAUTH"  # noqa: S105  (a reply)
+    WRONG_PASSWORD = "WRONGPASS"  # noqa: S105  (a reply)
+    UNAUTHENTICATED = "ERR Protocol error: unauthenticated"
+    BAD_PROTOCOL = "NOPROTO|ERR Protocol"
+    TOO_MANY_CLIENTS = "ERR max number of clients"
+    NATIVE_DENIED = r"NOPERM.*?'((?i:emq)\.\w+)'"
+    OTHER_DENIED = "NOPERM"
+    DENIED_IN_SCRIPT = ".*(?:ACL failure in script|The user executing the script can't)"
+    NATIVE_UNKNOWN = r"ERR unknown command 'EMQ\."
+    OTHER_UNKNOWN = "(?i:ERR unknown (?:sub)?command)"
+    INVALID = "ERR |WRONGTYPE "
+    OTHER = ""
+
+
+NOT_HERE: Final = frozenset({Refusal.REPLICA, Refusal.UNBLOCKED, Refusal.PRIMARY_DOWN, Refusal.MOVED})
+"""The server is no longer the primary: connect again."""
+NOT_NOW: Final = frozenset({Refusal.WRITES_WAIT, Refusal.CLUSTER_DOWN})
+"""Ask the same server again."""
+LOGGED_OUT: Final = frozenset({Refusal.NO_PASSWORD, Refusal.UNAUTHENTICATED})
+"""The connection's token has expired, and nothing more runs on it: connect again."""
+HALF_MOVED: Final = frozenset({Refusal.ASK, Refusal.TRY_AGAIN})
+"""The call's slot is on its way to another node of the cluster: ask the same node again."""
+UNSERVED: Final = frozenset({Refusal.CLUSTER_DOWN, Refusal.SLOT_DOWN})
+"""No node of the cluster serves the call's slot for now."""
+NODE_REFUSALS: Final = NOT_HERE | NOT_NOW | HALF_MOVED | UNSERVED
+"""All that a cluster's router deals with."""
+DENIED: Final = frozenset({Refusal.NATIVE_DENIED, Refusal.OTHER_DENIED})
+"""The user may not send the command, or not with this key or channel."""
+UNKNOWN: Final = frozenset({Refusal.NATIVE_UNKNOWN, Refusal.OTHER_UNKNOWN})
+"""The server has no such command."""
+FINAL: Final = UNKNOWN | {
+    *(Refusal.NOT_DEAD, Refusal.NO_FLOW_COPY, Refusal.FLOW_ID_TAKEN, Refusal.LEFT_TO_SCRIPT, Refusal.OTHER_RULE),
+    *(Refusal.CROSS_SLOT, Refusal.DENIED_IN_SCRIPT, Refusal.BAD_PROTOCOL, Refusal.INVALID),
+}
+"""The call itself is at fault, so sending it again cannot help."""
+_TEMPORARY: Final = NOT_NOW | HALF_MOVED | UNSERVED | {Refusal.PRIMARY_DOWN}
 
 
 class QueueNameError(InvalidInputError):
@@ -58,7 +125,7 @@ class ServerError(EchoMQError):
     @property
     def passes(self) -> bool:
         """Whether the error is temporary: the server is loading or busy, or lacks disk, replicas or slots for now."""
-        return self.reply.startswith(_TEMPORARY)
+        return refusal_of(self) in _TEMPORARY
 
 
 class KindError(ServerError):
@@ -184,7 +251,25 @@ def copy_of(error: EchoMQError) -> EchoMQError:
     return copy
 
 
-_NATIVE = re.compile(r"'(emq\.\w+)'", re.IGNORECASE)
+@cache
+def _patterns() -> tuple[tuple[Refusal, re.Pattern[str]], ...]:
+    return tuple((each, re.compile(each.value)) for each in Refusal)
+
+
+def decode_refusal(text: str) -> tuple[Refusal, str]:
+    """Return the kind of an error reply, and the job, command or place that it names, if its pattern has one."""
+    kind, found = next((kind, found) for kind, pattern in _patterns() if (found := pattern.match(text)))
+    return kind, found[1] if found.lastindex else ""
+
+
+def refusal_of(outcome: object) -> Refusal | None:
+    """Return why the server refused a call, or None if `outcome` is a result or another error."""
+    return decode_refusal(outcome.reply)[0] if isinstance(outcome, ServerError) else None
+
+
+def without_arguments(text: str) -> str:
+    """Cut off the arguments that an old server quotes in its refusal, for a password may be among them."""
+    return text.partition(", with args")[0]
 
 
 def from_reply(text: str, *, verb: str, subject: str = "", token: str = "") -> ServerError:
@@ -196,11 +281,27 @@ def from_reply(text: str, *, verb: str, subject: str = "", token: str = "") -> S
     where = f"{verb} {subject}".strip()
     token_note = f" (token {token})" if token else ""
     advice = next((a.format(subject=subject) for ending, a in _ADVICE.items() if text.endswith(ending)), "")
-    if text.startswith("ERR unknown command 'EMQ."):
+    refusal, named = decode_refusal(text)
+    if refusal is Refusal.NATIVE_UNKNOWN:
         advice = "the server has lost its native module: connect with wire='auto' or wire=4, or load it again"
-    if text.startswith("NOPERM") and (command := _NATIVE.search(text)):
-        advice = f"give the user +{command[1]} (ACL SETUSER), or connect with wire='auto' or wire=4"
+    if refusal is Refusal.NATIVE_DENIED:
+        advice = f"give the user +{named} (ACL SETUSER), or connect with wire='auto' or wire=4"
     if kind is ServerFullError:
         advice = "the server is at maxmemory: let workers drain, or give it more memory"
     tail = f"; {advice}" if advice else ""
     return kind(f"{where}{token_note}: {text}{tail}", reply=text)
+
+
+def is_cancellation(reason: str | None) -> bool:
+    """Return whether a dead job's `last_error` says that it was cancelled."""
+    return reason is not None and reason.startswith("cancelled")
+
+
+def as_cancellation(reason: str) -> str:
+    """Return the `last_error` of a job that is cancelled for this reason."""
+    return reason if is_cancellation(reason) else f"cancelled: {reason}"
+
+
+def last_attempt(reason: str, *, failures: int, stalled: int) -> int:
+    """Return the attempt that a dead job ended in. One that ended in a lapsed lease is not among its `failures`."""
+    return failures + 1 if stalled and reason.startswith("stalled") else failures

@@ -16,12 +16,19 @@ from typing import Final, TypeAlias
 
 from echomq.protocol.call import Arg, Call, Reply
 from echomq.protocol.errors import (
+    DENIED,
+    NOT_NOW,
+    UNKNOWN,
+    UNSERVED,
     ConnectError,
     EmbeddedServerError,
     FenceError,
     InvalidInputError,
     NativeMissingError,
+    Refusal,
     ServerError,
+    refusal_of,
+    without_arguments,
 )
 from echomq.protocol.guard_key import guarded_script
 from echomq.protocol.keys import VERSION
@@ -30,7 +37,6 @@ from echomq.wire import native_or_script, server_limits, server_warnings
 from echomq.wire.native_or_script import Wire
 from echomq.wire.primary_changes import Primary, primary_at
 from echomq.wire.resp import raw
-from echomq.wire.retryable_errors import NOT_NOW
 from echomq.wire.server_limits import Limits
 from echomq.wire.sockets import certificate_names
 from echomq.wire.url import Target
@@ -216,7 +222,7 @@ def _ask(commands: Sequence[tuple[Arg, ...]]) -> Steps:
     batch = SendCommands(tuple(raw(*words) for words in commands))
     while True:
         outcomes = yield batch
-        busy = next((o.reply for o in outcomes if isinstance(o, ServerError) and o.reply.startswith(NOT_NOW)), "")
+        busy = next((o.reply for o in outcomes if isinstance(o, ServerError) and refusal_of(o) in NOT_NOW), "")
         if not busy:
             return outcomes
         yield Sleep(_POLL_S, busy)
@@ -270,7 +276,7 @@ def _check_version(target: Target, hello: Outcome) -> Step:
     version = ""
     if isinstance(hello, dict) and isinstance(stated := hello.get(b"version"), bytes):
         version = stated.decode("ascii", "replace")
-    elif isinstance(hello, ServerError) and hello.reply.startswith("ERR unknown command"):
+    elif refusal_of(hello) in UNKNOWN:
         (info,) = yield from _ask([("INFO", "server")])
         version = server_warnings.parse_info(info).get("redis_version", "")
     major = version.partition(".")[0]
@@ -292,18 +298,18 @@ def _check_greeting(target: Target, hello: Outcome) -> dict[Reply, Reply]:
         return hello
     if not isinstance(hello, ServerError):
         raise ServerRefusedError(f"{target.address} answers HELLO with {hello!r}: no server of ours. {_REQUIREMENT}")
-    text = hello.reply.partition(", with args")[0]  # the password is among them
-    if text.startswith("NOAUTH"):
+    text, refusal = without_arguments(hello.reply), refusal_of(hello)
+    if refusal is Refusal.NO_PASSWORD:
         advice = "it asks for a password: write it in the URL, as in valkey://user:password@host"
-    elif text.startswith("WRONGPASS"):
+    elif refusal is Refusal.WRONG_PASSWORD:
         advice = f"the password for user {target.user or 'default'!r} is wrong, or the user is disabled"
         if target.user and not target.password:  # so the user may be a password
             advice = "the URL has a user but no password; if that is the password, write a colon first: :password@host"
         if target.password_function is not None:  # its next token may be good
             raise ConnectError(f"{target.address} refuses what the password function gave: {advice}")
-    elif text.startswith(("NOPROTO", "ERR unknown command", "ERR Protocol")):
+    elif refusal in {Refusal.BAD_PROTOCOL, Refusal.UNAUTHENTICATED, *UNKNOWN}:
         advice = f"it does not speak RESP3. {_REQUIREMENT}"
-    elif text.startswith("ERR max number of clients"):
+    elif refusal is Refusal.TOO_MANY_CLIENTS:
         # This is temporary, so it is worth retrying.
         raise ConnectError(f"{target.address} refuses the connection: {text} (its maxclients)")
     else:
@@ -317,13 +323,15 @@ def _check_fence(target: Target, ours: str, seen: Outcome) -> Step:
         if seen is None and isinstance(claimed, ServerError):
             seen = claimed
     if isinstance(seen, ServerError):
-        if seen.reply.startswith(("MOVED ", "ASK ", "CLUSTERDOWN ")):
-            yield from _fence_is_elsewhere(target, ours, seen.reply)
+        refusal = refusal_of(seen)
+        if refusal in {Refusal.MOVED, Refusal.ASK, *UNSERVED}:
+            yield from _fence_is_elsewhere(target, ours, seen)
             return
-        if seen.reply.startswith(("READONLY", "MASTERDOWN")):
+        if refusal in (Refusal.REPLICA, Refusal.PRIMARY_DOWN):
             raise _replica_error(target)
-        kind = ConnectError if seen.reply.startswith("OOM") else ServerRefusedError
-        raise kind(_fence_refused(target, seen.reply))
+        kind = ConnectError if refusal is Refusal.FULL else ServerRefusedError
+        advice = server_warnings.acl_advice(target) if refusal in DENIED else ""
+        raise kind(f"{target.address}: the fence {VERSION} cannot be read or set: {seen.reply}{advice}")
     if seen != ours.encode():
         theirs = seen.decode("utf-8", "backslashreplace") if isinstance(seen, bytes) else repr(seen)
         raise FenceError(
@@ -334,22 +342,15 @@ def _check_fence(target: Target, ours: str, seen: Outcome) -> Step:
         )
 
 
-def _fence_is_elsewhere(target: Target, ours: str, reply: str) -> Step:
+def _fence_is_elsewhere(target: Target, ours: str, seen: Outcome) -> Step:
     if target.cluster_role == "node":  # it has been checked at the home
         return
-    seen: Outcome = None
-    while reply.startswith(("ASK ", "CLUSTERDOWN ")):
-        yield Sleep(_POLL_S, reply)
+    while isinstance(seen, ServerError) and refusal_of(seen) in {Refusal.ASK, *UNSERVED}:
+        yield Sleep(_POLL_S, seen.reply)
         (seen,) = yield from _ask([("GET", VERSION)])
-        reply = seen.reply if isinstance(seen, ServerError) else ""
-    if reply.startswith("MOVED "):
-        raise FenceMovedError(reply)
+    if isinstance(seen, ServerError) and refusal_of(seen) is Refusal.MOVED:
+        raise FenceMovedError(seen.reply)
     yield from _check_fence(target, ours, seen)
-
-
-def _fence_refused(target: Target, text: str) -> str:
-    advice = server_warnings.acl_advice(target) if text.startswith("NOPERM") else ""
-    return f"{target.address}: the fence {VERSION} cannot be read or set: {text}{advice}"
 
 
 def _load_missing(target: Target, scripts: Sequence[Script], known: Outcome) -> LoadSteps:
@@ -364,7 +365,7 @@ def _load_missing(target: Target, scripts: Sequence[Script], known: Outcome) -> 
     loaded = yield from _ask([("SCRIPT", "LOAD", script.source) for script in missing])
     for script, answer in zip(missing, loaded, strict=True):
         if isinstance(answer, ServerError):
-            if answer.reply.startswith("NOPERM"):
+            if refusal_of(answer) in DENIED:
                 _log.warning("%s: %s%s", target.address, answer.reply, server_warnings.acl_advice(target))
                 return ()
             raise ServerRefusedError(f"{target.address} does not take the script {script.name!r}: {answer.reply}")

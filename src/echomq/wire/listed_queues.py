@@ -12,6 +12,7 @@ from typing import Final
 from echomq.protocol import queue_index
 from echomq.protocol.call import Call
 from echomq.protocol.discovery import queue_of
+from echomq.protocol.errors import Refusal
 
 MAY_CREATE_QUEUE: Final = frozenset(
     {
@@ -51,7 +52,7 @@ class ListedQueues:
             key = f"job:{call.subject}:dependencies"
         return None if queue_index.is_temporary(queue) else queue_index.add([(queue, key)])
 
-    def on_error(self, text: str) -> None:
+    def on_error(self, refusal: Refusal) -> None:
         """Start afresh if the server takes no writes for now, because it will have dropped the latest entries too."""
-        if text.startswith(("OOM", "BUSY", "LOADING", "MISCONF", "NOREPLICAS")):
+        if refusal in (Refusal.FULL, Refusal.WRITES_WAIT):
             self.until.clear()

@@ -20,13 +20,10 @@ Wire: TypeAlias = Literal[4, 6, "auto"]
 DEFAULT: Final[Wire] = 4
 
 _WIRES: Final[dict[str, Wire]] = {"4": 4, "6": 6, "auto": "auto"}
-_LEFT_TO_SCRIPT: Final = ("EMQSTATE ", " not native")
-_UNKNOWN: Final = "ERR unknown command"
 _MAY_DECLINE: Final = frozenset({"claim", "complete_many", "complete_and_claim", "delay", "promote"})
 _DECLINE_REPEATEDLY: Final = frozenset({"claim", "complete_many", "complete_and_claim"})
 _CALLS_AS_SCRIPT: Final = 64
 _MAX_TRACKED: Final = 1_000
-_NOT_ALLOWED: Final = "NOPERM"
 
 _log: Final = logging.getLogger("echomq")
 
@@ -104,29 +101,10 @@ class ScriptPreference:
 
 @cache
 def may_need_script() -> frozenset[Script]:
-    """Return the scripts whose native commands decline some calls (see `is_left_to_script`)."""
+    """Return the scripts whose native commands decline some calls (`Refusal.LEFT_TO_SCRIPT`)."""
     return frozenset(script for script in twins() if script.name in _MAY_DECLINE)
 
 
 def queue_of(call: Call[object]) -> str:
     """Return the key prefix that identifies the call's queue, or an empty string if it has no keys."""
     return call.keys[0].partition("}")[0] if call.keys else ""
-
-
-def is_left_to_script(text: str) -> bool:
-    """Return whether the error means that only the script can handle the call. Nothing was written then."""
-    begins, ends = _LEFT_TO_SCRIPT
-    return text.startswith(begins) and text.endswith(ends)
-
-
-def still_native(native: frozenset[Script], script: Script | None, text: str) -> frozenset[Script]:
-    """Return the native commands that are still usable after an `is_missing` error for `script`.
-
-    A user who is denied one command may still run the others. An unknown command means the whole module is gone.
-    """
-    return frozenset() if text.startswith(_UNKNOWN) else native - {script}
-
-
-def is_missing(text: str) -> bool:
-    """Return whether the error means that a native command is now unknown, or denied to this user."""
-    return text.startswith(_UNKNOWN) or (text.startswith(_NOT_ALLOWED) and "'emq." in text.lower())

@@ -5,10 +5,9 @@ from __future__ import annotations
 import time
 from typing import Final
 
-from echomq.protocol.errors import ConnectError, DisconnectedError, EchoMQError, ServerError
+from echomq.protocol.errors import NOT_HERE, ConnectError, DisconnectedError, EchoMQError, ServerError, refusal_of
 from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.handshake import PERMANENT_ERRORS, NotReadyError, ReplicaError
-from echomq.wire.retryable_errors import NOT_HERE
 from echomq.wire.url import Target
 
 _NEVER: Final = float("-inf")
@@ -21,7 +20,7 @@ _FULL_CONNECT_EVERY_S: Final = 10.0
 def is_outage(error: BaseException | None) -> bool:
     """Return whether the error says that the server is away or not ready, which waiting may fix."""
     if isinstance(error, ServerError):
-        return error.passes or error.reply.startswith(NOT_HERE)
+        return error.passes or refusal_of(error) in NOT_HERE
     return isinstance(error, ConnectError | DisconnectedError) and not isinstance(error, PERMANENT_ERRORS)
 
 

@@ -12,7 +12,7 @@ Calls to one queue run in the order of sending, unless marked as unordered. So a
 as a script if another call to its queue comes right after it. If a call might still have to be resent, later calls to
 its queue wait for its reply.
 
-A call that the server turns away (see `refusals`) never ran either. Nothing more is sent until the rest of its round
+A call that the server turns away (see `NOT_NOW`) never ran either. Nothing more is sent until the rest of its round
 trip is answered and the connector has either paused and called `resume`, or moved the calls to a new connection. On a
 node of a cluster the router takes them back instead.
 
@@ -28,7 +28,20 @@ from collections.abc import Iterable
 from typing import Final, Generic, Protocol, TypeVar
 
 from echomq.protocol.call import Call, Reply
-from echomq.protocol.errors import DisconnectedError, EchoMQError, ServerError, UnexpectedReplyError, from_reply
+from echomq.protocol.errors import (
+    LOGGED_OUT,
+    NODE_REFUSALS,
+    NOT_HERE,
+    NOT_NOW,
+    UNKNOWN,
+    UNSERVED,
+    DisconnectedError,
+    EchoMQError,
+    Refusal,
+    ServerError,
+    UnexpectedReplyError,
+    from_reply,
+)
 from echomq.protocol.scripts import Script
 from echomq.wire import native_or_script
 from echomq.wire.call_hash_slots import first_to_wait, slot_for
@@ -38,13 +51,8 @@ from echomq.wire.outage import Outage
 from echomq.wire.primary_changes import Primary
 from echomq.wire.resp import NOT_YET, Answer, ErrorReply, HiredisError, Push, pack, raw, reader
 from echomq.wire.retryable_errors import (
-    HELD_BACK,
     KEEPALIVE,
-    LOGGED_OUT,
     NODE_KEEPALIVE,
-    NODE_REFUSALS,
-    NOT_HERE,
-    NOT_NOW,
     is_housekeeping,
     writes,
 )
@@ -226,7 +234,7 @@ class Pipeline(Generic[S]):
         """Return the reply that shows that this server is not the primary, or an empty string."""
         if self._in_cluster:  # the node may still have other slots
             return ""
-        return next((error.text for error in self.turned_away.values() if error.text.startswith(NOT_HERE)), "")
+        return next((error.text for error in self.turned_away.values() if error.refusal in NOT_HERE), "")
 
     def held(self) -> Iterable[PendingCall[S]]:
         """Return the calls that ran, but whose replies wait for replicas (see `replication`)."""
@@ -239,7 +247,7 @@ class Pipeline(Generic[S]):
     def take_back(self, pending: Iterable[PendingCall[S]]) -> dict[PendingCall[S], EchoMQError]:
         """Forget the calls that were turned away, and return for each of `pending` why it did not run."""
         away = self.turned_away
-        other = ErrorReply(HELD_BACK) if self._in_cluster else next(iter(away.values()))
+        other = ErrorReply(Refusal.HELD_BACK.value) if self._in_cluster else next(iter(away.values()))
         by_slot = {slot_for(entry.call): error for entry, error in away.items() if entry.call.keys}
         errors: dict[PendingCall[S], EchoMQError] = {
             entry: refusal(entry.call, away.get(entry) or by_slot.get(slot_for(entry.call), other)) for entry in pending
@@ -331,7 +339,7 @@ class Pipeline(Generic[S]):
     def _turn_away(self, entry: PendingCall[S], error: ErrorReply) -> None:
         self.outage = self.outage or Outage()
         self.outage.record_failure(time.monotonic())
-        self.primary.demoted |= error.text.startswith(NOT_HERE) and not self._in_cluster
+        self.primary.demoted |= error.refusal in NOT_HERE and not self._in_cluster
         self.turned_away[entry] = error
         self.to_resend.append(entry)
 
@@ -388,13 +396,14 @@ class Pipeline(Generic[S]):
 
     def _is_final(self, entry: PendingCall[S], error: ErrorReply) -> bool:
         """Return whether the error goes to the caller. If not, the call never ran and is queued for resending."""
-        self.listed.on_error(error.text)
-        if self._greeted and error.text.startswith(LOGGED_OUT):
+        refusal = error.refusal
+        self.listed.on_error(refusal)
+        if self._greeted and refusal in LOGGED_OUT:
             self.to_resend += (each for each in (entry, *self.sent) if each.waiter is not None)
             self.sent.clear()
             self.broken = error.text
             return False
-        if self._turns_away(entry.call, error.text):
+        if self._turns_away(entry.call, error):
             if entry.waiter is not None:  # a SCRIPT LOAD is made again for the call that needs it
                 self._turn_away(entry, error)
             return False
@@ -403,19 +412,20 @@ class Pipeline(Generic[S]):
             return True
         script = entry.call.script
         if entry.native:
-            if not native_or_script.is_left_to_script(error.text):
-                if not (self.falls_back and native_or_script.is_missing(error.text)):
-                    return True
-                self.native = native_or_script.still_native(self.native, script, error.text)
-            else:
+            if refusal is Refusal.LEFT_TO_SCRIPT:
                 self._preference.record_declined(entry.call)
+            elif self.falls_back and refusal in {Refusal.NATIVE_DENIED, *UNKNOWN}:
+                # A user who is denied one command may still run the others. An unknown one means the module is gone.
+                self.native = frozenset() if refusal in UNKNOWN else self.native - {script}
+            else:
+                return True
             entry.switch_wire()
             self.to_resend.append(entry)
             return False
-        if script is None or not error.text.startswith("NOSCRIPT"):
+        if script is None or refusal is not Refusal.NO_SCRIPT:
             return True
-        if refusal := self._load_errors.get(script.source):
-            error.args = (f"{error.text} SCRIPT LOAD of {script.name} answered: {refusal}",)
+        if not_loaded := self._load_errors.get(script.source):
+            error.args = (f"{error.text} SCRIPT LOAD of {script.name} answered: {not_loaded}",)
             return True
         sends = self._send_counts.pop(entry, 0) + 1
         if sends >= _MAX_SENDS:
@@ -425,13 +435,13 @@ class Pipeline(Generic[S]):
         self.to_resend.append(entry)
         return False
 
-    def _turns_away(self, call: Call[object], text: str) -> bool:
+    def _turns_away(self, call: Call[object], error: ErrorReply) -> bool:
         """Return whether the error reply makes the call wait for another try."""
         if not self._in_cluster:
-            return self._greeted and text.startswith(NOT_HERE + NOT_NOW) and not is_housekeeping(call)
-        if call is NODE_KEEPALIVE and text.startswith("CLUSTERDOWN "):
-            self.broken = text
-        return call is not NODE_KEEPALIVE and text.startswith(NODE_REFUSALS)
+            return self._greeted and error.refusal in NOT_HERE | NOT_NOW and not is_housekeeping(call)
+        if call is NODE_KEEPALIVE and error.refusal in UNSERVED:
+            self.broken = error.text
+        return call is not NODE_KEEPALIVE and error.refusal in NODE_REFUSALS
 
     def _is_followed(self, entry: PendingCall[S], following: PendingCall[S]) -> bool:
         """Return whether a command that might be declined is directly followed by another call to its queue."""

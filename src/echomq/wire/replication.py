@@ -21,7 +21,7 @@ from typing import Final
 from msgspec.structs import astuple, replace
 
 from echomq.protocol.call import Call, Reply
-from echomq.protocol.errors import ReplicationError
+from echomq.protocol.errors import DENIED, UNKNOWN, ReplicationError
 from echomq.protocol.replies import Claims, claims_of
 from echomq.protocol.scripts import Script
 from echomq.wire.connector_options import ConnectorOptions
@@ -58,7 +58,10 @@ REPLICATED: Final = _REPEATED_BY_WORKERS | {
 
 _WAIT_S: Final = 1.0
 _WRITE: Final = "#!lua flags=allow-oom\nredis.call('SET', KEYS[1], '') return redis.call('DEL', KEYS[1])"
-_FORBIDDEN: Final = ("NOPERM", "ERR unknown command")
+
+
+def _is_forbidden(answer: Answer) -> bool:
+    return isinstance(answer, ErrorReply) and answer.refusal in DENIED | UNKNOWN
 
 
 class ReplicaState:
@@ -173,7 +176,7 @@ class ReplicatedPipeline(Pipeline[S]):
 
     def _on_write(self, answer: Answer) -> None:
         self._failed_writes = self._failed_writes + 1 if isinstance(answer, ErrorReply) and self._held else 0
-        if self._failed_writes and str(answer).startswith(_FORBIDDEN):
+        if self._failed_writes and _is_forbidden(answer):
             self._overdue = answer
         elif self._failed_writes > 1:  # the first may have used the key of a queue that has moved
             self.broken = f"it cannot wait for its replicas: {answer!s}"
@@ -187,7 +190,7 @@ class ReplicatedPipeline(Pipeline[S]):
         if isinstance(answer, int) and answer >= self._options.replicas:
             self._state.seen, self._state.outage = True, None
             return [*self._held]
-        if not (isinstance(answer, int) or str(answer).startswith(_FORBIDDEN)):
+        if not (isinstance(answer, int) or _is_forbidden(answer)):
             self.broken = f"it cannot wait for its replicas: {answer!s}"
             return []
         self._overdue = answer

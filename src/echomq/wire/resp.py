@@ -10,7 +10,7 @@ import hiredis
 from hiredis import HiredisError, PushNotification
 
 from echomq.protocol.call import Arg, Call, Reply
-from echomq.protocol.errors import InvalidInputError
+from echomq.protocol.errors import InvalidInputError, Refusal, decode_refusal
 
 __all__ = ["NOT_YET", "Answer", "ErrorReply", "HiredisError", "Push", "Reader", "pack", "raw", "reader"]
 
@@ -33,6 +33,10 @@ class ErrorReply(Exception):  # noqa: N818  (a reply, never raised)
     @property
     def text(self) -> str:
         return str(self.args[0])
+
+    @property
+    def refusal(self) -> Refusal:
+        return decode_refusal(self.text)[0]
 
 
 Answer: TypeAlias = "Reply | ErrorReply"

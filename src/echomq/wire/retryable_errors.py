@@ -1,4 +1,4 @@
-"""The error replies that mean "not here" or "not now". The call did not run, so it can be sent again (protocol §11)."""
+"""What a connector must know of a call before it repeats it or waits for it: is it its own, does it write."""
 
 from __future__ import annotations
 
@@ -7,24 +7,6 @@ from typing import Final
 from echomq.protocol.call import Call
 from echomq.protocol.keys import NODE_PREFIX, VERSION
 from echomq.protocol.replies import ignored
-
-NOT_HERE: Final = ("READONLY ", "UNBLOCKED ", "MASTERDOWN ", "MOVED ")
-"""The server is no longer the primary: connect again."""
-
-NOT_NOW: Final = ("LOADING ", "BUSY ", "MISCONF ", "NOREPLICAS ", "CLUSTERDOWN The cluster is down")
-"""Ask the same server again."""
-
-LOGGED_OUT: Final = ("NOAUTH ", "ERR Protocol error: unauthenticated")
-"""The connection's token has expired, and nothing more runs on it: connect again."""
-
-HALF_MOVED: Final = ("ASK ", "TRYAGAIN ")
-"""The call's slot is on its way to another node of the cluster: ask the same node again."""
-
-NODE_REFUSALS: Final = (*NOT_HERE, *NOT_NOW, *HALF_MOVED, "CLUSTERDOWN ")
-"""All that a cluster's router deals with."""
-
-HELD_BACK: Final = "not sent, because the node refused a call for another slot"
-"""Stands in for a reply, between a node's pipeline and the router."""
 
 KEEPALIVE: Final = Call("keepalive", (), (), ignored, command="PING")
 """Sent on a quiet subscribed connection, to find out whether it is dead."""

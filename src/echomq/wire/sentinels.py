@@ -21,7 +21,7 @@ from typing import Final, Protocol
 from weakref import WeakSet
 
 from echomq.protocol.call import Arg, Reply
-from echomq.protocol.errors import ConnectError, EchoMQError
+from echomq.protocol.errors import DENIED, ConnectError, EchoMQError, Refusal, without_arguments
 from echomq.wire import fork
 from echomq.wire.handshake import NotReadyError, ServerRefusedError, hello_words, not_trusted
 from echomq.wire.resp import NOT_YET, Answer, ErrorReply, HiredisError, Push, pack_words, reader
@@ -87,13 +87,12 @@ class SentinelConnection:
         (hello,) = self._ask(hello_words(self._sentinel, "sentinel"))
         address = self._sentinel.address
         if isinstance(hello, ErrorReply):
-            if hello.text.startswith("NOAUTH"):
+            if hello.refusal is Refusal.NO_PASSWORD:
                 raise ServerRefusedError(f"{address} asks for a password: add ?sentinel_password=... to the URL")
-            if hello.text.startswith("WRONGPASS"):
+            if hello.refusal is Refusal.WRONG_PASSWORD:
                 user = self._sentinel.user or "default"
                 raise ServerRefusedError(f"{address} says that sentinel_password is wrong for user {user!r}")
-            # Cut off the arguments that an old server quotes, for the password is among them.
-            raise ConnectError(f"{address} refuses the connection: {hello.text.partition(', with args')[0]}")
+            raise ConnectError(f"{address} refuses the connection: {without_arguments(hello.text)}")
         if _text(hello, b"mode") != "sentinel":
             raise ServerRefusedError(
                 f"{address} is not a Sentinel: name the Sentinels (usually on port 26379), or write valkey://{address}"
@@ -102,7 +101,7 @@ class SentinelConnection:
     def answers_ping(self) -> bool:
         """Whether it takes commands, or would after a login. This sends no password."""
         (answer,) = self._ask(("PING",))
-        return not isinstance(answer, ErrorReply) or answer.text.startswith(("NOAUTH", "NOPERM"))
+        return not isinstance(answer, ErrorReply) or answer.refusal in {Refusal.NO_PASSWORD, *DENIED}
 
     def report(self, name: str) -> PrimaryReport:
         """Ask where the primary of the service `name` is."""

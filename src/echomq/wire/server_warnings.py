@@ -9,7 +9,7 @@ import logging
 from typing import Final, TypeAlias
 
 from echomq.protocol.call import Arg, Reply
-from echomq.protocol.errors import ServerError
+from echomq.protocol.errors import DENIED, ServerError, refusal_of
 from echomq.wire.url import Target
 
 Outcome: TypeAlias = "Reply | ServerError"
@@ -50,7 +50,7 @@ def warn(target: Target, role: Reply, answers: list[Outcome]) -> list[str]:
                 "a restart (a server without a configuration file needs the same in its start command)"
             )
         found.append(f"{'; '.join(risks.values())}: {advice}")
-    if isinstance(probe, ServerError) and probe.reply.startswith("NOPERM"):
+    if isinstance(probe, ServerError) and refusal_of(probe) in DENIED:
         found.append(f"{probe.reply}{acl_advice(target)}")
     for text in found:
         _log.warning("%s: %s", target.address, text)

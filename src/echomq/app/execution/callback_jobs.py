@@ -16,7 +16,7 @@ from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope, decode, decode_body, write_envelope
 from echomq.app.payload.value_errors import reason_without_value
 from echomq.identity.minter import mint
-from echomq.protocol.errors import PayloadTooLargeError
+from echomq.protocol.errors import PayloadTooLargeError, last_attempt
 from echomq.protocol.replies import Claimed
 from echomq.protocol.validation import payload_of
 from echomq.protocol.verbs.callbacks import Callback, OwedCallback
@@ -77,7 +77,7 @@ class CallbackFactory:
         job = self._jobs.get(envelope.job)
         arguments = _CallbackArguments(owed.id, job, envelope.job if job is None else job.name, queue, envelope)
         # An attempt that ended with a lapsed lease is not counted in `failures`.
-        attempt = owed.failures + 1 if owed.stalled and owed.error.startswith("stalled") else owed.failures
+        attempt = last_attempt(owed.error, failures=owed.failures, stalled=owed.stalled)
         return self._job(envelope.on_dead, arguments.failure(attempt, owed.error, dead=True))
 
     def _job(self, name: str | None, record: Success | Failure) -> Callback | None:

@@ -27,6 +27,7 @@ from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.json_values import encode_value
 from echomq.identity.id_format import unix_ms
 from echomq.identity.text import escaped
+from echomq.protocol.errors import is_cancellation
 from echomq.protocol.replies import Claimed, RetryReply
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.error_text import one_line
@@ -154,7 +155,7 @@ def end_of(active: ActiveJob, verdict: object) -> End | None:
     outcome: Outcome | None = active.outcome
     if verdict is RetryReply.DEAD:
         # A timeout sets the cancel token too, but its outcome is a failure.
-        if isinstance(outcome, Bury) and (active.reason is not None or outcome.error.startswith("cancelled")):
+        if isinstance(outcome, Bury) and (active.reason is not None or is_cancellation(outcome.error)):
             return End.CANCELLED
         return End.DEAD
     if verdict is RetryReply.SCHEDULED:

@@ -10,7 +10,7 @@ from echomq.app.jobs.job_function import JobFunction
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Snooze, retry_in
 from echomq.app.payload.encoding import Envelope
 from echomq.protocol.backoff import Exponential, Fixed, Jitter, delay_ms
-from echomq.protocol.errors import JobCancelledError
+from echomq.protocol.errors import JobCancelledError, as_cancellation
 from echomq.protocol.replies import Claimed
 from echomq.runtime.cancellation import LOST, current
 from echomq.runtime.error_text import failure_text, traceback_of, with_traceback
@@ -59,8 +59,7 @@ def _cancelled(error: Exception) -> Outcome:
     token = current.get(None)
     if token is not None and token.reason == LOST:
         return RELEASED  # a lost lease, not a cancel request: the server refuses this, and the new owner settles
-    reason = str(error)
-    return _buried(reason if reason.startswith("cancelled") else f"cancelled: {reason}", error)
+    return _buried(as_cancellation(str(error)), error)
 
 
 def _buried(reason: str, error: Exception) -> Bury:

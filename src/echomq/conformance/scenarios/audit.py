@@ -12,7 +12,7 @@ from echomq.conformance.scenario import scenario
 from echomq.conformance.scenario_queue import FAR_MS, ScenarioQueue
 from echomq.conformance.scenarios.flows import add_family
 from echomq.conformance.scenarios.operator import dead_job
-from echomq.protocol.errors import ServerError
+from echomq.protocol.errors import Refusal, ServerError, refusal_of
 from echomq.protocol.verbs import admin, admission, flows, jobs, lanes, repeat, workers
 from echomq.protocol.verbs.audit import audit
 from echomq.protocol.verbs.flows import Node
@@ -142,7 +142,7 @@ def _own_keys(scene: ScenarioQueue) -> None:
             answer = scene.target.conn.run(replace(call, keys=names))
         except ServerError as error:
             # A server that itself refuses such keys, to everyone or to this user, also keeps the rule.
-            if not (is_denied(error) or error.reply.startswith("CROSSSLOT")):
+            if not (is_denied(error) or refusal_of(error) is Refusal.CROSS_SLOT):
                 wanted = "ERR EMQ.ENQUEUE first key must begin with emq:{queue}:"
                 scene.expect(f"the refusal under {base}", error.reply, wanted)
         else:

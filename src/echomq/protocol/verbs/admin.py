@@ -12,7 +12,7 @@ import msgspec
 from echomq.identity.text import cut_to
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import repeat_if_moved
-from echomq.protocol.errors import InvalidInputError, StateError
+from echomq.protocol.errors import InvalidInputError, StateError, as_cancellation
 from echomq.protocol.keys import keys
 from echomq.protocol.limits import MAX_LOG_LINE, MAX_LOG_LINES, MAX_TEXT
 from echomq.protocol.replies import as_bytes, as_done, as_flag, as_int, as_list, as_text
@@ -303,9 +303,7 @@ def rate_ttl(queue: str, *, n: int = 0) -> Call[int]:
 
 def cancel_job(queue: str, job_id: str, *, reason: str = "cancelled") -> Call[Cancellation]:
     """Make a job dead as cancelled. An active job gets a cancel request instead, which survives a worker restart."""
-    text = error_of(reason)
-    if not text.startswith(b"cancelled"):
-        text = b"cancelled: " + text
+    text = as_cancellation(error_of(reason).decode()).encode()
 
     def decode(reply: Reply) -> Cancellation:
         if isinstance(reply, int):

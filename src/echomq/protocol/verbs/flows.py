@@ -18,7 +18,16 @@ import msgspec
 
 from echomq.protocol import flow_backups
 from echomq.protocol.call import Arg, Call, Plan, Reply
-from echomq.protocol.errors import DisconnectedError, EchoMQError, InvalidInputError, ServerFullError, StateError
+from echomq.protocol.errors import (
+    DisconnectedError,
+    EchoMQError,
+    InvalidInputError,
+    Refusal,
+    ServerFullError,
+    StateError,
+    decode_refusal,
+    refusal_of,
+)
 from echomq.protocol.keys import check_queue, keys, keys_for_adding
 from echomq.protocol.large_flows import (
     REFUSALS,
@@ -255,7 +264,8 @@ def _add_batch(
     try:
         verdicts = yield _add_call(how, queue, nodes)
     except StateError as error:
-        parent = next((parent for node, parent in nodes if parent and node.id in error.reply), None)
+        _, taken = decode_refusal(error.reply)
+        parent = next((parent for node, parent in nodes if node.id == taken), None)
         if parent is None or parent.id not in outcomes:
             raise
         raise StateError(
@@ -314,7 +324,7 @@ def _accept(levels: Sequence[Sequence[_NodeAndParent]], digest: str, parts: Sequ
             )
         except StateError as error:
             # The copy vanishes if this sender stalls, or if another one finishes the same flow.
-            if not error.reply.endswith("has no copy") or not (tries := tries - 1):
+            if refusal_of(error) is not Refusal.NO_FLOW_COPY or not (tries := tries - 1):
                 raise
         else:
             return verdicts[0]

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Generic, TypeVar
 
 from echomq.protocol.call import Call
-from echomq.protocol.errors import ServerError
+from echomq.protocol.errors import DENIED, Refusal, ServerError, refusal_of
 from echomq.wire import AsyncConnector
 
 T = TypeVar("T")
@@ -47,7 +47,7 @@ class GroupCalls(Generic[T]):
             self._on_result(names, await self._conn.run(call))
         except ServerError as error:
             # A sharded service may pass for one server, and a user may be denied just one of the queues.
-            self.are_separate = "CROSSSLOT" in error.reply or error.reply.startswith("NOPERM")
+            self.are_separate = refusal_of(error) in {Refusal.CROSS_SLOT, *DENIED}
             if not self.are_separate:
                 if not error.passes:
                     self._on_result(names, None)

@@ -12,7 +12,7 @@ from typing import Any, Final, Protocol, cast
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.backoff import Policy, check_policy, delay_ms
 from echomq.protocol.call import Call, Reply
-from echomq.protocol.errors import ServerError, StaleTokenError, UnexpectedReplyError
+from echomq.protocol.errors import FINAL, Refusal, ServerError, StaleTokenError, UnexpectedReplyError, refusal_of
 from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import Claimed, Completion, RetryReply, as_bytes, as_list
@@ -31,9 +31,7 @@ from echomq.runtime.periodic_loop import log
 from echomq.wire import AsyncConnector
 
 _FALLBACK_MS: Final = 1_000
-_FINAL: Final = ("EMQ", "ERR ", "WRONGTYPE ")
-"""Errors that resending cannot fix. Others (LOADING, READONLY, OOM, ...) are temporary."""
-_ELSEWHERE: Final = ("MOVED ", "ASK ")
+_ELSEWHERE: Final = (Refusal.MOVED, Refusal.ASK)
 """Errors from a node that does not own the queue. They say nothing about the job; settling waits for an operator."""
 
 
@@ -203,7 +201,7 @@ class Settler:
             try:
                 self._confirm_if_counted(active, await conn.run(_read_counters(self._queue, active.job.id)))
             except ServerError as error:
-                if error.passes or error.reply.startswith(_ELSEWHERE):
+                if error.passes or refusal_of(error) in _ELSEWHERE:
                     raise
                 # The row is unreadable, so just resend: the script is equally strict.
                 log.warning("job %s of %s: cannot look at its row: %s", active.job.id, self._queue, one_line(error))
@@ -365,9 +363,7 @@ class Settler:
 
     def _failed(self, active: ActiveJob, error: EchoMQError) -> None:
         """Drop a settlement that was refused; queue any other for the next round trip."""
-        if isinstance(error, UnexpectedReplyError) or (
-            isinstance(error, ServerError) and error.reply.startswith(_FINAL)
-        ):
+        if isinstance(error, ServerError) and (isinstance(error, UnexpectedReplyError) or refusal_of(error) in FINAL):
             self._refused(active, error)
             return
         if not isinstance(error, ServerError) and getattr(error, "sent", False):

@@ -17,7 +17,17 @@ from msgspec.structs import replace
 
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.cluster_nodes import SLOT_RANGES
-from echomq.protocol.errors import DisconnectedError, EchoMQError, ServerError
+from echomq.protocol.errors import (
+    HALF_MOVED,
+    NODE_REFUSALS,
+    NOT_HERE,
+    UNSERVED,
+    DisconnectedError,
+    EchoMQError,
+    Refusal,
+    ServerError,
+    refusal_of,
+)
 from echomq.protocol.guard_key import guarded
 from echomq.wire.call_hash_slots import slot_for
 from echomq.wire.cluster.node_state import NodeState
@@ -26,7 +36,7 @@ from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.outage import Outage
 from echomq.wire.pipeline import PendingCall, ReplyTarget
 from echomq.wire.resp import pack
-from echomq.wire.retryable_errors import HALF_MOVED, HELD_BACK, NODE_REFUSALS, NOT_HERE, is_housekeeping
+from echomq.wire.retryable_errors import is_housekeeping
 
 S = TypeVar("S", bound=ReplyTarget)
 
@@ -48,7 +58,7 @@ class RoutedCall(PendingCall[S]):
 def did_not_run(error: EchoMQError) -> bool:
     """Return whether the call that got this error from a node can be sent again."""
     if isinstance(error, ServerError):
-        return error.reply.startswith((*NODE_REFUSALS, HELD_BACK))
+        return refusal_of(error) in {Refusal.HELD_BACK, *NODE_REFUSALS}
     return isinstance(error, DisconnectedError) and not error.sent
 
 
@@ -80,10 +90,10 @@ class RoutingRules:
     def retry_in_s(self, entry: RoutedCall[Any], node: NodeState, error: EchoMQError) -> float | None:
         """Learn from why `entry` did not run on `node`. Return the pause before its next try, or None to give up."""
         slots, options, now = self._slots, self._options, time.monotonic()
-        reply = error.reply if isinstance(error, ServerError) else ""
-        if reply == HELD_BACK:
+        refusal = refusal_of(error)
+        if refusal is Refusal.HELD_BACK:
             return 0.0
-        outage = _record_outage(node, reply, now)
+        outage = _record_outage(node, refusal, now)
         own_limit_s = options.own_limit_s(entry.timeout)
         if is_first := not hasattr(entry, "tries_until"):
             entry.tries_until = now + (0 if is_housekeeping(entry.call) else min(outage.wait_s(options), own_limit_s))
@@ -91,14 +101,14 @@ class RoutingRules:
         may_follow = now < entry.tries_until + (options.connect_s + options.call_timeout) * (
             own_limit_s == float("inf")
         )
-        if reply.startswith("MOVED "):
-            entry.slot = slots.record_moved(reply, node)
+        if isinstance(error, ServerError) and refusal is Refusal.MOVED:
+            entry.slot = slots.record_moved(error.reply, node)
         elif _any_node_answers(entry.call):
             entry.slot = slots.healthy_slot()
-        if reply.startswith("MOVED ") or slots.owners[entry.slot] is not node:
+        if refusal is Refusal.MOVED or slots.owners[entry.slot] is not node:
             return 0.0 if is_first else _MOVED_AGAIN_S if may_follow else None
         awaits_map = False
-        if not reply or reply.startswith((*NOT_HERE, "CLUSTERDOWN ")):
+        if refusal is None or refusal in NOT_HERE | UNSERVED:
             node.troubled_at = now
             awaits_map = may_follow and slots.refreshed_at < entry.tries_until - REFRESH_EVERY_S
             slots.refresh_soon()
@@ -112,11 +122,11 @@ def _any_node_answers(call: Call[object]) -> bool:
     return is_about_no_data and call.home in ("", "emq")
 
 
-def _record_outage(node: NodeState, reply: str, now: float) -> Outage:
+def _record_outage(node: NodeState, refusal: Refusal | None, now: float) -> Outage:
     """Return the outage by which the call's patience counts. A slot that moves is no outage of its node."""
-    if not reply:
+    if refusal is None:
         return node
-    if reply.startswith((*NOT_HERE, *HALF_MOVED)):
+    if refusal in NOT_HERE | HALF_MOVED:
         node.refusing = None
         return Outage()
     outage = node.refusing = node.refusing or Outage()

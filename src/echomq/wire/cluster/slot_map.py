@@ -16,7 +16,7 @@ from typing import Final, TypeAlias, cast
 
 from echomq.protocol.call import Call
 from echomq.protocol.cluster_nodes import IS_CLUSTER, SLOT_RANGES, AnnouncedNode, SlotRange
-from echomq.protocol.errors import ConnectError, EchoMQError, ServerError
+from echomq.protocol.errors import DENIED, ConnectError, EchoMQError, ServerError, decode_refusal, refusal_of
 from echomq.wire import fork
 from echomq.wire.call_hash_slots import HOME_SLOT
 from echomq.wire.cluster.node_state import NodeState
@@ -86,7 +86,7 @@ class SlotMap:
 
     def record_moved(self, reply: str, sender: NodeState) -> int:
         """Apply `MOVED slot host:port`, and return the slot."""
-        _, slot, address, *_ = reply.split()
+        slot, address = decode_refusal(reply)[1].split()
         host, _, port = address.rpartition(":")
         if sender in self._reached_as.values():  # so the URL's address does not always lead to the primary
             self._reached_as = {}
@@ -175,7 +175,7 @@ class SlotMap:
             self._use_answer(node, cast("list[SlotRange]", ranges), own_id)
             return
         self.owners = [node] * SLOTS  # MOVED shows the way from here
-        if isinstance(ranges, ServerError) and ranges.reply.startswith("NOPERM") and not self._warned:
+        if isinstance(ranges, ServerError) and refusal_of(ranges) in DENIED and not self._warned:
             self._warned = True
             _log.warning("%s: failovers may be missed: %s%s", target.address, ranges.reply, acl_advice(target))
 
