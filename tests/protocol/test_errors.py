@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import ast
 import re
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from echomq.identity.minter import mint
-from echomq.protocol.errors import LockedError, RateError, StateError, from_reply
+from echomq.protocol.errors import LockedError, RateError, Refusal, StateError, decode_refusal, from_reply
 from echomq.protocol.verbs import admin, jobs, workers
 from echomq.wire import connect
 
@@ -69,3 +71,69 @@ def test_what_a_server_refuses_for_now_passes(text: str) -> None:
 @pytest.mark.parametrize("text", ["MOVED 1 a:2", "BUSYGROUP x", "NOPERM x", "WRONGTYPE x", *sorted(REFUSALS)])
 def test_what_the_same_server_would_refuse_again_does_not_pass(text: str) -> None:
     assert not from_reply(text, verb="verb").passes
+
+
+@pytest.mark.parametrize(
+    ("text", "kind", "named"),
+    [
+        ("EMQSTATE not dead", Refusal.NOT_DEAD, ""),
+        ("EMQSTATE flow add JOB1 has no copy", Refusal.NO_FLOW_COPY, ""),
+        ("EMQSTATE flow add JOB1 not a parent", Refusal.FLOW_ID_TAKEN, "JOB1"),
+        ("EMQSTATE complete job not native", Refusal.LEFT_TO_SCRIPT, ""),
+        ("MOVED 3999 127.0.0.1:6381", Refusal.MOVED, "3999 127.0.0.1:6381"),
+        ("MOVED 3999 :6381", Refusal.MOVED, "3999 :6381"),
+        ("NOPERM User u has no permissions to run the 'EMQ.CLAIM' command", Refusal.NATIVE_DENIED, "EMQ.CLAIM"),
+        ("NOPERM User u has no permissions to access the 'emq:{q}:wake' key", Refusal.OTHER_DENIED, ""),
+        ("ERR CROSSSLOT Keys in request don't hash to the same slot", Refusal.CROSS_SLOT, ""),
+        ("BUSYGROUP x", Refusal.OTHER, ""),
+    ],
+)
+def test_a_refusal_has_a_kind_and_may_name_something(text: str, kind: Refusal, named: str) -> None:
+    assert decode_refusal(text) == (kind, named)
+
+
+PACKAGE = LUA.parents[1]
+MAY_READ_WORDING = (
+    "protocol/errors.py",
+    "conformance/scenarios/",  # they check the wording
+    *("app/payload/adapted_types.py", "app/payload/value_errors.py"),  # msgspec's errors differ in nothing else
+)
+WORDING = re.compile(r"\.reply\b|\b(error|hello|answer)\.text\b|\bstr\((error|answer)\)|^[\w.]*(error|reason)$")
+BEGINNING = re.compile(r"'(EMQ[A-Z]|ERR |NOPERM|NOAUTH|NOSCRIPT|MOVED |ASK |OOM|LOADING|READONLY|cancelled'|stalled')")
+
+
+def wording_read_in(source: str) -> Iterator[str]:
+    """The expressions that look into the text of an error."""
+    for node in ast.walk(ast.parse(source)):
+        match node:
+            case ast.Call(func=ast.Attribute(value=text, attr="startswith" | "endswith" | "find"), args=[part, *_]):
+                found = WORDING.search(ast.unparse(text)) or BEGINNING.search(ast.unparse(part))
+            case ast.Call(func=ast.Attribute(attr="match" | "fullmatch" | "search"), args=[*_, text]):
+                found = WORDING.search(ast.unparse(text))
+            case ast.Compare(
+                left=part, ops=[ast.In() | ast.NotIn()], comparators=[ast.Call() | ast.Attribute() as text]
+            ):
+                found = WORDING.search(ast.unparse(text))
+            case _:
+                continue
+        if found:
+            yield ast.unparse(node)
+
+
+@pytest.mark.parametrize(
+    "code", ["error.reply.endswith('dead')", "job in error.reply", "'x' in str(error)", "text.startswith('NOPERM')"]
+)
+def test_reading_the_wording_is_noticed(code: str) -> None:
+    assert list(wording_read_in(code)) == [code]
+
+
+def test_one_file_reads_the_wording_of_errors() -> None:
+    sources = {file.relative_to(PACKAGE).as_posix(): file.read_text() for file in PACKAGE.rglob("*.py")}
+    found = {
+        (name, code)
+        for name, source in sources.items()
+        if not name.startswith(MAY_READ_WORDING) and re.search(r"\.reply|with\(|str\(error|search\(|match\(", source)
+        for code in wording_read_in(source)
+    }
+    # Python's own TimeoutError tells a TLS handshake from a connect by its text alone.
+    assert found == {("wire/sentinels.py", "'handshake' in str(error)")}

@@ -272,6 +272,11 @@ def without_arguments(text: str) -> str:
     return text.partition(", with args")[0]
 
 
+def without_not_sent(error: DisconnectedError) -> str:
+    """Return why a call got no answer, for an error about several calls, of which others were sent."""
+    return re.sub(r"^.*?not sent[:,] ", "", str(error))
+
+
 def from_reply(text: str, *, verb: str, subject: str = "", token: str = "") -> ServerError:
     """Build the typed error for a server's error text (protocol §11); an unknown prefix gives a plain `ServerError`.
 
@@ -300,6 +305,12 @@ def is_cancellation(reason: str | None) -> bool:
 def as_cancellation(reason: str) -> str:
     """Return the `last_error` of a job that is cancelled for this reason."""
     return reason if is_cancellation(reason) else f"cancelled: {reason}"
+
+
+def reason_of_child(reason: bytes, child: str) -> bytes | None:
+    """Return why the child died, if a dead parent's `last_error` says that it died of this child."""
+    start = f"child {child} failed: ".encode()
+    return reason[len(start) :] if reason.startswith(start) else None
 
 
 def last_attempt(reason: str, *, failures: int, stalled: int) -> int:

@@ -6,7 +6,6 @@ flow is accepted. The sender then has the server build the jobs; if it dies now,
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from hashlib import sha256
@@ -21,6 +20,7 @@ from echomq.protocol.errors import (
     ServerError,
     StateError,
     from_reply,
+    without_not_sent,
 )
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import Admission, as_flag, as_int, as_list, as_text
@@ -128,8 +128,7 @@ def interrupted_error(root: str, error: DisconnectedError) -> DisconnectedError:
     """The error for a flow that the server may have, even if the call that failed was not sent."""
     if isinstance(error, ReplicationError):
         return ReplicationError(str(error), root)
-    why = re.sub(r"^.*?not sent[:,] ", "", str(error))
-    return DisconnectedError(f"flow {root} was interrupted, and may still run: {why}", sent=True)
+    return DisconnectedError(f"flow {root} was interrupted, and may still run: {without_not_sent(error)}", sent=True)
 
 
 def _check(stored: str, parts: _Parts) -> Plan[dict[str, Admission]]:

@@ -84,6 +84,11 @@ class Bury(Outcome):
 
 
 @dataclass(frozen=True, slots=True)
+class Mismatched(Bury):
+    """A job process cannot call the function with these arguments. Its worker may yet leave the job to others."""
+
+
+@dataclass(frozen=True, slots=True)
 class Released(Outcome):
     """The job becomes pending again at once, without using up an attempt. Consumers use this at shutdown."""
 

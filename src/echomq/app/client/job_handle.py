@@ -18,7 +18,7 @@ from echomq.app.errors import NoResultError, ResultError, ResultTimeoutError, fa
 from echomq.app.payload.encoding import name_in
 from echomq.app.times import Seconds, timeout_seconds
 from echomq.identity.id_format import unix_ms
-from echomq.protocol.errors import DisconnectedError, WireError
+from echomq.protocol.errors import DisconnectedError, WireError, is_cancellation
 from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import State
@@ -376,7 +376,7 @@ class JobEvents:
             return None
         if status.state is not State.DEAD:
             _result_of(job, status, self._limit_s)  # raises ResultTimeoutError
-        if status.error.startswith("cancelled"):
+        if is_cancellation(status.error):
             return Event("cancelled", job.id, {"error": status.error, "state": "dead"})
         return Event("dead", job.id, {"error": status.error})
 

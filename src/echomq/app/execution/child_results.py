@@ -13,9 +13,10 @@ from echomq.app.errors import EnvelopeError, ResultError
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.placeholders import Results, children, read_child_results, with_blanks, with_results
+from echomq.app.payload.signature import MismatchError
 from echomq.protocol.errors import WireError
 from echomq.protocol.replies import Claimed
-from echomq.runtime.outcomes import Bury, Later, Outcome
+from echomq.runtime.outcomes import Bury, Later, Mismatched, Outcome
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -68,4 +69,4 @@ class ChildResults:
                 error,
             )
             return Later(_RETRY_MS, yield_time=True)
-        return Bury(str(error))
+        return Mismatched(str(error)) if isinstance(error, MismatchError) else Bury(str(error))

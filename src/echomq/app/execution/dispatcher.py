@@ -25,7 +25,7 @@ from echomq.app.jobs.callback_options import NO_CALLBACKS
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.encoding import Envelope, decode, decode_body, renamed
-from echomq.app.payload.signature import is_mismatch
+from echomq.app.payload.signature import MismatchError
 from echomq.app.payload.user_codecs import missing
 from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUnavailableError, ProcessPool
 from echomq.identity.text import cut
@@ -34,7 +34,7 @@ from echomq.protocol.replies import Claimed
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken, current
 from echomq.runtime.consumer.handler_runner import InTask, InThread
-from echomq.runtime.outcomes import Bury, Lapsed, Later, Outcome
+from echomq.runtime.outcomes import Bury, Lapsed, Later, Mismatched, Outcome
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -96,9 +96,9 @@ class Dispatcher:
                 envelope = decode_body(envelope, codec)
             child_results = None if envelope.takes is None else ChildResults(queue, claimed, job, envelope)
             args, kwargs = ((), {}) if child_results else job.arguments.decode_arguments(envelope.args, envelope.kwargs)
+        except MismatchError as error:
+            return Mismatched(str(error)) if self._in_job_process else self._leave_to_others(claimed, str(error))
         except EnvelopeError as error:
-            if is_mismatch(str(error)) and not self._in_job_process:
-                return self._leave_to_others(claimed, str(error))
             return Bury(str(error))
         run = self._new_run(queue, claimed, job, envelope, args, kwargs, token)
         needs, layers = job.arguments.needs, self._lifespan.layers + self._layers
@@ -162,7 +162,7 @@ class Dispatcher:
 
         try:
             outcome = await pool.run(queue, claimed, fresh=alone, limit_s=limit_s, on_extend=context.grant, check=check)
-            if isinstance(outcome, Bury) and is_mismatch(outcome.error):
+            if isinstance(outcome, Mismatched):
                 self.runs_started -= 1
                 outcome = self._leave_to_others(claimed, outcome.error)
             return run.ended(outcome)

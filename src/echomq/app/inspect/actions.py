@@ -11,7 +11,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 from echomq.app.inspect.search import PLACES, SCAN, Query, Search
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
-from echomq.protocol.errors import InvalidInputError, LockedError, StateError
+from echomq.protocol.errors import InvalidInputError, LockedError, Refusal, StateError, refusal_of
 from echomq.protocol.replies import Rescheduling, State
 from echomq.protocol.verbs import admin, jobs
 from echomq.protocol.verbs.admin import Cancellation
@@ -90,7 +90,7 @@ def retry(queue: str, job_id: str) -> Plan[bool]:
     try:
         return bool((yield admin.reprocess_job(queue, job_id)))
     except StateError as error:
-        if error.reply.endswith("not dead"):
+        if refusal_of(error) is Refusal.NOT_DEAD:
             return False
         raise
 

@@ -12,7 +12,7 @@ from echomq.identity.text import first_line
 from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
-from echomq.protocol.errors import ServerError
+from echomq.protocol.errors import ServerError, is_cancellation
 from echomq.protocol.replies import State
 from echomq.protocol.views import failing_jobs, job_runs, job_walk, queue_view
 from echomq.protocol.views.queue_view import JobView
@@ -75,7 +75,7 @@ def _counts(found: Found, since_ms: int) -> bool:
     if job.state is not State.DEAD:
         return job.failures > 0
     died_ms = job.died_ms or queue_view.minted_ms(job.id) or 0
-    return died_ms >= found.now_ms - since_ms and not (job.last_error or "").startswith("cancelled")
+    return died_ms >= found.now_ms - since_ms and not is_cancellation(job.last_error)
 
 
 def _summary(

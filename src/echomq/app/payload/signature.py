@@ -8,7 +8,6 @@ JSON queue: without an annotation (or with `Any`, `list`, ...) a tuple or named 
 from __future__ import annotations
 
 import inspect
-import re
 import sys
 from collections.abc import Callable, Container, Iterable, Iterator, Sized
 from functools import partial
@@ -39,12 +38,10 @@ _EXACT: Final = (str, int, bool)
 """A value of exactly one of these types needs no conversion if it is annotated as such."""
 
 _decode: Final = msgspec.json.Decoder().decode
-_MISMATCH: Final = re.compile(r"the arguments do not fit: |argument '[^']*' does not fit its annotation: ")
 
 
-def is_mismatch(error: str) -> bool:
-    """Whether an error is from `decode_arguments`. It takes the text, since that is all a job process sends back."""
-    return _MISMATCH.match(error) is not None
+class MismatchError(EnvelopeError):
+    """The arguments do not fit this worker's function. They may fit that of a worker with other code."""
 
 
 class UnresolvedError(JobDefinitionError):
@@ -166,7 +163,7 @@ class Arguments:
         try:
             return self._bind(args, kwargs)
         except TypeError as error:
-            raise EnvelopeError(f"the arguments do not fit: {cut(_redact_keywords(str(error), kwargs))}") from None
+            raise MismatchError(f"the arguments do not fit: {cut(_redact_keywords(str(error), kwargs))}") from None
 
     def named(self, args: tuple[object, ...], kwargs: dict[str, object]) -> dict[str, object]:
         """Return a call's arguments by name, including defaults. Raises `TypeError` if they do not bind."""
@@ -275,7 +272,7 @@ class Arguments:
             return self._parameters[name or label].decode(value)
         except Exception as error:  # noqa: BLE001  (a model's own checks may raise anything)
             # Do not chain the original error, which may quote the value.
-            raise EnvelopeError(
+            raise MismatchError(
                 f"argument {cut(label)!r} does not fit its annotation: {reason_without_value(error)}"
             ) from None
 

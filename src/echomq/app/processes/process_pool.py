@@ -24,7 +24,7 @@ from echomq.app.processes.app_loader import Address
 from echomq.app.processes.process_link import ProcessLink, current_folder, decode_frame, encode_frame, exit_text, start
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.replies import Claimed
-from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Outcome, Released, Retry
+from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Mismatched, Outcome, Released, Retry
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -34,7 +34,9 @@ CANCEL_S: Final = 0.5
 _EXIT_TIMEOUT_S: Final = 1.0
 _LAST_MESSAGE_S: Final = 0.2
 
-_KINDS: Final[dict[str, Any]] = {each.__name__: each for each in (Done, Retry, Later, Bury, Released, Lapsed)}
+_KINDS: Final[dict[str, Any]] = {
+    each.__name__: each for each in (Done, Retry, Later, Bury, Mismatched, Released, Lapsed)
+}
 
 
 class JobProcessDiedError(EchoMQError):

@@ -115,7 +115,7 @@ def _find(conn: Connector, job_id: str) -> str:
 
 
 def _retry(conn: Connector, queue: str, job_id: str, _: str | None) -> tuple[str, str]:
-    from echomq.protocol.errors import StateError
+    from echomq.protocol.errors import Refusal, StateError, refusal_of
     from echomq.protocol.replies import State
     from echomq.protocol.verbs import admin
     from echomq.protocol.views.job_details import details
@@ -123,7 +123,7 @@ def _retry(conn: Connector, queue: str, job_id: str, _: str | None) -> tuple[str
     try:
         there = conn.run(admin.reprocess_job(queue, job_id))
     except StateError as error:
-        if not error.reply.endswith("not dead"):
+        if refusal_of(error) is not Refusal.NOT_DEAD:
             raise NotNowError(str(error)) from None
         raise NotNowError(_wrong_state(conn, queue, job_id, "only a dead job can be retried")) from None
     if not there:

@@ -16,6 +16,7 @@ from typing import Final, TypeAlias
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.discovery import queue_of
+from echomq.protocol.errors import reason_of_child
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import as_bytes, as_list
 from echomq.protocol.validation import check_job
@@ -48,12 +49,11 @@ class _Cause:
     def killed(self, row: _Row) -> bool:
         """Return whether this caused the death of the parent in `row`."""
         state, error, died_ms, *_ = row
-        if state != b"dead" or error is None:
+        if state != b"dead" or (of_child := reason_of_child(error or b"", self.child)) is None:
             return False
-        start = f"child {self.child} failed: ".encode()
         if self.notice_error is None:
-            return error.startswith(start) and self.died_ms in (None, died_ms)
-        return error == start + self.notice_error and _number(died_ms) + _SKEW_MS >= _number(self.died_ms)
+            return self.died_ms in (None, died_ms)
+        return of_child == self.notice_error and _number(died_ms) + _SKEW_MS >= _number(self.died_ms)
 
 
 @dataclass(frozen=True, slots=True)

@@ -157,7 +157,7 @@ class _KeeperReport:
     def text(self) -> str:
         """Why the server failed, including anything it printed before opening its log."""
         reason = self._last().partition(b"\n")[2].decode("utf-8", "replace").strip()
-        if "its log says" in reason:
+        if server_keeper.LOG_FOLLOWS in reason:
             return reason
         output = server_keeper.log_tail(str(self._log), self._log_offset)
         return "\n".join(part for part in (reason or "its supervisor ended without a word", output) if part)

@@ -42,6 +42,8 @@ STARTED = "started"
 """The report's first line: the server was launched, and nothing of an older one is left."""
 FATAL = "fatal"
 """The server refused to run and would refuse again; the text after it says why."""
+LOG_FOLLOWS = "; its log says:\n"
+"""In a report, this parts the reason from the end of the server's log."""
 LOST = "lost"
 """The server was stopped or killed from outside; another start may do better."""
 
@@ -419,7 +421,7 @@ class ServerKeeper:
         text = f"the server {manner}"
         tail = log_tail(self._path(SERVER_LOG), self._log_offset)
         if tail:
-            text = f"{text}; its log says:\n{tail}"
+            text = text + LOG_FOLLOWS + tail
         self._log(text)
         self._report(LOST if code < 0 else FATAL, text)
         return text
