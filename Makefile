@@ -1,7 +1,7 @@
 # EchoMQ for Python. Needs only make and Python 3.11 or newer; everything else goes into build/.
 # Another Python than the first that is found: make PYTHON=/path/to/python3 test
 
-.PHONY: help demo dash test check bench chaos native native-check differential storm fuzz dist clean
+.PHONY: help demo dash test test-all check pins bench chaos native native-check differential storm fuzz dist clean
 
 SEQUENCES ?= 10000
 COMMANDS ?= 1000000
@@ -15,8 +15,10 @@ ON ?= server
 help:
 	@echo "make demo    run the demo: a server, a worker and a job for every file of the standard library"
 	@echo "make dash    open the dashboard on a made-up shop, with a server and a worker of its own"
-	@echo "make test    the checks and the whole suite, on two Pythons and two servers"
+	@echo "make test    the checks and the suite, on one Python and the embedded server; needs a C compiler"
+	@echo "make test-all   that, then another Python, other servers, a browser, TLS and the wheel"
 	@echo "make check   only the checks: ruff, mypy, basedpyright, import-linter"
+	@echo "make pins    renew pins.txt, the versions of the tools and libraries that make installs"
 	@echo "make bench   the speed of this tree beside other job queues; bench/README.md has its options"
 	@echo "make chaos MINUTES=10 [ON=server|sentinel|cluster] [SEED=]   random faults, then a count of every job"
 	@echo "make native  compile the server module into src/echomq/wire/native (CC names the compiler)"
@@ -37,6 +39,12 @@ dash:
 test:
 	@PYTHON="$(PYTHON)" sh .ci/venv build/venv dev
 	@PYTHON="$(PYTHON)" sh .ci/test
+
+test-all: test
+	@PYTHON="$(PYTHON)" sh .ci/test-rest
+
+pins:
+	@PYTHON="$(PYTHON)" sh .ci/pins
 
 check:
 	@PYTHON="$(PYTHON)" sh .ci/venv build/venv dev
@@ -74,7 +82,7 @@ fuzz:
 
 dist:
 	@PYTHON="$(PYTHON)" sh .ci/venv build/venv dev
-	@build/venv/bin/python -m build --outdir build/dist
+	@sh .ci/dist
 
 clean:
 	rm -rf build .mypy_cache .pytest_cache .ruff_cache .hypothesis .import_linter_cache

@@ -22,6 +22,11 @@ VARIABLE = "ECHOMQ_BUILD_NATIVE"
 MODULE = "echomq/wire/native/echomq.so"
 
 
+def _this_platform() -> str:
+    """A tag that claims nothing about other Linux machines; `make dist` has auditwheel find the one that does."""
+    return next(tag for tag in platform_tags() if not tag.startswith(("manylinux", "musllinux")))
+
+
 class NativeModule(BuildHookInterface):  # type: ignore[type-arg]  # its parameter is hatchling's own business
     """The hook that hatchling runs before it packs a wheel."""
 
@@ -41,7 +46,7 @@ class NativeModule(BuildHookInterface):  # type: ignore[type-arg]  # its paramet
         trouble = self._compile(output)
         if not trouble:
             build_data["pure_python"] = False
-            build_data["tag"] = f"py3-none-{next(platform_tags())}"
+            build_data["tag"] = f"py3-none-{_this_platform()}"
             if version != "editable":
                 build_data["force_include"][str(output)] = MODULE
             return

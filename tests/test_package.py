@@ -8,9 +8,14 @@ import re
 import subprocess
 import sys
 import tarfile
+import tomllib
 import zipfile
 from importlib import metadata
+from itertools import chain
 from pathlib import Path
+
+from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 import echomq
 
@@ -53,7 +58,18 @@ def test_the_source_archive_can_be_built_and_tested_from(tmp_path: Path) -> None
     with tarfile.open(archive) as source:
         names = {name.split("/", 1)[-1] for name in source.getnames()}
     assert {f"src/{name}" for name in PACKAGED} - names == set()
-    assert {"pyproject.toml", "README.md", "LICENSE", "Makefile", ".ci/test", "tests/conftest.py"} <= names
+    assert {"pyproject.toml", "pins.txt", "README.md", "LICENSE", "Makefile", ".ci/test", "tests/conftest.py"} <= names
+
+
+def test_all_that_make_installs_is_pinned() -> None:
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    lists = settings["build-system"]["requires"], settings["project"]["dependencies"]
+    lines = chain(*lists, *settings["dependency-groups"].values())
+    pinned = dict(line.split("==") for line in (ROOT / "pins.txt").read_text().splitlines() if line[0] != "#")
+    pinned = {canonicalize_name(name): version for name, version in pinned.items()}
+    for wanted in (Requirement(line) for line in lines if isinstance(line, str)):
+        if wanted.marker is None or wanted.marker.evaluate():
+            assert pinned[canonicalize_name(wanted.name)] in wanted.specifier, f"make pins: {wanted}"
 
 
 def test_the_version_is_said_once() -> None:

@@ -14,10 +14,14 @@ from echomq.dashboard.routes import PAGES
 from echomq.dashboard.server import serving
 from support import shop
 from support.apps import burst
-from support.browser import browsing, drag, expect, middle, picture, serious
+from support.browser import CHROMIUM, browsing, drag, expect, middle, picture, serious
 from support.servers import Server
 
-pytestmark = pytest.mark.deadline(300)
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.skipif(CHROMIUM is None, reason="the dashboard was not tested in a browser: no chromium on PATH"),
+    pytest.mark.deadline(300),
+]
 
 PHONE = {"width": 380, "height": 800}
 OVERFLOW = """async () => {

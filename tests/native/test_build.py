@@ -55,6 +55,7 @@ def test_a_wheel_holds_the_module_and_is_for_this_platform_and_any_python(settin
     assert holds
     assert tag.startswith("py3-none-")
     assert tag != "py3-none-any"
+    assert "manylinux" not in tag
 
 
 def test_a_module_that_is_not_wanted_is_not_built(tmp_path: Path) -> None:
@@ -174,9 +175,3 @@ def test_a_package_without_the_module_says_what_to_do(monkeypatch: pytest.Monkey
     assert module_file.find_module() is None
     with pytest.raises(module_file.ModuleMissingError, match=r"echomq\.so is not there.*C compiler.*wire 4"):
         module_file.module_path()
-
-
-@needs_a_compiler
-def test_the_c_is_clean_for_every_compiler_here_and_for_the_analyser() -> None:
-    done = subprocess.run(("sh", "native/check"), cwd=ROOT, capture_output=True, text=True, timeout=50, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr

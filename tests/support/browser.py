@@ -1,4 +1,4 @@
-"""A page in the Chromium on PATH. Importing this skips the test file where there is none, or no Playwright."""
+"""A page in the Chromium on PATH. Importing this skips the test file where there is no Playwright."""
 
 from __future__ import annotations
 
@@ -15,8 +15,6 @@ import pytest
 # The headless shell is the same engine, at less cost.
 NAMES = ("chromium-headless-shell", "chromium")
 CHROMIUM = next(filter(None, map(shutil.which, NAMES)), None)
-if CHROMIUM is None:
-    pytest.skip("the dashboard was not tested in a browser: there is no chromium on PATH", allow_module_level=True)
 playwright = pytest.importorskip("playwright.async_api", reason="browser tests need Playwright, from the dev group")
 expect = playwright.expect
 expect.set_options(timeout=60_000)
