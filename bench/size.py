@@ -2,7 +2,7 @@
 
     python bench/size.py [SCALE]
 
-At scale 1 it writes its tables to docs/performance.md.
+At scale 1 it writes its tables to bench/README.md.
 """
 
 from __future__ import annotations
@@ -214,11 +214,11 @@ def main(scale: float) -> None:
         tables.append(table(title, sizes, list(measure(sizes))))
         print(tables[-1], flush=True)
     if scale == 1:
-        page = ROOT / "docs" / "performance.md"
+        page = ROOT / "bench" / "README.md"
         old = page.read_text(encoding="utf-8")
         text = "\n".join([*tables, f"Measured on {time.strftime('%Y-%m-%d')}.\n"])
         page.write_text(f"{old[: old.index(BEGIN)]}{BEGIN}\n{text}\n{old[old.index(END) :]}", encoding="utf-8")
-        print("written to docs/performance.md")
+        print("written to bench/README.md")
 
 
 if __name__ == "__main__":

@@ -96,7 +96,7 @@ def compare(given: argparse.Namespace) -> None:
     whole = all(rounds.get(row, {}).keys() == ROWS[row].jobs.keys() for row in ROWS)
     if whole and given.scale == 1 and given.rounds >= 3:
         pages.write(field, rounds, given.rounds)
-        print("written to docs/performance.md and README.md")
+        print("written to docs/performance.md, bench/README.md and README.md")
 
 
 if __name__ == "__main__":

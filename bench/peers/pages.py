@@ -1,4 +1,4 @@
-"""Writes the figures of a whole run into docs/performance.md and README.md, each between its two marks."""
+"""Writes the figures of a whole run into docs/performance.md, bench/README.md and README.md, between their marks."""
 
 from __future__ import annotations
 
@@ -20,13 +20,8 @@ HEADLINES = ("drain", "callers", "start")
 
 
 def write(field: Field, rounds: Rounds, count: int) -> None:
-    written = (
-        table(rounds, tuple(ROWS)),
-        method(field, rounds, count),
-        "Microseconds of processor time a job:\n",
-        costs(rounds),
-    )
-    replace(ROOT / "docs" / "performance.md", "\n".join(written))
+    replace(ROOT / "docs" / "performance.md", f"{table(rounds, tuple(ROWS))}\n{method(field, rounds, count)}")
+    replace(ROOT / "bench" / "README.md", f"Microseconds of processor time a job:\n\n{costs(rounds)}")
     replace(ROOT / "README.md", table(rounds, HEADLINES))
 
 
