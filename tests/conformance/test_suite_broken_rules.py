@@ -22,9 +22,10 @@ from echomq.protocol.replies import as_bytes
 from echomq.protocol.verbs import admission, flows
 from echomq.protocol.verbs.admission import Admitted
 from echomq.runtime.consumer import consumer
-from echomq.runtime.consumer.fetcher import Fetcher
 from echomq.runtime.consumer.settlement import Settler
-from echomq.runtime.consumer.wake_listener import WakeListener
+from echomq.runtime.maintenance.lapse_sweep import LapseSweep
+from echomq.runtime.wakes.listener import WakeListener
+from echomq.runtime.wakes.wake_source import Alone
 from echomq.wire import Connector, id_node_lease
 from support.known_keys import all_keys
 from support.servers import Server
@@ -60,8 +61,12 @@ def _always_held(node: int, value: str, lease_ms: int) -> Call[bool]:
     return Call("ping", (), (), lambda _: True, command="PING", home="emq:{x}:")
 
 
-def _fetcher_with(**changed: Any) -> Callable[..., Fetcher]:
-    return lambda *args, **options: Fetcher(*args, **(options | changed))
+def _without_beats(dial: Any, queue: str, _beat_ms: int) -> Alone:
+    return Alone(dial, queue, 10**9)
+
+
+def _lenient_sweep(*args: Any, **options: Any) -> LapseSweep:
+    return LapseSweep(*args, **(options | {"max_stalled": 9}))
 
 
 def _by_attempts(self: Any, held: Any, delay: int, most: int, *rest: Any, **named: Any) -> Any:
@@ -109,10 +114,8 @@ CLIENTS = [
     ),
     ClientBug("a lost node is replaced", id_node_lease, "_renew", _always_held, {"node_replaced"}),
     ClientBug("a parked consumer listens", WakeListener, "listen_once", lambda _: None, {"parked_wakes"}),
-    ClientBug("a parked consumer beats", consumer, "Fetcher", _fetcher_with(beat_ms=10**9), {"parked_beats"}),
-    ClientBug(
-        "the cap of lapses is the loop's own", consumer, "Fetcher", _fetcher_with(max_stalled=9), {"loops_sweep"}
-    ),
+    ClientBug("a parked consumer beats", consumer, "Alone", _without_beats, {"parked_beats"}),
+    ClientBug("the cap of lapses is the loop's own", consumer, "LapseSweep", _lenient_sweep, {"loops_sweep"}),
     ClientBug("attempts are not the budget", Settler, "_retry", _by_attempts, {"budget"}),
 ]
 

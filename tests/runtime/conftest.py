@@ -19,4 +19,4 @@ def scene(server: Server, queue: str) -> Iterator[ConsumerScene]:
 @pytest.fixture
 def no_early_markers(monkeypatch: pytest.MonkeyPatch) -> None:
     """Stops the renewal that follows a claim by a quarter of a second, for tests that renew or end a lease by hand."""
-    monkeypatch.setattr("echomq.runtime.consumer.lease_keeper.MARK_S", 3_600.0)
+    monkeypatch.setattr("echomq.runtime.lease_keeper.MARK_S", 3_600.0)

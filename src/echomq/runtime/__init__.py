@@ -7,17 +7,17 @@ from echomq.protocol.replies import Claimed
 from echomq.runtime.cancellation import CancelToken, current_token
 from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.runtime.consumer.consumer import Consumer
-from echomq.runtime.consumer.consumer_pool import Metronome
 from echomq.runtime.consumer.handler_runner import Handler, InThread, Router
-from echomq.runtime.consumer.lease_keeper import LeaseKeeper
 from echomq.runtime.consumer.settlement import JobCounts
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 from echomq.runtime.events.observers import Step, Telemetry, hub
+from echomq.runtime.lease_keeper import LeaseKeeper
 from echomq.runtime.maintenance.heartbeat import WorkerIdentity, identity
-from echomq.runtime.maintenance.standalone_pump import Pump
-from echomq.runtime.maintenance.sweep_loop import StalledSweep
 from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Outcome, Retry
 from echomq.runtime.periodic_loop import EventCounter
+from echomq.runtime.standalone.metronome import Metronome
+from echomq.runtime.standalone.pump import Pump
+from echomq.runtime.standalone.stalled_sweep import StalledSweep
 
 __all__ = [
     "Budget",

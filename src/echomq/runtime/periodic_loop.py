@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from abc import ABC, abstractmethod
+from contextlib import suppress
 from typing import Final, Self, TypeVar
 
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.protocol.backoff import Exponential, delay_ms
 from echomq.protocol.call import Call
+from echomq.protocol.keys import check_queue
 from echomq.protocol.validation import integer
 from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.runtime.error_text import LINE, failure_text, one_line
@@ -30,19 +32,23 @@ def pauses_after_failures(beat_ms: int) -> Exponential:
 
 
 class Loop(ABC):
-    """A periodic task on the running event loop, with its own connector.
+    """A periodic task for one queue, on the running event loop, with its own connector.
 
     When a beat fails, the loop logs it, fires `degraded`, backs off and continues. `stop` takes effect between beats.
     """
 
-    def __init__(self, dial: ConnectionFactory, *, beat_ms: int) -> None:
+    def __init__(self, dial: ConnectionFactory, queue: str, role: str, *, beat_ms: int) -> None:
         if not isinstance(dial, ConnectionFactory):
             raise InvalidInputError(f"a loop needs a ConnectionFactory, which says where its server is, not {dial!r}")
         self._connections = dial
         self._beat_ms = integer("beat_ms", beat_ms, least=1)
+        self._queue = check_queue(queue)
+        self._role = role
         self._backoff = pauses_after_failures(beat_ms)
         self._connector: AsyncConnector | None = None
-        self._stopping = asyncio.Event()
+        self._is_stopping = False
+        self._nudge = asyncio.Event()
+        """Ends the wait between two beats."""
         self._task: asyncio.Task[None] | None = None
         self.beats = EventCounter()
         """Counts successful beats."""
@@ -50,9 +56,9 @@ class Loop(ABC):
         """Counts failed beats."""
 
     @property
-    @abstractmethod
     def name(self) -> str:
         """The name used in logs and in the server's CLIENT LIST."""
+        return f"{self._queue}:{self._role}"
 
     @abstractmethod
     async def beat(self) -> None:
@@ -78,9 +84,13 @@ class Loop(ABC):
 
     async def stop(self) -> None:
         """Stop after the current beat and close the connector."""
-        self._stopping.set()
+        self._is_stopping = True
+        self._nudge.set()
         if self._task is not None:
             await asyncio.shield(self._task)
+        await self._finish()
+
+    async def _finish(self) -> None:
         if self._connector is not None:
             connector, self._connector = self._connector, None
             await connector.close()
@@ -94,26 +104,26 @@ class Loop(ABC):
 
     async def _run(self) -> None:
         failures = 0
-        while not self._stopping.is_set():
+        while not self._is_stopping:
             try:
                 await self.beat()
             except Exception as error:  # noqa: BLE001  (it is logged, and a loop must survive)
                 failures += 1
-                pause = pause_after(self.name, error, failures, self._backoff)
+                pause_s = pause_after(self.name, error, failures, self._backoff) / 1_000
                 self.degraded.fire()
             else:
                 failures = 0
-                pause = self._beat_ms
+                pause_s = self._pause_s()
                 self.beats.fire()
-            await self._pause(pause)
+            self._nudge.clear()
+            if not self._is_stopping:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(pause_s):
+                        await self._nudge.wait()
 
-    async def _pause(self, pause_ms: int) -> None:
-        """Wait for the next beat; a stop cuts it short."""
-        try:
-            async with asyncio.timeout(pause_ms / 1_000):
-                await self._stopping.wait()
-        except TimeoutError:
-            pass
+    def _pause_s(self) -> float:
+        """Return how long to wait after a successful beat."""
+        return self._beat_ms / 1_000
 
 
 def pause_after(name: str, error: Exception, failures: int, backoff: Exponential) -> int:

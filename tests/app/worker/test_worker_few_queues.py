@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from echomq import EchoMQ, Worker
-from echomq.runtime.consumer import group_wakes, queue_group
+from echomq.runtime.wakes import bundle, bundle_waits
 from support.consumer_scene import until
 from support.deployments.cluster import ClusterServers
 from support.deployments.managed import NO_ADMIN
@@ -21,9 +21,9 @@ QUEUES = [f"q{n}" for n in range(8)]
 
 @pytest.fixture(autouse=True)
 def no_beats_and_no_polls(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(queue_group, "BEAT_MS", 600_000)
-    monkeypatch.setattr(group_wakes, "POLL_FEW_S", 600)
-    monkeypatch.setattr(group_wakes, "POLL_ALL_S", 600)
+    monkeypatch.setattr(bundle, "BEAT_MS", 600_000)
+    monkeypatch.setattr(bundle_waits, "POLL_FEW_S", 600)
+    monkeypatch.setattr(bundle_waits, "POLL_ALL_S", 600)
 
 
 @asynccontextmanager

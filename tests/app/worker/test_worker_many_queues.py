@@ -13,7 +13,7 @@ import pytest
 from echomq import EchoMQ, Worker, admin, jobs, mint
 from echomq.protocol.keys import keys
 from echomq.protocol.many_queues import QueueNeed, check_queues
-from echomq.runtime.consumer import queue_group
+from echomq.runtime.wakes import bundle
 from support.consumer_scene import until
 from support.deployments.cluster import ClusterServers
 from support.deployments.managed import NO_ADMIN
@@ -24,16 +24,16 @@ QUEUES = [f"q{n}" for n in range(20)]
 
 
 @pytest.fixture(autouse=True)
-def two_groups_that_never_beat(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(queue_group, "GROUP_SIZE", 10)
-    monkeypatch.setattr(queue_group, "BEAT_MS", 600_000)
+def two_bundles_that_never_beat(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(bundle, "BUNDLE_SIZE", 10)
+    monkeypatch.setattr(bundle, "BEAT_MS", 600_000)
 
 
 @pytest.fixture
 def quick_beats(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(queue_group, "BEAT_MS", 20)
-    monkeypatch.setattr(queue_group, "HEARTBEAT_S", 0.04)
-    monkeypatch.setattr(queue_group, "RETAIN_BEATS", 2)
+    monkeypatch.setattr(bundle, "BEAT_MS", 20)
+    monkeypatch.setattr(bundle, "HEARTBEAT_S", 0.04)
+    monkeypatch.setattr(bundle, "RETAIN_BEATS", 2)
 
 
 class Shop:
@@ -173,7 +173,7 @@ async def runs_a_job_without_a_wake(shop: Shop, server: Server, queue: str) -> N
 
 
 async def test_on_a_cluster_wakes_are_announced(cluster: ClusterServers, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delattr(queue_group, "GroupWakes")
+    monkeypatch.delattr(bundle, "JointWait")
     async with Shop(cluster.url).serving() as shop:
         await shop.runs_jobs_in_every_queue()
         await shop.idle()

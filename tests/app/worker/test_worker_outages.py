@@ -12,7 +12,7 @@ from echomq import EchoMQ, current_job
 from echomq.app.worker.worker import Worker
 from echomq.protocol.replies import State
 from echomq.runtime import ConnectionFactory
-from echomq.runtime.consumer import group_wakes, wake_listener
+from echomq.runtime.wakes import bundle_waits, listener
 from support.consumer_scene import ConsumerScene, until
 from support.proxy import Proxy
 from support.servers import Server, free_port
@@ -94,9 +94,9 @@ async def test_pauses_do_not_grow_in_an_outage(
 async def test_a_silent_parked_connection_is_replaced(
     queues: int, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(wake_listener, "BLOCK_S", 0.1)
-    monkeypatch.setattr(group_wakes, "BLOCK_S", 0.1)
-    monkeypatch.setattr(group_wakes, "_SHORT_BLOCK_S", 0.1)
+    monkeypatch.setattr(listener, "BLOCK_S", 0.1)
+    monkeypatch.setattr(bundle_waits, "BLOCK_S", 0.1)
+    monkeypatch.setattr(bundle_waits, "_SHORT_BLOCK_S", 0.1)
     with Proxy(server) as proxy, server.client() as client:
 
         def parked() -> set[bytes]:

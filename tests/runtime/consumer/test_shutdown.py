@@ -10,7 +10,7 @@ import pytest
 
 from echomq.protocol.replies import Claimed
 from echomq.runtime import ConnectionFactory, Consumer, Later, Retry
-from echomq.runtime.consumer.shutdown import SIGN_OFF_S
+from echomq.runtime.maintenance.chores import SIGN_OFF_S
 from support.consumer_scene import ConsumerScene, until
 
 MINUTE = 60_000

@@ -6,9 +6,10 @@ import pytest
 
 from echomq.identity.minter import mint
 from echomq.protocol.verbs import admin
-from echomq.runtime import Pump
-from echomq.runtime.maintenance.background_tasks import BackgroundTasks
+from echomq.runtime import Pump, hub
+from echomq.runtime.maintenance.chores import Chore, Chores
 from echomq.runtime.maintenance.dead_retention import RETAIN_BEATS, Retention
+from echomq.runtime.maintenance.parent_deaths import ParentDeaths
 from echomq.wire import aconnect
 from support.consumer_scene import ConsumerScene, until
 
@@ -37,9 +38,7 @@ async def test_a_consumer_goes_on_until_nothing_is_to_purge(scene: ConsumerScene
     young = bury(scene, 5, died_ms=scene.raw.now_ms())
     await keep(scene, 5 if by == "count" else None, MINUTE if by == "age" else None)
     async with scene.consuming(beat_ms=MINUTE) as consumer:
-        resources = consumer._resources
-        assert resources is not None
-        resources.background.retention._budget = 7
+        consumer._chores._retention._budget = 7
         await until(lambda: scene.size("dead") == 5)
     assert [each.decode() for each in scene.raw.execute("ZRANGE", scene.key("dead"), 0, -1)] == young
 
@@ -77,11 +76,11 @@ async def test_a_look_that_finds_nothing_ends_and_the_next_goes_on_where_it_stop
 
 
 def test_it_is_looked_at_every_thirtieth_beat() -> None:
-    background = BackgroundTasks("q", None, beat_ms=1_000)
+    chores = Chores(ParentDeaths("q", hub), beat_ms=1_000)
     looks = []
     for beat in range(100):
-        background.beat(float(beat))
-        if background._due.pop("retention", None):
+        chores.beat(float(beat))
+        if chores._planned.pop(Chore.PURGE_DEAD, False) is None:
             looks.append(beat)
     assert looks == [0, RETAIN_BEATS, 2 * RETAIN_BEATS, 3 * RETAIN_BEATS]
 
@@ -90,13 +89,12 @@ async def test_a_pile_is_logged_when_it_has_doubled_unless_it_is_bounded(
     scene: ConsumerScene, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.protocol.views.queue_view.MANY_DEAD", 3)
-    tasks = BackgroundTasks(scene.queue, None, beat_ms=1_000)
+    chores = Chores(ParentDeaths(scene.queue, hub), beat_ms=1_000)
     async with aconnect(scene.server.url) as conn:
         for more, most in ((2, None), (1, None), (2, None), (1, None), (6, 100)):
             bury(scene, more)
             await keep(scene, most, None)
-            tasks.plan_retention()
-            tasks.start_due(conn, 0)
-            await tasks.join()
+            chores.plan(Chore.PURGE_DEAD, Chore.WARN_OF_DEAD)
+            await chores.run(conn)
     assert [line.split()[2] for line in caplog.messages if "--keep-dead" in line] == ["3", "6"]
     assert scene.size("dead") == 12

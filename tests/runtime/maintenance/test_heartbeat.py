@@ -13,9 +13,10 @@ import pytest
 from echomq import __version__
 from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import admin
-from echomq.runtime import Metronome, identity
-from echomq.runtime.maintenance.background_tasks import BackgroundTasks
+from echomq.runtime import Metronome, hub, identity
+from echomq.runtime.maintenance.chores import Chore, Chores
 from echomq.runtime.maintenance.heartbeat import Heartbeat
+from echomq.runtime.maintenance.parent_deaths import ParentDeaths
 from echomq.wire import aconnect
 from support.consumer_scene import ConsumerScene, until
 
@@ -53,10 +54,9 @@ async def test_it_names_up_to_twenty_of_the_active_jobs(scene: ConsumerScene) ->
 
     async with scene.consuming(handler, beat_ms=MINUTE, concurrency=30) as consumer:
         await until(lambda: consumer.in_hand == 25)
-        resources = consumer._resources
-        assert resources is not None
-        await resources.background.join()
-        await resources.background._send_heartbeat(resources.conn)
+        await consumer._chores.join()
+        consumer._chores.plan(Chore.SEND_HEARTBEAT)
+        await consumer._chores.run(await consumer.conn())
         ((_, info),) = known(scene).items()
         assert info["in_hand"] == 25
         assert info["ids"] == ids[:20]
@@ -89,7 +89,7 @@ async def test_a_pool_says_the_longest_lease_of_its_consumers(scene: ConsumerSce
 async def test_it_registers_again_at_its_next_beat_when_its_queue_is_obliterated(
     scene: ConsumerScene, pooled: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("echomq.runtime.maintenance.background_tasks.HEARTBEAT_S", 3_600.0)
+    monkeypatch.setattr("echomq.runtime.maintenance.heartbeat.HEARTBEAT_S", 3_600.0)
     async with AsyncExitStack() as stack:
         conn = await stack.enter_async_context(aconnect(scene.server.url))
         if pooled:
@@ -119,9 +119,7 @@ async def test_a_registry_that_is_none_is_not_written_to_at_every_beat(
     async with scene.consuming(beat_ms=MINUTE) as consumer:
         for _ in range(20):
             await consumer.beat()
-            resources = consumer._resources
-            assert resources is not None
-            await resources.background.join()
+            await consumer._chores.join()
         scene.enqueue()
         await until(lambda: scene.seen)
     scene.raw.execute("DEL", scene.key("workers"))
@@ -143,11 +141,12 @@ async def test_what_keeps_failing_is_tried_ever_more_slowly_whatever_else_succee
 
 
 def test_a_heartbeat_is_sent_about_every_five_seconds() -> None:
-    background = BackgroundTasks("q", Heartbeat("q", identity(("q",)), set(), lambda: 1), beat_ms=1_000)
+    heartbeat = Heartbeat("q", identity(("q",)), set(), lambda: 1)
+    chores = Chores(ParentDeaths("q", hub), heartbeat=heartbeat, beat_ms=1_000)
     messages = []
     for second in range(1, 31):
-        background.beat(float(second))
-        if background._due.pop("heartbeat", None):
+        chores.beat(float(second))
+        if chores._planned.pop(Chore.SEND_HEARTBEAT, False) is None:
             messages.append(second)
     assert messages == [1, 6, 11, 16, 21, 26]
 

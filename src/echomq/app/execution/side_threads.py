@@ -11,7 +11,7 @@ from contextvars import Context, copy_context
 from typing import Any, Final, TypeVar
 
 from echomq.app.execution.framework_scopes import call_with_connections
-from echomq.runtime.consumer.thread_pool import ThreadPool
+from echomq.runtime.thread_pool import ThreadPool
 
 T = TypeVar("T")
 
@@ -26,15 +26,15 @@ class SideThreads:
 
     def __init__(self, size: int = MAX_THREADS) -> None:
         self._size = size
-        self._threads: ThreadPool[asyncio.Future[Any]] | None = None
+        self._threads: ThreadPool | None = None
 
     async def run(self, function: Callable[[], T]) -> T:
         """Call `function` in a thread, and copy back the context variables it sets."""
         if self._threads is None:
-            self._threads = ThreadPool(self._size, "echomq side", _resolve_future)
+            self._threads = ThreadPool(self._size, "echomq side")
         context = copy_context()
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        self._threads.run(future, lambda: context.run(lambda: call_with_connections(function)))
+        self._threads.run(_resolve_future, future, lambda: context.run(lambda: call_with_connections(function)))
         try:
             return await future
         finally:

@@ -43,13 +43,14 @@ from echomq.identity.text import cut
 from echomq.protocol.validation import flag, integer
 from echomq.protocol.verbs.jobs import LEASE_MS
 from echomq.runtime.consumer import abandoned_tasks
-from echomq.runtime.consumer.consumer import Consumer
+from echomq.runtime.consumer.consumer import Consumer, is_stuck
 from echomq.runtime.consumer.handler_runner import Router
-from echomq.runtime.consumer.lease_keeper import LeaseKeeper
-from echomq.runtime.consumer.queue_group import QueueGroup, group_queues
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 from echomq.runtime.consumer.stop_notice import StopNotice
+from echomq.runtime.lease_keeper import LeaseKeeper
 from echomq.runtime.maintenance.heartbeat import Heartbeat, WorkerIdentity
+from echomq.runtime.thread_pool import ThreadPool
+from echomq.runtime.wakes.bundle import QueueBundle, bundle_queues
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -358,8 +359,12 @@ class Worker:
         who = schedules.identity()
         await server.retry(partial(self._sync_schedules, stack, schedules, who))
         await stack.enter_async_context(scanning_for_queues(self._mq.connection_factory()))
-        groups = group_queues(self._mq.connection_factory(), self._queues, who.name, self._concurrency)
-        self._consumers = [self._consumer(queue, keeper, who, shared, groups.get(queue)) for queue in self._queues]
+        threads, slots = ThreadPool(self._concurrency, "echomq queues"), self._shared_concurrency
+        stack.callback(threads.close)
+        bundles = bundle_queues(
+            self._mq.connection_factory(), self._queues, who.name, threads, lambda: slots.is_contended
+        )
+        self._consumers = [self._consumer(queue, keeper, who, shared, bundles.get(queue)) for queue in self._queues]
         self._consumer_of = dict(zip(self._queues, self._consumers, strict=True))
         stack.push_async_callback(self._shut_down)
         self._may_exit = False
@@ -386,7 +391,7 @@ class Worker:
         keeper: LeaseKeeper,
         who: WorkerIdentity,
         shared: SharedConcurrency | None,
-        group: QueueGroup | None,
+        bundle: QueueBundle | None,
     ) -> Consumer:
         return Consumer(
             self._mq.connection_factory(),
@@ -401,7 +406,7 @@ class Worker:
             keeper=keeper,
             who=who,
             budget=shared,
-            group=group,
+            group=bundle,
             weight=self._weights[queue],
             events=self._events,
             interrupt=True,
@@ -447,10 +452,6 @@ class Worker:
                     "a module: define both in a .py file (a notebook can import it), or leave process=True out"
                 )
         return None
-
-    def _is_stuck(self) -> bool:
-        """Whether timed-out threads hold every slot, and a fresh process would take over."""
-        return self._is_replaceable() and sum(each.late for each in self._consumers) >= self._concurrency
 
     def _is_replaceable(self) -> bool:
         return self.supervised or self._restart is not None
@@ -498,7 +499,9 @@ class Worker:
             end_process(1)
 
     async def _until_limit_reached(self) -> None:
-        self.worn = await limit_reached(self._shared_concurrency, self._max_rss, self._is_stuck)
+        self.worn = await limit_reached(
+            self._shared_concurrency, self._max_rss, lambda: self._is_replaceable() and is_stuck(self._consumers[0])
+        )
         self._stop_claiming()
         log.info("%s: it finishes its active jobs, to be replaced", self.worn)
         self.tell("worn", self._claimed())

@@ -21,18 +21,18 @@ from echomq.protocol.errors import DisconnectedError, UnexpectedReplyError
 from echomq.protocol.replies import Claimed, Claims, Idle
 from echomq.protocol.verbs import jobs
 from echomq.protocol.verbs.jobs import join_complete_and_claim
-from echomq.protocol.verbs.lapses import LapseRules, Recovery
+from echomq.protocol.verbs.lapses import Recovery
 from echomq.runtime.active_jobs import ActiveJob
-from echomq.runtime.consumer.due_timer import DueTimer, next_due_calls
 from echomq.runtime.consumer.reserved_slots import LongJobs
 from echomq.runtime.consumer.settlement import Settlements, Settler
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 from echomq.runtime.consumer.stall_watch import StallWatch
-from echomq.runtime.consumer.sweeper import Sweeper
 from echomq.runtime.error_text import one_line
-from echomq.runtime.events.observers import LimitHit, Telemetry, hub
-from echomq.runtime.maintenance.sweep_loop import announce_sweep, log_sweep
+from echomq.runtime.events.observers import LimitHit, Telemetry
+from echomq.runtime.maintenance.due_timer import DueTimer, next_due_calls
+from echomq.runtime.maintenance.lapse_sweep import LapseSweep
 from echomq.runtime.periodic_loop import error_line, log
+from echomq.runtime.wakes.wake_source import WakeSource
 from echomq.wire import AsyncConnector
 from echomq.wire.connector_options import DEFAULT
 from echomq.wire.outage import is_outage
@@ -50,13 +50,6 @@ MAX_IN_LANES_PER_TRIP: Final = 50
 
 _LAPSE_S: Final = 0.005
 
-_SLOT_WAIT_S: Final = 0.25
-"""How long a promotion may wait for a slot, to share its round trip with the claim."""
-
-_MERGE_EVERY_S: Final = 0.05
-
-_NEVER_S: Final = 10 * 365 * 86_400.0
-
 
 class Fetcher:
     """Builds and processes a consumer's round trips. Times are seconds on the event loop's clock."""
@@ -66,21 +59,18 @@ class Fetcher:
         queue: str,
         settler: Settler,
         active: set[ActiveJob],
+        source: WakeSource,
+        sweep: LapseSweep,
+        timer: DueTimer,
         *,
         concurrency: int,
         lease_ms: int,
-        beat_ms: int,
-        max_stalled: int,
         batch: int,
-        watch: Telemetry = hub,
-        budget: SharedConcurrency | None = None,
-        late: Collection[ActiveJob] = (),
-        wake: Callable[[], None] | None = None,
-        pooled: bool = False,
-        grouped: bool = False,
-        fires_schedules: bool = True,
-        worker: str = "",
-        lapse_rules: LapseRules | None = None,
+        watch: Telemetry,
+        budget: SharedConcurrency | None,
+        late: Collection[ActiveJob],
+        wake: Callable[[], None],
+        fires_schedules: bool,
     ) -> None:
         self._queue = queue
         self._settler = settler
@@ -89,19 +79,14 @@ class Fetcher:
         self._telemetry = watch
         self._shared = budget
         self.long_jobs = None if budget is None or budget.reserved is None else LongJobs(budget.reserved, active)
-        self._wake = wake
+        self.wake = wake
+        """Called when shared concurrency may have become available."""
         self._concurrency = concurrency
         self._lease_ms = lease_ms
-        self._pooled = pooled
-        self._grouped = grouped
+        self._source = source
+        self._sweep = sweep
         self.promote_by = 0.0
         """Until when the promotion that is due waits for a slot; 0 if it does not."""
-        self._beat_s = _NEVER_S if pooled or grouped else beat_ms / 1_000
-        self._sweeper = Sweeper(
-            queue, active, lease_ms=lease_ms, max_stalled=max_stalled, rules=lapse_rules, worker=worker
-        )
-        self.unregistered = False
-        """The server no longer lists this worker as live."""
         self._promote = jobs.promote(queue, batch)
         self._next_due_calls = next_due_calls(queue)[: None if fires_schedules else 1]
         self._fires_schedules = fires_schedules
@@ -116,11 +101,10 @@ class Fetcher:
         self._resizes = self._jobs_per_trip > MAX_IN_LANES_PER_TRIP
         self._in_lanes = True
         self._asked = 0
-        self._merge_at = 0.0
         self._retried_due_ms: int | None = None
-        self.timer = DueTimer()
-        self.timer.yields = pooled  # in a pool, the metronome runs the timer and the beats
-        self.beat_at = _NEVER_S if pooled else 0.0
+        self.timer = timer
+        timer.yields = source.runs_timer
+        self.beat_at = source.first_beat_at
         self.may_find_jobs = True
         """The last claim was filled, or a wake has arrived since."""
         self.wakes = 0
@@ -175,11 +159,6 @@ class Fetcher:
         """Whether the consumer is below its own limit and knows of nothing to claim."""
         return not self.may_find_jobs and self.used < self._concurrency
 
-    def wake(self) -> None:
-        """Called when shared concurrency may have become available."""
-        if self._wake is not None:
-            self._wake()
-
     @property
     def claiming(self) -> bool:
         """A claim is under way."""
@@ -199,24 +178,17 @@ class Fetcher:
         if waiting or self.due_time_unknown or now >= self.beat_at:
             return True
         if self.timer.due(now):
-            return self.free() > 0 or (self.timer.is_keeper and not self._waits_for_slot(now))
+            return self.free() > 0 or (self.timer.on_duty and not self._waits_for_slot(now))
         return self.may_find_jobs and self.free() > 0
 
     def should_merge(self, now: float) -> bool:
-        """Return whether the finished jobs should wait a moment for those just claimed, as they do now and then.
-
-        Another queue's claim splits the slots into two batches. Without overlapping round trips these would take turns
-        for good, each with a round trip of its own.
-        """
-        if not self._grouped or self._jobs_per_trip != self._concurrency or now < self._merge_at:
-            return False
-        self._merge_at = now + _MERGE_EVERY_S
-        return True
+        """Return whether the finished jobs should wait for those just claimed. Never, if round trips overlap."""
+        return self._jobs_per_trip == self._concurrency and self._source.should_merge(now)
 
     def _waits_for_slot(self, now: float) -> bool:
         """Get in line instead of promoting at once, which halves the work when many queues are due together."""
-        if not self.promote_by and self._grouped and self._shared is not None and self._shared.claiming:
-            self.promote_by = now + _SLOT_WAIT_S
+        if not self.promote_by and (wait_s := self._source.slot_wait_s) and self._shared and self._shared.claiming:
+            self.promote_by = now + wait_s
             self.on_wake()
         return now < self.promote_by
 
@@ -229,7 +201,7 @@ class Fetcher:
         beat = alone and now >= self.beat_at
         if beat:
             timer.stuck_ms = None
-            timer.yields = self._pooled
+            timer.yields = self._source.runs_timer
             if self._shared is not None and self.used < self._concurrency:
                 self.may_find_jobs = True  # get in line even if the shared limit is reached
         # One promotion at a time: its answer says whether another is needed.
@@ -248,7 +220,7 @@ class Fetcher:
         trip = RoundTrip(batch, now, self.wakes, timeout_s)
         trip.beat = beat
         if beat:
-            calls.append(self._sweeper.call())
+            calls.append(self._sweep.call())
         if due:
             trip.promotes_ms, self.promote_by = timer.next_ms, 0.0
             calls.append(self._promote)
@@ -372,13 +344,9 @@ class Fetcher:
         if trip.asked and not self._fires_schedules:
             timer.pass_over_schedules(now, next(left))
         if isinstance(swept, Recovery):
-            log_sweep(self._queue, swept)
-            self._settler.has_deliveries |= bool(swept.dead)
-            self.unregistered = swept.unknown
-            announce_sweep(self._settler.parent_deaths, swept)
-            self.beat_at = min(now + self._beat_s, self._sweeper.next_at(swept, trip.sent_at, now))
-            self.lapsing = self._sweeper.reprieve_ends is not None
-            timer.is_keeper |= timer.due(now)  # overdue at a beat, so the previous keeper is gone
+            self.beat_at = min(now + self._source.beat_s, self._sweep.answered(swept, trip.sent_at, now))
+            self.lapsing = self._sweep.reprieve_ends is not None
+            timer.on_duty |= timer.due(now)  # overdue at a beat, so the one on duty is gone
         return isinstance(promoted, int) and self._is_still_due(trip, promoted, now)
 
     def _claim_returned(self, shared: SharedConcurrency, trip: RoundTrip, claims: object) -> None:
@@ -391,11 +359,11 @@ class Fetcher:
     def _is_still_due(self, trip: RoundTrip, promoted: int, now: float) -> bool:
         timer = self.timer
         if promoted:
-            timer.is_keeper = True
+            timer.on_duty = True
             self.may_find_jobs |= not trip.asked
         elif timer.next_ms != trip.promotes_ms:
             # Another consumer promoted first, though this one may still have claimed the jobs.
-            timer.is_keeper = bool(trip.asked and self.last is not None and self.last.jobs)
+            timer.on_duty = bool(trip.asked and self.last is not None and self.last.jobs)
         else:
             return timer.due(now)
         return False
@@ -404,7 +372,7 @@ class Fetcher:
         """Update the timer after an attempt to fire schedules, of which `moved` advanced."""
         timer = self.timer
         if moved:
-            self.due_time_unknown = timer.is_keeper = True
+            self.due_time_unknown = timer.on_duty = True
             timer.next_ms = None
         elif timer.next_ms == self._retried_due_ms:
             timer.stuck_ms = timer.next_ms

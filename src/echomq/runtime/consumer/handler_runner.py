@@ -20,10 +20,10 @@ from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import current
 from echomq.runtime.consumer import abandoned_tasks
 from echomq.runtime.consumer.stale_claims import not_begun
-from echomq.runtime.consumer.thread_pool import SharedThreads, ThreadPool, ThreadShare, ThreadShortageError
 from echomq.runtime.error_text import failure_text
 from echomq.runtime.outcomes import DONE, RELEASED, Bury, Done, Later, Outcome, Retry
 from echomq.runtime.periodic_loop import error_line, log
+from echomq.runtime.thread_pool import ThreadPool, ThreadShortageError
 from echomq.runtime.timed_out_threads import TimedOutThreads
 
 PUT_OFF_MS: Final = 1_000
@@ -114,7 +114,7 @@ class Runner:
         handler: Handler,
         *,
         queue: str,
-        threads: int | SharedThreads[ActiveJob],
+        threads: int | ThreadPool,
         ended: Callable[[ActiveJob], None],
         main_thread: Caller | None = None,
     ) -> None:
@@ -123,13 +123,12 @@ class Runner:
         self._ended = ended
         self._forks = fork_guard.forks
         fork_guard.guard(self)
-        self._threads: ThreadPool[ActiveJob] | ThreadShare[ActiveJob] = (
-            ThreadPool(threads, f"echomq {queue}", self._returned)
-            if isinstance(threads, int)
-            else ThreadShare(threads, self._returned)
-        )
+        self._owns_threads = isinstance(threads, int)
+        self._threads = ThreadPool(threads, f"echomq {queue}") if isinstance(threads, int) else threads
         self._abandons = main_thread is None
-        self._run_function: Callable[[ActiveJob, Callable[[], object]], None] = self._threads.run
+        self._run_function: Callable[[ActiveJob, Callable[[], object]], None] = partial(
+            self._threads.run, self._returned
+        )
         if main_thread is not None:
             self._run_function = lambda active, call: main_thread(call, partial(self._returned, active))
         self.threaded: set[ActiveJob] = set()
@@ -195,7 +194,8 @@ class Runner:
 
     def close(self) -> None:
         fork_guard.unguard(self)
-        self._threads.close()
+        if self._owns_threads:
+            self._threads.close()
 
     def _start_task(self, active: ActiveJob) -> None:
         task = self._create_task(self._await_handler(active, None, True))  # `_into_task`, inlined for speed

@@ -9,8 +9,8 @@ from typing import Protocol
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.call import Call
 from echomq.runtime.active_jobs import ActiveJob
-from echomq.runtime.consumer.shutdown import SIGN_OFF_S
 from echomq.runtime.error_text import one_line
+from echomq.runtime.maintenance.chores import SIGN_OFF_S
 from echomq.runtime.periodic_loop import log
 
 

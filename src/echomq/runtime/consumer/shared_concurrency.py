@@ -8,7 +8,7 @@ earlier ones have nothing to claim.
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import count
 from operator import attrgetter
@@ -34,8 +34,10 @@ class Sharer(Protocol):
         """Whether it would claim if the limit allowed it."""
         ...
 
-    def wake(self) -> None:
+    @property
+    def wake(self) -> Callable[[], None]:
         """Called when capacity may have become available."""
+        ...
 
 
 @dataclass(slots=True, eq=False)

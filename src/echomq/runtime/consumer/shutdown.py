@@ -1,4 +1,8 @@
-"""Graceful shutdown: running jobs get a grace period, then are cancelled and released, those in threads last."""
+"""Graceful shutdown: running jobs get a grace period, then are cancelled and released, those in threads last.
+
+The last settlements are tried for `SIGN_OFF_S` (jobs in threads in its second half), and then the leases are left to
+lapse. So even without a server, a shutdown ends at most `CANCEL_S + SIGN_OFF_S` after its grace period.
+"""
 
 from __future__ import annotations
 
@@ -8,17 +12,12 @@ from typing import Final
 
 from echomq.runtime.active_jobs import ActiveJob, ActiveJobs
 from echomq.runtime.consumer.handler_runner import Runner
+from echomq.runtime.maintenance.chores import SIGN_OFF_S
 from echomq.runtime.outcomes import RELEASED
 from echomq.runtime.periodic_loop import log
 
 CANCEL_S: Final = 1.0
 """How long a cancelled coroutine may clean up before its job is released anyway."""
-
-SIGN_OFF_S: Final = 2.0
-"""How long to try the last settlements (jobs in threads in the second half) before leaving the leases to lapse.
-
-So even without a server, a shutdown ends at most `CANCEL_S + SIGN_OFF_S` after its grace period.
-"""
 
 
 class ShutdownPhase(Enum):

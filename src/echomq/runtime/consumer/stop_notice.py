@@ -19,14 +19,14 @@ _PER_CALL: Final = 250
 
 
 class StopNotice:
-    """Marks the jobs of `groups()` as `stopping` (protocol §12.5).
+    """Marks the jobs of `held()` as `stopping` (protocol §12.5).
 
     It has its own thread and connection: a job may block the loop, and a silent server must not delay the shutdown.
     """
 
-    def __init__(self, dial: ConnectionFactory, groups: Callable[[], Iterable[ActiveJobs]]) -> None:
+    def __init__(self, dial: ConnectionFactory, held: Callable[[], Iterable[ActiveJobs]]) -> None:
         self._connections = dial
-        self._groups = groups
+        self._held = held
         self._started = threading.Lock()
         self._closed = threading.Event()
         self._written: set[tuple[str, str, int]] = set()
@@ -53,13 +53,13 @@ class StopNotice:
 
     def _write(self) -> None:
         unwritten = [
-            (group.queue, jobs)
-            for group in self._groups()
+            (each.queue, jobs)
+            for each in self._held()
             if (
                 jobs := [
                     active.job
-                    for active in list(group.active)
-                    if (group.queue, active.job.id, active.job.attempts) not in self._written
+                    for active in list(each.active)
+                    if (each.queue, active.job.id, active.job.attempts) not in self._written
                 ]
             )
         ]

@@ -18,6 +18,7 @@ from echomq.protocol.verbs import workers
 from echomq.protocol.verbs.jobs import LEASE_MS
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.timed_out_threads import TimedOutThreads
+from echomq.wire import AsyncConnector
 
 HEARTBEAT_S: Final = 5.0
 """Seconds between heartbeats."""
@@ -89,18 +90,29 @@ class Heartbeat:
         self._active = active
         self._concurrency = concurrency
         self._lease_ms = lease_ms
-        self.lists_jobs = False
-        """The last heartbeat reported active jobs."""
+        self._due_at = 0.0
+        self._lists_jobs = False
 
     @property
-    def is_misleading(self) -> bool:
+    def needs_correcting(self) -> bool:
+        """Whether the last heartbeat said more than that the worker is idle, or should have."""
+        return self._lists_jobs or self._is_misleading()
+
+    def take_turn(self, now: float) -> bool:
+        """Return whether a routine heartbeat is due at `now`, on the loop's clock. If so, the wait starts again."""
+        if now < self._due_at and not self._is_misleading():
+            return False
+        self._due_at = now + HEARTBEAT_S
+        return True
+
+    def _is_misleading(self) -> bool:
         """Whether the last heartbeat hides that the worker is stuck, or counts threads that have returned since."""
         said, now = self._said_timed_out, self._timed_out.count
         return now < said or (now > said and self._timed_out.hold_every_slot)
 
     def beat(self) -> Call[int]:
         who = self._identity
-        self.lists_jobs = bool(self._active)
+        self._lists_jobs = bool(self._active)
         ahead_ms = self._server_ms() - wall_clock_ms()
         info: dict[str, object] = {
             "host": who.host,
@@ -122,6 +134,9 @@ class Heartbeat:
         if isinstance(who, DeclaringWorker) and self._queue in who.versions:
             info["schedule_versions"] = who.versions[self._queue]
         return workers.beat(self._queue, who.name, json.dumps(info))
+
+    async def send(self, conn: AsyncConnector) -> None:
+        await conn.run(self.beat())
 
     def unregister(self) -> Call[int]:
         return workers.unregister(self._queue, self._identity.name)

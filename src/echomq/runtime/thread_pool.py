@@ -12,7 +12,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from queue import SimpleQueue
-from typing import Generic, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 from echomq.identity.errors import EchoMQError
 from echomq.runtime import fork_guard
@@ -20,34 +20,32 @@ from echomq.runtime.periodic_loop import log
 
 T = TypeVar("T")
 
+Done: TypeAlias = Callable[[T, object, BaseException | None], None]
+
 
 class ThreadShortageError(EchoMQError):
     """The system could not start even one thread."""
 
 
-class ThreadPool(Generic[T]):
-    """At most `size` daemon threads, started as they are needed. They never keep a process alive.
+class ThreadPool:
+    """At most `size` daemon threads, started as they are needed. They never keep a process alive."""
 
-    `done(tag, value, error)` is called on the loop for every function that has ended.
-    """
-
-    def __init__(self, size: int, name: str, done: Callable[[T, object, BaseException | None], None]) -> None:
+    def __init__(self, size: int, name: str) -> None:
         self._size = size
         self._name = name
-        self._done = done
         self._loop = asyncio.get_running_loop()
-        self._work: deque[tuple[T, Callable[[], object]]] = deque()
+        self._work: deque[tuple[Done[Any], object, Callable[[], object]]] = deque()
         self._wakes: SimpleQueue[bool] = SimpleQueue()
         """What idle threads wait for: True to look for work, False to end."""
         self._waking = False
-        self._results: deque[tuple[T, object, BaseException | None]] = deque()
+        self._results: deque[tuple[Done[Any], object, object, BaseException | None]] = deque()
         self._delivery_pending = False
         self._threads = 0
         self._shortage_logged = False
         self._busy = 0
 
-    def run(self, tag: T, function: Callable[[], object]) -> None:
-        """Run `function` in a thread. Call this from the event loop only.
+    def run(self, done: Done[T], tag: T, function: Callable[[], object]) -> None:
+        """Run `function` in a thread, then `done(tag, value, error)` on the loop. Call this from the loop only.
 
         If no new thread can start, the function waits for an existing one. Raises `ThreadShortageError` if there is
         none.
@@ -55,7 +53,7 @@ class ThreadPool(Generic[T]):
         if self._busy >= self._threads < self._size:
             self._grow()
         self._busy += 1
-        self._work.append((tag, function))
+        self._work.append((done, tag, function))
         self._wake()
         if self._busy > self._threads:
             self._request_delivery()
@@ -93,7 +91,7 @@ class ThreadPool(Generic[T]):
     def _run_next(self) -> bool:
         """Run the oldest queued function. Return False if there is none or the loop is closed."""
         try:
-            tag, function = self._work.popleft()
+            done, tag, function = self._work.popleft()
         except IndexError:
             self._request_delivery()
             return False
@@ -104,9 +102,9 @@ class ThreadPool(Generic[T]):
             return False
         forks = fork_guard.forks
         try:
-            self._results.append((tag, function(), None))
+            self._results.append((done, tag, function(), None))
         except BaseException as error:  # noqa: BLE001  (a thread's SystemExit is a failed job, not an exit)
-            self._results.append((tag, None, error))
+            self._results.append((done, tag, None, error))
         if fork_guard.forks != forks:
             fork_guard.end_copy()
         return True
@@ -128,34 +126,6 @@ class ThreadPool(Generic[T]):
         self._delivery_pending = False
         results = self._results
         while results:
-            tag, value, error = results.popleft()
+            done, tag, value, error = results.popleft()
             self._busy -= 1
-            self._done(tag, value, error)
-
-
-class SharedThreads(Generic[T]):
-    """One pool for several users, so that the number of threads does not grow with them."""
-
-    def __init__(self, size: int, name: str) -> None:
-        self.pool: ThreadPool[tuple[ThreadShare[T], T]] = ThreadPool(size, name, self._done)
-        self.users = 0
-
-    def _done(self, tag: tuple[ThreadShare[T], T], value: object, error: BaseException | None) -> None:
-        tag[0].done(tag[1], value, error)
-
-
-class ThreadShare(Generic[T]):
-    """Works like a `ThreadPool`, in shared threads. They exit when the last share is closed."""
-
-    def __init__(self, shared: SharedThreads[T], done: Callable[[T, object, BaseException | None], None]) -> None:
-        self._shared = shared
-        self.done = done
-        shared.users += 1
-
-    def run(self, tag: T, function: Callable[[], object]) -> None:
-        self._shared.pool.run((self, tag), function)
-
-    def close(self) -> None:
-        self._shared.users -= 1
-        if not self._shared.users:
-            self._shared.pool.close()
+            done(tag, value, error)

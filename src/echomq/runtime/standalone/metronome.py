@@ -10,30 +10,64 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Collection, Iterator
-from typing import Final
 
-from echomq.identity.errors import EchoMQError
+from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.protocol.discovery import clock
-from echomq.protocol.keys import check_queue
 from echomq.protocol.replies import Claims
 from echomq.protocol.validation import integer
 from echomq.protocol.verbs.jobs import LEASE_MS
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.connection_factory import ConnectionFactory
-from echomq.runtime.consumer.due_timer import DueTimer, next_due_calls
-from echomq.runtime.consumer.lease_keeper import LeaseKeeper
-from echomq.runtime.consumer.wake_listener import PoolMember, WakeListener, pass_wake_on
 from echomq.runtime.events.observers import Telemetry, hub
 from echomq.runtime.events.publisher import published
-from echomq.runtime.maintenance.background_tasks import BackgroundTasks
+from echomq.runtime.lease_keeper import LeaseKeeper
+from echomq.runtime.maintenance.chores import Chore, Chores
+from echomq.runtime.maintenance.due_timer import PROMOTE_BATCH, DueTimer, next_due_calls
 from echomq.runtime.maintenance.heartbeat import Heartbeat, WorkerIdentity, identity
+from echomq.runtime.maintenance.lapse_sweep import LapseSweep
 from echomq.runtime.maintenance.parent_deaths import ParentDeaths
 from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
-from echomq.runtime.maintenance.standalone_pump import PROMOTE_BATCH, promote_due
-from echomq.runtime.maintenance.sweep_loop import sweep_all
 from echomq.runtime.periodic_loop import BEAT_MS, Loop
+from echomq.runtime.standalone.pump import advance
+from echomq.runtime.wakes.listener import WakeListener, pass_wake_on
+from echomq.runtime.wakes.wake_source import NEVER_S, Sleeper, WakeSource
+from echomq.wire import AsyncConnector
 
-_FOREVER: Final = float("inf")
+
+class PoolMember(WakeSource):
+    """For a consumer in a metronome's pool. It has a connection for its round trips, and none to wait on."""
+
+    first_beat_at = NEVER_S
+    runs_timer = True
+    sleeper: Sleeper
+
+    def __init__(self, pool: Metronome, dial: ConnectionFactory, queue: str) -> None:
+        if pool.queue != queue:
+            raise InvalidInputError(f"the metronome beats for queue {pool.queue!r}, not for {queue!r}")
+        super().__init__(queue)
+        self._pool = pool
+        self._connections = dial
+        self.keeper = pool.keeper
+        self.found_nothing = False
+        """Its last wake led to an empty claim."""
+
+    async def open(self, sleeper: Sleeper) -> AsyncConnector:
+        self._conn = await self._connections.aconnect(f"{self._queue}:consumer", lease_node=True)
+        self.sleeper = sleeper
+        self._pool.join(self)
+        return self._conn
+
+    def listen_once(self) -> None:
+        self._pool.idle(self)
+
+    def answered(self, found: bool, next_ms: int | None) -> None:
+        self._pool.answered(self, found=found, next_ms=next_ms)
+
+    def pass_wake_on(self) -> None:
+        """Do nothing: the pool offers a wake to one member after another."""
+
+    async def stop(self) -> None:
+        self._pool.leave(self)
 
 
 class _PoolJobs(Collection[ActiveJob]):
@@ -43,14 +77,14 @@ class _PoolJobs(Collection[ActiveJob]):
         self._members = members
 
     def __len__(self) -> int:
-        return sum(len(member.active) for member in self._members)
+        return sum(len(member.sleeper.active) for member in self._members)
 
     def __iter__(self) -> Iterator[ActiveJob]:
         for member in self._members:
-            yield from member.active
+            yield from member.sleeper.active
 
     def __contains__(self, active: object) -> bool:
-        return any(active in member.active for member in self._members)
+        return any(active in member.sleeper.active for member in self._members)
 
 
 class Metronome(Loop):
@@ -72,37 +106,36 @@ class Metronome(Loop):
         watch: Telemetry = hub,
         events: bool = False,
     ) -> None:
-        super().__init__(dial, beat_ms=beat_ms)
-        self.queue = check_queue(queue)
-        self._max_stalled = integer("max_stalled", max_stalled, least=1)
+        super().__init__(dial, queue, "metronome", beat_ms=beat_ms)
+        self.queue = queue
         self._batch = integer("batch", batch, least=1)
         self._members: list[PoolMember] = []
         self._idle: deque[PoolMember] = deque()
         self._woken: PoolMember | None = None
         self._pending = False
-        self._telemetry = published(watch, self.submit) if events else watch
-        self._schedules = ScheduleRunner(queue, watch=self._telemetry)
+        watch = published(watch, self.submit) if events else watch
+        self._schedules = ScheduleRunner(queue, watch=watch)
         self._next_due_calls = next_due_calls(queue)
         self._timer = DueTimer()
         self._tried_ms = 0
         self._hint_ms: int | None = None
-        self._degraded = False
         self._beat_at = 0.0
-        self._nudge = asyncio.Event()
-        self._identity = who or identity((queue,))
-        heartbeat = Heartbeat(
-            queue, self._identity, _PoolJobs(self._members), self._concurrency, self._longest_lease_ms
+        who = who or identity((queue,))
+        parent_deaths = ParentDeaths(queue, watch)
+        self._chores = Chores(
+            parent_deaths,
+            beat_ms=beat_ms,
+            heartbeat=Heartbeat(queue, who, _PoolJobs(self._members), self._concurrency, self._longest_lease_ms),
+            schedules=self._schedules,
+            timer=self._timer,
+            on_moved=self._nudge.set,
         )
-        self._parent_deaths = ParentDeaths(queue, self._telemetry)
-        self._background = BackgroundTasks(queue, heartbeat, beat_ms=beat_ms, parent_deaths=self._parent_deaths)
+        self._sweep = LapseSweep(
+            parent_deaths, max_stalled=max_stalled, worker=who.name, then=self._chores.plan_after_sweep
+        )
         self._listener: WakeListener | None = None
         self.keeper = LeaseKeeper(dial)
         """The lease keeper of the pool."""
-
-    @property
-    def name(self) -> str:
-        """The name used in logs and in the server's CLIENT LIST."""
-        return f"{self.queue}:metronome"
 
     async def start(self) -> None:
         """Start the wake listener, the lease keeper and the loop."""
@@ -116,41 +149,27 @@ class Metronome(Loop):
 
     async def stop(self) -> None:
         """Stop after the current beat."""
-        self._nudge.set()
-        self._stopping.set()
         if self._listener is not None and await self._listener.close():
             self._pass_wake_on()
         await self.keeper.stop()
-        if self._task is not None:
-            await asyncio.shield(self._task)  # no heartbeat may follow the sign-off
-        if self._connector is not None:
-            try:
-                async with asyncio.timeout(2):
-                    await self._background.sign_off(self._connector)
-            except (EchoMQError, TimeoutError):
-                await self._background.cancel()
         await super().stop()
+
+    async def _finish(self) -> None:
+        if self._connector is not None:
+            await self._chores.sign_off(self._connector)
+        await super()._finish()
 
     async def beat(self) -> None:
         """Recover lapsed jobs, promote due jobs, fire schedules and read the next due time."""
-        self._degraded = True
         conn = await self.conn()
         loop = asyncio.get_running_loop()
         if loop.time() >= self._beat_at:
-            swept = await sweep_all(
-                conn, self._parent_deaths, max_stalled=self._max_stalled, worker=self._identity.name
-            )
-            if swept.dead:
-                self._background.plan_deliveries()
-            self._background.plan_fires(self._schedules, self._timer.server_ms, self._timer.next_ms)
-            self._background.beat(loop.time())
-            if swept.unknown:
-                self._background.plan_heartbeat()
-            self._background.start_due(conn, loop.time())
+            await self._sweep.run(conn)
+            self._chores.beat(loop.time())
+            self._chores.start(conn, loop.time())
             self._beat_at = loop.time() + self._beat_ms / 1_000
-        await promote_due(conn, self.queue, self._batch)
-        fired_ms, before_ms = await conn.run(clock(self.queue)), self._timer.next_ms
-        moved = await self._schedules.fire(conn, fired_ms)
+        before_ms = self._timer.next_ms
+        fired_ms, moved = await advance(conn, self.queue, self._batch, self._schedules)
         sent_at = loop.time()
         now_ms, *found = await conn.run_many([clock(self.queue), *self._next_due_calls])
         failure = next((each for each in (now_ms, *found) if isinstance(each, EchoMQError)), None)
@@ -164,9 +183,8 @@ class Metronome(Loop):
             self._timer.stuck_ms = next_ms
         self._tried_ms = fired_ms
         self._schedules.review.note_clock(now_ms, has_schedules=next_ms is not None)
-        self._background.plan_review(self._schedules.review, self._nudge.set)
-        self._background.start_due(conn, loop.time())
-        self._degraded = False
+        self._chores.plan_if_needed(Chore.REVIEW_SCHEDULES, loop.time())
+        self._chores.start(conn, loop.time())
         if (hint := self._hint_ms) is None:
             return
         if next_ms is not None and next_ms <= hint:
@@ -184,16 +202,16 @@ class Metronome(Loop):
 
     def _changed(self) -> None:
         """Send a heartbeat, because the pool's members have changed."""
-        self._background.plan_heartbeat()
+        self._chores.plan(Chore.SEND_HEARTBEAT)
         if self._connector is not None:
-            self._background.start_due(self._connector, asyncio.get_running_loop().time())
+            self._chores.start(self._connector, asyncio.get_running_loop().time())
 
     def _concurrency(self) -> int:
-        return sum(member.concurrency for member in self._members)
+        return sum(member.sleeper.concurrency for member in self._members)
 
     def _longest_lease_ms(self) -> int:
         """Return the members' longest lease, which is how long the pool may be silent and still be alive."""
-        return max((member.lease_ms for member in self._members), default=LEASE_MS)
+        return max((member.sleeper.lease_ms for member in self._members), default=LEASE_MS)
 
     def leave(self, member: PoolMember) -> None:
         """Remove a consumer. If it was just woken, wake another."""
@@ -227,7 +245,7 @@ class Metronome(Loop):
             known is None or next_ms < known for known in (self._timer.next_ms, self._hint_ms)
         ):
             self._hint_ms = next_ms
-            self._beat_soon()
+            self._nudge.set()
         member.found_nothing = self._woken is member and not found
         if self._woken is member:
             self._woken = None
@@ -243,8 +261,7 @@ class Metronome(Loop):
             self._wake()
             if self._woken is None:
                 self._pass_wake_on()  # nobody here is idle; the wake also stays pending for this pool
-        self._timer.is_keeper = True
-        self._beat_soon()
+        self._nudge.set()  # the next due time may have changed
         self._listen()
 
     def _wake(self) -> None:
@@ -252,7 +269,7 @@ class Metronome(Loop):
         self._pending = False
         while self._idle:
             member = self._woken = self._idle.popleft()
-            if member.on_wake():
+            if member.sleeper.on_wake():
                 return
             self._woken = None
         self._pending = True
@@ -263,30 +280,13 @@ class Metronome(Loop):
 
     def _on_event(self, data: bytes) -> None:
         for member in tuple(self._members):
-            member.on_event(data)
+            member.sleeper.on_event(data)
 
     def _pass_wake_on(self) -> None:
         if self._connector is not None:
             pass_wake_on(self._connector, self.queue)
 
-    def _beat_soon(self) -> None:
-        """Cut the pause short, because the next due time may have changed."""
-        self._nudge.set()
-
-    # The loop
-
-    async def _pause(self, pause_ms: int) -> None:
-        loop = asyncio.get_running_loop()
-        until = loop.time() + pause_ms / 1_000
-        if not self._degraded:
-            until = min(until, self._timer.fires_at() or _FOREVER)
-            if (hint := self._hint_ms) is not None:
-                until = min(until, loop.time() + (hint - self._timer.server_ms(loop.time())) / 1_000)
-        self._nudge.clear()
-        if self._stopping.is_set():
-            return  # it came during the beat
-        timer = loop.call_at(until, self._nudge.set)
-        try:
-            await self._nudge.wait()
-        finally:
-            timer.cancel()
+    def _pause_s(self) -> float:
+        now = asyncio.get_running_loop().time()
+        pause_s = min(super()._pause_s(), (self._timer.fires_at() or NEVER_S) - now)
+        return pause_s if self._hint_ms is None else min(pause_s, (self._hint_ms - self._timer.server_ms(now)) / 1_000)

@@ -1,12 +1,12 @@
 """Wakes a parked consumer when the next scheduled job or schedule is due by the server's clock.
 
-Only one of a queue's parked consumers, the keeper, runs this timer, so that a due time does not wake them all.
+Only one of a queue's parked consumers is *on duty* and runs this timer, so that a due time does not wake them all.
 
-* A consumer becomes a keeper when it starts, gets a wake, parks after work, or finds overdue work at a beat.
-* It stops when another consumer was first, and hands the role on when it reaches its concurrency limit.
+* A consumer goes on duty when it starts, gets a wake, parks after work, or finds overdue work at a beat.
+* It goes off duty when another consumer was first, and hands the duty on when it reaches its concurrency limit.
 * A job can ask it to yield to the others until its next beat, regardless of wakes.
 
-The other consumers check only at their beats, so a keeper's death delays work by one beat, once.
+The other consumers check only at their beats, so the death of the one on duty delays work by one beat, once.
 """
 
 from __future__ import annotations
@@ -21,6 +21,9 @@ from echomq.protocol.replies import Claims, as_list, unexpected
 DRIFT: Final = 0.001
 """The largest expected clock drift, in seconds per second: twice NTP's slew rate."""
 
+PROMOTE_BATCH: Final = 100
+"""How many due jobs one call makes pending."""
+
 _HEADS: Final = ("schedule", "repeat", "cron", "plans")
 
 
@@ -30,10 +33,10 @@ class DueTimer:
     Values named `at` are seconds on the event loop's clock.
     """
 
-    __slots__ = ("_ahead_ms", "_learnt_at", "is_keeper", "next_ms", "stuck_ms", "yields")
+    __slots__ = ("_ahead_ms", "_learnt_at", "next_ms", "on_duty", "stuck_ms", "yields")
 
     def __init__(self) -> None:
-        self.is_keeper = True
+        self.on_duty = True
         self.yields = False
         """Due times are left to other consumers until the next beat."""
         self.next_ms: int | None = None
@@ -85,8 +88,8 @@ class DueTimer:
         return self.next_ms is not None and self.waiting and self.server_ms(at) >= self.next_ms
 
     def fires_at(self) -> float | None:
-        """Return when the timer should fire; None if there is no due time or this consumer is not a keeper."""
-        if not self.is_keeper or not self.waiting or self.next_ms is None:
+        """Return when the timer should fire; None if there is no due time or this consumer is not on duty."""
+        if not self.on_duty or not self.waiting or self.next_ms is None:
             return None
         return (self.next_ms - self._ahead_ms) / 1_000
 

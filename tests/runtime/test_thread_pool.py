@@ -7,22 +7,26 @@ from contextlib import closing
 
 import pytest
 
-from echomq.runtime.consumer.thread_pool import ThreadPool
+from echomq.runtime.thread_pool import ThreadPool
 from support.consumer_scene import until
 
 
-def pool(size: int, values: list[object]) -> closing[ThreadPool[None]]:
-    return closing(ThreadPool[None](size, "pool", lambda _, value, error: values.append(error or value)))
+def pool(size: int) -> closing[ThreadPool]:
+    return closing(ThreadPool(size, "pool"))
+
+
+def collect(values: list[object], value: object, error: BaseException | None) -> None:
+    values.append(error or value)
 
 
 async def test_idle_threads_all_wake_for_functions_that_wait_for_each_other() -> None:
     values: list[object] = []
     together = threading.Barrier(8, timeout=20)
-    with pool(8, values) as threads:
+    with pool(8) as threads:
         for _ in range(20):
             values.clear()
             for _ in range(8):
-                threads.run(None, together.wait)
+                threads.run(collect, values, together.wait)
             await until(lambda: len(values) == 8)
             assert set(values) == set(range(8))
 
@@ -31,12 +35,12 @@ async def test_idle_threads_all_wake_for_functions_that_wait_for_each_other() ->
 async def test_a_result_comes_while_the_functions_behind_it_block(size: int) -> None:
     values: list[object] = []
     go = threading.Event()
-    with pool(size, values) as threads:
+    with pool(size) as threads:
         for _ in range(10):
             go.clear()
             values.clear()
             for function in (lambda: "short", go.wait, go.wait, go.wait):
-                threads.run(None, function)
+                threads.run(collect, values, function)
             try:
                 await until(lambda: values)
                 assert values == ["short"]
@@ -48,12 +52,12 @@ async def test_a_result_comes_while_the_functions_behind_it_block(size: int) -> 
 async def test_functions_that_wait_at_the_close_still_run_side_by_side() -> None:
     values: list[object] = []
     together = threading.Barrier(4, timeout=20)
-    with pool(4, values) as threads:
+    with pool(4) as threads:
         for _ in range(4):
-            threads.run(None, together.wait)
+            threads.run(collect, values, together.wait)
         await until(lambda: len(values) == 4)
         for _ in range(4):
-            threads.run(None, together.wait)
+            threads.run(collect, values, together.wait)
     await until(lambda: len(values) == 8)
     assert set(values) == set(range(4))
     await until(lambda: not any(each.name.startswith("pool ") for each in threading.enumerate()))

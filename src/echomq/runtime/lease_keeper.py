@@ -53,7 +53,7 @@ class LeaseKeeper:
         self._connections = dial
         self._due: dict[ActiveJobs, float] = {}
         self._markers_due: dict[ActiveJobs, float] = {}
-        """When to check for unmarked jobs, for each group that may have some."""
+        """When to check for unmarked jobs, for each consumer that may have some."""
         self._changed = threading.Condition()
         self._stopping = False
         self._thread: threading.Thread | None = None
@@ -106,36 +106,36 @@ class LeaseKeeper:
         Also set the markers that are due.
         """
         with self._changed:
-            # For each group, the latest claim time to include; None includes all of its jobs.
-            groups: dict[ActiveJobs, float | None] = {}
+            # For each consumer, the latest claim time to include; None includes all of its jobs.
+            wanted: dict[ActiveJobs, float | None] = {}
             if now is not None:
-                groups = {active_jobs: now - YOUNG_S for active_jobs, due in self._markers_due.items() if due <= now}
-            groups |= dict.fromkeys(active_jobs for active_jobs, due in self._due.items() if now is None or due <= now)
-            for active_jobs in groups:
+                wanted = {active_jobs: now - YOUNG_S for active_jobs, due in self._markers_due.items() if due <= now}
+            wanted |= dict.fromkeys(active_jobs for active_jobs, due in self._due.items() if now is None or due <= now)
+            for active_jobs in wanted:
                 self._markers_due.pop(active_jobs, None)
         try:
-            self._keep(groups)
+            self._keep(wanted)
         except Exception:
             with self._changed:
-                for active_jobs, claimed_by in groups.items():
+                for active_jobs, claimed_by in wanted.items():
                     if claimed_by is not None and active_jobs in self._due:
                         self._markers_due.setdefault(active_jobs, claimed_by)
             raise
         later = time.monotonic()
         with self._changed:
-            for active_jobs, claimed_by in groups.items():
+            for active_jobs, claimed_by in wanted.items():
                 if active_jobs in self._due:
                     if claimed_by is None:
                         self._due[active_jobs] = _next_renewal(active_jobs, later)
                     if active_jobs.unmarked_since() is not None:
                         self._markers_due[active_jobs] = (later if now is None else now) + MARK_S
 
-    def _keep(self, groups: dict[ActiveJobs, float | None]) -> None:
+    def _keep(self, wanted: dict[ActiveJobs, float | None]) -> None:
         asked: list[tuple[ActiveJobs, list[ActiveJob]]] = []
         calls: list[Call[Any]] = []
         responsive = {
             active_jobs: claimed_by
-            for active_jobs, claimed_by in groups.items()
+            for active_jobs, claimed_by in wanted.items()
             if _has_work(active_jobs, claimed_by) and _check_responsive(active_jobs)
         }
         if responsive and self._connector is None:
@@ -144,7 +144,7 @@ class LeaseKeeper:
         for active_jobs, claimed_by in responsive.items():
             try:
                 extensions = active_jobs.extensions(field=self._has_field_ttl, claimed_by=claimed_by)
-            except Exception as error:  # noqa: BLE001  (raised after the other groups are extended)
+            except Exception as error:  # noqa: BLE001  (raised after the other consumers' leases are extended)
                 failure = error
                 continue
             for call, covered in extensions:
@@ -164,9 +164,9 @@ class LeaseKeeper:
             self._disconnect()
             raise failure
 
-    def _node_wait_s(self, groups: Iterable[ActiveJobs]) -> float:
+    def _node_wait_s(self, wanted: Iterable[ActiveJobs]) -> float:
         """Return how long a primary that is away may hold up the renewals of the others."""
-        return min(max(min(each.lease_ms for each in groups) / 8_000, _LEAST_NODE_WAIT_S), self._connections.timeout)
+        return min(max(min(each.lease_ms for each in wanted) / 8_000, _LEAST_NODE_WAIT_S), self._connections.timeout)
 
     def _connect(self) -> None:
         self._connector = self._connections.connect(self.name)

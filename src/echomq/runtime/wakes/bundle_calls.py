@@ -14,7 +14,7 @@ from echomq.wire import AsyncConnector
 T = TypeVar("T")
 
 
-class GroupCalls(Generic[T]):
+class BundleCalls(Generic[T]):
     """`on_result` gets the names that a call was built from, and its result, or None if it is refused for good."""
 
     def __init__(self, conn: AsyncConnector, on_result: Callable[[Sequence[str], T | None], None]) -> None:

@@ -2,32 +2,28 @@
 
 from __future__ import annotations
 
-from typing import Final
+import asyncio
 
 from echomq.protocol.discovery import clock
-from echomq.protocol.keys import check_queue
 from echomq.protocol.validation import integer
 from echomq.protocol.verbs import jobs
-from echomq.protocol.verbs.flows import finish_interrupted
 from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.runtime.events.observers import Telemetry, hub
 from echomq.runtime.events.publisher import published
-from echomq.runtime.maintenance.dead_retention import RETAIN_BEATS, Retention
-from echomq.runtime.maintenance.flow_outbox import Outbox
+from echomq.runtime.maintenance.chores import Chore, Chores
+from echomq.runtime.maintenance.due_timer import PROMOTE_BATCH
 from echomq.runtime.maintenance.parent_deaths import ParentDeaths
 from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
 from echomq.runtime.periodic_loop import BEAT_MS, Loop
 from echomq.wire import AsyncConnector
 
-PROMOTE_BATCH: Final = 100
 
-
-async def promote_due(conn: AsyncConnector, queue: str, batch: int) -> int:
-    """Make all due jobs pending, `batch` per call, and return how many were selected."""
-    selected = count = await conn.run(jobs.promote(queue, batch))
-    while count == batch:
-        selected += (count := await conn.run(jobs.promote(queue, batch)))
-    return selected
+async def advance(conn: AsyncConnector, queue: str, batch: int, schedules: ScheduleRunner) -> tuple[int, int]:
+    """Promote all due jobs, `batch` per call, and fire due schedules. Return the server's time, and how many fired."""
+    while await conn.run(jobs.promote(queue, batch)) == batch:
+        pass
+    now_ms = await conn.run(clock(queue))
+    return now_ms, await schedules.fire(conn, now_ms)
 
 
 class Pump(Loop):
@@ -47,32 +43,19 @@ class Pump(Loop):
         watch: Telemetry = hub,
         events: bool = False,
     ) -> None:
-        super().__init__(dial, beat_ms=beat_ms)
-        self._queue = check_queue(queue)
+        super().__init__(dial, queue, "pump", beat_ms=beat_ms)
         self._batch = integer("batch", batch, least=1)
         watch = published(watch, self.submit) if events else watch
         self._schedules = ScheduleRunner(queue, watch=watch)
-        self._retention = Retention(queue)
-        self._count = 0
-        self.outbox = Outbox(queue, parent_deaths=ParentDeaths(queue, watch))
+        self._chores = Chores(ParentDeaths(queue, watch), beat_ms=beat_ms, schedules=self._schedules)
+        self.outbox = self._chores.outbox
         """The queue's outbox, with counts of delivered and rejected entries."""
-
-    @property
-    def name(self) -> str:
-        """The name used in logs and in the server's CLIENT LIST."""
-        return f"{self._queue}:pump"
 
     async def beat(self) -> None:
         """Promote due jobs, fire due schedules and deliver the outbox. Every thirtieth beat also purges dead jobs."""
         conn = await self.conn()
-        await promote_due(conn, self._queue, self._batch)
-        now_ms, review = await conn.run(clock(self._queue)), self._schedules.review
-        await self._schedules.fire(conn, now_ms)
-        review.note_clock(now_ms)
-        while review.is_due:
-            await review.step(conn)
-        await self.outbox.deliver(conn)
-        await conn.run(finish_interrupted(self._queue))
-        if self._count % RETAIN_BEATS == 0:
-            await self._retention.apply(conn)
-        self._count += 1
+        now_ms, _ = await advance(conn, self._queue, self._batch, self._schedules)
+        self._schedules.review.note_clock(now_ms)
+        self._chores.beat(asyncio.get_running_loop().time())
+        self._chores.plan(Chore.DELIVER_OUTBOX, Chore.FINISH_FLOWS)
+        await self._chores.run(conn)

@@ -207,11 +207,11 @@ async def test_a_keeper_whose_slots_are_full_hands_the_time_on(scene: ConsumerSc
         await until(lambda: keeper.next_run_ms is not None)
         async with scene.consuming(beat_ms=MINUTE) as other:
             await until(lambda: other.next_run_ms is not None)
-            other._fetcher.timer.is_keeper = False
+            other._fetcher.timer.on_duty = False
             # Without a wake, so that only the hand-over can wake the other one.
             scene.enqueue(token=False)
             await keeper.beat()
-            await until(lambda: hold.busy and other._fetcher.timer.is_keeper)
+            await until(lambda: hold.busy and other._fetcher.timer.on_duty)
             await until(lambda: scene.seen)
             hold.go.set()
     assert [job.id for job in scene.seen] == [timed]
@@ -221,7 +221,7 @@ async def test_a_keeper_that_dies_costs_one_beat_once(scene: ConsumerScene) -> N
     async with scene.consuming(beat_ms=MINUTE) as other:
         await other.parked.reach(1)
         # As after the death of the keeper: nobody keeps the time, and nobody tells of what is scheduled.
-        other._fetcher.timer.is_keeper = False
+        other._fetcher.timer.on_duty = False
         base = scene.raw.now_ms()
         for number in range(8):
             scene.schedule(base + 200 * number, token=False)
@@ -236,7 +236,7 @@ async def test_a_full_consumer_whose_beat_finds_the_keeper_gone_takes_the_time_o
     async with scene.consuming(hold, beat_ms=MINUTE) as full:
         scene.enqueue()
         await until(lambda: hold.busy)
-        full._fetcher.timer.is_keeper = False
+        full._fetcher.timer.on_duty = False
         async with scene.consuming(beat_ms=MINUTE) as other:
             await other.parked.reach(1)
             timed = scene.schedule(scene.raw.now_ms() - 1, token=False)

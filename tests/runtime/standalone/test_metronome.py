@@ -115,8 +115,7 @@ async def test_a_consumer_that_ends_is_forgotten_and_its_wake_goes_on(scene: Con
     ):
         async with scene.consuming(metronome=metronome) as gone:
             await all_idle([other, gone])
-            member = gone._member
-            assert member is not None
+            member = gone._source
             # As if it had been woken and had died before its claim.
             metronome._idle.remove(member)
             metronome._woken = member
@@ -144,7 +143,7 @@ async def test_a_run_at_whose_wake_a_claim_has_taken_away_is_kept(scene: Consume
         await all_idle([first])
         scene.schedule(scene.raw.now_ms() + 200, token=False)
         async with scene.consuming(
-            metronome=first._metronome
+            metronome=first._source._pool
         ) as second:  # its first claim finds nothing but the due time
             await until(lambda: first.tally.completed + second.tally.completed == 1)
 
@@ -162,10 +161,9 @@ async def test_an_idle_pool_costs_no_more_for_each_consumer(scene: ConsumerScene
     async def cost(size: int) -> int:
         async with pool(scene, size, beat_ms=MINUTE) as consumers:
             await all_idle(consumers)
-            metronome = consumers[0]._metronome
-            assert metronome is not None
+            metronome = consumers[0]._source._pool
             await metronome.beats.reach(1)
-            await metronome._background.join()  # each consumer that joins causes a heartbeat
+            await metronome._chores.join()  # each consumer that joins causes a heartbeat
             before = scene.transitions()
             await metronome.beat()
             return scene.transitions() - before

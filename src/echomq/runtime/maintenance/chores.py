@@ -1,0 +1,231 @@
+"""A queue's routine maintenance: one table of chores, for consumer, metronome and pump.
+
+Chores run one after another, and in the background if jobs could wait for them. There, one that fails is retried with
+backoff while the others go on.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from enum import Enum, auto
+from functools import partial
+from typing import Final, NamedTuple
+
+from echomq.identity.errors import EchoMQError
+from echomq.protocol.replies import Sweep
+from echomq.protocol.verbs.flows import finish_interrupted
+from echomq.runtime.error_text import one_line
+from echomq.runtime.maintenance.dead_retention import RETAIN_BEATS, Retention
+from echomq.runtime.maintenance.due_timer import DueTimer
+from echomq.runtime.maintenance.flow_outbox import Outbox
+from echomq.runtime.maintenance.heartbeat import Heartbeat
+from echomq.runtime.maintenance.owed_callbacks import CallbackMaker, OwedCallbacks
+from echomq.runtime.maintenance.parent_deaths import ParentDeaths
+from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
+from echomq.runtime.periodic_loop import log, pause_after, pauses_after_failures
+from echomq.wire import AsyncConnector
+
+OUTBOX_BEATS: Final = 2
+"""Beats between routine outbox checks. This keeps an idle worker below three commands per second."""
+
+CALLBACK_BEATS: Final = 10
+"""Beats between routine checks for owed callbacks, and for flows whose sender died."""
+
+SIGN_OFF_S: Final = 2.0
+"""How long a loop that stops tries each of its last duties."""
+
+
+class Chore(Enum):
+    """The names of the chores."""
+
+    REVIEW_SCHEDULES = auto()
+    PREPARE_FIRES = auto()
+    REPORT_PARENT_DEATHS = auto()
+    DELIVER_OUTBOX = auto()
+    FINISH_FLOWS = auto()
+    ADMIT_CALLBACKS = auto()
+    PURGE_DEAD = auto()
+    WARN_OF_DEAD = auto()
+    SEND_HEARTBEAT = auto()
+
+
+_DELIVERIES: Final = (Chore.REPORT_PARENT_DEATHS, Chore.DELIVER_OUTBOX, Chore.ADMIT_CALLBACKS)
+"""What follows a job's death, or a new notice in the outbox."""
+
+_MAKE_JOBS: Final = frozenset({Chore.REVIEW_SCHEDULES, Chore.DELIVER_OUTBOX, Chore.FINISH_FLOWS, Chore.ADMIT_CALLBACKS})
+"""What may make a job pending, so that a burst has to wait for it."""
+
+
+class _Row(NamedTuple):
+    """A chore is routine at every so many `beats` (0: at none), provided that it `is_needed` at that time."""
+
+    beats: int
+    run: Callable[[AsyncConnector], Awaitable[object]]
+    is_needed: Callable[[float], bool] = lambda _: True
+
+
+class Chores:
+    """The chores of the queue of `parent_deaths`. Those whose part is not given are left out.
+
+    `timer` knows when `schedules` are next due, and `on_moved` is called if their review changes that. `on_done` is
+    called when `is_busy` may have become false. Times are seconds on the event loop's clock.
+    """
+
+    def __init__(
+        self,
+        parent_deaths: ParentDeaths,
+        *,
+        beat_ms: int,
+        heartbeat: Heartbeat | None = None,
+        make_callback: CallbackMaker | None = None,
+        schedules: ScheduleRunner | None = None,
+        timer: DueTimer | None = None,
+        on_moved: Callable[[], None] = lambda: None,
+        on_done: Callable[[], None] = lambda: None,
+    ) -> None:
+        queue = self._queue = parent_deaths.queue
+        self.outbox = Outbox(queue, parent_deaths=parent_deaths)
+        self._retention = Retention(queue)
+        table = self._table = dict[Chore, _Row]()
+        if schedules is not None:
+            review = schedules.review
+            table[Chore.REVIEW_SCHEDULES] = _Row(1, partial(self._review, schedules, on_moved), lambda _: review.is_due)
+        if schedules is not None and timer is not None:
+            is_near = partial(_should_prepare, schedules, timer)
+            table[Chore.PREPARE_FIRES] = _Row(1, partial(self._prepare_fires, schedules, timer), is_near)
+        table[Chore.REPORT_PARENT_DEATHS] = _Row(0, parent_deaths.report)
+        table[Chore.DELIVER_OUTBOX] = _Row(OUTBOX_BEATS, self.outbox.deliver)
+        table[Chore.FINISH_FLOWS] = _Row(CALLBACK_BEATS, lambda conn: conn.run(finish_interrupted(queue)))
+        if make_callback is not None:
+            table[Chore.ADMIT_CALLBACKS] = _Row(CALLBACK_BEATS, OwedCallbacks(queue, make_callback).admit)
+        table[Chore.PURGE_DEAD] = _Row(RETAIN_BEATS, self._retention.apply)
+        table[Chore.WARN_OF_DEAD] = _Row(RETAIN_BEATS, self._retention.warn_of_pile)
+        if heartbeat is not None:
+            table[Chore.SEND_HEARTBEAT] = _Row(1, heartbeat.send, heartbeat.take_turn)
+        self._heartbeat = heartbeat
+        self._backoff = pauses_after_failures(beat_ms)
+        self._on_done = on_done
+        self._beats = 0
+        self._planned: dict[Chore, None] = {}
+        self._failures: dict[Chore, int] = {}
+        self._retry_at: dict[Chore, float] = {}
+        self._task: asyncio.Task[None] | None = None
+        self._has_deliveries = False
+        self._is_checking = False
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether this worker's deliveries are outstanding, or a routine check that may make jobs is untried."""
+        return self._has_deliveries or self._is_checking
+
+    @property
+    def needs_beat(self) -> bool:
+        """Whether a chore is waiting for a retry, or the last heartbeat will need correcting."""
+        return bool(self._planned) or (self._heartbeat is not None and self._heartbeat.needs_correcting)
+
+    def plan(self, *chores: Chore) -> None:
+        """Plan chores out of turn."""
+        self._planned |= dict.fromkeys(chore for chore in chores if chore in self._table)
+
+    def plan_if_needed(self, chore: Chore, now: float) -> None:
+        if chore in self._table and self._table[chore].is_needed(now):
+            self._planned[chore] = None
+            self._is_checking |= chore in _MAKE_JOBS
+
+    def plan_deliveries(self) -> None:
+        self._has_deliveries = True
+        self.plan(*_DELIVERIES)
+
+    def plan_after_sweep(self, swept: Sweep) -> None:
+        if swept.dead:
+            self.plan_deliveries()
+        if swept.unknown and self._beats:  # the server no longer lists this worker as live
+            self.plan(Chore.SEND_HEARTBEAT)
+
+    def beat(self, now: float) -> None:
+        """Plan the routine chores of this beat."""
+        count, self._beats = self._beats, self._beats + 1
+        for chore, row in self._table.items():
+            if row.beats and count % row.beats == 0:
+                self.plan_if_needed(chore, now)
+
+    async def run(self, conn: AsyncConnector) -> None:
+        """Do what is planned. Raises the first error, and that chore stays planned."""
+        while self._planned:
+            await self._do(next(iter(self._planned)), conn)
+
+    def start(self, conn: AsyncConnector, now: float) -> None:
+        """Do what is planned in the background."""
+        if self._planned and self._next(now) is not None and (self._task is None or self._task.done()):
+            self._task = asyncio.create_task(self._run_in_background(conn), name=f"echomq {self._queue}:background")
+
+    async def join(self) -> None:
+        if self._task is not None:
+            await asyncio.wait((self._task,))
+
+    async def cancel(self) -> None:
+        """Cancel the chore in progress. Another worker can safely repeat it."""
+        if self._task is not None:
+            self._task.cancel()
+            await self.join()
+
+    async def sign_off(self, conn: AsyncConnector) -> None:
+        """Finish the deliveries that the last settlements caused and unregister the worker, within `SIGN_OFF_S`."""
+        try:
+            async with asyncio.timeout(SIGN_OFF_S):
+                await self.join()
+                self.plan(Chore.REPORT_PARENT_DEATHS)
+                for chore in filter(self._planned.__contains__, _DELIVERIES):
+                    await self._do(chore, conn)
+                if self._heartbeat is not None and self._beats:
+                    await conn.run(self._heartbeat.unregister())
+        except (EchoMQError, TimeoutError) as error:
+            log.info("queue %s: could not unregister the worker: %s", self._queue, one_line(error))
+            await self.cancel()
+
+    # The work on schedules is done in steps, so that the other chores get their turn in between.
+
+    async def _review(self, schedules: ScheduleRunner, on_moved: Callable[[], None], conn: AsyncConnector) -> None:
+        if schedules.review.is_due and await schedules.review.step(conn):
+            on_moved()
+        self.plan_if_needed(Chore.REVIEW_SCHEDULES, asyncio.get_running_loop().time())
+
+    async def _prepare_fires(self, schedules: ScheduleRunner, timer: DueTimer, conn: AsyncConnector) -> None:
+        if await schedules.prepared.step(conn, timer.server_ms(asyncio.get_running_loop().time())):
+            self.plan(Chore.PREPARE_FIRES)
+
+    async def _do(self, chore: Chore, conn: AsyncConnector) -> None:
+        del self._planned[chore]
+        try:
+            await self._table[chore].run(conn)
+        except Exception:
+            self.plan(chore)
+            raise
+
+    def _next(self, now: float) -> Chore | None:
+        return next((chore for chore in self._planned if now >= self._retry_at.get(chore, 0.0)), None)
+
+    async def _run_in_background(self, conn: AsyncConnector) -> None:
+        loop = asyncio.get_running_loop()
+        while (chore := self._next(loop.time())) is not None:
+            try:
+                await self._do(chore, conn)
+                self._failures.pop(chore, None)
+                if self.is_busy and _MAKE_JOBS.isdisjoint(self._planned):
+                    self._has_deliveries = False
+                    self._end_check()
+            except Exception as error:  # noqa: BLE001  (it is logged, and the jobs go on)
+                failures = self._failures[chore] = self._failures.get(chore, 0) + 1
+                pause_ms = pause_after(f"{self._queue}:background", error, failures, self._backoff)
+                self._retry_at[chore] = loop.time() + pause_ms / 1_000
+                self._end_check()
+
+    def _end_check(self) -> None:
+        self._is_checking = False
+        self._on_done()
+
+
+def _should_prepare(schedules: ScheduleRunner, timer: DueTimer, now: float) -> bool:
+    next_ms = timer.next_ms if timer.on_duty and timer.waiting else None
+    return next_ms is not None and schedules.should_prepare(timer.server_ms(now), next_ms)

@@ -1,0 +1,106 @@
+"""The sweep for lapsed leases: their jobs become pending again, or dead if they have lapsed too often."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from functools import partial
+from time import monotonic
+from typing import Final
+
+from echomq.protocol.call import Call
+from echomq.protocol.replies import Sweep
+from echomq.protocol.verbs.jobs import LEASE_MS
+from echomq.protocol.verbs.lapses import LapseRules, Recovery, recover
+from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.error_text import one_line
+from echomq.runtime.events.observers import Cancelled, Dead, Stalled
+from echomq.runtime.maintenance.parent_deaths import ParentDeaths
+from echomq.runtime.outcomes import Lapsed
+from echomq.runtime.periodic_loop import log
+from echomq.wire import AsyncConnector
+
+LIMIT: Final = 50
+
+
+class LapseSweep:
+    """Sweeps the queue of `parent_deaths`, sparing the jobs that are `active` here, and reports what it finds.
+
+    Use `run`, or send `call()` with other calls and pass its reply to `answered`. `then` gets each result.
+    """
+
+    def __init__(
+        self,
+        parent_deaths: ParentDeaths,
+        *,
+        max_stalled: int,
+        limit: int = LIMIT,
+        rules: LapseRules | None = None,
+        worker: str = "",
+        active: Collection[ActiveJob] = (),
+        lease_ms: int = LEASE_MS,
+        then: Callable[[Sweep], None] = lambda _: None,
+    ) -> None:
+        self._parent_deaths = parent_deaths
+        self._queue = parent_deaths.queue
+        self._limit = limit
+        self._active = active
+        self._then = then
+        self._lease_s = lease_ms / 1_000
+        self._reprieve_s = 0.0 if rules is None else rules.reprieve_ms / 1_000
+        self._build = partial(
+            recover, self._queue, max_stalled=max_stalled, rules=rules, limit=limit, worker=worker, lease_ms=lease_ms
+        )
+        self._usual = self._build()
+        self.reprieve_ends: float | None = None
+        """When the leases that it extended expire again, on the loop's clock. None once a sweep has followed that."""
+
+    async def run(self, conn: AsyncConnector) -> None:
+        """Sweep until no lapsed lease is left."""
+        while self._report(await conn.run(self.call())):
+            pass
+
+    def call(self) -> Call[Recovery]:
+        """Return the sweep. It names the jobs whose renewal is overdue, as after an outage."""
+        soon = monotonic() + self._lease_s / 3
+        held = [
+            active.job
+            for active in self._active
+            if active.lease_ends < soon and not active.lost and type(active.outcome) is not Lapsed
+        ]
+        return self._build(held=held) if held else self._usual
+
+    def answered(self, swept: Recovery, sent_at: float, now: float) -> float:
+        """Report a sweep's result, and return the latest time for the next sweep."""
+        if swept.reprieved:
+            self.reprieve_ends = now + self._reprieve_s
+        elif self.reprieve_ends is not None and sent_at >= self.reprieve_ends:
+            self.reprieve_ends = None
+        if self._report(swept):
+            return now
+        return float("inf") if self.reprieve_ends is None else self.reprieve_ends
+
+    def _report(self, swept: Recovery) -> bool:
+        """Tell the log, the observers and `then`. Return whether more leases may have lapsed."""
+        watch, queue = self._parent_deaths.watch, self._queue
+        if swept.recovered:
+            log.warning("queue %s: %d lapsed leases recovered: %s", queue, len(swept.recovered), _some(swept.recovered))
+        if stalled := tuple(job_id for job_id in swept.dead if job_id not in swept.cancelled):
+            log.error("queue %s: %d stalled jobs are dead: %s", queue, len(stalled), _some(stalled))
+        if gone := tuple(swept.cancelled):
+            log.info("queue %s: %d cancelled jobs with lapsed leases are dead: %s", queue, len(gone), _some(gone))
+        if watch.observers:
+            for job_id in swept.recovered:
+                watch.emit(Stalled(queue, job_id, dead=False))
+            for job_id in swept.dead:
+                watch.emit(Stalled(queue, job_id, dead=True))
+                if (reason := swept.cancelled.get(job_id)) is not None:
+                    watch.emit(Cancelled(queue, job_id, reason))
+                else:
+                    watch.emit(Dead(queue, job_id, "stalled"))
+            self._parent_deaths.child_died(*swept.dead)
+        self._then(swept)
+        return len(swept.recovered) + len(swept.dead) + swept.reprieved >= self._limit
+
+
+def _some(ids: tuple[str, ...]) -> str:
+    return one_line(", ".join(ids[:5]) + (", ..." if len(ids) > 5 else ""))

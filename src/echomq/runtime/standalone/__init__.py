@@ -1,0 +1,1 @@
+"""The loops that a program can run by themselves. A worker uses none of them."""

@@ -1,0 +1,1 @@
+"""How an idle consumer learns of work: alone, or in a bundle with the consumers of other queues."""

@@ -1,0 +1,240 @@
+"""A bundle lets the consumers of several queues share two connections, one wait and one call per beat.
+
+A consumer in a bundle has no beats of its own. The bundle asks the server which queues need something and tells only
+those, so an idle queue costs the worker next to nothing. On a cluster, no call can name two queues: see
+`BundleCalls` and `bundle_waits.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+from typing import Any, Final
+
+from echomq.protocol.call import Call
+from echomq.protocol.errors import ServerError
+from echomq.protocol.keys import keys
+from echomq.protocol.long_calls import MAX_ITEMS
+from echomq.protocol.many_queues import QueueNeed, check_queues, take_wakes
+from echomq.runtime.connection_factory import ConnectionFactory
+from echomq.runtime.maintenance.dead_retention import RETAIN_BEATS
+from echomq.runtime.maintenance.heartbeat import HEARTBEAT_S
+from echomq.runtime.periodic_loop import BEAT_MS, log_failed_beat
+from echomq.runtime.thread_pool import ThreadPool
+from echomq.runtime.wakes.bundle_calls import BundleCalls
+from echomq.runtime.wakes.bundle_waits import BundleWait, JointWait, NoticeWait, SeparateWaits, next_tick
+from echomq.runtime.wakes.listener import MESSAGE_BUFFER, cancel_all, pass_wake_on, subscribe_to_events
+from echomq.runtime.wakes.wake_source import Sleeper, WakeSource
+from echomq.wire import AsyncConnector
+from echomq.wire.outage import is_outage
+
+MAX_FEW: Final = 8
+"""For up to this many queues, a job's prompt start is worth more calls, or a connection for each where it takes one."""
+
+BUNDLE_SIZE: Final = 128
+"""Every wake costs a new BLPOP on all lists of its bundle, so bundles grow beyond this only at `MAX_BUNDLES`."""
+
+MAX_BUNDLES: Final = 32
+
+_MERGE_EVERY_S: Final = 0.05
+
+
+def bundle_queues(
+    dial: ConnectionFactory, queues: Sequence[str], worker: str, threads: ThreadPool, is_contended: Callable[[], bool]
+) -> dict[str, QueueBundle]:
+    """Return the bundle of each queue; nothing for a single queue. `is_contended`: queues are waiting for slots."""
+    if len(queues) == 1:
+        return {}
+    size = min(max(BUNDLE_SIZE, math.ceil(len(queues) / MAX_BUNDLES)), MAX_ITEMS)
+    bundles: dict[str, QueueBundle] = {}
+    for start in range(0, len(queues), size):
+        names = queues[start : start + size]
+        bundle = QueueBundle(dial, names, worker, threads, is_contended, are_few=len(queues) <= MAX_FEW)
+        bundles |= dict.fromkeys(names, bundle)
+    return bundles
+
+
+class BundleMember(WakeSource):
+    """For the consumer of one of a bundle's queues."""
+
+    slot_wait_s = 0.25
+
+    def __init__(self, bundle: QueueBundle, queue: str) -> None:
+        super().__init__(queue)
+        self._bundle = bundle
+        self._wake_list = keys(queue).wake
+        self._merge_at = 0.0
+        self.threads = bundle.threads
+
+    async def open(self, sleeper: Sleeper) -> AsyncConnector:
+        self._conn = await self._bundle.acquire()
+        self._bundle.sleepers[self._queue] = sleeper
+        return self._conn
+
+    def listen_once(self) -> None:
+        self._bundle.wait.listen_once(self._wake_list)
+
+    def forget(self) -> None:
+        self._bundle.wait.forget(self._wake_list)
+
+    def flush(self, is_urgent: bool) -> None:
+        if is_urgent or self._bundle.are_few:
+            self._conn.flush()
+        else:
+            asyncio.get_running_loop().call_soon(self._conn.flush)  # in one write with the other queues' calls
+
+    def should_merge(self, now: float) -> bool:
+        """Say yes now and then.
+
+        Another queue's claim splits the slots into two batches. Without overlapping round trips these would take turns
+        for good, each with a round trip of its own.
+        """
+        if now < self._merge_at:
+            return False
+        self._merge_at = now + _MERGE_EVERY_S
+        return True
+
+    async def stop(self) -> None:
+        self._bundle.sleepers.pop(self._queue, None)  # the bundle passes on any wake that still arrives
+        self.forget()
+        if self._bundle.are_few:
+            self.pass_wake_on()  # another worker takes over the timer before its beat
+
+    async def close(self) -> None:
+        await self._bundle.release()
+
+
+class QueueBundle:
+    """What the consumers of `queues` share. The first to start opens it, and the last to stop closes it."""
+
+    def __init__(
+        self,
+        dial: ConnectionFactory,
+        queues: Sequence[str],
+        worker: str,
+        threads: ThreadPool,
+        is_contended: Callable[[], bool],
+        *,
+        are_few: bool = False,
+    ) -> None:
+        self._connections = dial
+        self.are_few = are_few
+        self._name = f"{queues[0]}+{len(queues) - 1}"
+        self._worker = worker
+        self._is_contended = is_contended
+        self._bases = {queue: keys(queue).base for queue in queues}
+        self.threads = threads
+        self.sleepers: dict[str, Sleeper] = {}
+        self._wake_lists = {keys(queue).wake: queue for queue in queues}
+        self.wait: BundleWait
+        self._conn: AsyncConnector | None = None
+        self._users = 0
+        self._cleanup = AsyncExitStack()
+
+    async def acquire(self) -> AsyncConnector:
+        """Return the shared connector. Consumers must start one after another."""
+        if self._conn is None:
+            async with AsyncExitStack() as stack:
+                self._conn = await self._open(stack)
+                self._cleanup = stack.pop_all()
+        self._users += 1
+        return self._conn
+
+    async def release(self) -> None:
+        self._users -= 1
+        if not self._users:
+            await self._cleanup.aclose()
+            self._conn = None
+
+    async def _open(self, stack: AsyncExitStack) -> AsyncConnector:
+        conn = await self._connections.aconnect(f"{self._name}:consumer", lease_node=True)
+        stack.push_async_callback(conn.close)
+        parked = await self._connections.aconnect(f"{self._name}:park")
+        stack.push_async_callback(parked.close)
+        tasks = await subscribe_to_events(parked, self._name, self._bases, self._on_event)
+        stack.push_async_callback(cancel_all, tasks)
+        work = [*await self._open_wait(conn, parked, stack), self._run_beats(conn)]
+        tasks += [asyncio.create_task(each, name=f"echomq {self._name}") for each in work]
+        return conn
+
+    async def _open_wait(
+        self, conn: AsyncConnector, parked: AsyncConnector, stack: AsyncExitStack
+    ) -> list[Coroutine[Any, Any, None]]:
+        """Choose how to wait for wakes, and return what must run for that."""
+        if self.are_few and not await self._can_wait_together(conn):
+            self.wait = SeparateWaits(self._wake_lists, self._on_wake, self._connections)
+            for listener in self.wait.listeners.values():
+                await listener.open()
+                stack.push_async_callback(listener.close)
+            return []
+        if conn.is_cluster:
+            with suppress(ServerError):  # a user without channels has to poll
+                notices = await parked.subscribe(*self._wake_lists, buffer=MESSAGE_BUFFER).__aenter__()
+                self.wait = NoticeWait(self._wake_lists, self._on_wake, conn)
+                return [self.wait.listen(notices), self.wait.keep_alive(parked)]
+        self.wait = JointWait(self._wake_lists, self._on_wake, are_few=self.are_few)
+        return [self.wait.block(parked), self.wait.poll(conn)]
+
+    async def _can_wait_together(self, conn: AsyncConnector) -> bool:
+        """Return whether one call may name all the wake lists. A sharded service may pass for one server."""
+        if conn.is_cluster:
+            return False
+        try:
+            await conn.run(take_wakes(self._wake_lists))  # no wake is missed: each consumer begins with a claim
+        except ServerError as error:
+            if is_outage(error):
+                raise
+            return False
+        return True
+
+    def _on_wake(self, queue: str) -> bool:
+        if (sleeper := self.sleepers.get(queue)) is not None:
+            return sleeper.on_wake()
+        if self._conn is not None:
+            pass_wake_on(self._conn, queue)
+        return False
+
+    def _on_event(self, queue: str, data: bytes) -> None:
+        if (sleeper := self.sleepers.get(queue)) is not None:
+            sleeper.on_event(data)
+
+    async def _run_beats(self, conn: AsyncConnector) -> None:
+        loop = asyncio.get_running_loop()
+        beats, failures, heartbeat_at = 1, 0, 0.0
+        checks = BundleCalls(conn, self._on_checked)
+        while True:
+            await next_tick(BEAT_MS / 1_000)
+            if self._is_contended():
+                await asyncio.sleep(BEAT_MS / 4_000)  # jobs that are due together start first
+            heartbeat = loop.time() >= heartbeat_at
+            try:
+                for queue, sleeper in list(self.sleepers.items()):
+                    sleeper.on_beat()
+                    if queue in checks.under_way:
+                        sleeper.on_silence()
+                check = partial(self._check, heartbeat=heartbeat, retention=beats % RETAIN_BEATS == 0)
+                await checks.run(check, list(self.sleepers))
+            except Exception as error:  # noqa: BLE001  (it is logged, and the loop must survive)
+                failures += 1
+                if failures.bit_count() == 1:  # ever more rarely
+                    log_failed_beat(f"{self._name}:consumer", error, failures, BEAT_MS)
+            else:
+                beats, failures = beats + 1, 0
+                if heartbeat:
+                    heartbeat_at = loop.time() + HEARTBEAT_S - BEAT_MS / 2_000
+
+    def _check(self, queues: Sequence[str], *, heartbeat: bool, retention: bool) -> Call[list[tuple[int, QueueNeed]]]:
+        return check_queues(
+            map(self._bases.__getitem__, queues), self._worker, heartbeat=heartbeat, retention=retention
+        )
+
+    def _on_checked(self, queues: Sequence[str], needs: list[tuple[int, QueueNeed]] | None) -> None:
+        if needs is None:  # this server does not run the check, so each consumer must look for itself
+            needs = [(index, QueueNeed.BEAT) for index in range(len(queues))]
+        for index, need in needs:
+            if (sleeper := self.sleepers.get(queues[index])) is not None:
+                sleeper.on_need(need)
+                self.wait.check(keys(queues[index]).wake)  # after a lost notice, none follows until the list is empty

@@ -1,0 +1,119 @@
+"""`WakeSource`: all that depends on whether a consumer is alone, in a pool (`PoolMember`) or in a bundle."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from typing import Final
+
+from echomq.protocol.many_queues import QueueNeed
+from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.connection_factory import ConnectionFactory
+from echomq.runtime.lease_keeper import LeaseKeeper
+from echomq.runtime.thread_pool import ThreadPool
+from echomq.runtime.wakes.listener import WakeListener, pass_wake_on
+from echomq.wire import AsyncConnector
+
+NEVER_S: Final = 10 * 365 * 86_400.0
+
+
+@dataclass(frozen=True, slots=True)
+class Sleeper:
+    """A consumer, as its source sees it. The functions are called on the event loop."""
+
+    active: Collection[ActiveJob]
+    concurrency: int
+    lease_ms: int
+    on_wake: Callable[[], bool]
+    """Called for a wake, or the chance that one was lost. Returns whether a claim follows."""
+    on_event: Callable[[bytes], None]
+    on_need: Callable[[QueueNeed], None]
+    """Called with what a source that beats for it has found on the server."""
+    on_beat: Callable[[], None]
+    """Called at each beat of such a source, for the needs that the server cannot see."""
+    on_silence: Callable[[], None]
+    """Called if the queue's primary has not answered that source's previous beat."""
+
+
+class WakeSource(ABC):
+    """Gives one consumer its connection and its wakes, and says who beats. Times are seconds on the loop's clock."""
+
+    first_beat_at = 0.0
+    beat_s = NEVER_S
+    """The time between the consumer's own beats; never, if the source beats for it."""
+    runs_timer = False
+    """The source waits for due times and promotes, so the consumer does not."""
+    slot_wait_s = 0.0
+    """How long a promotion may wait for a shared slot, to share its round trip with the claim."""
+    keeper: LeaseKeeper | None = None
+    threads: ThreadPool | None = None
+    """What the consumer shares with its company. Without them it makes its own."""
+
+    _conn: AsyncConnector
+
+    def __init__(self, queue: str) -> None:
+        self._queue = queue
+
+    @abstractmethod
+    async def open(self, sleeper: Sleeper) -> AsyncConnector:
+        """Start to serve the consumer, and return the connector for its round trips."""
+
+    @abstractmethod
+    def listen_once(self) -> None:
+        """Report the next wake. If one is waiting, it may be reported before this returns."""
+
+    def forget(self) -> None:  # noqa: B027  (most have nothing to do)
+        """Take `listen_once` back, if that is possible."""
+
+    def answered(self, found: bool, next_ms: int | None) -> None:  # noqa: B027
+        """Note that a claim has returned: whether it may have left jobs behind, and the next time worth trying."""
+
+    def pass_wake_on(self) -> None:
+        """Wake another consumer, for work or a due time that this one cannot take."""
+        pass_wake_on(self._conn, self._queue)
+
+    def flush(self, is_urgent: bool) -> None:  # noqa: ARG002
+        """Write the round trip that was just submitted, so that the server works while this process does."""
+        self._conn.flush()
+
+    def should_merge(self, now: float) -> bool:  # noqa: ARG002
+        """Return whether the finished jobs should wait a moment for those just claimed."""
+        return False
+
+    @abstractmethod
+    async def stop(self) -> None:
+        """Report no more wakes, and lose none that was on its way."""
+
+    async def close(self) -> None:
+        """Give up the connector."""
+        await self._conn.close()
+
+
+class Alone(WakeSource):
+    """For a consumer that beats for itself, with one connection for its round trips and one to wait on."""
+
+    def __init__(self, dial: ConnectionFactory, queue: str, beat_ms: int) -> None:
+        super().__init__(queue)
+        self._connections = dial
+        self._beat_ms = beat_ms
+        self.beat_s = beat_ms / 1_000
+
+    async def open(self, sleeper: Sleeper) -> AsyncConnector:
+        self._conn = await self._connections.aconnect(f"{self._queue}:consumer", lease_node=True)
+        self._listener = WakeListener(
+            self._connections, self._queue, sleeper.on_wake, beat_ms=self._beat_ms, on_event=sleeper.on_event
+        )
+        try:
+            await self._listener.open()
+        except BaseException:
+            await self._conn.close()
+            raise
+        return self._conn
+
+    def listen_once(self) -> None:
+        self._listener.listen_once()
+
+    async def stop(self) -> None:
+        if await self._listener.close():
+            self.pass_wake_on()
