@@ -51,7 +51,7 @@ async def test_one_whose_fresh_id_is_taken_is_sent_again_alone(
 ) -> None:
     first = await work.aenqueue()
     ids = iter([one := mint(), first.id, two := mint(), other := mint()])
-    monkeypatch.setattr("echomq.app.client.client.mint", lambda: next(ids))
+    monkeypatch.setattr("echomq.app.client.sending.mint", lambda: next(ids))
     assert [job.id for job in await asyncio.gather(*(work.aenqueue() for _ in range(3)))] == [one, other, two]
     assert ahead(mq, queue) == (4, 0)
     await mq.aclose()

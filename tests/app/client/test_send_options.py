@@ -188,7 +188,7 @@ def test_a_key_goes_with_a_lane_and_a_time(mq: EchoMQ, queue: str, send) -> None
 def test_a_taken_id_is_minted_again_with_options_too(mq: EchoMQ, send, monkeypatch: pytest.MonkeyPatch) -> None:
     first = send.enqueue()
     ids = iter([first.id, fresh := mint()])
-    monkeypatch.setattr("echomq.app.client.client.mint", lambda: next(ids))
+    monkeypatch.setattr("echomq.app.client.sending.mint", lambda: next(ids))
     job = send.options(lane="acme", dedup="k").enqueue()
     assert (job.id, job.duplicate) == (fresh, False)
 

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from echomq import EchoMQ, InvalidInputError, State, connect, jobs, metrics
-from echomq.app.jobs.bulk_send import BATCH_SIZE, PART_SIZE, YIELD_EVERY
+from echomq.app.client.sending import BATCH_SIZE, PART_SIZE
+from echomq.app.jobs.bulk_send import YIELD_EVERY
 from echomq.app.jobs.job_function import Bound
 from echomq.errors import ConnectError, EnqueueManyError
 from echomq.events import events
@@ -163,7 +164,7 @@ async def test_no_part_leaves_of_a_batch_with_a_wrong_call(mq: EchoMQ, queue: st
 def test_a_fresh_id_that_is_taken_is_minted_again(mq: EchoMQ, queue: str, send, monkeypatch) -> None:
     taken = send.enqueue("taken")
     with monkeypatch.context() as patch:
-        patch.setattr("echomq.app.jobs.bulk_send.minter.mint_many", lambda n: [taken.id] * n)
+        patch.setattr("echomq.app.client.sending.minter.mint_many", lambda n: [taken.id] * n)
         sent = mq.enqueue_many([send.s("a"), send.after(hours=1).s("b")])
     assert len({taken.id, *(job.id for job in sent)}) == 3
     assert not any(job.duplicate for job in sent)

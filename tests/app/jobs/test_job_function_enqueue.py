@@ -129,10 +129,10 @@ def test_an_id_that_is_taken_is_minted_again(mq: EchoMQ, queue: str, monkeypatch
 
     first = work.enqueue()
     ids = iter([first.id, first.id, fresh := mint()])
-    monkeypatch.setattr("echomq.app.client.client.mint", lambda: next(ids))
+    monkeypatch.setattr("echomq.app.client.sending.mint", lambda: next(ids))
     assert work.enqueue().id == fresh
     assert ahead(mq, queue) == (2, 0)
-    monkeypatch.setattr("echomq.app.client.client.mint", lambda: first.id)
+    monkeypatch.setattr("echomq.app.client.sending.mint", lambda: first.id)
     with pytest.raises(errors.EchoMQError, match="100 fresh ids"):
         work.enqueue()
 

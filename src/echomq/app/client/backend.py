@@ -59,3 +59,20 @@ class Backend:
     # Former names, kept for the programs that use them.
     aside = property(lambda self: self.test_prefix)
     moved = property(lambda self: self.server_override)
+
+
+class Connected(Protocol):
+    """What sending and waiting need of a `Client`."""
+
+    events: bool
+
+    @property
+    def backend(self) -> Backend: ...
+
+    def run(self, call: Call[T] | Plan[T]) -> T: ...
+
+    async def arun(self, call: Call[T] | Plan[T]) -> T: ...
+
+    def server_ms(self) -> int: ...
+
+    async def aserver_ms(self) -> int: ...

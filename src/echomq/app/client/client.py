@@ -6,42 +6,35 @@ import sys
 import time
 import warnings
 from collections.abc import Coroutine, Iterable
-from contextlib import suppress
 from dataclasses import replace
-from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from echomq.app.client.backend import Backend
 from echomq.app.client.connections import Connections
-from echomq.app.client.lost_replies import FailedSend
 from echomq.app.client.polling import must_poll, poll
 from echomq.app.client.send_hooks import SendHook
-from echomq.app.client.send_options import NO_OPTIONS, SendOptions
-from echomq.app.client.sender_events import announce_added, is_observed, observed
+from echomq.app.client.send_options import SendOptions
+from echomq.app.client.sender_events import observed
+from echomq.app.client.sending import Send, asend, send
 from echomq.app.did_you_mean import nearest
 from echomq.app.errors import BlockingCallWarning, UndeclaredQueueWarning
 from echomq.app.inspect.queue_names import queue_of
 from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.user_codecs import Codec, Codecs
-from echomq.identity.errors import EchoMQError
-from echomq.identity.minter import mint
 from echomq.protocol.call import Call, Plan
-from echomq.protocol.errors import DisconnectedError, QueueNameError, WireError
+from echomq.protocol.errors import DisconnectedError, QueueNameError
 from echomq.protocol.keys import check_queue
-from echomq.protocol.replies import Admission
 from echomq.protocol.validation import MAX_PAYLOAD, check_job, flag, integer
 from echomq.protocol.verbs import admin
 from echomq.protocol.verbs.admin import Cancellation
-from echomq.protocol.verbs.admission import Admitted, admit_fresh
+from echomq.protocol.verbs.admission import Admitted
 from echomq.protocol.verbs.results import JobStatus, statuses
 
 if TYPE_CHECKING:
     from echomq.runtime.connection_factory import ConnectionFactory
     from echomq.wire import AsyncConnector, Connector, Wire
 T = TypeVar("T")
-_ADMITTED: Final = Admission.ADMITTED
-_DUPLICATE: Final = Admission.DUPLICATE
 SEPARATOR: Final = ":"
 """Separates a prefix from a queue name."""
 
@@ -242,61 +235,17 @@ class Client:
     def admit(self, name: str, queue: str, payload: bytes, options: SendOptions) -> Admitted:
         """Enqueue a payload under a new id. The reply has that id, or the id of the job holding the dedup key.
 
-        Raises like `run`. If the reply is lost and `lost_replies` cannot help, a note on the error gives the id.
+        Raises like `run`. If the reply is lost and a repeat cannot help, a note on the error gives the id.
         """
-        if (eager := self._backend.eager) is not None:
-            return eager.admit(queue, payload, options)
-        if options.expires_ms is not None:
-            payload = options.with_new_expiry(payload, self.server_ms())
-        conn = self.connection()
-        job_id = mint()
-        try:
-            if options is NO_OPTIONS or options.is_bulk:
-                answer: Any = conn.admit(queue, job_id, payload)
-            else:
-                call: Call[Any] = options.admit(queue, job_id, payload)
-                answer = conn.run(call)
-        except WireError as error:
-            again: Call[Any] = options.admit(queue, job_id, payload)
-            answer = self._failed_send(name, job_id, options, error).repeat(name, lambda: conn.run(again))
-        if answer is _ADMITTED and not self.events and not is_observed():
-            return Admitted(answer, job_id)
-        if (admitted := _unless_id_taken(answer, job_id)) is None:
-            admitted = conn.run(admission_plan(name, queue, payload, options))
-        if (publication := announce_added(queue, admitted, events=self.events)) is not None:
-            with suppress(EchoMQError):  # the job is enqueued even if publishing fails
-                conn.run(publication)
-        return admitted
+        return send(self, self._send_of(name, queue, options), options.without_expiry(payload))
 
     async def aadmit(self, name: str, queue: str, payload: bytes, options: SendOptions) -> Admitted:
-        """Async version of `admit`. Concurrent sends without a time, lane or dedup key are batched."""
-        if (eager := self._backend.eager) is not None:
-            return await eager.aadmit(queue, payload, options)
-        if options.expires_ms is not None:
-            payload = options.with_new_expiry(payload, await self.aserver_ms())
-        while (sends := self._backend.connections.concurrent_sends()) is None:
-            await self.aconnection()
-        job_id = mint()
-        try:
-            if options is NO_OPTIONS or options.is_bulk:
-                answer: Any = await sends.send(queue, job_id, payload)
-            else:
-                call: Call[Any] = options.admit(queue, job_id, payload)
-                answer = await (await self.aconnection()).submit(call)
-        except WireError as error:
-            again = partial(sends.send_again, queue, job_id, payload, options)
-            answer = await self._failed_send(name, job_id, options, error).arepeat(name, again)
-        if answer is _ADMITTED and not self.events and not is_observed():
-            return Admitted(answer, job_id)
-        if (admitted := _unless_id_taken(answer, job_id)) is None:
-            admitted = await (await self.aconnection()).run(admission_plan(name, queue, payload, options))
-        if (publication := announce_added(queue, admitted, events=self.events)) is not None:
-            with suppress(EchoMQError):
-                await (await self.aconnection()).run(publication)
-        return admitted
+        """Async version of `admit`."""
+        return await asend(self, self._send_of(name, queue, options), options.without_expiry(payload))
 
-    def _failed_send(self, name: str, job_id: str, options: SendOptions, error: WireError) -> FailedSend:
-        return FailedSend(job_id, options, self._result_ttl_ms(name), self._backend.connections.options(), error)
+    def _send_of(self, name: str, queue: str, options: SendOptions) -> Send:
+        ttl_ms = options.result_ttl_ms
+        return Send(name, queue, options, self._result_ttl_ms(name) if ttl_ms is None else ttl_ms)
 
     def cancel(self, job_id: str, *, queue: str | None = None, reason: str = "cancelled") -> Cancellation:
         """Cancel a job by id, in `queue` or wherever it is. See `Job.cancel` (protocol §7).
@@ -398,14 +347,3 @@ def _prefix(prefix: str) -> str:
             f"{prefix.replace(SEPARATOR, '-')!r}"
         )
     return prefix
-
-
-def admission_plan(name: str, queue: str, payload: bytes, options: SendOptions) -> Plan[Admitted]:
-    """Return a plan that enqueues a job, trying new ids until one is free."""
-    return admit_fresh(f"job {name!r}", mint, partial(options.admit, queue, payload=payload))
-
-
-def _unless_id_taken(answer: Admission | Admitted, job_id: str) -> Admitted | None:
-    """Normalize the reply to an enqueue. Return None if the new id was taken and the job needs another."""
-    admitted = answer if isinstance(answer, Admitted) else Admitted(answer, job_id)
-    return None if admitted.verdict is _DUPLICATE and admitted.id == job_id else admitted

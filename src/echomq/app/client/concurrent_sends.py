@@ -8,10 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
-from echomq.app.client.send_options import SendOptions
-from echomq.protocol.call import Call
 from echomq.protocol.errors import EchoMQError, UnexpectedReplyError, copy_of
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs import jobs
@@ -56,13 +54,10 @@ class ConcurrentSends:
             self.flush()
         return verdict
 
-    def send_again(self, queue: str, job_id: str, payload: bytes, options: SendOptions) -> asyncio.Future[Any]:
-        """Repeat a send on the same connector, in a batch if its options allow."""
-        if options.is_bulk:
-            return self.send(queue, job_id, payload)
-        call: Call[Any] = options.admit(queue, job_id, payload)
+    def flushed(self) -> AsyncConnector:
+        """Return the connector, for a call that must not overtake the buffered jobs."""
         self.flush()
-        return self._conn.submit(call)
+        return self._conn
 
     def _end_iteration(self) -> None:
         self._flush_at = 0

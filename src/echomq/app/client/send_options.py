@@ -1,11 +1,17 @@
-"""Options for one send (time, queue, lane, dedup key, ...), kept apart from the arguments so those stay typed."""
+"""Options for one send (time, queue, lane, dedup key, ...), kept apart from the arguments so those stay typed.
+
+`OPTIONS` has a row for each. Whatever takes, refuses, stores, compares or shows options reads that table.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import re
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from functools import lru_cache
-from typing import Final, TypedDict
+from enum import Enum, Flag, auto
+from functools import lru_cache, partial
+from operator import attrgetter
+from typing import Any, Final, TypedDict
 
 import msgspec
 
@@ -70,8 +76,110 @@ class SendOptionsDict(TypedDict, total=False):
     """A mapping that travels with the job: `current_job().meta`."""
 
 
-_EXPIRES: Final = b',"expires_ms":'
-_KEYWORDS: Final = tuple(SendOptionsDict.__annotations__)
+class Place(Enum):
+    """Where the server has an option."""
+
+    KEYS = auto()
+    """In the names of the job's keys."""
+    ROW = auto()
+    """In the job's row and the sets that hold it. It is an argument of the verb, which a bulk call does not take."""
+    ENVELOPE = auto()
+    """In the payload (protocol §13), where only workers read it."""
+    ENVELOPE_END = auto()
+    """Last in the payload, where scripts find it, as an instant that is worked out on sending."""
+
+
+class Use(Flag):
+    """Where an option is allowed, besides on a single send."""
+
+    JOB = auto()
+    """In `@mq.job(...)`, as a default that each send carries."""
+    CODE = auto()
+    """In `@mq.job(...)`, as a default that stays in the code: a field of `JobOptions` with the same name."""
+    FLOW = auto()
+    SCHEDULE = auto()
+    COPY = auto()
+    """It is kept when the dashboard sends a copy of a job."""
+
+
+@dataclass(frozen=True, slots=True)
+class Option:
+    """A row of `OPTIONS`."""
+
+    keyword: str
+    """As `options(...)` takes it, and `echomq send` with dashes. Empty if it is set in another way."""
+    check: Callable[[str, Any], object] | None
+    """Takes the keyword and what was given. Returns the value to store, or raises `InvalidInputError`."""
+    name: str
+    """The field of `SendOptions`, and the name that it is stored under. That of a span ends in `_ms`."""
+    place: Place
+    uses: Use
+    noun: str = ""
+    """What a refusal calls it, if not by its keyword."""
+    methods: str = ""
+    """What sets it, if no keyword does."""
+
+    @property
+    def how_given(self) -> str:
+        """What a program writes to set it."""
+        also = " and in @mq.job(...)" if self.uses & Use.JOB else ""
+        return self.methods or f"{self.keyword}=... in options(...){also}"
+
+
+def _queue(_keyword: str, value: str) -> str:
+    return check_queue(value)
+
+
+def _dedup(keyword: str, value: str | Dedup) -> Dedup:
+    if not isinstance(value, Dedup | str):
+        raise InvalidInputError(f"{keyword} must be a key or a Dedup, not {type(value).__name__}: {value!r}")
+    within("deduplication key", value if isinstance(value, str) else value.key, MAX_KEY)
+    return Dedup(value) if isinstance(value, str) else value
+
+
+def _meta(keyword: str, value: Mapping[str, object]) -> msgspec.Raw:
+    """Encode `meta` right away, so that later changes by the caller are not sent."""
+    if not isinstance(value, Mapping):
+        raise InvalidInputError(f"{keyword} must be a mapping, not {type(value).__name__}: {value!r}")
+    plain = dict(value)
+    if why := why_not_json(plain):
+        raise InvalidInputError(f"{keyword} cannot be serialised: {why}")
+    try:
+        return msgspec.Raw(encode_value(plain))
+    except Exception as error:
+        raise InvalidInputError(f"{keyword} cannot be serialised: {full_reason(error)}") from error
+
+
+_ANY_JOB: Final = Use.FLOW | Use.SCHEDULE | Use.COPY
+
+OPTIONS: Final = (
+    Option(
+        "", None, "debounce_or_throttle", Place.ROW, Use(0), "a debounce or throttle", "debounce(...) and throttle(...)"
+    ),
+    Option("", None, "when", Place.ROW, Use(0), "a time", "at(...) and after(...)"),
+    Option("queue", _queue, "queue", Place.KEYS, Use.CODE | _ANY_JOB),
+    Option("lane", new_name, "lane", Place.ROW, Use.JOB | Use.SCHEDULE | Use.COPY, "a lane"),
+    Option("dedup", _dedup, "dedup", Place.ROW, Use.SCHEDULE, "a deduplication key"),
+    Option("max_attempts", partial(integer, least=1), "max_attempts", Place.ENVELOPE, Use.CODE | _ANY_JOB),
+    Option("timeout", limit_ms, "timeout_ms", Place.ENVELOPE, Use.CODE | _ANY_JOB),
+    Option("expires", limit_ms, "expires_ms", Place.ENVELOPE_END, Use.JOB | Use.FLOW | Use.SCHEDULE),
+    Option("result_ttl", first_ms, "result_ttl_ms", Place.ENVELOPE, Use.CODE | _ANY_JOB),
+    Option("meta", _meta, "meta", Place.ENVELOPE, Use.JOB | _ANY_JOB),
+    Option("", None, "on_dead", Place.ENVELOPE, _ANY_JOB),
+)
+BY_KEYWORD: Final = {each.keyword: each for each in OPTIONS if each.keyword}
+
+_KEYWORDS: Final = tuple(BY_KEYWORD)
+_IN_ENVELOPE: Final = tuple(each.name for each in OPTIONS if each.place is Place.ENVELOPE)
+_row_values: Final = attrgetter(*(each.name for each in OPTIONS if each.place is Place.ROW and each.name != "when"))
+"""Leaves out the time, for which there are simpler verbs."""
+_EXPIRY: Final = re.compile(rb',"expires_ms":\d+}$')
+
+
+def values_in(stored: object, place: Place, use: Use) -> dict[str, Any]:
+    """Return by name the options of one place and use that are set in `stored`, such as an `Envelope`."""
+    names = (each.name for each in OPTIONS if each.place is place and each.uses & use)
+    return {name: value for name in names if (value := getattr(stored, name)) is not None}
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +188,10 @@ class RunAt:
 
     at_ms: int | None = None
     delay_ms: int | None = None
+
+    @property
+    def is_given(self) -> bool:
+        return self.at_ms is not None or self.delay_ms is not None
 
     def expected_ms(self, now_ms: int) -> int:
         """Return the due time of a job sent at `now_ms`."""
@@ -102,7 +214,7 @@ class SendOptions:
     meta: msgspec.Raw | None = None
     on_dead: str | None = None
     """The name of the `on_dead` callback."""
-    pace: Debounce | Throttle | None = None
+    debounce_or_throttle: Debounce | Throttle | None = None
     """Set by `debounce(...)` and `throttle(...)`, which put their key in `dedup` too."""
     before_hooks: SendOptions | None = field(default=None, compare=False, repr=False)
     """The options as the sender gave them, if middleware has seen to `meta` since."""
@@ -110,26 +222,23 @@ class SendOptions:
     def updated(self, options: SendOptionsDict) -> SendOptions:
         """Return a copy with the given options applied. Raises `InvalidInputError` for an invalid one."""
         check_keywords("options", options, _KEYWORDS)
-        out = self
-        if (queue := options.get("queue")) is not None:
-            out = replace(out, queue=check_queue(queue))
-        if (lane := options.get("lane")) is not None:
-            out = replace(out, lane=new_name("lane", lane))
-        if (dedup := options.get("dedup")) is not None:
-            if self.pace is not None:
-                raise _two_keys(self.pace)
-            out = replace(out, dedup=_dedup(dedup))
-        if (attempts := options.get("max_attempts")) is not None:
-            out = replace(out, max_attempts=integer("max_attempts", attempts, least=1))
-        if (expires := options.get("expires")) is not None:
-            out = replace(out, expires_ms=limit_ms("expires", expires))
-        if (timeout := options.get("timeout")) is not None:
-            out = replace(out, timeout_ms=limit_ms("timeout", timeout))
-        if (result_ttl := options.get("result_ttl")) is not None:
-            out = replace(out, result_ttl_ms=first_ms("result_ttl", result_ttl))
-        if (meta := options.get("meta")) is not None:
-            out = replace(out, meta=_meta(meta))
-        return out
+        given: Mapping[str, object] = options
+        values: dict[str, Any] = {}
+        for keyword, value in given.items():
+            option = BY_KEYWORD[keyword]
+            if value is not None and option.check is not None:
+                values[option.name] = option.check(keyword, value)
+        if "dedup" in values and self.debounce_or_throttle is not None:
+            raise _two_keys(self.debounce_or_throttle)
+        return replace(self, **values) if values else self
+
+    def refusal(self, use: Use, where: str) -> str | None:
+        """Say which option is not allowed in this use, if any: "a lane, which {where}: leave out ..."."""
+        if self is not NO_OPTIONS:
+            for each in OPTIONS:
+                if use not in each.uses and getattr(self, each.name) != getattr(NO_OPTIONS, each.name):
+                    return f"{each.noun or each.keyword}, which {where}: leave out {each.how_given}"
+        return None
 
     def with_on_dead(self, on_dead: str | None) -> SendOptions:
         return self if on_dead is None else replace(self, on_dead=on_dead)
@@ -138,29 +247,30 @@ class SendOptions:
         """Run the `before_enqueue` hooks and return options with the resulting `meta`."""
         meta: dict[str, object] = {} if self.meta is None else msgspec.json.decode(self.meta)
         meta = run_send_hooks(hooks, name, queue, meta)
-        return replace(self, meta=_meta(meta), before_hooks=self) if meta else self
+        return replace(self, meta=_meta("meta", meta), before_hooks=self) if meta else self
 
     def with_run_at(self, when: RunAt) -> SendOptions:
         return replace(self, when=when)
 
-    def with_pace(self, pace: Debounce | Throttle) -> SendOptions:
+    def with_debounce_or_throttle(self, given: Debounce | Throttle) -> SendOptions:
         """Return debounced or throttled options. Raises `InvalidInputError` if they have a key already."""
         if self.dedup is not None:
-            raise _two_keys(pace)
-        within(f"{type(pace).__name__.lower()} key", pace.key, MAX_KEY)
-        return replace(self, pace=pace, dedup=Dedup(pace.key, replace=isinstance(pace, Debounce) or pace.replace))
+            raise _two_keys(given)
+        within(f"{type(given).__name__.lower()} key", given.key, MAX_KEY)
+        dedup = Dedup(given.key, replace=isinstance(given, Debounce) or given.replace)
+        return replace(self, debounce_or_throttle=given, dedup=dedup)
+
+    @property
+    def key(self) -> admission.Dedup | Debounce | Throttle | None:
+        """The deduplication, debounce or throttle key, as the verbs take it."""
+        return None if self.dedup is None else self.debounce_or_throttle or self.dedup.verb()
 
     def envelope_fields(self) -> dict[str, object]:
         """Return the options stored in the envelope (protocol §13), except `expires_ms`, which is set on sending."""
         out: dict[str, object] = {}
-        if self.max_attempts is not None:
-            out["max_attempts"] = self.max_attempts
-        if self.timeout_ms is not None:
-            out["timeout_ms"] = self.timeout_ms
-        if self.result_ttl_ms is not None:
-            out["result_ttl_ms"] = self.result_ttl_ms
-        if self.meta is not None:
-            out["meta"] = self.meta
+        for name in _IN_ENVELOPE:
+            if (value := getattr(self, name)) is not None:
+                out[name] = value
         if self.dedup is not None and self.dedup.replace:
             # This payload may replace that of a job with another due time, which that job may keep.
             out["at_ms"] = False
@@ -169,7 +279,7 @@ class SendOptions:
         elif self.when.delay_ms is not None:
             out["delay_ms"] = self.when.delay_ms
         if self.on_dead is not None:
-            out["on_dead"] = self.on_dead
+            out["on_dead"] = out.pop("on_dead")  # it stays last, for the templates of schedules are compared as bytes
         return out
 
     def with_expiry(self, encoded: bytes, now_ms: int) -> bytes:
@@ -177,21 +287,21 @@ class SendOptions:
         if self.expires_ms is None:
             return encoded
         at_ms = min(self.when.expected_ms(now_ms) + self.expires_ms, MAX_MS)
-        return b"%b%b%d}" % (encoded[:-1], _EXPIRES, at_ms)
+        return b'%b,"expires_ms":%d}' % (encoded[:-1], at_ms)
 
-    def with_new_expiry(self, payload: bytes, now_ms: int) -> bytes:
-        """Count the expiry of a payload from `with_expiry` again, from `now_ms`."""
-        return self.with_expiry(payload.rpartition(_EXPIRES)[0] + b"}", now_ms)
+    def without_expiry(self, payload: bytes) -> bytes:
+        """Undo `with_expiry`."""
+        return payload if self.expires_ms is None else _EXPIRY.sub(b"}", payload)
 
     @property
     def is_bulk(self) -> bool:
-        """Whether the job can go in a bulk call: it has no time, lane or dedup key."""
-        return self is NO_OPTIONS or (self.lane is None and self.dedup is None and self.when == RunAt())
+        """Whether the job can go in a bulk call: it has no option for its row."""
+        return self is NO_OPTIONS or (_row_values(self) == _NO_ROW_VALUES and not self.when.is_given)
 
     def admit(self, queue: str, job_id: str, payload: bytes) -> Call[Admission] | Call[Admitted]:
         """Return the call that enqueues the job, using the simplest verb that supports these options."""
         when = self.when
-        if self.lane is None and self.dedup is None:
+        if _row_values(self) == _NO_ROW_VALUES:
             if when.at_ms is not None:
                 return jobs.enqueue_at(queue, job_id, payload, at_ms=when.at_ms)
             if when.delay_ms is not None:
@@ -206,41 +316,38 @@ class SendOptions:
             payload,
             at_ms=when.at_ms,
             delay_ms=when.delay_ms,
-            group=None if self.lane is None else _group(self.lane),
+            group=None if self.lane is None else _lane_id(self.lane),
             lane_text=self.lane or "",
-            dedup=None if self.dedup is None else self.pace or self.dedup.verb(),
+            dedup=self.key,
         )
-        return call if self.pace is None else warning_of_sharer(call, payload, self.pace)
+        return (
+            call if self.debounce_or_throttle is None else warning_of_sharer(call, payload, self.debounce_or_throttle)
+        )
+
+    def schedule_fields(self) -> dict[str, Any]:
+        """Return the fields of a `ScheduleDefinition` that hold the options which are not in its template."""
+        dedup = None if self.dedup is None else self.dedup.verb()
+        return {
+            "group": "" if self.lane is None else _lane_id(self.lane),
+            "lane": self.lane or "",
+            "dedup": "" if dedup is None else dedup.key,
+            "dedup_ms": 0 if dedup is None else dedup.window_ms or 0,
+            "dedup_way": "replace" if dedup is not None and dedup.replace else "keep",
+            "expires_in_ms": self.expires_ms,
+        }
 
 
-_group: Final = lru_cache(maxsize=4_096)(lane_id)
+_lane_id: Final = lru_cache(maxsize=4_096)(lane_id)
 
 NO_OPTIONS: Final = SendOptions()
+_NO_ROW_VALUES: Final = _row_values(NO_OPTIONS)
 
 KEYED_SENDS: Final[dict[object, dict[str, SendOptions]]] = {}
 """For each running test, the sends with a key, by job id: the server does not keep all that an assertion compares."""
 
 
-def _two_keys(pace: Debounce | Throttle) -> InvalidInputError:
-    method = type(pace).__name__.lower()
-    return InvalidInputError(f"{method}({pace.key!r}) and dedup= each give a key, and a send has one: leave dedup= out")
-
-
-def _dedup(value: str | Dedup) -> Dedup:
-    if not isinstance(value, Dedup | str):
-        raise InvalidInputError(f"dedup must be a key or a Dedup, not {type(value).__name__}: {value!r}")
-    within("deduplication key", value if isinstance(value, str) else value.key, MAX_KEY)
-    return Dedup(value) if isinstance(value, str) else value
-
-
-def _meta(value: Mapping[str, object]) -> msgspec.Raw:
-    """Encode `meta` right away, so that later changes by the caller are not sent."""
-    if not isinstance(value, Mapping):
-        raise InvalidInputError(f"meta must be a mapping, not {type(value).__name__}: {value!r}")
-    plain = dict(value)
-    if why := why_not_json(plain):
-        raise InvalidInputError(f"meta cannot be serialised: {why}")
-    try:
-        return msgspec.Raw(encode_value(plain))
-    except Exception as error:
-        raise InvalidInputError(f"meta cannot be serialised: {full_reason(error)}") from error
+def _two_keys(given: Debounce | Throttle) -> InvalidInputError:
+    method = type(given).__name__.lower()
+    return InvalidInputError(
+        f"{method}({given.key!r}) and dedup= each give a key, and a send has one: leave dedup= out"
+    )

@@ -25,7 +25,7 @@ from echomq.app.jobs.job_names import job_name
 from echomq.app.jobs.job_options import RESULT_TTL, JobOptions, JobOptionsDict
 from echomq.app.jobs.retry_snooze_discard import Instruction
 from echomq.app.schedules.declared import check_arguments, declared
-from echomq.app.schedules.job_schedule import check_expiry
+from echomq.app.schedules.job_schedule import check_options
 from echomq.app.times import Seconds, first_ms, limit_ms, wait_ms
 from echomq.protocol.backoff import Fixed, Policy, check_policy
 from echomq.protocol.validation import flag, integer, name_of
@@ -67,7 +67,7 @@ class JobDecorator:
         sends = self._options.sends.with_on_dead(callbacks.on_dead)
         schedules = tuple(each.for_job(self._mq, self._options.queue, sends) for each in self._options.schedules)
         for each in schedules:
-            check_expiry(each.timing, each.sends)
+            check_options(each.timing, each.sends)
         options = replace(self._options, name=name, callbacks=callbacks, sends=sends, schedules=schedules)
         job = job_of(self._mq, function, options)
         if self._options.process and job.is_coroutine:

@@ -12,9 +12,10 @@ from typing import Any, Generic, TypeAlias, TypeVar, cast, overload
 
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
-from echomq.app.client.lost_replies import may_have_run
+from echomq.app.client.send_options import Use
+from echomq.app.client.sending import may_have_run
 from echomq.app.jobs.bulk_send import asend_all, send_all
-from echomq.app.jobs.job_function import Bound, argument_text, call_text
+from echomq.app.jobs.job_function import Bound, argument_text, call_text, handle_of, send_of
 from echomq.app.payload.placeholders import TakesFrom, source_text
 from echomq.app.times import Seconds
 from echomq.identity.errors import InvalidInputError
@@ -24,6 +25,7 @@ from echomq.protocol.errors import DisconnectedError, ServerFullError, WireError
 from echomq.protocol.large_flows import interrupted_error
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs import flows
+from echomq.protocol.verbs.admission import Admitted
 from echomq.protocol.verbs.flows import MAX_LEVELS, Node, OnDeath
 
 R = TypeVar("R")
@@ -134,16 +136,13 @@ class Flow(Generic[R_co]):
         return Node(self.parent.queue, own_id, self.parent.payload, tuple(nodes), self.on_death)
 
     def _jobs(self, node: Node, verdicts: dict[str, Admission]) -> FlowJobs[R_co]:
-        bound, duplicate = self.parent, verdicts[node.id] is Admission.DUPLICATE
-        job: Job[R_co] = Job(
-            node.id, bound.job.name, node.queue, duplicate, self.mq, bound.job.keeps_result(bound.options)
-        )
+        sent = send_of(self.parent.job, self.parent.options, node.queue)
+        job = handle_of(self.mq, sent, Admitted(verdicts[node.id], node.id))
         below = zip(self.children, node.children, strict=True)
         return FlowJobs(job, tuple(child._jobs(part, verdicts) for child, part in below))  # noqa: SLF001  (of its own class)
 
 
-Step: TypeAlias = Bound[R] | Flow[R]
-"""A single call or a flow."""
+CallOrFlow: TypeAlias = Bound[R] | Flow[R]
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,7 +192,7 @@ class Group(Generic[R_co]):
         return mq
 
 
-def flow(parent: Bound[R], children: Iterable[Step[Any]]) -> Flow[R]:
+def flow(parent: Bound[R], children: Iterable[CallOrFlow[Any]]) -> Flow[R]:
     """Make a job wait for others: `flow(report.s(results()), [fetch.s(url) for url in urls])`.
 
     `children` are calls or flows, in any queues. If a child dies so does the parent, unless the child is wrapped in
@@ -208,17 +207,17 @@ def flow(parent: Bound[R], children: Iterable[Step[Any]]) -> Flow[R]:
     return _checked(Flow(_bound(parent), below))
 
 
-def chord(children: Iterable[Step[Any]] | Group[Any], then: Bound[R]) -> Flow[R]:
+def chord(children: Iterable[CallOrFlow[Any]] | Group[Any], then: Bound[R]) -> Flow[R]:
     """Like `flow`, with the children first: `chord([fetch.s(a), fetch.s(b)], total.s(results()))`."""
     return flow(then, children.members if isinstance(children, Group) else children)
 
 
-def group(*calls: Step[R] | Iterable[Step[R]]) -> Group[R]:
+def group(*calls: CallOrFlow[R] | Iterable[CallOrFlow[R]]) -> Group[R]:
     """Send calls together: `group(fetch.s(a), fetch.s(b)).enqueue()` returns a handle for each.
 
     If a group starts a `chain`, the second step waits for all its members.
     """
-    flat: list[Step[R]] = []
+    flat: list[CallOrFlow[R]] = []
     for each in calls:
         if isinstance(each, Bound | Flow):
             flat.append(each)
@@ -229,7 +228,7 @@ def group(*calls: Step[R] | Iterable[Step[R]]) -> Group[R]:
     return Group(tuple(_as_flow(each) for each in flat))
 
 
-def may_fail(child: Step[R]) -> Flow[R]:
+def may_fail(child: CallOrFlow[R]) -> Flow[R]:
     """Let a child die without failing its parent. Its result is then None."""
     return replace(_as_flow(child), on_death=OnDeath.IGNORE)
 
@@ -312,7 +311,7 @@ def _as_list(what: str, given: Iterable[T]) -> list[T]:
     return list(given)
 
 
-def _as_flow(step: Step[R]) -> Flow[R]:
+def _as_flow(step: CallOrFlow[R]) -> Flow[R]:
     return step if isinstance(step, Flow) else _checked(Flow(_bound(step), ()))
 
 
@@ -321,18 +320,10 @@ def _bound(call: Bound[R]) -> Bound[R]:
         raise InvalidInputError(
             f"a flow is made of calls such as send.s(...), not {type(call).__name__}: {call!r:.200}"
         )
-    options = call.options
-    for what, given, instead in (
-        ("a debounce or throttle", options.pace is not None, "debounce(...) and throttle(...)"),
-        ("a time", options.when.at_ms is not None or options.when.delay_ms is not None, "at(...) and after(...)"),
-        ("a lane", options.lane is not None, "lane=... in options(...) and in @mq.job(...)"),
-        ("a deduplication key", options.dedup is not None, "dedup=... in options(...)"),
+    if refusal := call.options.refusal(
+        Use.FLOW, "no job of a flow can have, for it runs once those before it are done"
     ):
-        if given:
-            raise InvalidInputError(
-                f"{call_text(call)} has {what}, which no job of a flow can have, for it runs once those before "
-                f"it are done: leave out {instead}"
-            )
+        raise InvalidInputError(f"{call_text(call)} has {refusal}")
     return call
 
 

@@ -15,6 +15,7 @@ from echomq.app import migration_hints
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
 from echomq.app.client.send_options import NO_OPTIONS, RunAt, SendOptions, SendOptionsDict
+from echomq.app.client.sending import Send, asend, send
 from echomq.app.jobs.job_options import JobOptions
 from echomq.app.payload import encoding
 from echomq.app.payload.encoding import NOTHING
@@ -61,20 +62,20 @@ class Bound(msgspec.Struct, Generic[R_co], frozen=True):
     @property
     def payload(self) -> bytes:
         """The envelope (protocol §13), with `expires` counted as if it were sent now."""
-        if self.options.expires_ms is None:
-            return self.encoded
         return self.options.with_expiry(self.encoded, self.job.mq.backend.server_clock.now_ms())
 
     def enqueue(self) -> Job[R_co]:
         """Send this call, as `send.enqueue(...)` would."""
         self.check_complete()
-        self.job.mq.warn_on_a_loop("enqueue")
-        return self._handle(self.job.mq.admit(self.job.name, self.queue, self.payload, self.options))
+        mq, job = self.job.mq, send_of(self.job, self.options, self.queue)
+        mq.warn_on_a_loop("enqueue")
+        return handle_of(mq, job, send(mq, job, self.encoded))
 
     async def aenqueue(self) -> Job[R_co]:
         """Async version of `enqueue`."""
         self.check_complete()
-        return self._handle(await self.job.mq.aadmit(self.job.name, self.queue, self.payload, self.options))
+        mq, job = self.job.mq, send_of(self.job, self.options, self.queue)
+        return handle_of(mq, job, await asend(mq, job, self.encoded))
 
     def check_complete(self) -> None:
         """Raise `InvalidInputError` if an argument is a placeholder, which only a flow can fill."""
@@ -85,12 +86,20 @@ class Bound(msgspec.Struct, Generic[R_co], frozen=True):
                 "or a chain know: put it into one, or give it a value"
             )
 
-    def _handle(self, admitted: Admitted) -> Job[R_co]:
-        job, duplicate = self.job, admitted.verdict is _DUPLICATE
-        return Job(admitted.id, job.name, self.queue, duplicate, job.mq, duplicate or job.keeps_result(self.options))
-
     def __repr__(self) -> str:
         return f"<call of {self.job.name} for {self.queue}, {len(self.encoded)} bytes>"
+
+
+def send_of(job: JobFunction[..., Any], options: SendOptions, queue: str) -> Send:
+    """Return what sending needs to know of a call."""
+    ttl_ms = options.result_ttl_ms
+    return Send(job.name, queue, options, job.defaults.result_ttl_ms if ttl_ms is None else ttl_ms)
+
+
+def handle_of(mq: Client, job: Send, admitted: Admitted) -> Job[Any]:
+    """Return the handle of a job that was sent. Whether another job that holds the key keeps a result is not known."""
+    duplicate = admitted.verdict is _DUPLICATE
+    return Job(admitted.id, job.name, job.queue, duplicate, mq, duplicate or job.result_ttl_ms > 0)
 
 
 def call_text(bound: Bound[Any]) -> str:
@@ -103,7 +112,7 @@ def argument_text(bound: Bound[Any], place: int | str) -> str:
     return f"argument {bound.job.arguments.name_of(place)!r} of {call_text(bound)}"
 
 
-def _check_pace(method: str, key: str, wait: Seconds | None, parts: SpanDict) -> None:
+def _check_key_and_span(method: str, key: str, wait: Seconds | None, parts: SpanDict) -> None:
     if not isinstance(key, str):
         raise InvalidInputError(f"{method} takes a text key first, not {key!r:.200}: write {method}('key', seconds=5)")
     if wait is None and not parts:
@@ -177,23 +186,18 @@ class TimedJob(Generic[P, R]):
         """
         job = self._job
         options = job.with_hook_meta(self._options) if job.mq.send_hooks else self._options
-        payload = job.fast_payload(args, kwargs, options) or job.payload(args, kwargs, options)
+        payload = job.fast_payload(args, kwargs, options) or job.encoded(args, kwargs, options)
         job.mq.warn_on_a_loop("enqueue")
-        queue = job.queue if options is NO_OPTIONS else self._target_queue()
-        return self._handle(queue, job.mq.admit(job.name, queue, payload, options))
+        sent = send_of(job, options, job.queue if options is NO_OPTIONS else self._target_queue())
+        return handle_of(job.mq, sent, send(job.mq, sent, payload))
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> Job[R]:
         """Async version of `enqueue`. Concurrent sends share a round trip."""
         job = self._job
         options = job.with_hook_meta(self._options) if job.mq.send_hooks else self._options
-        payload = job.fast_payload(args, kwargs, options) or job.payload(args, kwargs, options)
-        queue = job.queue if options is NO_OPTIONS else self._target_queue()
-        return self._handle(queue, await job.mq.aadmit(job.name, queue, payload, options))
-
-    def _handle(self, queue: str, admitted: Admitted) -> Job[R]:
-        job, duplicate = self._job, admitted.verdict is _DUPLICATE
-        keeps = job.defaults.result_ttl_ms > 0 if self._options is NO_OPTIONS else job.keeps_result(self._options)
-        return Job(admitted.id, job.name, queue, duplicate, job.mq, duplicate or keeps)
+        payload = job.fast_payload(args, kwargs, options) or job.encoded(args, kwargs, options)
+        sent = send_of(job, options, job.queue if options is NO_OPTIONS else self._target_queue())
+        return handle_of(job.mq, sent, await asend(job.mq, sent, payload))
 
     def handle(self, job_id: str) -> Job[R]:
         """Return the handle of a job that was sent elsewhere, without contacting the server: `send.handle(job_id)`.
@@ -251,7 +255,7 @@ class BoundJob(TimedJob[P, R]):
         Each send puts the job off, but no further than `max_wait` after the first. A send while the job runs makes one
         more run follow it. Raises `InvalidInputError` for an invalid key or span.
         """
-        _check_pace("debounce", key, wait, parts)
+        _check_key_and_span("debounce", key, wait, parts)
         delay_ms = max(1, wait_ms("debounce", wait, parts))
         max_wait_ms = None if max_wait is None else limit_ms("max_wait", max_wait)
         if max_wait_ms is not None and max_wait_ms < delay_ms:
@@ -259,7 +263,7 @@ class BoundJob(TimedJob[P, R]):
                 f"max_wait is {max_wait_ms / 1_000:g} s, less than the {delay_ms / 1_000:g} s that debounce waits "
                 "after each send: raise max_wait, or shorten the wait"
             )
-        options = self._options.with_pace(Debounce(key, max_wait_ms))
+        options = self._options.with_debounce_or_throttle(Debounce(key, max_wait_ms))
         return TimedJob(self._job, options.with_run_at(RunAt(delay_ms=delay_ms)))
 
     def throttle(
@@ -270,9 +274,9 @@ class BoundJob(TimedJob[P, R]):
         Further sends return the first job. With `replace`, the newest arguments count: if the job has started, one more
         runs when the time is over. Raises `InvalidInputError` for an invalid key or span.
         """
-        _check_pace("throttle", key, wait, parts)
-        pace = Throttle(key, span_ms("throttle", wait, parts), flag("replace", replace))
-        return TimedJob(self._job, self._options.with_pace(pace))
+        _check_key_and_span("throttle", key, wait, parts)
+        throttle = Throttle(key, span_ms("throttle", wait, parts), flag("replace", replace))
+        return TimedJob(self._job, self._options.with_debounce_or_throttle(throttle))
 
     def every(
         self, period: Seconds | None = None, /, *, name: str, **options: Unpack[EveryOptionsDict]
@@ -344,8 +348,7 @@ class JobFunction(BoundJob[P, R]):
 
     def keeps_result(self, options: SendOptions) -> bool:
         """Whether a job that is sent with these options leaves a result."""
-        ttl_ms = options.result_ttl_ms
-        return (self.defaults.result_ttl_ms if ttl_ms is None else ttl_ms) > 0
+        return send_of(self, options, self.queue).result_ttl_ms > 0
 
     def with_hook_meta(self, options: SendOptions) -> SendOptions:
         """Return `options` with the `meta` that the app's middleware adds for one send."""
@@ -355,8 +358,7 @@ class JobFunction(BoundJob[P, R]):
     def payload(self, args: tuple[object, ...], kwargs: dict[str, object], options: SendOptions | None = None) -> bytes:
         """Return the envelope for a call sent now, by default with the job's own options."""
         options = self._options if options is None else options
-        encoded = self.encoded(args, kwargs, options)
-        return encoded if options.expires_ms is None else Bound(self, options, encoded).payload
+        return Bound(self, options, self.encoded(args, kwargs, options)).payload
 
     @cached_property
     def _fast_path(self) -> tuple[list[object] | None, bytes]:

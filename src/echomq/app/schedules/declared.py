@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, Final, Literal, Self, TypeAlias, Unpack, cast
 
 from echomq.app.client.client import Client
-from echomq.app.client.send_options import NO_OPTIONS, SendOptions, SendOptionsDict
+from echomq.app.client.send_options import BY_KEYWORD, NO_OPTIONS, SendOptions, SendOptionsDict
 from echomq.app.errors import JobDefinitionError
 from echomq.app.payload.depends import signature_of
 from echomq.app.schedules.schedule_options import (
@@ -30,7 +30,6 @@ from echomq.protocol.keys import check_queue
 from echomq.protocol.validation import name_of
 
 _NO_KWARGS: Final[Mapping[str, object]] = {}
-_SEND_KEYWORDS: Final = tuple(SendOptionsDict.__annotations__)
 
 
 class DeclaredEveryDict(EveryOptionsDict, SendOptionsDict, total=False):
@@ -53,8 +52,8 @@ class DeclaredSchedule:
         kwargs: Mapping[str, object],
         formerly: tuple[str, str] | Literal[False] | None = None,
     ) -> None:
-        self._timing_in = partial(timing_of, {key: options[key] for key in options if key not in _SEND_KEYWORDS})
-        self._send_options = cast("SendOptionsDict", {key: options[key] for key in options if key in _SEND_KEYWORDS})
+        self._timing_in = partial(timing_of, {key: options[key] for key in options if key not in BY_KEYWORD})
+        self._send_options = cast("SendOptionsDict", {key: options[key] for key in options if key in BY_KEYWORD})
         self.timing = self._timing_in(None)
         self.sends = NO_OPTIONS.updated(self._send_options)
         self.queue = self.sends.queue or ""
@@ -137,7 +136,7 @@ class Every(DeclaredSchedule):
         formerly: tuple[str, str] | Literal[False] | None = None,
         **options: Unpack[DeclaredEveryDict],
     ) -> None:
-        check_option_names("every", options, EVERY_KEYWORDS + _SEND_KEYWORDS)
+        check_option_names("every", options, EVERY_KEYWORDS + tuple(BY_KEYWORD))
         super().__init__(partial(every_timing, period), options, name, args, kwargs, formerly)
 
 
@@ -159,7 +158,7 @@ class Cron(DeclaredSchedule):
         formerly: tuple[str, str] | Literal[False] | None = None,
         **options: Unpack[DeclaredCronDict],
     ) -> None:
-        check_option_names("cron", options, CRON_KEYWORDS + _SEND_KEYWORDS)
+        check_option_names("cron", options, CRON_KEYWORDS + tuple(BY_KEYWORD))
         super().__init__(partial(cron_timing, line), options, name, args, kwargs, formerly)
 
 

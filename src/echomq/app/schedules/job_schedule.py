@@ -7,7 +7,7 @@ from typing import Generic, ParamSpec, Protocol, TypeVar, cast
 
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
-from echomq.app.client.send_options import SendOptions
+from echomq.app.client.send_options import SendOptions, Use
 from echomq.app.schedules.registration import Registered, register
 from echomq.app.schedules.schedule_handle import Schedule
 from echomq.app.schedules.schedule_options import Timing
@@ -17,7 +17,6 @@ from echomq.protocol.call import Plan
 from echomq.protocol.limits import MAX_NAME, within
 from echomq.protocol.schedule_records import ScheduleDefinition
 from echomq.protocol.validation import name_of
-from echomq.protocol.verbs.lanes import lane_id
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -38,7 +37,7 @@ class JobSchedule(Schedule, Generic[P, R]):
 
     def __init__(self, job: ScheduledJob, options: SendOptions, name: str, timing: Timing) -> None:
         super().__init__(job.mq, name_of("the name of a schedule", name), options.queue or job.queue)
-        check_expiry(timing, options)
+        check_options(timing, options)
         self._job = job
         self._options = options
         self._timing = timing
@@ -119,28 +118,16 @@ def definition_for(
     within("the name of a job", job.name, MAX_NAME)
     template = job.encoded(args, kwargs, options)
     timing = read_calendars(timing, wall_clock_ms() + (job.mq.ahead_ms() or 0))
-    return _definition_of(timing, template, options, owner), timing
+    return timing.of(template, owner=owner, **options.schedule_fields()), timing
 
 
-def check_expiry(timing: Timing, options: SendOptions) -> None:
-    """Raise `InvalidInputError` if jitter could delay an occurrence past its `expires`."""
+def check_options(timing: Timing, options: SendOptions) -> None:
+    """Raise `InvalidInputError` for an option that no schedule can have, or an `expires` that jitter could outlast."""
+    if refusal := options.refusal(Use.SCHEDULE, "no occurrence can have"):
+        raise InvalidInputError(f"the schedule has {refusal}")
     jitter_ms = timing.definition.jitter_ms
     if options.expires_ms is not None and options.expires_ms <= jitter_ms:
         raise InvalidInputError(
             f"expires of {options.expires_ms / 1_000:g} s counts from the slot, and its jitter can put an occurrence "
             f"off by {jitter_ms / 1_000:g} s: make expires longer than that"
         )
-
-
-def _definition_of(timing: Timing, template: bytes, options: SendOptions, owner: str) -> ScheduleDefinition:
-    dedup = None if options.dedup is None else options.dedup.verb()
-    return timing.of(
-        template,
-        group="" if options.lane is None else lane_id(options.lane),
-        lane=options.lane or "",
-        dedup="" if dedup is None else dedup.key,
-        dedup_ms=0 if dedup is None else dedup.window_ms or 0,
-        dedup_way="replace" if dedup is not None and dedup.replace else "keep",
-        expires_in_ms=options.expires_ms,
-        owner=owner,
-    )

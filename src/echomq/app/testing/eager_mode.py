@@ -57,7 +57,7 @@ class _EagerJob:
     id: str
     queue: str
     payload: bytes
-    group: str | None
+    lane_id: str | None
     claims: int = 0
     failures: int = 0
     ending: JobStatus = field(default_factory=lambda: JobStatus(State.ACTIVE))
@@ -67,7 +67,7 @@ class _EagerJob:
 
     def claimed(self) -> Claimed:
         self.claims += 1
-        return Claimed(self.id, self.payload, self.claims, self.failures, 0, self.group)
+        return Claimed(self.id, self.payload, self.claims, self.failures, 0, self.lane_id)
 
 
 _nested_loop: Final = ContextVar["tuple[Eager, LoopThread]"]("echomq stand-in")
@@ -212,17 +212,17 @@ class Eager(Trial):
 
     def _throttled_by(self, queue: str, options: SendOptions) -> str | None:
         """Return the job whose throttle drops this send. With `replace` it is only delayed, and delays are skipped."""
-        if not isinstance(options.pace, Throttle) or options.pace.replace:
+        key = options.key
+        if not isinstance(key, Throttle) or key.replace:
             return None
-        holder, until = self._throttles.get((queue, options.pace.key), (None, 0.0))
+        holder, until = self._throttles.get((queue, key.key), (None, 0.0))
         return holder if time.monotonic() < until else None
 
     def _add(self, queue: str, payload: bytes, options: SendOptions, job_id: str | None = None) -> _EagerJob:
-        group = None if options.lane is None else lane_id(options.lane)
-        job = _EagerJob(job_id or mint(), queue, payload, group)
+        job = _EagerJob(job_id or mint(), queue, payload, None if options.lane is None else lane_id(options.lane))
         self._jobs[job.id] = job
-        if isinstance(options.pace, Throttle):
-            self._throttles[queue, options.pace.key] = job.id, time.monotonic() + options.pace.window_ms / 1_000
+        if isinstance(key := options.key, Throttle):
+            self._throttles[queue, key.key] = job.id, time.monotonic() + key.window_ms / 1_000
         self._sent.append(_record(self.mq, job, options))
         return job
 
@@ -370,7 +370,7 @@ def _present(*callbacks: Callback | None) -> list[Callback]:
 
 def _record(mq: App, job: _EagerJob, options: SendOptions) -> Enqueued:
     name, args, kwargs, meta = read_payload(mq, job.payload)
-    timed = options.when.at_ms is not None or options.when.delay_ms is not None
+    timed = options.when.is_given
     run_at = utc_datetime(options.when.expected_ms(wall_clock_ms())) if timed else None
     state = State.SCHEDULED if timed else State.PENDING
     return Enqueued(

@@ -3,24 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import timedelta
-from typing import Any
+from typing import Any, Final
 
-from echomq.app.client.send_options import Dedup, SendOptions
+from echomq.app.client.send_options import BY_KEYWORD, Dedup, Place, SendOptions
 from echomq.app.errors import EnvelopeError
 from echomq.app.payload.encoding import decode
 from echomq.identity.id_format import unix_ms
 
+_COMPARED: Final = [each for keyword, each in BY_KEYWORD.items() if keyword not in ("queue", "lane", "meta")]
+
 
 def by_name(options: SendOptions) -> dict[str, Any]:
     """Return the options that are set, under the names that `options(...)` takes."""
-    spans = {"timeout": options.timeout_ms, "expires": options.expires_ms, "result_ttl": options.result_ttl_ms}
-    found: dict[str, Any] = {name: timedelta(milliseconds=ms) for name, ms in spans.items() if ms is not None}
-    if options.max_attempts is not None:
-        found["max_attempts"] = options.max_attempts
-    if options.dedup is not None:
-        found["dedup"] = options.pace or options.dedup.verb()
-    return found
+    found = {
+        each.keyword: timedelta(milliseconds=value) if each.name.endswith("_ms") else value
+        for each in _COMPARED
+        if (value := getattr(options, each.name)) is not None
+    }
+    return found if options.dedup is None else found | {"dedup": options.key}
 
 
 def of_stored_job(job_id: str, payload: bytes, key: str | None, sent: SendOptions | None) -> dict[str, Any]:
@@ -29,22 +31,12 @@ def of_stored_job(job_id: str, payload: bytes, key: str | None, sent: SendOption
         envelope = decode(payload)
     except EnvelopeError:
         return {}
-    replaces = envelope.at_ms is False
-    expires_ms = None
-    if sent is not None:
-        expires_ms = sent.expires_ms
-    elif envelope.expires_ms is not None:
-        expires_ms = envelope.expires_ms - (envelope.at_ms or unix_ms(job_id) + (envelope.delay_ms or 0))
-    keyed = sent or SendOptions(dedup=Dedup(key, replace=replaces) if key else None)
-    stored = SendOptions(
-        dedup=keyed.dedup,
-        pace=keyed.pace,
-        max_attempts=envelope.max_attempts,
-        expires_ms=expires_ms,
-        timeout_ms=envelope.timeout_ms,
-        result_ttl_ms=envelope.result_ttl_ms,
-    )
-    return by_name(stored)
+    stored = {each.name: getattr(envelope, each.name) for each in _COMPARED if each.place is Place.ENVELOPE}
+    if sent is not None:  # a later send may have replaced the envelope
+        return by_name(replace(sent, **stored))
+    if envelope.expires_ms is not None:
+        stored["expires_ms"] = envelope.expires_ms - (envelope.at_ms or unix_ms(job_id) + (envelope.delay_ms or 0))
+    return by_name(SendOptions(**stored, dedup=Dedup(key, replace=envelope.at_ms is False) if key else None))
 
 
 def differences(expected: Mapping[str, Any], actual: Mapping[str, Any], within: timedelta) -> list[str]:

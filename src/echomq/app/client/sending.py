@@ -1,0 +1,365 @@
+"""Sends encoded calls: one at a time or in batches, blocking or awaited, to the server or to eager mode.
+
+Each way takes the same steps. It adds the expiry, mints an id, and tries the simplest verb. Any answer but a plain
+acceptance goes to `_Tries`, which alone decides whether to send again. At last the job is announced.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from typing import Any, Final, TypeAlias, cast
+
+import msgspec
+
+from echomq.app.client.backend import Connected
+from echomq.app.client.concurrent_sends import bulk_ranges
+from echomq.app.client.send_options import NO_OPTIONS, SendOptions
+from echomq.app.client.sender_events import announce_added, is_observed
+from echomq.identity.id_format import unix_ms
+from echomq.identity.minter import mint, minter, wall_clock_ms
+from echomq.protocol.call import Call, Plan
+from echomq.protocol.errors import DisconnectedError, EchoMQError, ReplicationError, WireError
+from echomq.protocol.replies import Admission
+from echomq.protocol.verbs import jobs
+from echomq.protocol.verbs.admission import Admitted, name_id
+from echomq.wire.calls import run_plan, run_plan_blocking
+from echomq.wire.replication import REMEMBER_IDS_MS
+
+BATCH_SIZE: Final = 2_000
+"""Jobs per round trip."""
+BATCH_BYTES: Final = 16 * 1024 * 1024
+PART_SIZE: Final = 200
+"""An async batch is sent in parts of this size, so the server works on one while the next is packed."""
+
+_MAX_REPEATS: Final = 10
+"""Stops a send that itself makes something on the way close the connection."""
+_MAX_MINTS: Final = 100
+_ADMITTED: Final = Admission.ADMITTED
+
+Answer: TypeAlias = Admission | Admitted | EchoMQError
+
+
+class Send(msgspec.Struct, frozen=True, eq=False, gc=False):
+    """What is known of a job to be sent, besides its payload."""
+
+    name: str
+    queue: str
+    options: SendOptions
+    result_ttl_ms: int
+    """The send's own, or else the job's."""
+
+
+Chunk: TypeAlias = tuple[list[Send], list[bytes]]
+"""The jobs of a batch, and their envelopes without expiry."""
+Sent: TypeAlias = tuple[list[Send], list[str], list[Answer]]
+"""The jobs of a finished batch, the id that each was last sent under, and how each send has ended."""
+
+
+def send(mq: Connected, job: Send, payload: bytes) -> Admitted:
+    """Enqueue an envelope that has no expiry yet. The reply has a new id, or that of the job holding the dedup key."""
+    backend, queue, options = mq.backend, job.queue, job.options
+    if options.expires_ms is not None:
+        payload = options.with_expiry(payload, mq.server_ms())
+    if backend.eager is not None:
+        return backend.eager.admit(queue, payload, options)
+    conn = backend.connections.blocking()
+    job_id, tries, admitted = mint(), None, None
+    while admitted is None:
+        try:
+            if options is NO_OPTIONS or options.is_bulk:
+                answer: Any = conn.admit(queue, job_id, payload)
+            else:
+                call: Call[Any] = options.admit(queue, job_id, payload)
+                answer = conn.run(call)
+        except EchoMQError as error:
+            answer = error
+        admitted = Admitted(answer, job_id) if answer is _ADMITTED else accepted(answer, job_id)
+        if admitted is None:
+            tries = tries or _Tries(mq, job, job_id)
+            admitted, job_id = tries.outcome_or_raise(answer), tries.id
+    if (mq.events or is_observed()) and (publications := announce_added(queue, admitted, events=mq.events)):
+        conn.run_many(publications)  # the job is enqueued even if publishing fails
+    return admitted
+
+
+async def asend(mq: Connected, job: Send, payload: bytes) -> Admitted:
+    """Async version of `send`. Concurrent sends that fit a bulk call share one, and so do their repeats."""
+    backend, queue, options = mq.backend, job.queue, job.options
+    if options.expires_ms is not None:
+        payload = options.with_expiry(payload, await mq.aserver_ms())
+    if backend.eager is not None:
+        return await backend.eager.aadmit(queue, payload, options)
+    while (sends := backend.connections.concurrent_sends()) is None:
+        await backend.connections.for_this_loop()
+    job_id, tries, admitted = mint(), None, None
+    while admitted is None:
+        try:
+            if options is NO_OPTIONS or options.is_bulk:
+                answer: Any = await sends.send(queue, job_id, payload)
+            else:
+                call: Call[Any] = options.admit(queue, job_id, payload)
+                answer = await sends.flushed().submit(call)
+        except EchoMQError as error:
+            answer = error
+        admitted = Admitted(answer, job_id) if answer is _ADMITTED else accepted(answer, job_id)
+        if admitted is None:
+            tries = tries or _Tries(mq, job, job_id)
+            admitted, job_id = tries.outcome_or_raise(answer), tries.id
+    if (mq.events or is_observed()) and (publications := announce_added(queue, admitted, events=mq.events)):
+        await sends.flushed().run_many(publications)
+    return admitted
+
+
+def fresh_ids(what: str, mint: Callable[[], str]) -> Iterator[str]:
+    """Yield ids to try in turn for the job `what`. Raises `EchoMQError` once too many were taken."""
+    for _ in range(_MAX_MINTS):
+        yield mint()
+    raise EchoMQError(
+        f"{what}: {_MAX_MINTS} fresh ids in a row were taken; does another host use this one's clock and node?"
+    )
+
+
+def accepted(answer: object, job_id: str) -> Admitted | None:
+    """Return the answer to an enqueue as an `Admitted`, or None if it is an error or says that the id is taken."""
+    if isinstance(answer, Admitted):
+        return None if answer.verdict is Admission.DUPLICATE and answer.id == job_id else answer
+    return Admitted(answer, job_id) if isinstance(answer, Admission) and answer is not Admission.DUPLICATE else None
+
+
+def may_have_run(answer: object) -> bool:
+    """Return whether this is the error of a call that was written but not answered."""
+    return isinstance(answer, DisconnectedError) and answer.sent
+
+
+class _Tries:
+    """Decides what follows when the server has not accepted a job.
+
+    If the id is taken, the job gets another. If the reply was lost, the send is repeated under the same id, as long as
+    the server would still know that id. It does while the job exists, and afterwards while its result is kept (protocol
+    §3). So a repeat that arrives within `result_ttl` of the first try never makes a second job.
+    """
+
+    def __init__(self, mq: Connected, job: Send, job_id: str) -> None:
+        self.id = job_id
+        """The id of the next try."""
+        self._mq = mq
+        self._job = job
+        self._other_ids = fresh_ids(f"job {job.name!r}", mint)
+        self._lost: EchoMQError | None = None
+        """The error of the first try whose reply was lost."""
+        self._repeats = 0
+
+    def outcome(self, answer: Answer) -> Admitted | EchoMQError | None:
+        """Take an answer that is not `accepted`. Return how the send ends, or None if it is to be tried again."""
+        if not isinstance(answer, EchoMQError):
+            return self._id_taken()
+        error = ReplicationError(str(answer), self.id) if isinstance(answer, ReplicationError) else answer
+        if self._lost is None:
+            self._lost = answer
+        elif isinstance(answer, ReplicationError):  # the connector has been patient already
+            return error
+        else:
+            self._repeats += 1
+            error = DisconnectedError(f"{self._lost}, and repeating it failed ({answer})", sent=True)
+            error.__cause__ = answer
+        return None if may_have_run(answer) and self._may_repeat() else error
+
+    def outcome_or_raise(self, answer: Answer) -> Admitted | None:
+        """Like `outcome`, but raise an error. That of a connection gets a note of the id."""
+        outcome = self.outcome(answer)
+        if isinstance(outcome, WireError):
+            name_id(outcome, f"job {self._job.name!r}", self.id)
+        if isinstance(outcome, EchoMQError):
+            raise outcome
+        return outcome
+
+    def _id_taken(self) -> Admitted | EchoMQError | None:
+        if self._lost is not None:  # a repeat has found its own first try
+            return Admitted(Admission.SCHEDULED if self._job.options.when.is_given else _ADMITTED, self.id)
+        try:
+            self.id = next(self._other_ids)
+        except EchoMQError as error:
+            return error
+        return None
+
+    def _may_repeat(self) -> bool:
+        """Return whether another try is both safe and within the app's patience."""
+        dedup, limits = self._job.options.dedup, self._mq.backend.connections.options()
+        if dedup is not None and dedup.replace:  # replacing a payload stores no new id
+            return False
+        age_s = max(0, wall_clock_ms() - unix_ms(self.id)) / 1_000
+        if self._repeats and (age_s >= (limits.patience or 0) or self._repeats >= _MAX_REPEATS):
+            return False
+        known_ms = max(self._job.result_ttl_ms, REMEMBER_IDS_MS if limits.replicas else 0)
+        return age_s + limits.longest_call_s < known_ms / 1_000
+
+
+class _Batch:
+    """Jobs sent in one round trip, each with a new id. Those without an option for their row share bulk calls."""
+
+    def __init__(self, mq: Connected, sends: list[Send], payloads: list[bytes]) -> None:
+        self._sends = sends
+        self._ids = minter.mint_many(len(sends))
+        self._answers: list[Answer] = [_ADMITTED] * len(sends)
+        self._mq = mq
+        self._payloads = payloads
+        self._calls: list[tuple[Sequence[int], Call[Any]]] = []
+        """The calls of the next round trip, each with the indexes of its jobs."""
+        first = sends[0]
+        if first.options.is_bulk and sends.count(first) == len(sends):
+            for start, end in bulk_ranges(payloads):
+                call = jobs.enqueue_fresh(first.queue, self._ids[start:end], payloads[start:end])
+                self._calls.append((range(start, end), call))
+        else:
+            self._add_calls(range(len(sends)))
+
+    def _add_calls(self, wanted: Iterable[int]) -> None:
+        sends, ids, payloads = self._sends, self._ids, self._payloads
+        bulks: dict[str, list[int]] = {}
+        for at in wanted:
+            job = sends[at]
+            if job.options.is_bulk:
+                bulks.setdefault(job.queue, []).append(at)
+            else:
+                self._calls.append(((at,), job.options.admit(job.queue, ids[at], payloads[at])))
+        for queue, indexes in bulks.items():
+            for start, end in bulk_ranges([payloads[at] for at in indexes]):
+                part = indexes[start:end]
+                call = jobs.enqueue_fresh(queue, [ids[at] for at in part], [payloads[at] for at in part])
+                self._calls.append((part, call))
+
+    @property
+    def is_full(self) -> bool:
+        """Whether another batch may follow."""
+        return len(self._sends) >= BATCH_SIZE or sum(map(len, self._payloads)) >= BATCH_BYTES
+
+    def plan(self) -> Plan[Sent]:
+        """Send the jobs until each has its outcome, then announce them. It only yields lists, so it never raises."""
+        tries: dict[int, _Tries] = {}
+        while self._calls:
+            replies = yield [call for _, call in self._calls]
+            again: list[int] = []
+            for at, answer in self._by_job(replies):
+                outcome: Answer | None = accepted(answer, self._ids[at])
+                if outcome is None:
+                    each = tries[at] = tries.get(at) or _Tries(self._mq, self._sends[at], self._ids[at])
+                    outcome, self._ids[at] = each.outcome(answer), each.id
+                if outcome is None:
+                    again.append(at)
+                else:
+                    self._answers[at] = outcome
+            self._calls = []
+            self._add_calls(again)
+        if publications := self._announce():
+            yield publications
+        return self._sends, self._ids, self._answers
+
+    def _by_job(self, replies: Sequence[Any]) -> Iterator[tuple[int, Answer]]:
+        """Yield each job's index and answer, but skip the bulk calls that have admitted all their jobs."""
+        for (indexes, _), reply in zip(self._calls, replies, strict=True):
+            if not isinstance(reply, tuple):
+                for at in indexes:
+                    yield at, reply
+            elif (verdicts := cast("tuple[Admission, ...]", reply)).count(_ADMITTED) != len(indexes):
+                yield from zip(indexes, verdicts, strict=True)
+
+    def _announce(self) -> list[Call[Any]]:
+        events = self._mq.events
+        if not events and not is_observed():
+            return []
+        return [
+            call
+            for job, job_id, answer in zip(self._sends, self._ids, self._answers, strict=True)
+            if (admitted := accepted(answer, job_id))
+            for call in announce_added(job.queue, admitted, events=events)
+        ]
+
+
+def batch_size(mq: Connected) -> int:
+    """Return the most jobs in a chunk. Eager mode runs each call before the next is made."""
+    return BATCH_SIZE if mq.backend.eager is None else 1
+
+
+def send_batches(mq: Connected, chunks: Iterable[Chunk], record: Callable[[Sent], None]) -> None:
+    """Send each chunk as a batch, and `record` it. The next one is prepared while the previous one is being sent."""
+    from concurrent.futures import ThreadPoolExecutor
+
+    def run(batch: _Batch) -> Sent:
+        return run_plan_blocking(batch.plan(), mq.run, partial(_run_many, mq))
+
+    if mq.backend.eager is not None:
+        for (job,), (payload,) in chunks:
+            admitted = send(mq, job, payload)
+            record(([job], [admitted.id], [admitted]))
+        return
+    batches = (
+        _Batch(mq, sends, _with_expiry(sends, payloads, mq.server_ms()) if _expire(sends) else payloads)
+        for sends, payloads in chunks
+    )
+    if (batch := next(batches, None)) is None:
+        return
+    mq.backend.connections.blocking()  # raise a connection error directly, since nothing has been sent
+    if not batch.is_full:
+        record(run(batch))
+        return
+    with ThreadPoolExecutor(1, "echomq-enqueue-many") as sender:
+        while batch is not None:
+            sending = sender.submit(run, batch)
+            batch = next(batches, None)
+            record(sending.result())
+
+
+async def asend_batches(mq: Connected, chunks: Iterable[Chunk | None], record: Callable[[Sent], None]) -> None:
+    """Async version of `send_batches`, which sends a batch in parts. At each None it lets other tasks run."""
+    if mq.backend.eager is not None:
+        for (job,), (payload,) in filter(None, chunks):
+            admitted = await asend(mq, job, payload)
+            record(([job], [admitted.id], [admitted]))
+        return
+    sending: list[asyncio.Task[Sent]] = []
+    try:
+        for chunk in chunks:
+            if chunk is None:
+                await asyncio.sleep(0)
+                continue
+            if not sending:
+                await mq.backend.connections.for_this_loop()  # raise its error directly, since nothing has been sent
+            while sending:
+                record(await sending.pop(0))
+            sends, payloads = chunk
+            if _expire(sends):
+                payloads = _with_expiry(sends, payloads, await mq.aserver_ms())
+            for start in range(0, len(sends), PART_SIZE):
+                batch = _Batch(mq, sends[start : start + PART_SIZE], payloads[start : start + PART_SIZE])
+                sending.append(asyncio.ensure_future(run_plan(batch.plan(), mq.arun, partial(_arun_many, mq))))
+                await asyncio.sleep(0)  # let this part leave before the next is built
+        while sending:
+            record(await sending.pop(0))
+    finally:
+        for task in sending:
+            task.cancel()
+
+
+def _expire(sends: Sequence[Send]) -> bool:
+    """Return whether any of these jobs expires, so that the server's time is needed."""
+    return any(each.options.expires_ms is not None for each in set(sends))
+
+
+def _with_expiry(sends: list[Send], payloads: list[bytes], now_ms: int) -> list[bytes]:
+    return [job.options.with_expiry(payload, now_ms) for job, payload in zip(sends, payloads, strict=True)]
+
+
+def _run_many(mq: Connected, calls: list[Call[Any]]) -> Sequence[object]:
+    try:
+        return mq.backend.connections.blocking().run_many(calls)
+    except EchoMQError as error:  # the connector was closed and cannot be reopened
+        return [error] * len(calls)
+
+
+async def _arun_many(mq: Connected, calls: list[Call[Any]]) -> Sequence[object]:
+    try:
+        return await (await mq.backend.connections.for_this_loop()).run_many(calls)
+    except EchoMQError as error:
+        return [error] * len(calls)
