@@ -87,7 +87,7 @@ def test_a_step_ends_after_a_megabyte(mq: EchoMQ, queue: str, send: Any) -> None
     from echomq.protocol.views import job_walk
 
     mq.enqueue_many(send.s("x" * 600_000) for _ in range(3))
-    assert len(mq.run(job_walk.in_set(keys(queue).pending, job_walk.START, count=100)).jobs) == 2
+    assert len(mq.run(job_walk.read(queue, "pending", count=100)).jobs) == 2
     assert [(job.name, job.args) for job in mq.inspect.jobs()] == [("send", None)] * 3
 
 

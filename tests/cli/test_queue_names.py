@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from echomq import EchoMQ, Worker
-from echomq.cli.queue_names import all_queues
+from echomq.app.inspect.queue_names import all_queues
 from echomq.identity.minter import mint
 from echomq.protocol import discovery, queue_index
 from echomq.protocol.queue_index import INDEX, SCAN
@@ -46,7 +46,7 @@ async def test_every_way_to_make_a_queue_lists_it_at_once(server: Server, shop: 
         await conn.run(jobs.enqueue_in("later", mint(), b"x", delay_ms=100_000))
     assert shop.raw.execute("HLEN", INDEX) == 7
     shop.forget_calls()
-    assert all_queues(shop.conn) == ("children", "direct", "later", "parents", "paused", "plain", "served")
+    assert shop.conn.run(all_queues()) == ("children", "direct", "later", "parents", "paused", "plain", "served")
     assert shop.calls()["scan"] <= 5
 
 
@@ -64,14 +64,14 @@ def test_old_data_is_found_at_once_and_an_older_senders_queues_in_steps(run_cli:
         send_as_older_client(shop.raw, f"old{n}")
     grow(shop.raw)
     job_id = shop.put()
-    assert len(all_queues(shop.conn)) == 21
+    assert len(shop.conn.run(all_queues())) == 21
     for n in range(20):
         send_as_older_client(shop.raw, f"later{n}")
     for command in (["health"], ["queues"], ["stats"], ["workers"], ["job", job_id]):
         shop.forget_calls()
         assert run_cli(*command).code in (0, 3)
         assert shop.calls()["scan"] <= 5
-    assert len(all_queues(shop.conn)) == 41
+    assert len(shop.conn.run(all_queues())) == 41
     for n in range(20):
         send_as_older_client(shop.raw, f"last{n}")
     assert len(run_cli("queues", "--exact", "--json").json["queues"]) == 61
@@ -102,7 +102,7 @@ def test_a_queue_that_is_gone_is_hidden_at_once_and_forgotten_later(shop: Any) -
     shop.run(admin.pause_queue(shop.queue))
     shop.run(admin.obliterate(shop.queue))
     shop.raw.execute("HSET", INDEX, "long-gone", "1000 meta")
-    assert all_queues(shop.conn) == ()
+    assert shop.conn.run(all_queues()) == ()
     assert shop.raw.execute("HKEYS", INDEX) == [shop.queue.encode()], "its sender would not list it again yet"
 
 
@@ -132,7 +132,7 @@ def test_queues_are_found_where_the_index_cannot_be_written(
     if obstacle in ("no access", "wrong type"):
         with connect(server.url) as conn:
             conn.run(jobs.enqueue("new", mint(), b"x"))
-            assert all_queues(conn) == ("new", "old")
+            assert conn.run(all_queues()) == ("new", "old")
 
 
 def test_very_many_lanes_are_sampled_unless_asked_otherwise(run_cli: Any, shop: Any) -> None:

@@ -12,7 +12,7 @@ from echomq.app.inspect import actions
 from echomq.app.inspect.failures import FailureInfo, failures
 from echomq.app.inspect.history import JobHistory, Period, history, ring_of
 from echomq.app.inspect.jobs import JobInfo, described, running
-from echomq.app.inspect.lanes import LaneInfo, group_of, lanes
+from echomq.app.inspect.lanes import LaneInfo, id_of_lane, lanes
 from echomq.app.inspect.queue_names import all_queues
 from echomq.app.inspect.queues import QueueInfo, queue_infos
 from echomq.app.inspect.search import SCAN, Query, Search, places_of
@@ -128,7 +128,7 @@ class Inspect:
             if value is not None and not isinstance(value, str):
                 raise InvalidInputError(f"{what} must be the text to look for, not {value!r:.200}")
         places = places_of([] if state is None else [str(state)])
-        query = Query(places, _names(name), error, text, None if lane is None else group_of(lane), reverse=True)
+        query = Query(places, _names(name), error, text, None if lane is None else id_of_lane(lane), reverse=True)
         return JobSearch(self._mq, None if queue is None else self._mq.queue_name(queue), query)
 
     def _over(self, queue: str | None, read: Callable[[Sequence[str]], Plan[T]]) -> Plan[T]:

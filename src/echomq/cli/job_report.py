@@ -7,19 +7,18 @@ from typing import TYPE_CHECKING, Final
 from echomq.app.inspect.overview import envelope_of
 from echomq.app.payload.encoding import Envelope
 from echomq.cli import output
-from echomq.cli.job_rows import age_ms, info_json, payload_json, payload_text, relative_time
+from echomq.cli.job_rows import as_json, payload_json, payload_text, relative_time
 from echomq.identity.text import counted, first_line, printable
 from echomq.identity.times import format_duration, local_and_utc, utc_text
 from echomq.protocol.replies import State
-from echomq.protocol.views import job_runs, queue_view
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from echomq.app.inspect.jobs import JobInfo
-    from echomq.protocol.views.job_details import Children, JobDetails
+    from echomq.protocol.views.job_details import Children, FailedAttempt, JobDetails
 
-__all__ = ["details_json", "exists", "show_details"]
+__all__ = ["details_json", "show_details"]
 
 _FORMATTED_FIELDS: Final = frozenset(
     (
@@ -31,32 +30,19 @@ _FORMATTED_FIELDS: Final = frozenset(
 """Row fields with their own formatting. Any others are printed as stored."""
 
 
-def exists(details: JobDetails) -> bool:
-    """Return whether the job has a row or a stored result."""
-    return details.state is not State.ABSENT or details.result_ms is not None
-
-
-def _lane_text(info: JobInfo, details: JobDetails) -> str | None:
-    return None if info.lane == details.text("group") else info.lane
-
-
-def _holder(info: JobInfo) -> str | None:
-    return info.worker if info.state is State.ACTIVE else None
-
-
 def _envelope(details: JobDetails) -> Envelope | str | None:
-    field = details.row.get("payload")
+    field = details.payload
     if field is None:
         return None
     return envelope_of(field.value) if field.whole else f"{field.size:,} bytes: --payload reads it whole"
 
 
 def _state(details: JobDetails) -> str:
-    if details.state is State.ABSENT:
+    if details.job.state is State.COMPLETED:
         return f"completed (its result is kept for {format_duration(details.result_ms)})"
-    if details.state is State.UNKNOWN:
+    if details.job.state is State.UNKNOWN:
         return "unknown: the job is stored but is in no state's set"
-    return str(details.state.value).replace("_", " ")
+    return str(details.job.state.value).replace("_", " ")
 
 
 def _envelope_fields(envelope: Envelope | str | None) -> list[tuple[str, str]]:
@@ -82,60 +68,60 @@ def _envelope_fields(envelope: Envelope | str | None) -> list[tuple[str, str]]:
 
 
 def show_details(info: JobInfo, details: JobDetails, *, payload: bool) -> None:
-    job_id, queue, lane, holder = info.id, info.queue, _lane_text(info, details), _holder(info)
-    minted = queue_view.minted_ms(job_id)
+    job, row = details.job, details.row
+    holder = info.worker if job.state is State.ACTIVE else None
     # If we know that it is claimed, the row's `lock` field adds nothing.
     claimed = holder is not None or details.lock_ms is not None
-    fields = [("job", job_id), ("name", info.name or "-"), ("queue", queue), ("state", _state(details))]
+    fields = [("job", job.id), ("name", info.name or "-"), ("queue", job.queue), ("state", _state(details))]
     if info.why:
         fields.append(("why it waits", info.why))
-    if group := details.text("group"):
-        fields.append(("lane", f"{lane} ({group})" if lane else group))
-    fields.append(("created", f"{local_and_utc(minted)}, {format_duration(age_ms(job_id, details.now_ms))} ago"))
-    runs = job_runs.runs(details)
-    fields += _run_fields(info, runs)
-    if details.at_ms is not None:
-        label = "run-at" if details.state is State.SCHEDULED else "lease ends"
-        relative = relative_time(job_id, details.state, details.at_ms, details.now_ms)
-        fields.append((label, f"{local_and_utc(details.at_ms)}, {relative}"))
-    if died := details.number("died_ms"):
-        fields.append(("died", f"{local_and_utc(died)}, {format_duration(details.now_ms - died)} ago"))
-    if details.row:
-        fields += [(name, details.text(name) or "0") for name in ("attempts", "failures", "stalled")]
+    if job.lane_id:
+        fields.append(("lane", job.lane_id if info.lane == job.lane_id else f"{info.lane} ({job.lane_id})"))
+    fields += _times(details)
+    if row:
+        fields += [(name, row[name].text if name in row else "0") for name in ("attempts", "failures", "stalled")]
     if details.lock_ms is not None:
         fields.append(
             ("claimed by", f"{holder or 'a worker'}, for {format_duration(details.lock_ms)} more unless renewed")
         )
     elif holder:
         fields.append(("claimed by", holder))
-    fields += [(name, details.text(name) or "") for name in ("progress", "dedup", "cancel") if name in details.row]
+    fields += [(name, row[name].text) for name in ("progress", "dedup", "cancel") if name in row]
     fields += _envelope_fields(_envelope(details))
     fields += _flow(details, payload=payload)
     fields += [
         (name, field.text)
-        for name, field in details.row.items()
+        for name, field in row.items()
         if name not in _FORMATTED_FIELDS and not (name == "lock" and claimed)
     ]
-    if field := details.row.get("payload"):
+    if field := details.payload:
         fields.append(("payload", payload_text(field.value, field.size) if payload else f"{field.size:,} bytes"))
     if details.result_ms is not None:
         result = details.result
         fields.append(("result", payload_text(result.value, result.size) if payload else f"{result.size:,} bytes"))
     output.fields(fields, whole=True)
-    _block("failed attempts", [_attempt(each) for each in runs.failed])
-    _block("last error", (details.text("last_error") or "").splitlines())
+    _block("failed attempts", [_attempt(each) for each in details.attempts])
+    _block("last error", (job.last_error or "").splitlines())
     if details.log_lines:
         _block(f"log, the last {len(details.logs):,} of {details.log_lines:,} lines", details.logs)
 
 
-def _run_fields(info: JobInfo, runs: job_runs.JobRuns) -> list[tuple[str, str]]:
-    fields = [("started", f"{local_and_utc(runs.started_ms)}, on {runs.worker}")] if info.started else []
-    if info.state is State.COMPLETED and info.finished:
-        fields.append(("finished", local_and_utc(runs.finished_ms)))
+def _times(details: JobDetails) -> list[tuple[str, str]]:
+    job = details.job
+    fields = [("created", f"{local_and_utc(job.created_ms)}, {format_duration(job.age_ms)} ago")]
+    if job.started_ms is not None:
+        fields.append(("started", f"{local_and_utc(job.started_ms)}, on {job.worker}"))
+    if job.state is State.COMPLETED and details.finished_ms:
+        fields.append(("finished", local_and_utc(details.finished_ms)))
+    if job.at_ms is not None:
+        label = "run-at" if job.state is State.SCHEDULED else "lease ends"
+        fields.append((label, f"{local_and_utc(job.at_ms)}, {relative_time(job, job.at_ms)}"))
+    if job.died_ms:
+        fields.append(("died", f"{local_and_utc(job.died_ms)}, {format_duration(job.now_ms - job.died_ms)} ago"))
     return fields
 
 
-def _attempt(run: job_runs.FailedAttempt) -> str:
+def _attempt(run: FailedAttempt) -> str:
     ran = "" if run.started_ms is None else f", after {format_duration(run.failed_ms - run.started_ms)} on {run.worker}"
     return f"{utc_text(run.failed_ms)}{ran}: {first_line(run.error)}"
 
@@ -149,9 +135,9 @@ def _block(title: str, lines: Sequence[str]) -> None:
 
 def _flow(details: JobDetails, *, payload: bool) -> list[tuple[str, str]]:
     fields: list[tuple[str, str]] = []
-    if parent := details.text("parent"):
-        where = f" in queue {queue}" if (queue := details.text("parent_queue")) else ""
-        policy = "ignores its death" if details.text("parent_policy") == "id" else "dies with it"
+    if parent := details.job.parent:
+        where = f" in queue {queue}" if (queue := details.job.parent_queue) else ""
+        policy = "ignores its death" if details.may_fail else "dies with it"
         fields.append(("parent", f"{parent}{where}, which {policy}"))
     if details.outstanding is not None:
         fields.append(("children outstanding", f"{details.outstanding:,}"))
@@ -195,18 +181,12 @@ def _children_json(children: Children, *, values: bool) -> dict[str, object]:
 
 def details_json(info: JobInfo, details: JobDetails, *, payload: bool) -> dict[str, object]:
     """Return the job as JSON. Times are Unix ms or null."""
-    job_id, queue, lane, holder = info.id, info.queue, _lane_text(info, details), _holder(info)
-    field = details.row.get("payload")
+    job, field = details.job, details.payload
     document: dict[str, object] = {
-        **info_json(info, payload=payload),
-        "now_ms": details.now_ms,
-        "minted_ms": queue_view.minted_ms(job_id),
-        "run_at_ms": details.at_ms if details.state is State.SCHEDULED else None,
-        "lease_ends_ms": details.at_ms if details.state is State.ACTIVE else None,
-        "lane": details.text("group"),
-        "lane_text": lane,
+        **as_json(job, info, payload=payload),
+        "now_ms": job.now_ms,
         "lock_ms": details.lock_ms,
-        "held_by": holder,
+        "held_by": info.worker if job.state is State.ACTIVE else None,
         "result_kept_ms": details.result_ms,
         "row": {name: value.text for name, value in details.row.items() if name != "payload"},
         "envelope": _envelope_json(_envelope(details), payload=payload),
@@ -215,8 +195,8 @@ def details_json(info: JobInfo, details: JobDetails, *, payload: bool) -> dict[s
         "log_lines": details.log_lines,
         "logs": list(details.logs),
         "flow": {
-            "parent": details.text("parent"),
-            "parent_queue": details.text("parent_queue") or (queue if "parent" in details.row else None),
+            "parent": job.parent,
+            "parent_queue": job.parent_queue or (job.queue if job.parent else None),
             "outstanding": details.outstanding,
             "done": _children_json(details.processed, values=payload),
             "failed": _children_json(details.failed, values=True),

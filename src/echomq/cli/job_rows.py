@@ -1,74 +1,74 @@
-"""Format a job for a listing, as a table row or as JSON."""
+"""List jobs as a table or as JSON, for `jobs`, `dead`, `running` and `job`."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from base64 import b64encode
+from typing import TYPE_CHECKING
 
 from echomq.app.inspect import values
+from echomq.app.inspect.jobs import JobInfo, described
+from echomq.cli import output
 from echomq.identity.text import first_line
 from echomq.identity.times import format_duration, utc_text
+from echomq.protocol import discovery
 from echomq.protocol.replies import State
-from echomq.protocol.views import queue_view
 
 if TYPE_CHECKING:
-    from echomq.app.inspect.jobs import JobInfo
-    from echomq.app.inspect.search import Found
+    from collections.abc import Mapping, Sequence
 
-__all__ = [
-    "HEADINGS",
-    "age_ms",
-    "as_json",
-    "info_json",
-    "late_ms",
-    "payload_json",
-    "payload_text",
-    "relative_time",
-    "row",
-]
-
-HEADINGS: Final = (
-    *("id", "name", "state", ">age", "run-at / deadline", ">attempts", ">failures", ">stalled", "lane"),
-    *("why it waits", "last error"),
-)
+    from echomq.protocol.views.job_view import JobView
+    from echomq.wire import Connector
 
 
-def age_ms(job_id: str, now_ms: int) -> int | None:
-    """Return how long ago the id was created."""
-    minted = queue_view.minted_ms(job_id)
-    return None if minted is None else max(0, now_ms - minted)
+def show(
+    conn: Connector,
+    queue: str | None,
+    found: Sequence[JobView],
+    headings: Sequence[str],
+    about: Mapping[str, object],
+    summary: str,
+    *,
+    payload: bool,
+    json: bool,
+) -> None:
+    """Print jobs: as JSON after the fields `about` them, or as a table with a `summary` below."""
+    listed = list(zip(found, conn.run(described(found)), strict=True))
+    if json:
+        jobs = [_listed_json(*each, payload=payload) for each in listed]
+        output.document({"queue": queue, "now_ms": conn.run(discovery.clock(queue or "")), **about, "jobs": jobs})
+        return
+    if listed:
+        headings = ["queue"] * (queue is None) + [*headings] + ["payload"] * payload
+        output.table(headings, [[cells[name] for name in headings] for cells in (_cells(*each) for each in listed)])
+    output.line(summary)
 
 
-def late_ms(job_id: str, at_ms: int | None, now_ms: int) -> int:
-    """Return how overdue a scheduled job is, counting from its run time or its creation, whichever is later."""
-    return 0 if at_ms is None else max(0, now_ms - max(at_ms, queue_view.minted_ms(job_id) or 0))
+def _cells(job: JobView, info: JobInfo) -> dict[str, str]:
+    return {
+        "queue": job.queue,
+        "id": job.id,
+        "name": info.name or "-",
+        "state": "no row" if job.state is State.ABSENT else job.state.value,
+        "died": utc_text(job.died_ms),
+        ">age": format_duration(job.age_ms),
+        "run-at / deadline": "-" if job.at_ms is None else f"{utc_text(job.at_ms)}, {relative_time(job, job.at_ms)}",
+        ">attempts": f"{job.attempts:,}",
+        ">failures": f"{job.failures:,}",
+        ">stalled": f"{job.stalled:,}",
+        "lane": info.lane or "-",
+        "why it waits": info.why or "-",
+        "last error": first_line(job.last_error) or "-",
+        "payload": payload_text(job.payload, job.payload_bytes),
+    }
 
 
-def relative_time(job_id: str, state: State, at_ms: int, now_ms: int) -> str:
-    """Describe a run time or the end of a lease relative to now."""
-    if at_ms > now_ms:
-        return f"in {format_duration(at_ms - now_ms)}"
-    if state is State.SCHEDULED:
-        return f"late {format_duration(late_ms(job_id, at_ms, now_ms))}"
-    return f"lapsed {format_duration(now_ms - at_ms)} ago"
-
-
-def row(found: Found, info: JobInfo, *, payload: bool = False) -> list[str]:
-    """Return a job's table row."""
-    job, now_ms = found.job, found.now_ms
-    cells = [
-        job.id,
-        info.name or "-",
-        "no row" if job.state is State.ABSENT else job.state.value,
-        format_duration(age_ms(job.id, now_ms)),
-        "-" if job.at_ms is None else f"{utc_text(job.at_ms)}, {relative_time(job.id, job.state, job.at_ms, now_ms)}",
-        f"{job.attempts:,}",
-        f"{job.failures:,}",
-        f"{job.stalled:,}",
-        info.lane or "-",
-        info.why or "-",
-        first_line(job.last_error) or "-",
-    ]
-    return [*cells, payload_text(job.payload, job.payload_bytes)] if payload else cells
+def relative_time(job: JobView, at_ms: int) -> str:
+    """Describe a job's run time or the end of its lease relative to now."""
+    if at_ms > job.now_ms:
+        return f"in {format_duration(at_ms - job.now_ms)}"
+    if job.state is State.SCHEDULED:
+        return f"late {format_duration(job.late_ms)}"
+    return f"lapsed {format_duration(job.now_ms - at_ms)} ago"
 
 
 def info_json(info: JobInfo, *, payload: bool) -> dict[str, object]:
@@ -83,8 +83,6 @@ def payload_text(payload: bytes, size: int) -> str:
 
 def payload_json(payload: bytes, size: int) -> dict[str, object]:
     """Return a payload's JSON fields: text if it is UTF-8, otherwise base64, and a flag if it was truncated."""
-    from base64 import b64encode
-
     cut: dict[str, object] = {"payload_cut": True} if len(payload) < size else {}
     try:
         return {"payload": payload.decode(), **cut}
@@ -92,23 +90,27 @@ def payload_json(payload: bytes, size: int) -> dict[str, object]:
         return {"payload_base64": b64encode(payload).decode(), **cut}
 
 
-def as_json(found: Found, info: JobInfo, *, payload: bool) -> dict[str, object]:
-    """Return a job as JSON. Times are Unix ms or null."""
-    job, now_ms = found.job, found.now_ms
-    scheduled = job.state is State.SCHEDULED
-    document: dict[str, object] = {
+def as_json(job: JobView, info: JobInfo, *, payload: bool) -> dict[str, object]:
+    """Return what a listing and `echomq job` both say of a job. Times are Unix ms or null."""
+    return {
         **info_json(info, payload=payload),
-        "minted_ms": queue_view.minted_ms(job.id),
-        "age_ms": age_ms(job.id, now_ms),
-        "run_at_ms": job.at_ms if scheduled else None,
+        "minted_ms": job.created_ms,
+        "run_at_ms": job.at_ms if job.state is State.SCHEDULED else None,
         "lease_ends_ms": job.at_ms if job.state is State.ACTIVE else None,
-        "late_ms": late_ms(job.id, job.at_ms, now_ms) if scheduled else None,
-        "lane": job.group,
-        "lane_text": None if info.lane == job.group else info.lane,
+        "lane": job.lane_id,
+        "lane_text": None if info.lane == job.lane_id else info.lane,
+    }
+
+
+def _listed_json(job: JobView, info: JobInfo, *, payload: bool) -> dict[str, object]:
+    return {
+        **as_json(job, info, payload=payload),
+        "age_ms": job.age_ms,
+        "late_ms": job.late_ms,
         "last_error": job.last_error,
         "died_ms": job.died_ms,
         "cancel": job.cancel,
         "parent": job.parent,
         "payload_bytes": job.payload_bytes,
+        **(payload_json(job.payload, job.payload_bytes) if payload else {}),
     }
-    return document | payload_json(job.payload, job.payload_bytes) if payload else document

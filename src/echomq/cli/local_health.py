@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from echomq.app.inspect.queues import overviews
 from echomq.app.inspect.workers import WorkerInfo, process_exists, workers
-from echomq.cli import queue_rows
 from echomq.identity.times import MS
 from echomq.wire import Connector
 
@@ -42,9 +42,9 @@ def local_workers(conn: Connector, queues: Sequence[str], *, live_ms: int, late_
 def _waiting_for_idle(conn: Connector, live: Sequence[WorkerInfo], late_ms: int) -> set[tuple[str, str, str]]:
     """Return worker, queue and job id wherever a claimable job is late while nothing runs in that worker's queues."""
     idle = [each for each in live if not each.in_hand]
-    overviews, _ = queue_rows.read(conn, sorted({queue for each in idle for queue in each.queues}))
-    busy = {each.queue for each in overviews if each.seen.active}
-    late = {each.queue: each.oldest for each in overviews if each.oldest and (each.oldest_age_ms or 0) > late_ms}
+    found, _ = conn.run(overviews(sorted({queue for each in idle for queue in each.queues})))
+    busy = {each.queue for each in found if each.seen.active}
+    late = {each.queue: each.oldest for each in found if each.oldest and (each.oldest_age_ms or 0) > late_ms}
     return {
         (each.name, queue, late[queue])
         for each in idle

@@ -1,43 +1,21 @@
-"""Read queue overviews and format them as table rows or JSON, for `queues`, `stats`, `health` and `set`."""
+"""Format queue overviews as table rows or JSON, for `queues`, `stats`, `health` and `set`."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from dataclasses import asdict
+from typing import Final
 
-from echomq.app.inspect import queues as reading
 from echomq.app.inspect import values
-from echomq.app.inspect.overview import HeldBack, HoldReason, QueueOverview, job_name
-from echomq.app.inspect.queues import QueueInfo, next_run_ms
+from echomq.app.inspect.overview import Backlog, HoldReason, QueueOverview, job_name
+from echomq.app.inspect.queues import QueueInfo, counts, totals
+from echomq.app.inspect.why import rate_text
 from echomq.identity.text import counted, first_line
 from echomq.identity.times import format_duration, local_and_utc
-from echomq.protocol.composition import together
-from echomq.protocol.views import queue_view
+from echomq.protocol.views.queue_view import QueueSettings, QueueView
 
-if TYPE_CHECKING:
-    from echomq.protocol.views.queue_view import QueueView
-    from echomq.wire import Connector
-
-__all__ = [
-    "HEADINGS",
-    "as_json",
-    "blocked_notes",
-    "explain",
-    "failing_json",
-    "failing_note",
-    "fields_of",
-    "lapsed_note",
-    "notes",
-    "read",
-    "row",
-    "settings_json",
-    "settings_text",
-    "stats_json",
-    "total_row",
-    "unreadable",
-    "waiting_work",
-    "warnings",
-]
+_COUNTS: Final = ("pending", "pending_in_lanes", "active", "scheduled", "dead", "completed", "failed")
+"""The columns after the queue's name."""
 
 HEADINGS: Final = (
     *("queue", ">pending", ">in lanes", ">active", ">scheduled", ">dead", ">completed", ">failed"),
@@ -45,24 +23,12 @@ HEADINGS: Final = (
 )
 
 
-def read(
-    conn: Connector, queues: Sequence[str], *, live_ms: int = queue_view.LIVE_MS, exact: bool = False
-) -> tuple[list[QueueOverview], list[tuple[str, str]]]:
-    """Return the overviews of the readable queues, and (name, reason) for the others."""
-    return conn.run(reading.overviews(queues, live_ms=live_ms, exact=exact))
-
-
-def explain(conn: Connector, overviews: Sequence[QueueOverview]) -> list[QueueInfo]:
-    """Return what `mq.inspect.queues()` gives for these queues."""
-    return conn.run(together(map(reading.explained, overviews)))
-
-
 def notes(each: QueueOverview) -> str:
     """Summarise anything unusual about a queue."""
     seen = each.seen
     parts = ["paused"] if seen.paused else []
     parts += blocked_notes(each)
-    if each.in_lanes.estimated:
+    if each.estimated:
         parts.append("jobs in lanes are estimated")
     if each.unserved:
         parts.append("no live worker")
@@ -86,21 +52,20 @@ def notes(each: QueueOverview) -> str:
 def blocked_notes(each: QueueOverview) -> list[str]:
     """Describe the pending jobs that cannot be claimed, with one phrase per reason."""
     return [
-        f"{hold.jobs:,} blocked {_blocked_by(hold, each.seen)} (oldest {format_duration(each.age_ms(hold.oldest))})"
+        f"{hold.jobs:,} blocked {_blocked_by(hold, each.seen)} (oldest {format_duration(each.age_ms(hold))})"
         for hold in each.holds
     ]
 
 
-def _blocked_by(hold: HeldBack, seen: QueueView) -> str:
+def _blocked_by(hold: Backlog, seen: QueueView) -> str:
     if hold.why is HoldReason.LANE_PAUSED:
         return f"in {counted(hold.lanes, 'paused lane')}"
     if hold.why is HoldReason.LANE_LIMIT:
         return f"in {counted(hold.lanes, 'lane')} at {'its' if hold.lanes == 1 else 'their'} limit"
     if hold.why is HoldReason.CEILING:
-        return f"by the ceiling of {seen.setting('concurrency') or 0:,}"
+        return f"by the ceiling of {seen.settings.ceiling:,}"
     if hold.why is HoldReason.RATE:
-        pace = f"{seen.setting('max') or 0:,} in {format_duration(seen.setting('period_ms'))}"
-        return f"by the rate of {pace} for {format_duration(seen.rate_whole_in_ms)} more"
+        return f"by the rate of {rate_text(seen.settings)} for {format_duration(seen.rate_whole_in_ms)} more"
     return "by the pause"
 
 
@@ -126,30 +91,16 @@ def lapsed_note(each: QueueOverview) -> str:
 
 
 def row(each: QueueOverview) -> list[str]:
-    seen = each.seen
-    numbers = (each.pending, each.in_lanes.jobs, seen.active, seen.scheduled, seen.dead, seen.completed, seen.failed)
+    numbers = [*map(counts(each).get, _COUNTS), each.seen.workers_alive]
     oldest, late = format_duration(each.oldest_age_ms), format_duration(each.late_ms or None)
-    return [each.queue, *(f"{n:,}" for n in numbers), f"{seen.workers_alive:,}", oldest, late, notes(each)]
+    return [each.queue, *(f"{n:,}" for n in numbers), oldest, late, notes(each)]
 
 
 def total_row(overviews: Sequence[QueueOverview]) -> list[str]:
-    """Return the row of totals. Workers are not summed, because one may serve several queues."""
-    sums = (
-        sum(numbers)
-        for numbers in zip(
-            *(
-                (
-                    *(each.pending, each.in_lanes.jobs, each.seen.active, each.seen.scheduled, each.seen.dead),
-                    *(each.seen.completed, each.seen.failed),
-                )
-                for each in overviews
-            ),
-            strict=True,
-        )
-    )
+    sums = totals(overviews)
     oldest = max((each.oldest_age_ms for each in overviews if each.oldest_age_ms is not None), default=None)
     late = max((each.late_ms for each in overviews), default=0)
-    return ["(all)", *(f"{n:,}" for n in sums), "", format_duration(oldest), format_duration(late or None), ""]
+    return ["(all)", *(f"{sums[n]:,}" for n in _COUNTS), "", format_duration(oldest), format_duration(late or None), ""]
 
 
 def unreadable(broken: Sequence[tuple[str, str]]) -> list[str]:
@@ -157,17 +108,15 @@ def unreadable(broken: Sequence[tuple[str, str]]) -> list[str]:
 
 
 def stats_json(overviews: Sequence[QueueOverview]) -> dict[str, object]:
-    names = ("pending", "active", "scheduled", "dead", "completed", "failed")
-    queues = [as_json(each) for each in overviews]
-    total: dict[str, object] = {"pending": sum(each.pending for each in overviews)}
-    total |= {name: sum(getattr(each.seen, name) for each in overviews) for name in names[1:]}
-    return {"queues": queues, "total": total, "lanes_estimated": any(each.in_lanes.estimated for each in overviews)}
+    queues, sums = [as_json(each) for each in overviews], totals(overviews)
+    total = {name: sums[name] for name in _COUNTS if name != "pending_in_lanes"}
+    return {"queues": queues, "total": total, "lanes_estimated": any(each.estimated for each in overviews)}
 
 
 def fields_of(each: QueueOverview) -> list[tuple[str, str]]:
     """Return the (label, value) lines of `echomq stats QUEUE`."""
-    seen, lanes = each.seen, each.in_lanes
-    in_lanes = f" ({lanes.jobs:,} in {counted(lanes.lanes, 'lane')})" if lanes.jobs else ""
+    seen, jobs = each.seen, each.pending_in_lanes
+    in_lanes = f" ({jobs:,} in {counted(each.lanes_waiting, 'lane')})" if jobs else ""
     known = f" ({seen.workers_known:,} registered)" if seen.workers_known != seen.workers_alive else ""
     return [
         ("queue", each.queue + (" (paused)" if seen.paused else "")),
@@ -177,12 +126,12 @@ def fields_of(each: QueueOverview) -> list[tuple[str, str]]:
         ("dead", f"{seen.dead:,}"),
         ("completed", f"{seen.completed:,}"),
         ("failed", f"{seen.failed:,}"),
-        ("schedules", f"{seen.repeats + seen.crons:,}"),
+        ("schedules", f"{seen.schedules:,}"),
         ("workers", f"{seen.workers_alive:,}{known}"),
         ("oldest job", format_duration(each.oldest_age_ms)),
-        ("next run", local_and_utc(next_run_ms(each))),
+        ("next run", local_and_utc(each.next_run_ms)),
         ("late", format_duration(each.late_ms or None)),
-        *settings_text(each),
+        *settings_text(seen.settings),
         ("notes", notes(each) or "-"),
     ]
 
@@ -201,26 +150,13 @@ def waiting_work(each: QueueOverview) -> str:
     return " and ".join(parts) or "something is due"
 
 
-def settings_json(each: QueueOverview) -> dict[str, object]:
-    setting = each.seen.setting
-    return {
-        "ceiling": setting("concurrency"),
-        "rate": setting("max") if setting("period_ms") else None,
-        "rate_period_ms": setting("period_ms") if setting("max") else None,
-        "keep_dead": setting("dead_max"),
-        "keep_dead_for_ms": setting("dead_age_ms"),
-    }
-
-
-def settings_text(each: QueueOverview) -> list[tuple[str, str]]:
-    of = each.seen.setting
-    ceiling, most, period, keep, age = (of(n) for n in ("concurrency", "max", "period_ms", "dead_max", "dead_age_ms"))
-    rate = f"{most:,} in {format_duration(period)}" if most and period else "none"
+def settings_text(limits: QueueSettings) -> list[tuple[str, str]]:
+    age_ms = limits.keep_dead_for_ms
     return [
-        ("ceiling", f"{ceiling:,} active at once" if ceiling else "none"),
-        ("rate", rate),
-        ("keeps dead", "all" if keep is None else f"{keep:,}"),
-        ("keeps dead for", "no limit" if age is None else format_duration(age)),
+        ("ceiling", f"{limits.ceiling:,} active at once" if limits.ceiling else "none"),
+        ("rate", rate_text(limits)),
+        ("keeps dead", "all" if limits.keep_dead is None else f"{limits.keep_dead:,}"),
+        ("keeps dead for", "no limit" if age_ms is None else format_duration(age_ms)),
     ]
 
 
@@ -231,40 +167,32 @@ def as_json(each: QueueOverview, info: QueueInfo | None = None) -> dict[str, obj
         **(values.as_json(info) if info else {}),
         "queue": each.queue,
         "now_ms": seen.now_ms,
-        "pending": each.pending,
-        "pending_flat": seen.pending,
-        "pending_in_lanes": each.in_lanes.jobs,
-        "lanes_waiting": each.in_lanes.lanes,
-        "lanes_estimated": each.in_lanes.estimated,
+        **counts(each),
+        "lanes_estimated": each.estimated,
         "claimable": each.claimable,
         "held": [
             {
-                "why": hold.why.value,
+                "why": hold.why and hold.why.value,
                 "jobs": hold.jobs,
                 "lanes": hold.lanes,
                 "oldest": hold.oldest,
-                "oldest_age_ms": each.age_ms(hold.oldest),
+                "oldest_age_ms": each.age_ms(hold),
             }
             for hold in each.holds
         ],
-        "active": seen.active,
-        "scheduled": seen.scheduled,
-        "dead": seen.dead,
-        "completed": seen.completed,
-        "failed": seen.failed,
         **failing_json(each),
-        "repeats": seen.repeats + seen.crons,
+        "repeats": seen.schedules,
         "paused": seen.paused,
         "workers": seen.workers_alive,
         "workers_known": seen.workers_known,
         "oldest": each.oldest,
         "oldest_age_ms": each.oldest_age_ms,
-        "next_run_ms": next_run_ms(each),
+        "next_run_ms": each.next_run_ms,
         "late_ms": each.late_ms,
         "lapsed": seen.lapsed,
         "lapsed_ms": each.lapsed_ms,
         "outbox": seen.outbox,
         "rejected": seen.rejected,
         "unserved": each.unserved,
-        "settings": settings_json(each),
+        "settings": asdict(seen.settings),
     }

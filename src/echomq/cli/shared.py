@@ -14,38 +14,12 @@ import typer
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.times import MAX_MS, parse_duration
 from echomq.identity.url_passwords import without_passwords
-from echomq.protocol.errors import EchoMQError
+from echomq.protocol.errors import EchoMQError, EmbeddedServerError
 
 if TYPE_CHECKING:
-    from echomq.protocol.views.lane_view import LaneView
-    from echomq.wire import Connector
+    from echomq.app.inspect.lanes import LaneInfo
+    from echomq.wire import Connector, Source
     from echomq.wire.native_or_script import Wire
-
-__all__ = [
-    "AnyQueue",
-    "DeclinedError",
-    "Exact",
-    "Fence",
-    "Json",
-    "New",
-    "NotNowError",
-    "Queue",
-    "Url",
-    "WireText",
-    "Yes",
-    "check_not_url",
-    "chosen_action",
-    "confirm",
-    "confirm_by_typing",
-    "connected",
-    "find_lane",
-    "known_queue",
-    "known_queues",
-    "number_or_none",
-    "queue_name",
-    "report",
-    "require_yes",
-]
 
 Url: TypeAlias = Annotated[
     str | None,
@@ -170,6 +144,22 @@ class NotNowError(EchoMQError):
     """The job, queue or schedule is in the wrong state for this action."""
 
 
+def embedded_server(*, creates: bool) -> Source:
+    """Return the embedded server and name it on stderr. Its folder must exist, unless the command `creates` things."""
+    from echomq.wire import default_server
+    from echomq.wire.embedded import EmbeddedSource
+
+    default_server.check_allowed()
+    source = EmbeddedSource()
+    if not creates and source.is_missing:
+        raise EmbeddedServerError(
+            f"there is no embedded server in {source.home}: run this in your project's folder, or give --url; "
+            f"{default_server.url_advice()}"
+        )
+    print(default_server.describe(source.home, borrowed=source.borrowed), file=sys.stderr)
+    return source
+
+
 @contextmanager
 def connected(
     url: str | None, fence: str | None = None, wire: str | None = None, *, mints: bool = False, creates: bool = False
@@ -178,7 +168,6 @@ def connected(
 
     Only a command that `creates` a queue may create the embedded server's folder.
     """
-    from echomq.cli.embedded_server import embedded_server
     from echomq.cli.output import prepare
     from echomq.wire import FENCE, connect
 
@@ -199,7 +188,6 @@ def connected(
 def known_queue(conn: Connector, queue: str, *, new: bool = False) -> str:
     """Return `queue` if it exists or `new` is set. Otherwise raise `InvalidInputError`, suggesting similar names."""
     from echomq.app.did_you_mean import nearest
-    from echomq.cli.queue_names import all_queues
     from echomq.protocol import discovery
     from echomq.protocol.keys import keys_for_adding
 
@@ -207,7 +195,7 @@ def known_queue(conn: Connector, queue: str, *, new: bool = False) -> str:
         return queue
     if new:
         return keys_for_adding(queue).queue
-    names = all_queues(conn)
+    names = known_queues(conn, ())
     if queue in names:
         return queue
     if not names:
@@ -217,29 +205,28 @@ def known_queue(conn: Connector, queue: str, *, new: bool = False) -> str:
 
 def known_queues(conn: Connector, queues: Sequence[str], *, exact: bool = False) -> tuple[str, ...]:
     """Check that the given queues exist and return them, or return all queues if none is given."""
-    from echomq.cli.queue_names import all_queues
+    from echomq.app.inspect.queue_names import all_queues
 
     if queues:
         return tuple(dict.fromkeys(known_queue(conn, queue) for queue in queues))
-    return all_queues(conn, scan_all=exact)
+    return conn.run(all_queues(scan_all=exact))
 
 
-def find_lane(conn: Connector, queue: str, lane: str, *, new: bool = False) -> LaneView:
+def find_lane(conn: Connector, queue: str, lane: str, *, new: bool = False) -> LaneInfo:
     """Look up a lane by name or id. Unless `new` is set, it must exist, or may have until its last job ended."""
     from echomq.app.did_you_mean import nearest
-    from echomq.app.inspect.lanes import group_of
-    from echomq.app.inspect.overview import lanes_of
+    from echomq.app.inspect.lanes import id_of_lane, lanes
     from echomq.cli import output
-    from echomq.protocol.views import lane_view, queue_view
+    from echomq.protocol.views import queue_view
 
-    (found,) = conn.run(lane_view.lanes(queue, [group_of(lane)]))
-    if new or found.depth or found.in_hand or found.paused or (found.limit, found.weight, found.text) != (None,) * 3:
+    (found,) = conn.run(lanes(queue, [id_of_lane(lane)]))
+    if new or found.depth or found.active or found.paused or (found.limit, found.weight, found.name) != (None,) * 3:
         return found
     seen = conn.run(queue_view.queue(queue))
     if seen.completed or seen.failed:
         output.warn(f"lane {lane!r} of queue {queue!r} has no job or setting; if you expected some, check its name")
         return found
-    named = [each.text or each.group for each in conn.run(lanes_of(queue))]
+    named = [each.name or each.id for each in conn.run(lanes(queue))]
     raise InvalidInputError(f"queue {queue!r} has no lane {lane!r}; nearest: {nearest(lane, named)}")
 
 

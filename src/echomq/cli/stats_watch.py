@@ -7,8 +7,9 @@ import time
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
+from echomq.app.inspect.queue_names import all_queues
+from echomq.app.inspect.queues import overviews
 from echomq.cli import output, queue_rows
-from echomq.cli.queue_names import all_queues
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -75,9 +76,9 @@ class Watch:
 
     def _read(self) -> list[QueueOverview]:
         if self._all and time.monotonic() - self._looked > _RESCAN_S:
-            self._queues = all_queues(self._conn, scan_all=self._exact)
+            self._queues = self._conn.run(all_queues(scan_all=self._exact))
             self._looked = time.monotonic()
-        found, broken = queue_rows.read(self._conn, self._queues, exact=self._exact)
+        found, broken = self._conn.run(overviews(self._queues, exact=self._exact))
         self._broken = queue_rows.unreadable(broken)
         return found
 

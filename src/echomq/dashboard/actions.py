@@ -9,7 +9,7 @@ from urllib.parse import parse_qsl
 
 from echomq.app.inspect import actions
 from echomq.app.inspect.actions import Action, FoundJob
-from echomq.app.inspect.lanes import group_of
+from echomq.app.inspect.lanes import id_of_lane
 from echomq.app.inspect.queue_names import all_queues
 from echomq.dashboard import edit_and_resend
 from echomq.dashboard.job_filter import FIELDS, job_filter
@@ -151,11 +151,11 @@ def _change(visit: Visit, do: str) -> int:
     if kind == "queue":
         (mq.queue(queue).pause if verb == "pause" else mq.queue(queue).resume)()
         return 1
-    group = group_of(visit.param("lane"))
+    lane_id = id_of_lane(visit.param("lane"))
     if verb == "limit":
-        mq.run(lanes.limit(queue, group, visit.number("limit")))
+        mq.run(lanes.limit(queue, lane_id, visit.number("limit")))
     else:
-        mq.run(lanes.pause(queue, group) if verb == "pause" else lanes.resume(queue, group))
+        mq.run(lanes.pause(queue, lane_id) if verb == "pause" else lanes.resume(queue, lane_id))
     return 1
 
 
@@ -184,7 +184,7 @@ def _which(visit: Visit, chosen: Sequence[FoundJob]) -> Html:
         **{name.capitalize(): visit.param(name) for name in ("name", "lane", "text", "error", "parent")},
     }
     if visit.param("failure"):
-        facts["Error"] = first_line(visit.mq.run(details(chosen[0].queue, chosen[0].id)).text("last_error"))
+        facts["Error"] = first_line(visit.mq.run(details(chosen[0].queue, chosen[0].id)).job.last_error)
     if visit.param("job"):
         facts["Id"] = ", ".join(each.id for each in chosen)
     return html(

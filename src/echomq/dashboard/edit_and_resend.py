@@ -27,7 +27,7 @@ class _Edited(msgspec.Struct, forbid_unknown_fields=True):
 
 def editable(visit: Visit, seen: JobDetails) -> Envelope | None:
     """Return a job's call, unless its arguments are masked, encoded, too large or come from its children."""
-    payload = seen.row.get("payload")
+    payload = seen.payload
     call = envelope_of(payload.value) if payload and payload.whole and not visit.mask else None
     return call if isinstance(call, Envelope) and call.codec is None and not call.takes else None
 
@@ -52,8 +52,8 @@ def send(visit: Visit) -> str:
             function.arguments.decode_arguments(list(edited.args), dict(edited.kwargs))
     except (msgspec.DecodeError, RecursionError, EnvelopeError) as error:
         raise InvalidInputError(f"nothing was sent: {error}; go back and correct the arguments") from None
-    job = mq.run(info_of_details(mq.queue_name(visit.param("queue")), visit.param("id"), seen))
-    if job.lane and job.lane == seen.text("group"):
+    job = mq.run(info_of_details(seen))
+    if job.lane and job.lane == seen.job.lane_id:
         raise InvalidInputError(f"nothing was sent: lane {job.lane} has no name; send the job with echomq.lanes")
     kept = {name: value for name in _KEPT if (value := getattr(call, name)) is not None}
     payload = write_envelope(

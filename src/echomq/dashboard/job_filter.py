@@ -5,14 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from echomq.app.inspect.lanes import group_of
-from echomq.app.inspect.overview import job_name
+from echomq.app.inspect.failures import group_key
+from echomq.app.inspect.lanes import id_of_lane
 from echomq.app.inspect.search import Query, places_of
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import digest
-from echomq.identity.text import first_line
 from echomq.protocol.replies import State
-from echomq.protocol.views.queue_view import JobView, minted_ms
+from echomq.protocol.views.job_view import JobView
 
 FIELDS: Final = ("state", "queue", "name", "lane", "text", "error", "failure", "since", "parent")
 
@@ -29,18 +28,17 @@ class JobFilter(Query):
     """With `asked_ms`, this spares the jobs that were sent, or died, after the visitor was told a number."""
     asked_ms: int | None = None
 
-    def matches(self, job: JobView, now_ms: int) -> bool:
+    def matches(self, job: JobView) -> bool:
         if (self.newest and job.id > self.newest) or (self.parent and job.parent != self.parent):
             return False
         if job.state is State.DEAD:
             if self.asked_ms and (job.died_ms or 0) > self.asked_ms:
                 return False
-            died_ms = job.died_ms or minted_ms(job.id) or 0
-            if self.since_s and died_ms < (self.asked_ms or now_ms) - self.since_s * 1_000:
+            if self.since_s and (job.dead_since_ms or 0) < (self.asked_ms or job.now_ms) - self.since_s * 1_000:
                 return False
-        if self.failure and self.failure != digest(job_name(job), first_line(job.last_error)):
+        if self.failure and self.failure != digest(*group_key(job)):
             return False
-        return Query.matches(self, job, now_ms)
+        return Query.matches(self, job)
 
 
 def job_filter(visit: Visit) -> JobFilter:
@@ -51,7 +49,7 @@ def job_filter(visit: Visit) -> JobFilter:
         names=(name,) if name else (),
         error=(error or text) if visit.mask else error,
         text=None if visit.mask else text,
-        group=group_of(lane) if lane else None,
+        lane_id=id_of_lane(lane) if lane else None,
         reverse=state not in ("pending", "scheduled"),
         failure=visit.param("failure"),
         since_s=visit.number("since"),

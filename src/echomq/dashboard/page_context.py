@@ -9,9 +9,8 @@ from typing import Any, Final, TypeAlias, TypeVar
 from urllib.parse import quote, urlencode
 
 from echomq.app.echomq import EchoMQ
-from echomq.app.inspect.lanes import group_of
-from echomq.app.inspect.queue_names import all_queues
-from echomq.dashboard.first_queues import first_few, some_listed
+from echomq.app.inspect.lanes import id_of_lane
+from echomq.app.inspect.queue_names import all_queues, first_few, some_listed
 from echomq.dashboard.markup import Html
 from echomq.dashboard.read_cache import MANY_QUEUES, Readings, StillReadingError
 from echomq.dashboard.request_response import Request
@@ -185,4 +184,4 @@ def _for_address(name: str, value: object) -> object:
     """Keep the endless names of earlier versions out of links. Such a lane is still reached by its id."""
     if not isinstance(value, str) or len(value) <= MAX_NAME:
         return value
-    return group_of(value) if name == "lane" else listed(value)
+    return id_of_lane(value) if name == "lane" else listed(value)

@@ -149,6 +149,12 @@ def tabs(label: str, entries: Iterable[tuple[str, object, bool]]) -> Html:
     return html('<nav class="tabs typed" aria-label="{}">{}</nav>', label, join(links))
 
 
+def time_tabs(visit: Visit, here: str) -> Html:
+    """Return the links between the schedule clock and the backoff curve."""
+    pictures = {"time": "Schedule clock", "backoff": "Backoff curve"}
+    return tabs("Pictures", ((visit.url(path), name, path == here) for path, name in pictures.items()))
+
+
 def field(visit: Visit, name: str, label: str, suggestions: Sequence[str] = (), style: str = "") -> Html:
     return html(
         '<label class="{0}"><span>{1}</span><input name="{2}" value="{3}" list="all-{2}"></label>'

@@ -9,10 +9,10 @@ from echomq.protocol.cluster_nodes import primaries
 from echomq.protocol.errors import QueueNameError
 from echomq.protocol.keys import check_queue, keys
 from echomq.protocol.replies import as_int, as_list
-from echomq.protocol.scanning import escaped, scan_page
+from echomq.protocol.scanning import scan_page
 from echomq.protocol.validation import check_job
 
-__all__ = ["clock", "exists", "has_job", "queues", "waiting_parents"]
+__all__ = ["clock", "exists", "has_job", "queues"]
 
 # Most keys are job rows, so skip them. Every queue has other keys too, unless it holds only waiting flow parents.
 _NON_ROW_KEYS = ("emq:{*}:[^j]*", "")
@@ -77,21 +77,6 @@ def has_job(queue: str, job_id: str) -> Call[bool]:
     """Whether the queue has a row or a stored result for the job."""
     row = keys(queue).job(check_job(job_id))
     return Call("holds", (row, row + ":result"), (), _any, command="EXISTS", subject=job_id)
-
-
-def waiting_parents(queue: str, *, limit: int) -> Plan[tuple[str, ...]]:
-    """Return up to `limit` ids of flow parents that may be waiting. They are in no set, so this scans the keyspace."""
-    k = keys(queue)
-    pattern = escaped(k.job_prefix) + "*:dependencies"
-    found: dict[str, None] = {}
-    cursor = b"0"
-    while True:
-        cursor, names = yield scan_page("discover", cursor, pattern, kind="string", home=k.base)
-        for name in names:
-            text = name.decode("utf-8", "replace")
-            found[text[len(k.job_prefix) : -len(":dependencies")]] = None
-        if cursor == b"0" or len(found) >= limit:
-            return tuple(found)[:limit]
 
 
 def _now_ms(reply: Reply) -> int:

@@ -14,8 +14,7 @@ from echomq.protocol.backoff import Fixed
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import history, lapses
 from echomq.protocol.verbs.run_notes import MAX_ERROR, RunNote, record_run_info
-from echomq.protocol.views.job_details import details
-from echomq.protocol.views.job_runs import JobRuns, runs
+from echomq.protocol.views.job_details import JobDetails, details
 from support.apps import ahead, burst
 from support.consumer_scene import until
 from support.servers import Server
@@ -26,8 +25,8 @@ def totals(mq: EchoMQ, queue: str, name: str, period: str = "hour") -> history.T
     return history.combined(mq.run(history.read(queue, name, history.RINGS[period], now_ms)).values())
 
 
-def runs_of(mq: EchoMQ, job: Job[Any]) -> JobRuns:
-    return runs(mq.run(details(job.queue, job.id)))
+def runs_of(mq: EchoMQ, job: Job[Any]) -> JobDetails:
+    return mq.run(details(job.queue, job.id))
 
 
 def work_off(mq: EchoMQ, queue: str) -> None:
@@ -97,7 +96,7 @@ async def test_a_live_worker_says_what_it_runs_and_reports_when_idle(server: Ser
             await may_end.wait()
 
         async def has_worker() -> bool:
-            return runs(await mq.arun(details(queue, job.id))).worker is not None
+            return (await mq.arun(details(queue, job.id))).job.worker is not None
 
         async def has_history() -> bool:
             return await mq.arun(history.names(queue)) == ["work"]
@@ -121,9 +120,9 @@ def test_the_first_and_the_latest_failed_attempts_are_kept(mq: EchoMQ) -> None:
     job = bad.enqueue()
     work_off(mq, job.queue)
     found = runs_of(mq, job)
-    assert [int(each.error.split()[1]) for each in found.failed] == [1, *range(5, 24)]
-    assert {(len(each.error), each.worker) for each in found.failed} == {(MAX_ERROR, found.worker)}
-    assert found.started_ms == found.failed[-1].started_ms <= found.failed[-1].failed_ms <= found.finished_ms
+    assert [int(each.error.split()[1]) for each in found.attempts] == [1, *range(5, 24)]
+    assert {(len(each.error), each.worker) for each in found.attempts} == {(MAX_ERROR, found.job.worker)}
+    assert found.job.started_ms == found.attempts[-1].started_ms <= found.attempts[-1].failed_ms <= found.job.died_ms
 
 
 def test_a_run_has_one_entry_and_a_lapse_has_one_too(mq: EchoMQ, queue: str) -> None:
@@ -137,8 +136,8 @@ def test_a_run_has_one_entry_and_a_lapse_has_one_too(mq: EchoMQ, queue: str) -> 
     assert mq.run(*record_run_info(queue, "late", [RunNote(claims[0], 0, "stale")])) == 0
     mq.run(jobs.claim_many(queue, 1))
     found = runs_of(mq, job)
-    assert [(each.worker, each.error) for each in found.failed] == [("w", "its process died"), ("w", "stalled")]
-    assert found.worker is None
+    assert [(each.worker, each.error) for each in found.attempts] == [("w", "its process died"), ("w", "stalled")]
+    assert found.job.worker is None
 
 
 @pytest.mark.parametrize(

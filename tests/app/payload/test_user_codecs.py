@@ -17,7 +17,7 @@ import pytest
 
 from echomq import Codec, EchoMQ, Failure, InvalidInputError, Job, State, jobs, metrics, mint
 from echomq.errors import PayloadTooLargeError, SerializationError
-from echomq.protocol.views import queue_view
+from echomq.protocol.views import job_walk
 from support.apps import burst
 from support.servers import Server
 
@@ -245,7 +245,7 @@ def test_a_callback_that_only_another_worker_knows_is_encoded_all_the_same(serve
     with app(server, queue, sealed) as older:
         older.job(name="work")(lambda secret: None)
         burst(older, unknown_patience=timedelta(hours=1))
-        (waits,) = older.run(queue_view.page(queue, State.SCHEDULED)).jobs
+        ((_, waits),) = older.run(job_walk.read(queue, "scheduled", count=100)).jobs
         sent = json.loads(waits.payload)
         assert (sent["job"], sent["codec"], sent.get("args")) == ("buried", "seal", None)
         assert b"marks the spot" not in waits.payload
@@ -267,6 +267,6 @@ def test_a_callback_that_only_another_worker_knows_is_no_larger_than_others(serv
     with app(server, queue, max_payload=2_000) as mq:
         mq.job(name="work")(lambda text: None)
         burst(mq, unknown_patience=timedelta(hours=1))
-        (waits,) = mq.run(queue_view.page(queue, State.SCHEDULED)).jobs
+        ((_, waits),) = mq.run(job_walk.read(queue, "scheduled", count=100)).jobs
     (told,) = json.loads(waits.payload)["args"]
     assert (told["error"], told["args"]) == (f"cancelled: {'y' * 600}", None)

@@ -75,7 +75,7 @@ def test_lanes_are_shown_by_their_text_and_listed_alone(run_cli: Any, shop: Any)
     assert (reply["lane"], reply["lane_text"]) == (lanes.lane_id("acme"), "acme")
     result = run_cli("jobs", shop.queue, "--lane", "acne")
     assert (result.code, "nearest: 'acme'" in result.err) == (2, True)
-    assert run_cli("jobs", shop.queue, "--lane", "acme", "--state", "dead").code == 2
+    assert ids(run_cli("jobs", shop.queue, "--lane", "acme", "--state", "dead", "--json").json) == []
 
 
 def test_a_limit_ends_the_listing_and_the_reading(run_cli: Any, shop: Any) -> None:

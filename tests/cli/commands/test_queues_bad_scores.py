@@ -13,7 +13,7 @@ from echomq.protocol.replies import State
 from echomq.protocol.schedule_records import ScheduleDefinition
 from echomq.protocol.verbs import audit, cron, jobs, metrics, repeat, workers
 from echomq.protocol.verbs.repeat import Firing
-from echomq.protocol.views import job_details, queue_view, schedule_view
+from echomq.protocol.views import job_details, job_view, job_walk, queue_view, schedule_view
 
 SCORES = ("inf", "-inf", "1.7e308", "-1.7e308", "9007199254740993", "253402300799999", "-62135596800000", "0.5")
 
@@ -36,9 +36,9 @@ def test_a_score_that_is_no_time_stops_no_reader(run_cli: Any, shop: Any, score:
 
     assert shop.run(queue_view.queue(queue)).workers_known == 2
     for state in (State.PENDING, State.ACTIVE, State.SCHEDULED, State.DEAD):
-        assert len(shop.run(queue_view.page(queue, state)).jobs) == 1
+        assert len(shop.run(job_walk.read(queue, state.value, count=100)).jobs) == 1
     ids = (dead, held, later, pending)
-    assert [each.id for each in shop.run(queue_view.jobs(queue, ids)).jobs] == list(ids)
+    assert [each.id for each in shop.run(job_view.jobs(queue, ids))] == list(ids)
     for job_id in ids:
         shop.run(job_details.details(queue, job_id))
         shop.run(metrics.state(queue, job_id))

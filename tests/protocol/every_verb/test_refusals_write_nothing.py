@@ -12,9 +12,7 @@ from importlib.resources import files
 import pytest
 
 from echomq.protocol.call import Arg
-from echomq.protocol.keys import keys
 from echomq.protocol.scripts import script
-from echomq.protocol.views import queue_view
 from support.call_runner import Scene
 from support.every_verb import ALONE, FLOWS, every_key, kept, put_back
 from support.raw import ReplyError
@@ -100,9 +98,6 @@ def test_every_script_that_writes_is_among_the_calls(scene: Scene) -> None:
 def test_no_script_takes_a_later_key_as_it_is_given(scene: Scene) -> None:
     text = {name: script(name).source for name in scripts()}
     later = {name for name, source in text.items() if re.search(r"KEYS\[[^1]|KEYS\[1\d|\(KEYS\)", source)}
-    # The first checks the key's queue, the second only asks whether it exists, the third belongs to no queue.
+    # The first only asks whether the key exists, the second belongs to no queue.
     # The last two serve many queues at once, and declare one key of each, as managed services demand.
-    assert later <= {"view_jobs", "drain", "queue_index_add", "check_queues", "take_wakes"}
-    page = queue_view.dead_after(scene.queue)
-    refusal = scene.refusal(replace(page, keys=(page.keys[0], keys(scene.queue + "2").pending)))
-    assert refusal.reply == "ERR survey jobs place is of another queue"
+    assert later <= {"drain", "queue_index_add", "check_queues", "take_wakes"}

@@ -8,12 +8,12 @@ from typing import Any, Literal, TypedDict, Unpack
 from echomq.app.client.client import Client
 from echomq.app.did_you_mean import check_keywords
 from echomq.app.inspect.queues import QueueInfo, queue_info
+from echomq.app.inspect.settings import change_settings
 from echomq.app.times import Seconds, span_ms
 from echomq.identity.times import parse_rate
-from echomq.protocol.call import Call, Plan
+from echomq.protocol.call import Plan
 from echomq.protocol.validation import integer
 from echomq.protocol.verbs import admin
-from echomq.protocol.views import queue_view
 
 
 class QueueSettingsDict(TypedDict, total=False):
@@ -86,19 +86,12 @@ def _set(queue: str, settings: QueueSettingsDict) -> Plan[None]:
     given: dict[str, Any] = {
         name: None if value in (math.inf, "none") else value for name, value in settings.items() if value is not None
     }
-    calls: list[Call[None]] = []
-    if "ceiling" in given:
-        calls.append(admin.set_ceiling(queue, given["ceiling"]))
     if "rate" in given:
-        pace = None if given["rate"] is None else parse_rate(str(given["rate"]), "rate")
-        calls.append(admin.set_rate(queue, pace[0], period_ms=pace[1]) if pace else admin.set_rate(queue, None))
+        rate = None if given["rate"] is None else parse_rate(str(given["rate"]), "rate")
+        given["rate"], given["rate_period_ms"] = rate or (None, None)
     if given.get("keep_dead") is not None:
         integer("keep_dead", given["keep_dead"], least=0)
-    if given.get("keep_dead_for") is not None:
-        given["keep_dead_for"] = span_ms("keep_dead_for", given["keep_dead_for"])
-    if "keep_dead" in given or "keep_dead_for" in given:
-        seen: queue_view.QueueView = yield queue_view.queue(queue)
-        most = given.get("keep_dead", seen.setting("dead_max"))
-        age_ms = given.get("keep_dead_for", seen.setting("dead_age_ms"))
-        calls.append(admin.set_retention(queue, dead_max=most, dead_age_ms=age_ms))
-    yield from calls
+    if "keep_dead_for" in given:
+        span = given.pop("keep_dead_for")
+        given["keep_dead_for_ms"] = None if span is None else span_ms("keep_dead_for", span)
+    return change_settings(queue, given)

@@ -16,7 +16,6 @@ from echomq.protocol.replies import Rescheduling, State
 from echomq.protocol.verbs import admin, jobs
 from echomq.protocol.verbs.admin import Cancellation
 from echomq.protocol.verbs.flow_notices import deliver_outbox
-from echomq.protocol.views.queue_view import minted_ms
 
 _log: Final = logging.getLogger("echomq")
 
@@ -55,9 +54,9 @@ def targets(queues: Sequence[str], query: Query, action: Action, most: int = sys
     search = Search(queues, replace(query, places=places))
     found: dict[tuple[str, str], State] = {}
     while search.next and len(found) < most:
-        for each in (yield from search.take(most - len(found), SCAN)):
-            if each.job.id.startswith("JOB") and minted_ms(each.job.id) is not None:
-                found[each.queue, each.job.id] = each.job.state
+        for job in (yield from search.take(most - len(found), SCAN)):
+            if job.id.startswith("JOB") and job.created_ms is not None:
+                found[job.queue, job.id] = job.state
     return [FoundJob(queue, job_id, state) for (queue, job_id), state in found.items()]
 
 

@@ -7,15 +7,15 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from echomq.app.inspect.overview import job_name
-from echomq.app.inspect.search import SCAN, Found, Query, Search
+from echomq.app.inspect.search import SCAN, Query, Search
 from echomq.identity.text import first_line
 from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError, is_cancellation
 from echomq.protocol.replies import State
-from echomq.protocol.views import failing_jobs, job_runs, job_walk, queue_view
-from echomq.protocol.views.queue_view import JobView
+from echomq.protocol.views import failing_jobs, job_details, job_walk, queue_view
+from echomq.protocol.views.job_view import LONG, JobView
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,26 +56,32 @@ def failures(queues: Sequence[str], since_ms: int, scan: int = SCAN) -> Plan[tup
         searches = [Search([queue], Query((place,), reverse=place == "dead")) for place in places if places[place]]
         jobs: dict[str, JobView] = {}
         for search in searches:
-            jobs |= {each.job.id: each.job for each in (yield from search.take(scan=scan)) if _counts(each, since_ms)}
+            jobs |= {job.id: job for job in (yield from search.take(scan=scan)) if _counts(job, since_ms)}
         if more := any(search.next for search in searches):
             unfinished.append(queue)
         groups: dict[tuple[str | None, str], list[JobView]] = {}
         for job in jobs.values():
-            line = first_line(job.last_error)
-            groups.setdefault((job_name(job), line), []).append(job)
+            groups.setdefault(group_key(job), []).append(job)
         alive = [job.id for job in jobs.values() if job.state is not State.DEAD]
-        times = yield from together(or_refusal(one(job_runs.failure_times(queue, each))) for each in alive)
-        failed_ms = {each: ms for each, ms in zip(alive, times, strict=True) if not isinstance(ms, ServerError)}
+        tries = yield from together(or_refusal(one(job_details.failed_attempts(queue, each))) for each in alive)
+        failed_ms = {
+            each: [run.failed_ms for run in runs]
+            for each, runs in zip(alive, tries, strict=True)
+            if not isinstance(runs, ServerError)
+        }
         found += [_summary(queue, *key, group, failed_ms, at_least=more or overflows) for key, group in groups.items()]
     return sorted(found, key=lambda each: -each.count), unfinished
 
 
-def _counts(found: Found, since_ms: int) -> bool:
-    job = found.job
+def group_key(job: JobView) -> tuple[str | None, str]:
+    """Return the `name` and `error` of the group that a job belongs to, however much of its error was read."""
+    return job_name(job), first_line((job.last_error or "").encode()[:LONG].decode("utf-8", "replace"))
+
+
+def _counts(job: JobView, since_ms: int) -> bool:
     if job.state is not State.DEAD:
         return job.failures > 0
-    died_ms = job.died_ms or queue_view.minted_ms(job.id) or 0
-    return died_ms >= found.now_ms - since_ms and not is_cancellation(job.last_error)
+    return (job.dead_since_ms or 0) >= job.now_ms - since_ms and not is_cancellation(job.last_error)
 
 
 def _summary(

@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import Any, Final
+from typing import Any
 
 from echomq.app.errors import ResultError
 from echomq.app.inspect.overview import envelope_of, job_name
-from echomq.app.inspect.search import Found, Query, Search
+from echomq.app.inspect.search import Query, Search
 from echomq.app.inspect.server_memory import is_full
 from echomq.app.inspect.why import why_job
 from echomq.app.inspect.workers import WorkerInfo, workers_of
@@ -21,13 +21,11 @@ from echomq.protocol.composition import together
 from echomq.protocol.errors import ServerError
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import State
-from echomq.protocol.views import job_runs, lane_view, queue_view
-from echomq.protocol.views.handle_view import progress_value
-from echomq.protocol.views.job_details import Field, JobDetails, details
+from echomq.protocol.views import lane_view, queue_view
+from echomq.protocol.views.job_details import JobDetails, details
+from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.lane_view import LaneView
-from echomq.protocol.views.queue_view import JobView, QueueView, minted_ms
-
-_LANES_PER_CALL: Final = 200
+from echomq.protocol.views.queue_view import QueueView, minted_ms
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,24 +83,24 @@ class _Surroundings:
 def running(queues: Sequence[str]) -> Plan[list[JobInfo]]:
     """List the active jobs, the longest running first."""
     found = yield from Search(queues, Query(("active",))).take()
-    infos = yield from described([each for each in found if each.job.state is State.ACTIVE])
+    infos = yield from described([job for job in found if job.state is State.ACTIVE])
     return sorted(infos, key=lambda job: (job.started is None, job.started, job.id))
 
 
-def described(found: Sequence[Found]) -> Plan[list[JobInfo]]:
+def described(found: Sequence[JobView]) -> Plan[list[JobInfo]]:
     """Describe the jobs that a search has found."""
     by_queue: dict[str, list[JobView]] = {}
-    for each in found:
-        by_queue.setdefault(each.queue, []).append(each.job)
+    for job in found:
+        by_queue.setdefault(job.queue, []).append(job)
     read = yield from together(_surroundings(queue, jobs) for queue, jobs in by_queue.items())
     around = dict(zip(by_queue, read, strict=True))
-    return [_info(each.queue, each.job, around[each.queue]) for each in found]
+    return [_info(job, around[job.queue]) for job in found]
 
 
 def job_info(queue: str, job_id: str, decode_result: Callable[[bytes], object]) -> Plan[JobInfo]:
     """Read everything about one job."""
     seen: JobDetails = yield details(queue, job_id, logs=1, children=1, whole=True)
-    info = yield from info_of_details(queue, job_id, seen)
+    info = yield from info_of_details(seen)
     return with_result(info, seen.result.value, decode_result) if info.state is State.COMPLETED else info
 
 
@@ -115,48 +113,25 @@ def with_result(info: JobInfo, stored: bytes, decode_result: Callable[[bytes], o
         return replace(info, error=str(error))
 
 
-def info_of_details(queue: str, job_id: str, seen: JobDetails) -> Plan[JobInfo]:
+def info_of_details(seen: JobDetails) -> Plan[JobInfo]:
     """Describe a job that was read in full, except for its result."""
-    state = State.COMPLETED if seen.state is State.ABSENT and seen.result_ms is not None else seen.state
+    job = seen.job
     if not seen.row:
-        return JobInfo(job_id, queue, state)
-    payload = seen.row.get("payload", Field(0, b""))
-    job = JobView(
-        id=job_id,
-        state=state,
-        at_ms=seen.at_ms,
-        payload_bytes=payload.size,
-        payload=payload.value,
-        attempts=seen.number("attempts") or 0,
-        failures=seen.number("failures") or 0,
-        stalled=seen.number("stalled") or 0,
-        group=seen.text("group"),
-        last_error=seen.text("last_error"),
-        died_ms=seen.number("died_ms"),
-        cancel=seen.text("cancel"),
-        parent=seen.text("parent"),
-        parent_queue=seen.text("parent_queue"),
-        dedup=seen.text("dedup"),
-        progress=progress_value(seen.text("progress"), number="progress_number" in seen.row),
-        behind=seen.text("behind"),
-        started=seen.text("started"),
-    )
-    info, runs = _info(queue, job, (yield from _surroundings(queue, [job]))), job_runs.runs(seen)
-    if state is State.COMPLETED:
-        info = replace(info, finished=instant(runs.finished_ms), lane=seen.text("lane") or info.lane)
+        return JobInfo(job.id, job.queue, job.state)
+    info = _info(job, (yield from _surroundings(job.queue, [job])))
+    if job.state is State.COMPLETED:
+        info = replace(info, finished=instant(seen.finished_ms), lane=seen.lane_name or info.lane)
     failed = (
-        AttemptInfo(instant(run.started_ms), instant(run.failed_ms), run.worker, run.error) for run in runs.failed
+        AttemptInfo(instant(run.started_ms), instant(run.failed_ms), run.worker, run.error) for run in seen.attempts
     )
     return replace(info, failed_attempts=tuple(failed))
 
 
 def _surroundings(queue: str, jobs: Sequence[JobView]) -> Plan[_Surroundings]:
     around = _Surroundings()
-    groups = sorted({job.group for job in jobs if job.group and minted_ms(job.group) is not None})
+    lane_ids = sorted({job.lane_id for job in jobs if job.lane_id and minted_ms(job.lane_id) is not None})
     with suppress(ServerError):  # a job can be described even if another key of its queue is damaged
-        for start in range(0, len(groups), _LANES_PER_CALL):
-            lanes: tuple[LaneView, ...] = yield lane_view.lanes(queue, groups[start : start + _LANES_PER_CALL])
-            around.lanes |= {lane.group: lane for lane in lanes}
+        around.lanes = {lane.id: lane for lane in (yield from lane_view.lanes(queue, lane_ids))}
         if any(job.state not in (State.DEAD, State.COMPLETED) for job in jobs):
             seen: QueueView = yield queue_view.queue(queue)
             around.seen = seen
@@ -165,28 +140,26 @@ def _surroundings(queue: str, jobs: Sequence[JobView]) -> Plan[_Surroundings]:
     return around
 
 
-def _info(queue: str, job: JobView, around: _Surroundings) -> JobInfo:
-    lane, seen = around.lanes.get(job.group or ""), around.seen
+def _info(job: JobView, around: _Surroundings) -> JobInfo:
+    lane, seen = around.lanes.get(job.lane_id or ""), around.seen
     read = envelope_of(job.payload)
     envelope = read if isinstance(read, Envelope) else None
     call = envelope if envelope is not None and envelope.codec is None else None
-    waits = job.state not in (State.ACTIVE, State.DEAD, State.COMPLETED)
-    started_ms, runner = job_runs.started(None if waits else job.started, job.attempts)
     holders = (worker.name for worker in around.workers if job.state is State.ACTIVE and job.id in worker.ids)
     return JobInfo(
         id=job.id,
-        queue=queue,
+        queue=job.queue,
         state=job.state,
         name=job_name(job),
         args=None if call is None else tuple(call.args),
         kwargs=None if call is None else call.kwargs,
         meta=None if envelope is None else envelope.meta or {},
-        lane=lane.text if lane and lane.text else job.group,
-        enqueued=instant(minted_ms(job.id)),
+        lane=lane.name if lane and lane.name else job.lane_id,
+        enqueued=instant(job.created_ms),
         due=instant(job.at_ms) if job.state is State.SCHEDULED else None,
-        started=instant(started_ms),
+        started=instant(job.started_ms),
         finished=instant(job.died_ms) if job.state is State.DEAD else None,
-        worker=runner or next(holders, None),
+        worker=job.worker or next(holders, None),
         progress=job.progress,
         error=job.last_error,
         why=None if seen is None else why_job(job, seen, lane, around.workers, server_full=around.server_full),

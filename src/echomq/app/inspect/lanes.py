@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 
-from echomq.app.inspect.overview import lanes_of
 from echomq.app.inspect.why import why_lane
 from echomq.identity.id_format import check
 from echomq.identity.times import span
@@ -14,6 +13,7 @@ from echomq.protocol import discovery
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.verbs.lanes import lane_id
+from echomq.protocol.views import lane_view
 from echomq.protocol.views.lane_view import LaneView
 
 
@@ -36,7 +36,7 @@ class LaneInfo:
     """Why it holds its jobs back, in words."""
 
 
-def group_of(lane: str) -> str:
+def id_of_lane(lane: str) -> str:
     """Return the id of a lane that is given by name or id."""
     try:
         return check(lane)
@@ -44,26 +44,23 @@ def group_of(lane: str) -> str:
         return lane_id(lane)
 
 
-def lanes(queue: str) -> Plan[list[LaneInfo]]:
-    """Read all lanes of a queue, the longest first."""
-    found = yield from lanes_of(queue)
+def lanes(queue: str, ids: Sequence[str] | None = None) -> Plan[list[LaneInfo]]:
+    """Read some lanes of a queue, or all. The longest comes first."""
+    found = yield from lane_view.lanes(queue, (yield from lane_view.lane_ids(queue)) if ids is None else ids)
     now_ms: int = (yield discovery.clock(queue)) if found else 0
-    return [lane_info(queue, each, now_ms) for each in longest_first(found)]
+    found.sort(key=lambda each: (-each.depth, -each.active, each.name or each.id))
+    return [_info(queue, each, now_ms) for each in found]
 
 
-def longest_first(found: Iterable[LaneView]) -> list[LaneView]:
-    return sorted(found, key=lambda each: (-each.depth, -each.in_hand, each.text or each.group))
-
-
-def lane_info(queue: str, lane: LaneView, now_ms: int) -> LaneInfo:
+def _info(queue: str, lane: LaneView, now_ms: int) -> LaneInfo:
     due_ms = lane.oldest_due_ms
     return LaneInfo(
         queue=queue,
-        name=lane.text,
-        id=lane.group,
+        name=lane.name,
+        id=lane.id,
         depth=lane.depth,
         claimable=lane.servable,
-        active=lane.in_hand,
+        active=lane.active,
         oldest=lane.oldest,
         oldest_age=None if due_ms is None else span(max(0, now_ms - due_ms)),
         limit=lane.limit,

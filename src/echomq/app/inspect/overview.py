@@ -5,8 +5,8 @@ The plans here are read-only and run on blocking and async connectors.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Sequence
+from dataclasses import dataclass
 from enum import Enum
 from heapq import nsmallest
 from typing import Final
@@ -14,29 +14,15 @@ from typing import Final
 from echomq.app.errors import EnvelopeError
 from echomq.app.payload.encoding import Envelope, decode, name_in
 from echomq.protocol.call import Plan
+from echomq.protocol.composition import together
 from echomq.protocol.views import failing_jobs, lane_view, queue_view
 from echomq.protocol.views.failing_jobs import FailingJobs
+from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.lane_view import LaneSample, LaneView
-from echomq.protocol.views.queue_view import JobView, QueueView
-
-__all__ = [
-    "MANY_LANES",
-    "HeldBack",
-    "HoldReason",
-    "QueueOverview",
-    "WaitingJobs",
-    "envelope_of",
-    "job_name",
-    "lanes_of",
-    "name_in",
-    "overview",
-    "waiting_in_lanes",
-]
+from echomq.protocol.views.queue_view import QueueView, minted_ms
 
 MANY_LANES: Final = 1_000
 """A queue with more lanes than this may be summarized from a sample."""
-
-_LANES_PER_CALL: Final = 200
 
 _OLDEST_LANES: Final = 10
 """In how many lanes of each kind, those with the oldest ids, due times are read."""
@@ -65,109 +51,115 @@ class HoldReason(Enum):
     LANE_LIMIT = "lane_limit"
 
 
-@dataclass(frozen=True, slots=True)
-class HeldBack:
-    """Pending jobs that cannot be claimed now, for one reason. `lanes` is 0 if the whole queue is held back."""
+def room(seen: QueueView) -> dict[HoldReason, int]:
+    """Return how many claims each of a queue's own limits allows now, as `lua/lib/rate_ceiling_pause.lua` does."""
+    limits, found = seen.settings, {HoldReason.PAUSED: 0} if seen.paused else {}
+    if limits.ceiling:
+        found[HoldReason.CEILING] = max(limits.ceiling - seen.active, 0)
+    if limits.rate:
+        # A window that never ends was written by another client; the next claim discards it.
+        found[HoldReason.RATE] = max(limits.rate - (seen.rate_spent if seen.rate_whole_in_ms else 0), 0)
+    return found
 
-    why: HoldReason
+
+def queue_holds(seen: QueueView) -> list[HoldReason]:
+    """Return all that keeps a whole queue from starting a job now."""
+    return [why for why, claims in room(seen).items() if not claims]
+
+
+def lane_hold(lane: LaneView) -> HoldReason | None:
+    """Return what keeps a lane from starting a job now."""
+    if lane.paused:
+        return HoldReason.LANE_PAUSED
+    full = not lane.servable if lane.depth else lane.limit is not None and lane.active >= lane.limit
+    return HoldReason.LANE_LIMIT if full else None
+
+
+@dataclass(frozen=True, slots=True)
+class Backlog:
+    """Pending jobs that are held back for one reason, or for none. `lanes` is 0 unless they are all in lanes."""
+
+    why: HoldReason | None
     jobs: int
-    lanes: int
     oldest: str | None
-    names: tuple[str, ...] = field(default=(), compare=False)
+    due_ms: int | None
+    """The earliest time at which one of them was due."""
+    lanes: int = 0
+    servable: int = 0
+    """How many of them their lanes' limits allow to start."""
+    names: tuple[str, ...] = ()
     """Some of the lanes, those with the oldest jobs first."""
 
 
 @dataclass(frozen=True, slots=True)
-class WaitingJobs:
-    """The pending jobs in a queue's lanes.
-
-    `servable` and `oldest` cover the lanes that allow a claim; `holds` covers the others. If `estimated`, all of
-    them come from a sample.
-    """
-
-    jobs: int = 0
-    lanes: int = 0
-    servable: int = 0
-    oldest: str | None = None
-    holds: tuple[HeldBack, ...] = ()
-    estimated: bool = False
-    due_ms: dict[str, int] = field(default_factory=dict)
-    """For `oldest` and that of each hold: the earliest due time among the jobs that it stands for."""
-
-
-@dataclass(frozen=True, slots=True)
 class QueueOverview:
-    """A queue as its operator sees it."""
+    """A queue as its operator sees it. If `estimated`, `in_lanes` comes from a sample."""
 
     queue: str
     seen: QueueView
-    in_lanes: WaitingJobs
-    failing: FailingJobs = field(default_factory=FailingJobs)
+    in_lanes: tuple[Backlog, ...]
+    estimated: bool
+    failing: FailingJobs
     server_full: bool = False
     """Whether its server is too full to take a job. `overview` leaves that to its caller."""
 
     @property
+    def pending_in_lanes(self) -> int:
+        return sum(each.jobs for each in self.in_lanes)
+
+    @property
+    def lanes_waiting(self) -> int:
+        return sum(each.lanes for each in self.in_lanes)
+
+    @property
     def pending(self) -> int:
         """The number of pending jobs, including those in lanes and those held back."""
-        return self.seen.pending + self.in_lanes.jobs
-
-    @property
-    def _oldest_servable(self) -> str | None:
-        known = [each for each in (self.seen.oldest_pending, self.in_lanes.oldest) if each is not None]
-        return min(known, key=lambda each: (self._due_ms(each) or 0, each), default=None)
-
-    @property
-    def oldest(self) -> str | None:
-        """The id of the oldest claimable job, or None if nothing can be claimed."""
-        return self._oldest_servable if self.claimable else None
-
-    @property
-    def oldest_age_ms(self) -> int | None:
-        """How long ago the oldest claimable job was due."""
-        return self.age_ms(self.oldest)
-
-    def age_ms(self, job_id: str | None) -> int | None:
-        """Return how long `oldest`, or that of a hold, has been due by the server's clock. None for an invalid id."""
-        due_ms = None if job_id is None else self._due_ms(job_id)
-        return None if due_ms is None else max(0, self.seen.now_ms - due_ms)
-
-    def _due_ms(self, job_id: str) -> int | None:
-        known = self.seen.oldest_due_ms if job_id == self.seen.oldest_pending else self.in_lanes.due_ms.get(job_id)
-        return known or queue_view.minted_ms(job_id)
+        return self.seen.pending + self.pending_in_lanes
 
     @property
     def servable(self) -> int:
         """How many jobs could be claimed now, ignoring the queue's pause, concurrency ceiling and rate limit."""
-        return self.seen.pending + self.in_lanes.servable
-
-    @property
-    def _allowance(self) -> tuple[int, HoldReason | None]:
-        """How many claims the queue allows now, and what limits that number."""
-        seen, allowed, why = self.seen, self.servable, None
-        if seen.paused:
-            return 0, HoldReason.PAUSED
-        ceiling, rate, period_ms = (seen.setting(name) for name in ("concurrency", "max", "period_ms"))
-        if ceiling and ceiling > 0 and ceiling - seen.active < allowed:
-            allowed, why = max(ceiling - seen.active, 0), HoldReason.CEILING
-        # A rate window that never resets was written by another client; the next claim discards it.
-        endless = seen.rate_whole_in_ms == 0
-        if rate and rate > 0 and period_ms and period_ms > 0 and not endless and rate - seen.rate_spent < allowed:
-            allowed, why = max(rate - seen.rate_spent, 0), HoldReason.RATE
-        return allowed, why
+        return self.seen.pending + sum(each.servable for each in self.in_lanes)
 
     @property
     def claimable(self) -> int:
         """How many jobs can be claimed now."""
-        return self._allowance[0]
+        return min([self.servable, *room(self.seen).values()])
 
     @property
-    def holds(self) -> tuple[HeldBack, ...]:
-        """The jobs that cannot be claimed now, grouped by reason, queue-wide reasons first."""
-        allowed, why = self._allowance
-        blocked = why is not None and allowed == 0 and self.servable > 0
-        return (
-            (HeldBack(why, self.servable, 0, self._oldest_servable),) if blocked and why else ()
-        ) + self.in_lanes.holds
+    def _open(self) -> Backlog:
+        """The jobs that no lane holds back, with what the queue does to them."""
+        seen, head = self.seen, self.seen.oldest_pending
+        flat = Backlog(None, seen.pending, head, seen.oldest_due_ms or minted_ms(head or ""))
+        parts = [each for each in (flat, *self.in_lanes) if each.jobs and not each.why]
+        first = min(parts, key=lambda each: (each.due_ms or 0, each.oldest or ""), default=flat)
+        why = next(iter(queue_holds(seen)), None)
+        return Backlog(why, sum(each.jobs for each in parts), first.oldest, first.due_ms)
+
+    @property
+    def holds(self) -> list[Backlog]:
+        """The jobs that a pause or a limit that is reached holds back, by reason, the whole queue's first."""
+        return [each for each in (self._open, *self.in_lanes) if each.why and each.jobs]
+
+    @property
+    def oldest(self) -> str | None:
+        """The id of the oldest claimable job, or None if nothing can be claimed."""
+        return self._open.oldest if self.claimable else None
+
+    @property
+    def oldest_age_ms(self) -> int | None:
+        """How long ago the oldest claimable job was due."""
+        return self.age_ms(self._open) if self.claimable else None
+
+    def age_ms(self, backlog: Backlog) -> int | None:
+        """Return how long its oldest job has been due by the server's clock. None for an invalid id."""
+        return None if backlog.due_ms is None else max(0, self.seen.now_ms - backlog.due_ms)
+
+    @property
+    def next_run_ms(self) -> int | None:
+        """When the next scheduled job or schedule is due, which may be in the past."""
+        heads = (self.seen.schedule_head_ms, self.seen.repeat_head_ms, self.seen.cron_head_ms)
+        return min((ms for ms in heads if ms is not None), default=None)
 
     @property
     def late_ms(self) -> int:
@@ -178,8 +170,7 @@ class QueueOverview:
         seen = self.seen
         heads = [head for head in (seen.repeat_head_ms, seen.cron_head_ms) if head is not None and not seen.paused]
         if seen.schedule_head_ms is not None:
-            minted = queue_view.minted_ms(seen.schedule_head) if seen.schedule_head else None
-            heads.append(max(seen.schedule_head_ms, minted or 0))
+            heads.append(max(seen.schedule_head_ms, minted_ms(seen.schedule_head or "") or 0))
         return max((seen.now_ms - max(head, 0) for head in heads if head <= seen.now_ms), default=0)
 
     @property
@@ -204,52 +195,27 @@ class QueueOverview:
         return self.waits and not self.seen.paused and self.seen.workers_alive == 0
 
 
-def lanes_of(queue: str, *, waiting: bool = False) -> Plan[tuple[LaneView, ...]]:
-    """Read every lane's counts, in batches. With `waiting`, read only lanes that may have pending jobs."""
-    groups = yield from lane_view.lane_groups(queue, waiting=waiting)
-    found: list[LaneView] = []
-    for start in range(0, len(groups), _LANES_PER_CALL):
-        found += yield lane_view.lanes(queue, groups[start : start + _LANES_PER_CALL])
-    return tuple(found)
-
-
-def waiting_in_lanes(queue: str) -> Plan[WaitingJobs]:
-    """Summarize the pending jobs in all of a queue's lanes."""
-    groups = yield from lane_view.lane_groups(queue, waiting=True)
-    found: list[LaneView] = []
-    for start in range(0, len(groups), _LANES_PER_CALL):
-        found += yield lane_view.depths(queue, groups[start : start + _LANES_PER_CALL])
+def _all_lanes(queue: str) -> Plan[list[LaneSample]]:
+    """Read all lanes with pending jobs, as samples that stand only for themselves."""
+    found = yield from lane_view.depths(queue, (yield from lane_view.lane_ids(queue, waiting=True)))
     reasons = (None, HoldReason.LANE_PAUSED, HoldReason.LANE_LIMIT)
-    kinds = (tuple(lane for lane in found if _why_held(lane) is why) for why in reasons)
-    return (yield from _summary(queue, [LaneSample(lanes, len(lanes)) for lanes in kinds if lanes]))
+    kinds = (tuple(lane for lane in found if lane_hold(lane) is why) for why in reasons)
+    return [LaneSample(lanes, len(lanes)) for lanes in kinds if lanes]
 
 
-def _why_held(lane: LaneView) -> HoldReason | None:
-    return None if lane.servable else HoldReason.LANE_PAUSED if lane.paused else HoldReason.LANE_LIMIT
-
-
-def _summary(queue: str, samples: Sequence[LaneSample]) -> Plan[WaitingJobs]:
-    """Add up samples, each of lanes that are held for the same reason, or not at all."""
-    depths = [_total([lane.depth for lane in each.lanes], each.of) for each in samples]
-    due_ms: dict[str, int] = {}
-    names: dict[HoldReason | None, tuple[str, ...]] = {}
-    for sample in samples:
-        if heads := nsmallest(_OLDEST_LANES, ((lane.oldest, lane.group) for lane in sample.lanes if lane.oldest)):
-            read: Sequence[LaneView] = yield lane_view.lanes(queue, [group for _, group in heads])
-            names[_why_held(sample.lanes[0])] = tuple(lane.text or lane.group for lane in read)
-            if times := [lane.oldest_due_ms for lane in read if lane.oldest_due_ms]:
-                due_ms[heads[0][0]] = min(times)
-    return WaitingJobs(
-        due_ms=due_ms,
-        jobs=sum(depths),
-        lanes=sum(each.of for each in samples),
-        servable=sum(_total([lane.servable for lane in each.lanes], each.of) for each in samples),
-        oldest=_oldest(lane for each in samples for lane in each.lanes if lane.servable),
-        holds=tuple(
-            HeldBack(why, jobs, each.of, _oldest(each.lanes), names.get(why, ()))
-            for each, jobs in zip(samples, depths, strict=True)
-            if (why := _why_held(each.lanes[0]))
-        ),
+def _backlog(queue: str, sample: LaneSample) -> Plan[Backlog]:
+    """Add up lanes that are held for the same reason, or not at all."""
+    heads = nsmallest(_OLDEST_LANES, ((lane.oldest, lane.id) for lane in sample.lanes if lane.oldest))
+    read = yield from lane_view.lanes(queue, [lane_id for _, lane_id in heads])
+    oldest = heads[0][0] if heads else None
+    return Backlog(
+        why=lane_hold(sample.lanes[0]),
+        jobs=_total([lane.depth for lane in sample.lanes], sample.of),
+        oldest=oldest,
+        due_ms=min((lane.oldest_due_ms for lane in read if lane.oldest_due_ms), default=minted_ms(oldest or "")),
+        lanes=sample.of,
+        servable=_total([lane.servable for lane in sample.lanes], sample.of),
+        names=tuple(lane.name or lane.id for lane in read),
     )
 
 
@@ -259,19 +225,17 @@ def _total(counts: list[int], lanes: int) -> int:
     return sum(counts) + (lanes - len(counts)) * sum(usual) // len(usual)
 
 
-def _oldest(lanes: Iterable[LaneView]) -> str | None:
-    return min((lane.oldest for lane in lanes if lane.oldest), default=None)
-
-
 def overview(queue: str, *, seen: QueueView | None = None, sample: int | None = None) -> Plan[QueueOverview]:
     """Summarize a queue, including its lanes. Passing a view that was just read saves a call.
 
     With `sample`, only that many lanes of each kind are read if there are more than `MANY_LANES`.
     """
     found: QueueView = seen if seen is not None else (yield queue_view.queue(queue))
-    if sample is not None and found.lane_entries > MANY_LANES:
+    samples: Sequence[LaneSample] = ()
+    if estimated := sample is not None and found.lane_entries > MANY_LANES:
         samples = yield from lane_view.samples(queue, sample)
-        in_lanes = replace((yield from _summary(queue, samples)), estimated=True)
-    else:
-        in_lanes = (yield from waiting_in_lanes(queue)) if found.lane_entries else WaitingJobs()
-    return QueueOverview(queue, found, in_lanes, (yield from failing_jobs.summary(queue, found.failing_entries)))
+    elif found.lane_entries:
+        samples = yield from _all_lanes(queue)
+    in_lanes = yield from together(_backlog(queue, each) for each in samples)
+    failing = yield from failing_jobs.summary(queue, found.failing_entries)
+    return QueueOverview(queue, found, tuple(in_lanes), estimated, failing)

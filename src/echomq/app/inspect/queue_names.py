@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from typing import Final
 
 from echomq.protocol import discovery, queue_index
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import InvalidInputError, ServerError
+
+_FEW: Final = 10
 
 
 def all_queues(prefix: str = "", own: Sequence[str] = (), *, scan_all: bool = False) -> Plan[tuple[str, ...]]:
@@ -23,6 +26,19 @@ def all_queues(prefix: str = "", own: Sequence[str] = (), *, scan_all: bool = Fa
     if stale := [queue for queue in gone if queue in indexed]:
         yield from or_refusal(one(queue_index.forget(stale)))
     return tuple(sorted(listed.keys() - gone))
+
+
+def some_listed(prefix: str, enough: int) -> Plan[tuple[str, ...]]:
+    """Return `enough` or more names from the index, if it has so many. Their queues may be gone."""
+    listed = yield from or_refusal(queue_index.entries(prefix, enough))
+    return () if isinstance(listed, ServerError) else tuple(sorted(listed))
+
+
+def first_few(own: Sequence[str], listed: Sequence[str]) -> Plan[tuple[str, ...]]:
+    """Return a few of an app's own queues and a few others, all of which exist, where listing all takes too long."""
+    names = sorted({*own[:_FEW], *listed[:_FEW]})
+    answers = yield from together(or_refusal(one(discovery.exists(name))) for name in names)
+    return tuple(name for name, exists in zip(names, answers, strict=True) if exists)
 
 
 def queues_with(job_id: str, queues: Sequence[str]) -> Plan[list[str]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
@@ -17,13 +18,13 @@ from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
 from echomq.protocol.keys import keys
-from echomq.protocol.views import job_walk, queue_view
+from echomq.protocol.views import job_view, job_walk, queue_view
 
 _SAMPLE: Final = 250
 """How many lanes of each kind one reading samples, shared among the queues that have very many."""
 _SMALLEST_SAMPLE: Final = 25
 _NEXT_JOBS: Final = 10
-"""How many pending jobs, and how many scheduled ones, are checked for a name that no worker knows."""
+"""So many pending and scheduled jobs are checked for a name that no worker knows. So is the oldest in a lane."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +35,7 @@ class QueueInfo:
     pending: int = 0
     claimable: int = 0
     held: int = 0
-    """The pending jobs that a pause or a limit keeps from starting now."""
+    """The pending jobs that a pause, or a limit that is reached, keeps from starting now."""
     lanes_estimated: bool = False
     """Whether the jobs in lanes were counted from a sample."""
     active: int = 0
@@ -82,6 +83,27 @@ def overviews(
     return found, broken
 
 
+def counts(each: QueueOverview) -> dict[str, int]:
+    """Return a queue's numbers that can be added up. Workers cannot, because one may serve several queues."""
+    seen = each.seen
+    return {
+        "pending": each.pending,
+        "pending_flat": seen.pending,
+        "pending_in_lanes": each.pending_in_lanes,
+        "lanes_waiting": each.lanes_waiting,
+        "active": seen.active,
+        "scheduled": seen.scheduled,
+        "dead": seen.dead,
+        "completed": seen.completed,
+        "failed": seen.failed,
+    }
+
+
+def totals(found: Sequence[QueueOverview]) -> Counter[str]:
+    """Add up the `counts` of queues."""
+    return sum((Counter(counts(each)) for each in found), Counter[str]())
+
+
 def queue_infos(queues: Sequence[str]) -> Plan[list[QueueInfo]]:
     """Read queues, sorted by name."""
     found, broken = yield from overviews(queues)
@@ -97,47 +119,41 @@ def queue_info(queue: str) -> Plan[QueueInfo]:
     return (yield from explained(replace(each, server_full=(yield from is_full(keys(queue).base)))))
 
 
-def next_run_ms(each: QueueOverview) -> int | None:
-    """Return when the next scheduled job or schedule is due, which may be in the past."""
-    seen = each.seen
-    heads = (seen.schedule_head_ms, seen.repeat_head_ms, seen.cron_head_ms)
-    return min((ms for ms in heads if ms is not None), default=None)
-
-
 def explained(each: QueueOverview) -> Plan[QueueInfo]:
     """Add to an overview why its jobs wait."""
-    seen, k = each.seen, keys(each.queue)
+    seen, limits = each.seen, each.seen.settings
     workers: list[WorkerInfo] = []
     names: list[str | None] = []
     if seen.workers_alive and (each.pending or seen.scheduled):
         workers = yield from workers_of(each.queue, seen.now_ms)
     if any(worker.jobs is not None for worker in workers):
-        for key in (k.pending, k.schedule):
-            batch: job_walk.Batch = yield job_walk.in_set(key, job_walk.START, count=_NEXT_JOBS)
+        for place in ("pending", "scheduled"):
+            batch = yield from job_walk.read(each.queue, place, count=_NEXT_JOBS)
             names += [job_name(job) for _, job in batch.jobs]
-    rate, period_ms = seen.setting("max"), seen.setting("period_ms")
+        if heads := [lanes.oldest for lanes in each.in_lanes if lanes.oldest and not lanes.why]:
+            names += map(job_name, (yield job_view.jobs(each.queue, heads)))
     return QueueInfo(
         name=each.queue,
         pending=each.pending,
         claimable=each.claimable,
-        held=each.pending - each.claimable,
-        lanes_estimated=each.in_lanes.estimated,
+        held=sum(hold.jobs for hold in each.holds),
+        lanes_estimated=each.estimated,
         active=seen.active,
         scheduled=seen.scheduled,
         dead=seen.dead,
         failing=each.failing.jobs,
         completed=seen.completed,
         failed=seen.failed,
-        schedules=seen.repeats + seen.crons,
+        schedules=seen.schedules,
         workers=seen.workers_alive,
         paused=seen.paused,
         oldest_age=span(each.oldest_age_ms),
         late=each.late_ms * MS,
-        next_run=instant(next_run_ms(each)),
-        ceiling=seen.setting("concurrency"),
-        rate=f"{rate}/{format_duration(period_ms).replace(' ', '')}" if rate and period_ms else None,
-        keep_dead=seen.setting("dead_max"),
-        keep_dead_for=span(seen.setting("dead_age_ms")),
+        next_run=instant(each.next_run_ms),
+        ceiling=limits.ceiling,
+        rate=f"{limits.rate}/{format_duration(limits.rate_period_ms).replace(' ', '')}" if limits.rate else None,
+        keep_dead=limits.keep_dead,
+        keep_dead_for=span(limits.keep_dead_for_ms),
         dead_warning=each.dead_warning,
         why=why_queue(each, names, workers),
         problems=problems(each, unknown_names=bool(unknown_names(names, workers))),

@@ -16,22 +16,17 @@ import msgspec
 from echomq.app.did_you_mean import nearest
 from echomq.app.inspect.overview import job_name
 from echomq.protocol.call import Plan
-from echomq.protocol.composition import one, or_refusal, together
+from echomq.protocol.composition import or_refusal, together
 from echomq.protocol.errors import InvalidInputError, ServerError
-from echomq.protocol.keys import keys
-from echomq.protocol.validation import MAX_PAYLOAD
-from echomq.protocol.views import job_walk, lane_view, queue_view
+from echomq.protocol.views import job_walk, lane_view
+from echomq.protocol.views.job_view import SHORT, WHOLE, WHOLE_ERROR, Cut, JobView
 from echomq.protocol.views.job_walk import START, Batch, Mark
-from echomq.protocol.views.queue_view import JobView
 
 PLACES: Final = ("active", "pending", "lane", "scheduled", "dead", "awaiting_children", "failing")
 """Where a search can look, in its order. `lane` has the pending jobs that are in lanes."""
 
 SCAN: Final = 10_000
 """How many jobs are looked at before a search reports back."""
-
-_WHOLE_ERROR: Final = 8 * 1024
-"""The longest error that a worker stores. Causes may stand at its very end."""
 
 _STEP: Final = 100
 _MIN_COST: Final = 10
@@ -58,22 +53,31 @@ class Query:
     names: tuple[str, ...] = ()
     error: str | None = None
     text: str | None = None
-    group: str | None = None
+    lane_id: str | None = None
     dead_for_ms: int | None = None
     match_case: bool = False
     reverse: bool = False
+    whole: bool = False
+    """Whether to read long values in full even if they are not searched."""
 
     @property
     def filters(self) -> bool:
         """Whether it looks at what a job contains, and not only at where it is."""
-        return bool(self.names) or (self.error, self.text, self.dead_for_ms) != (None, None, None)
+        return bool(self.names) or (self.error, self.text, self.lane_id, self.dead_for_ms) != (None,) * 4
 
-    def matches(self, job: JobView, now_ms: int) -> bool:
-        if (self.group is not None and job.group != self.group) or (self.names and job_name(job) not in self.names):
+    @property
+    def cut(self) -> Cut:
+        """What is searched is read in full."""
+        return WHOLE if self.whole or self.text is not None else SHORT if self.error is None else WHOLE_ERROR
+
+    def matches(self, job: JobView) -> bool:
+        if (self.lane_id is not None and job.lane_id != self.lane_id) or (
+            self.names and job_name(job) not in self.names
+        ):
             return False
         if self.dead_for_ms is not None:
-            died_ms = job.died_ms if job.died_ms is not None else queue_view.minted_ms(job.id)
-            if died_ms is None or died_ms > now_ms - self.dead_for_ms:
+            died_ms = job.dead_since_ms
+            if died_ms is None or died_ms > job.now_ms - self.dead_for_ms:
                 return False
         error = job.last_error or ""
         if self.error is not None and not self._contains(error, self.error):
@@ -88,15 +92,6 @@ class Query:
         return part in text if self.match_case else part.casefold() in text.casefold()
 
 
-@dataclass(frozen=True, slots=True)
-class Found:
-    """A job, with its queue and the server's time when it was read."""
-
-    queue: str
-    job: JobView
-    now_ms: int
-
-
 class Search:
     """A search under way: queue by queue, and place by place in each.
 
@@ -106,22 +101,22 @@ class Search:
     def __init__(self, queues: Sequence[str], query: Query, after: str | None = None) -> None:
         self._query = query
         self._skips_unreadable = len(queues) > 1
-        self._queue, self._place, self._group, self._mark = ("", 0, "", START) if after is None else _parse(after)
+        self._queue, self._place, self._lane_id, self._mark = ("", 0, "", START) if after is None else _parse(after)
         self._queues = deque(sorted(queue for queue in queues if queue >= self._queue))
         self._occupied: dict[str, list[str]] = {}
-        self._groups: deque[str] | None = None
+        self._lane_ids: deque[str] | None = None
         self.looked_at = 0
 
     @property
     def next(self) -> str | None:
         """What a new search takes as `after` to go on from here; None at the end."""
-        position = (self._queue, self._place, self._group, self._mark)
+        position = (self._queue, self._place, self._lane_id, self._mark)
         return urlsafe_b64encode(msgspec.msgpack.encode(position)).decode() if self._queues else None
 
-    def take(self, most: int = sys.maxsize, scan: int = sys.maxsize) -> Plan[list[Found]]:
+    def take(self, most: int = sys.maxsize, scan: int = sys.maxsize) -> Plan[list[JobView]]:
         """Return the next matches: up to `most`, among up to `scan` jobs."""
         # By id, because a job that moves meanwhile may be met again.
-        found: dict[tuple[str, str], Found] = {}
+        found: dict[tuple[str, str], JobView] = {}
         until, calls = self.looked_at + scan, max(scan, SCAN) // _MIN_COST
         while (yield from self._skip_empty()) and len(found) < most and self.looked_at < until and calls:
             calls -= 1
@@ -137,24 +132,24 @@ class Search:
                     return list(found.values())
                 self._mark = mark
                 self.looked_at += 1
-                if self._query.matches(job, batch.now_ms):
-                    found.setdefault((self._queue, job.id), Found(self._queue, job, batch.now_ms))
+                if self._query.matches(job):
+                    found.setdefault((self._queue, job.id), job)
             self._move_to(batch.next)
         return list(found.values())
 
     def _move_to(self, mark: Mark | None) -> None:
         """Go on at a mark; without one, at the next lane or place."""
         self._mark = mark or START
-        if mark is None and self._groups:
-            self._group = self._groups.popleft()
+        if mark is None and self._lane_ids:
+            self._lane_id = self._lane_ids.popleft()
         elif mark is None:
-            self._place, self._group, self._groups = self._place + 1, "", None
+            self._place, self._lane_id, self._lane_ids = self._place + 1, "", None
 
     def _skip_empty(self) -> Plan[bool]:
         """Move on to a place that may have jobs. Return False if none is left."""
         while self._queues:
             if self._queue != self._queues[0]:
-                self._queue, self._place, self._group, self._mark = self._queues[0], 0, "", START
+                self._queue, self._place, self._lane_id, self._mark = self._queues[0], 0, "", START
             if self._queue not in self._occupied:
                 some = list(islice(self._queues, _STEP))
                 self._occupied = dict(zip(some, (yield from together(map(self._occupied_in, some))), strict=True))
@@ -168,7 +163,7 @@ class Search:
 
     def _occupied_in(self, queue: str) -> Plan[list[str]]:
         """Return the places worth reading. If the server refuses to say, reading them will show why."""
-        places = [place for place in self._query.places if place != "pending" or self._query.group is None]
+        places = [place for place in self._query.places if place != "pending" or self._query.lane_id is None]
         with suppress(ServerError):
             for place in tuple(places):
                 if place != "awaiting_children" and not (yield job_walk.may_have_jobs(queue, place)):
@@ -176,25 +171,20 @@ class Search:
         return places
 
     def _read(self, count: int) -> Plan[Batch]:
-        queue, place, reverse = self._queue, PLACES[self._place], self._query.reverse
-        cut = queue_view.LONG if self._query.error is None else _WHOLE_ERROR
-        cut = cut if self._query.text is None else MAX_PAYLOAD
-        if place == "awaiting_children":
-            return (yield from job_walk.parents(queue, self._mark, count=count, cut=cut))
-        if place == "failing":
-            return (yield from job_walk.failing(queue, self._mark, count=count, reverse=reverse, cut=cut))
-        if place == "lane" and self._groups is None:
-            self._enter_lanes([self._query.group] if self._query.group else (yield from lane_view.lane_groups(queue)))
-        k = keys(queue)
-        sets = {"active": k.active, "pending": k.pending, "scheduled": k.schedule, "dead": k.dead}
-        key = sets.get(place) or k.lane(self._group)
-        return (yield from one(job_walk.in_set(key, self._mark, count=count, reverse=reverse, cut=cut)))
+        queue, place, query = self._queue, PLACES[self._place], self._query
+        if place == "lane" and self._lane_ids is None:
+            self._enter_lanes([query.lane_id] if query.lane_id else (yield from lane_view.lane_ids(queue)))
+        return (
+            yield from job_walk.read(
+                queue, place, self._mark, count=count, lane_id=self._lane_id, reverse=query.reverse, cut=query.cut
+            )
+        )
 
-    def _enter_lanes(self, groups: Iterable[str]) -> None:
+    def _enter_lanes(self, ids: Iterable[str]) -> None:
         """Take the lanes in the order of their ids, because their turns change with every claim."""
-        self._groups = deque(sorted(group for group in groups if group > self._group))
-        if self._groups and not self._group:
-            self._group = self._groups.popleft()
+        self._lane_ids = deque(sorted(each for each in ids if each > self._lane_id))
+        if self._lane_ids and not self._lane_id:
+            self._lane_id = self._lane_ids.popleft()
 
 
 def _parse(after: str) -> tuple[str, int, str, Mark]:

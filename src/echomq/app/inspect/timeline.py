@@ -17,7 +17,7 @@ from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.replies import State
 from echomq.protocol.schedule_records import ScheduleDefinition
 from echomq.protocol.views import job_walk, schedule_view
-from echomq.protocol.views.queue_view import JobView
+from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.schedule_view import SchedulePage, ScheduleView
 from echomq.scheduling.coming_runs import coming_runs
 
@@ -26,7 +26,7 @@ MOST_PENDING: Final = 40
 MOST_MARKS: Final = 200
 """How many scheduled jobs are listed, and how many occurrences. The rest is only counted."""
 
-_STEP_MS: Final = 900_000
+_SPAN_MS: Final = 900_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,8 +75,8 @@ def timeline(queue: str) -> Plan[Timeline]:
     line = Timeline(pages[0].now_ms, info.pending, info.paused)
     pending = yield from Search([queue], Query(("pending",))).take(MOST_PENDING)
     found = yield from Search([queue], Query(("scheduled",))).take(MOST_MARKS + 1)
-    coming = [each.job for each in found if each.job.at_ms is not None and each.job.at_ms <= line.end_ms]
-    line.jobs = [each.job for each in pending if each.job.state is State.PENDING] + coming[:MOST_MARKS]
+    coming = [job for job in found if job.at_ms is not None and job.at_ms <= line.end_ms]
+    line.jobs = [job for job in pending if job.state is State.PENDING] + coming[:MOST_MARKS]
     if len(coming) > MOST_MARKS:
         line.unlisted += yield from _count_the_rest(queue, max(coming[-1].at_ms or 0, line.now_ms), line.end_ms)
     _add_occurrences(line, pages)
@@ -84,10 +84,10 @@ def timeline(queue: str) -> Plan[Timeline]:
 
 
 def _count_the_rest(queue: str, from_ms: int, end_ms: int) -> Plan[list[Unlisted]]:
-    times = [from_ms, *range((from_ms // _STEP_MS + 1) * _STEP_MS, end_ms, _STEP_MS), end_ms]
+    times = [from_ms, *range((from_ms // _SPAN_MS + 1) * _SPAN_MS, end_ms, _SPAN_MS), end_ms]
     totals = yield from together(one(job_walk.due_by(queue, at_ms)) for at_ms in times)
-    steps = pairwise([(from_ms, MOST_MARKS), *zip(times, totals, strict=True)])
-    return [Unlisted("job", start, end, after - before) for (start, before), (end, after) in steps if after > before]
+    spans = pairwise([(from_ms, MOST_MARKS), *zip(times, totals, strict=True)])
+    return [Unlisted("job", start, end, after - before) for (start, before), (end, after) in spans if after > before]
 
 
 def _add_occurrences(line: Timeline, pages: list[SchedulePage]) -> None:

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from echomq.app.inspect.overview import HeldBack, HoldReason, QueueOverview, job_name
+from echomq.app.inspect.overview import Backlog, HoldReason, QueueOverview, job_name, lane_hold, queue_holds
 from echomq.app.inspect.workers import WorkerInfo
 from echomq.identity.text import cut
-from echomq.identity.times import format_duration, instant
+from echomq.identity.times import format_duration, instant, utc_text
 from echomq.protocol.replies import State
+from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.lane_view import LaneView
-from echomq.protocol.views.queue_view import JobView, QueueView
+from echomq.protocol.views.queue_view import QueueSettings, QueueView
 
 WORKERS_STUCK: Final = "every slot of its workers is held by a thread that has timed out and still runs"
 SERVER_FULL: Final = "the server is full (maxmemory), so it takes no new job and schedules cannot fire"
@@ -43,12 +44,10 @@ def why_job(
 
 def why_lane(lane: LaneView) -> str | None:
     """Return what the lane itself does to hold its jobs back."""
-    name = lane.text or lane.group
-    if lane.paused:
-        return f"lane {name} is paused"
-    if lane.limit is not None and lane.in_hand >= lane.limit:
-        return f"lane {name} is full, at its limit of {lane.limit:,}"
-    return None
+    name = lane.name or lane.id
+    if (why := lane_hold(lane)) is HoldReason.LANE_LIMIT:
+        return f"lane {name} is full, at its limit of {lane.limit or 0:,}"
+    return f"lane {name} is paused" if why else None
 
 
 def why_queue(each: QueueOverview, names: Iterable[str | None], workers: Sequence[WorkerInfo]) -> str | None:
@@ -61,7 +60,7 @@ def why_queue(each: QueueOverview, names: Iterable[str | None], workers: Sequenc
         reasons.append("a worker has stopped renewing its leases")
     if each.pending:
         reasons += _limited(seen)
-    reasons += map(_held_lanes, each.in_lanes.holds)
+    reasons += (_held_lanes(hold) for hold in each.in_lanes if hold.why)
     if not each.pending and seen.schedule_head_ms is not None and seen.schedule_head_ms > seen.now_ms:
         reasons.append(f"the next job is not due {_before(seen.schedule_head_ms, seen)}")
     return _joined(reasons or [_busy(workers) or "jobs are waiting for their turn"], server_full=each.server_full)
@@ -75,11 +74,16 @@ def unknown_names(names: Iterable[str | None], workers: Sequence[WorkerInfo]) ->
     return [name for name in dict.fromkeys(names) if name and not any(name in (jobs or ()) for jobs in known)]
 
 
+def rate_text(limits: QueueSettings) -> str:
+    """Write a rate as `100 in 1m`."""
+    return f"{limits.rate:,} in {format_duration(limits.rate_period_ms)}" if limits.rate else "none"
+
+
 def _joined(reasons: list[str], *, server_full: bool) -> str:
     return "; ".join([*reasons, SERVER_FULL] if server_full else reasons)
 
 
-def _held_lanes(hold: HeldBack) -> str:
+def _held_lanes(hold: Backlog) -> str:
     state, names = "paused" if hold.why is HoldReason.LANE_PAUSED else "full", hold.names[:3]
     listed = ", ".join(cut(name, 60) for name in names)
     if hold.lanes == 1:
@@ -100,12 +104,11 @@ def _stopped(seen: QueueView, names: Iterable[str | None], workers: Sequence[Wor
 
 
 def _limited(seen: QueueView) -> Iterator[str]:
-    ceiling, rate, period_ms = (seen.setting(name) or 0 for name in ("concurrency", "max", "period_ms"))
-    if 0 < ceiling <= seen.active:
-        yield f"the queue is at its ceiling of {ceiling:,}"
-    if 0 < rate <= seen.rate_spent and period_ms > 0 and seen.rate_whole_in_ms:
-        left = format_duration(seen.rate_whole_in_ms)
-        yield f"the rate of {rate:,} in {format_duration(period_ms)} is spent for {left} more"
+    limits, holds = seen.settings, queue_holds(seen)
+    if HoldReason.CEILING in holds:
+        yield f"the queue is at its ceiling of {limits.ceiling:,}"
+    if HoldReason.RATE in holds:
+        yield f"the rate of {rate_text(limits)} is spent for {format_duration(seen.rate_whole_in_ms)} more"
 
 
 def _busy(workers: Sequence[WorkerInfo]) -> str | None:
@@ -114,5 +117,5 @@ def _busy(workers: Sequence[WorkerInfo]) -> str | None:
 
 
 def _before(at_ms: int, seen: QueueView) -> str:
-    when, left = instant(at_ms), format_duration(at_ms - seen.now_ms)
-    return f"for {left}" if when is None else f"before {when:%Y-%m-%d %H:%M:%S} UTC, in {left}"
+    left = format_duration(at_ms - seen.now_ms)
+    return f"before {utc_text(at_ms)}, in {left}" if instant(at_ms) else f"for {left}"

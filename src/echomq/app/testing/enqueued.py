@@ -13,6 +13,7 @@ from echomq.app.app import App
 from echomq.app.client.send_options import KEYED_SENDS, SendOptions
 from echomq.app.did_you_mean import nearest
 from echomq.app.errors import EnvelopeError
+from echomq.app.inspect.search import Query, Search, places_of
 from echomq.app.jobs.job_function import Bound, TimedJob
 from echomq.app.payload.encoding import decode, decode_body
 from echomq.app.testing import sent_options
@@ -21,13 +22,12 @@ from echomq.identity.errors import InvalidInputError
 from echomq.identity.id_format import unix_ms
 from echomq.identity.times import utc_datetime
 from echomq.protocol.call import Plan
-from echomq.protocol.discovery import waiting_parents
 from echomq.protocol.replies import State
 from echomq.protocol.validation import integer, name_of
-from echomq.protocol.views import lane_view, queue_view
+from echomq.protocol.views import lane_view
+from echomq.protocol.views.job_view import JobView
 
-_PAGE: Final = 1_000
-_WHOLE: Final = 1 << 40
+_WAITING: Final = Query(places_of(("pending", "scheduled", "awaiting_children")), whole=True)
 _SHOWN: Final = 5
 
 JobSelector: TypeAlias = TimedJob[..., Any] | Bound[Any] | str
@@ -72,39 +72,14 @@ def waiting(mq: App, queues: Iterable[str]) -> Plan[list[Enqueued]]:
     """Return all waiting jobs in `queues`, ordered by id."""
     found: list[Enqueued] = []
     for queue in queues:
-        groups: tuple[str, ...] = yield from lane_view.lane_groups(queue, waiting=True)
-        seen: list[queue_view.JobView] = []
-        for state, group in [(State.PENDING, None), (State.SCHEDULED, None), *((State.PENDING, g) for g in groups)]:
-            seen += yield from _paged(queue, state, group)
-        parents: tuple[str, ...] = yield from waiting_parents(queue, limit=_PAGE)
-        if parents:
-            part: queue_view.JobViewPage = yield queue_view.jobs(queue, parents, cut=_WHOLE)
-            seen += [job for job in part.jobs if job.state is State.AWAITING_CHILDREN]
-        lane_names = yield from _lane_names(queue, sorted({job.group for job in seen if job.group is not None}))
-        found += [_enqueued(mq, queue, job, lane_names) for job in seen]
+        seen = yield from Search([queue], _WAITING).take()
+        lanes = yield from lane_view.lanes(queue, sorted({job.lane_id for job in seen if job.lane_id}))
+        lane_names = {lane.id: lane.name for lane in lanes if lane.name is not None}
+        found += [_enqueued(mq, job, lane_names) for job in seen]
     return sorted(found, key=lambda job: job.id)
 
 
-def _paged(queue: str, state: State, group: str | None) -> Plan[list[queue_view.JobView]]:
-    found: list[queue_view.JobView] = []
-    while True:
-        page: queue_view.JobViewPage = yield queue_view.page(
-            queue, state, group=group, first=len(found), count=_PAGE, cut=_WHOLE
-        )
-        found += page.jobs
-        if len(page.jobs) < _PAGE:
-            return found
-
-
-def _lane_names(queue: str, groups: Sequence[str]) -> Plan[dict[str, str]]:
-    found: dict[str, str] = {}
-    for start in range(0, len(groups), _PAGE):
-        lanes: tuple[lane_view.LaneView, ...] = yield lane_view.lanes(queue, groups[start : start + _PAGE])
-        found.update({lane.group: lane.text for lane in lanes if lane.text is not None})
-    return found
-
-
-def _enqueued(mq: App, queue: str, seen: queue_view.JobView, lane_names: Mapping[str, str]) -> Enqueued:
+def _enqueued(mq: App, seen: JobView, lane_names: Mapping[str, str]) -> Enqueued:
     name, args, kwargs, meta = read_payload(mq, seen.payload)
     sent = KEYED_SENDS.get(mq.backend.trial, {}).get(seen.id)
     return Enqueued(
@@ -112,8 +87,8 @@ def _enqueued(mq: App, queue: str, seen: queue_view.JobView, lane_names: Mapping
         name,
         args,
         kwargs,
-        queue,
-        lane=None if seen.group is None else lane_names.get(seen.group, seen.group),
+        seen.queue,
+        lane=None if seen.lane_id is None else lane_names.get(seen.lane_id, seen.lane_id),
         run_at=utc_datetime(seen.at_ms) if seen.state is State.SCHEDULED and seen.at_ms is not None else None,
         meta=meta,
         state=seen.state,

@@ -55,7 +55,8 @@ def _may_run(queue: str, job_id: str) -> Plan[bool]:
         call = job_details.details(queue, job_id, logs=1, children=1)
     except InvalidInputError:  # there was no such occurrence
         return False
-    job: job_details.JobDetails = yield call
+    seen: job_details.JobDetails = yield call
+    job = seen.job
     if job.state is State.ACTIVE and (job.at_ms or 0) > job.now_ms:
         return True
     return job.state in _UNFINISHED and bool((yield from live_workers(queue)))

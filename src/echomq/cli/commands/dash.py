@@ -89,7 +89,7 @@ def dash(
 def _app(target: str | None, url: str | None, fence: str | None) -> EchoMQ:
     from echomq.app.echomq import EchoMQ
     from echomq.app.processes.app_loader import Address
-    from echomq.cli.embedded_server import embedded_server
+    from echomq.cli.shared import embedded_server
     from echomq.wire import FENCE
 
     if target is not None:

@@ -77,6 +77,7 @@ def health(
       echomq health --url valkey://localhost:6379/0 --json
     """
     from echomq.app.inspect import server_memory
+    from echomq.app.inspect.queues import overviews
     from echomq.app.inspect.why import SERVER_FULL
     from echomq.cli import output, queue_rows
 
@@ -88,7 +89,7 @@ def health(
             workers = local_workers(conn, names, live_ms=round(silence * 1_000), late_ms=round(late * 1_000))
         raise typer.Exit(_report_workers(workers, json=json))
     with connected(url, fence, wire) as conn:
-        found, broken = queue_rows.read(conn, known_queues(conn, queues or []), live_ms=round(silence * 1_000))
+        found, broken = conn.run(overviews(known_queues(conn, queues or []), live_ms=round(silence * 1_000)))
         full_and_unused = not (found or broken) and conn.run(server_memory.any_is_full())
     verdicts = [_verdict(each, round(late * 1_000)) for each in found]
     verdicts += [Verdict(name, BROKEN, f"cannot be read: {why}") for name, why in broken]
@@ -100,7 +101,7 @@ def health(
                 "healthy": code == HEALTHY,
                 "exit_code": code,
                 "server_full": full_and_unused or any(each.server_full for each in found),
-                "lanes_estimated": any(each.in_lanes.estimated for each in found),
+                "lanes_estimated": any(each.estimated for each in found),
                 "queues": [
                     {
                         "queue": verdict.queue,
@@ -178,7 +179,7 @@ def _how_served(each: QueueOverview, problem: QueueProblem | None) -> str:
 
     seen = each.seen
     workers = counted(seen.workers_alive, "live worker")
-    waiting = ("about " if each.in_lanes.estimated else "") + counted(each.pending, "job")
+    waiting = ("about " if each.estimated else "") + counted(each.pending, "job")
     oldest = f", the oldest {format_duration(each.oldest_age_ms)} old" if each.oldest else ""
     oldest += "".join(f", {each}" for each in blocked_notes(each))
     lapsed = f", {lapsed_note(each)}" if each.lapsed_ms else ""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
@@ -27,6 +27,25 @@ from echomq.protocol.limits import listed
 
 if TYPE_CHECKING:
     from echomq.wire import Connector
+
+_WORDS: Final = {
+    "--retry": (
+        "retried",
+        "waits in queue {queue} again, with its failures reset",
+        "{state}: only a dead job can be retried",
+    ),
+    "--promote": (
+        "promoted",
+        "of queue {queue} is due now: the next free worker takes it",
+        "{state}: only a scheduled job can be made to run now",
+    ),
+    "--remove": (
+        "removed",
+        "is removed from queue {queue}",
+        "running on a worker: --cancel asks it to stop, then it can be removed",
+    ),
+}
+"""Each action's outcome, what is said of the job then, and what the job is if it cannot be done."""
 
 
 def register(app: typer.Typer) -> None:
@@ -74,8 +93,9 @@ def job(
     """
     from echomq.app.inspect.jobs import info_of_details
     from echomq.cli import output
-    from echomq.cli.job_report import details_json, exists, show_details
+    from echomq.cli.job_report import details_json, show_details
     from echomq.identity.id_format import check_job
+    from echomq.protocol.replies import State
     from echomq.protocol.views.job_details import details
 
     action = chosen_action({"--retry": retry, "--promote": promote, "--remove": remove, "--cancel": cancel})
@@ -85,13 +105,13 @@ def job(
     with connected(url, fence, wire) as conn:
         where = _find(conn, job_id) if queue is None else known_queue(conn, queue)
         if action:
-            outcome, sentence = _ACTIONS[action](conn, where, job_id, reason)
+            outcome, sentence = _cancel(conn, where, job_id, reason) if cancel else _act(conn, where, job_id, action)
             report({"id": job_id, "queue": where, "action": action[2:], "outcome": outcome}, sentence, json=json)
             return
         seen = conn.run(details(where, job_id, logs=logs, whole=payload))
-        if not exists(seen):
+        if seen.job.state is State.ABSENT:
             raise _not_found(where, job_id)
-        info = conn.run(info_of_details(where, job_id, seen))
+        info = conn.run(info_of_details(seen))
         if not payload:
             info = replace(info, lane=info.lane and listed(info.lane), why=info.why and listed(info.why))
         if json:
@@ -114,56 +134,28 @@ def _find(conn: Connector, job_id: str) -> str:
     return found[0]
 
 
-def _retry(conn: Connector, queue: str, job_id: str, _: str | None) -> tuple[str, str]:
-    from echomq.protocol.errors import Refusal, StateError, refusal_of
+def _act(conn: Connector, queue: str, job_id: str, flag: str) -> tuple[str, str]:
+    """Do what a handle's method of that name does. Return the outcome in a word and in a sentence."""
+    from echomq.app.inspect import actions
+    from echomq.protocol.errors import StateError
     from echomq.protocol.replies import State
-    from echomq.protocol.verbs import admin
     from echomq.protocol.views.job_details import details
 
+    plan = {"--retry": actions.retry, "--promote": actions.promote, "--remove": actions.remove}[flag]
     try:
-        there = conn.run(admin.reprocess_job(queue, job_id))
+        done = conn.run(plan(queue, job_id))
     except StateError as error:
-        if refusal_of(error) is not Refusal.NOT_DEAD:
-            raise NotNowError(str(error)) from None
-        raise NotNowError(_wrong_state(conn, queue, job_id, "only a dead job can be retried")) from None
-    if not there:
-        raise _not_found(queue, job_id)
+        raise NotNowError(str(error)) from None
     seen = conn.run(details(queue, job_id, logs=1, children=1))
-    if seen.state is State.AWAITING_CHILDREN:
+    state, (outcome, sentence, refusal) = seen.job.state, _WORDS[flag]
+    if not done and state in (State.ABSENT, State.COMPLETED):
+        raise _not_found(queue, job_id)
+    if not done:
+        raise NotNowError(f"job {job_id} of queue {queue} is {refusal.format(state=state.value)}")
+    if flag == "--retry" and state is State.AWAITING_CHILDREN:
         left = "its child is" if seen.outstanding == 1 else f"its {seen.outstanding or 0:,} children are"
         return "held", f"job {job_id} of queue {queue} waits again until {left} done, with its failures reset"
-    return "retried", f"job {job_id} waits in queue {queue} again, with its failures reset"
-
-
-def _promote(conn: Connector, queue: str, job_id: str, _: str | None) -> tuple[str, str]:
-    from echomq.protocol.errors import StateError
-    from echomq.protocol.replies import Rescheduling
-    from echomq.protocol.verbs import jobs
-
-    try:
-        moved = conn.run(jobs.reschedule(queue, job_id, delay_ms=0))
-    except StateError:
-        raise NotNowError(_wrong_state(conn, queue, job_id, "only a scheduled job can be made to run now")) from None
-    if moved is Rescheduling.GONE:
-        raise _not_found(queue, job_id)
-    return "promoted", f"job {job_id} of queue {queue} is due now: the next free worker takes it"
-
-
-def _remove(conn: Connector, queue: str, job_id: str, _: str | None) -> tuple[str, str]:
-    from echomq.protocol.errors import LockedError
-    from echomq.protocol.verbs import admin
-    from echomq.protocol.verbs.flow_notices import deliver_outbox
-
-    try:
-        there = conn.run(admin.remove_job(queue, job_id))
-    except LockedError:
-        raise NotNowError(
-            f"job {job_id} of queue {queue} is running on a worker: --cancel asks it to stop, then it can be removed"
-        ) from None
-    if not there:
-        raise _not_found(queue, job_id)
-    conn.run(deliver_outbox(queue))
-    return "removed", f"job {job_id} is removed from queue {queue}"
+    return outcome, f"job {job_id} {sentence.format(queue=queue)}"
 
 
 def _cancel(conn: Connector, queue: str, job_id: str, reason: str | None) -> tuple[str, str]:
@@ -176,15 +168,6 @@ def _cancel(conn: Connector, queue: str, job_id: str, reason: str | None) -> tup
     if outcome is Cancellation.REQUESTED:
         return "requested", f"job {job_id} of queue {queue} is active: its worker is told to stop"
     return "dead", f"job {job_id} of queue {queue} is dead"
-
-
-_ACTIONS = {"--retry": _retry, "--promote": _promote, "--remove": _remove, "--cancel": _cancel}
-
-
-def _wrong_state(conn: Connector, queue: str, job_id: str, rule: str) -> str:
-    from echomq.protocol.verbs import metrics
-
-    return f"job {job_id} of queue {queue} is {conn.run(metrics.state(queue, job_id)).value}: {rule}"
 
 
 def _not_found(queue: str, job_id: str) -> InvalidInputError:

@@ -1,10 +1,10 @@
-"""`echomq jobs`: search for jobs, and retry, cancel or remove all that match."""
+"""`echomq jobs`: search for jobs, and retry, cancel or remove all that match. `echomq dead` is a preset of it."""
 
 from __future__ import annotations
 
 import sys
 from collections import Counter
-from typing import TYPE_CHECKING, Annotated, Final, cast
+from typing import TYPE_CHECKING, Annotated, Final, TypeAlias, cast
 
 import typer
 
@@ -26,14 +26,28 @@ from echomq.cli.shared import (
 )
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import counted
+from echomq.identity.times import format_duration, parse_duration
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from echomq.app.inspect.actions import Action, FoundJob
-    from echomq.app.inspect.overview import QueueOverview
-    from echomq.app.inspect.search import Found, Search
+    from echomq.app.inspect.search import Query, Search
+    from echomq.protocol.views.job_view import JobView
     from echomq.wire import Connector
+
+_COUNTS: Final = (">attempts", ">failures", ">stalled")
+HEADINGS: Final = ("id", "name", "state", ">age", "run-at / deadline", *_COUNTS, "lane", "why it waits", "last error")
+DEAD_HEADINGS: Final = ("id", "name", "died", ">age", *_COUNTS, "lane", "last error")
+
+_LISTED: Final = 50
+
+_Name: TypeAlias = Annotated[str | None, typer.Option("--name", metavar="NAME", help="Only jobs of this full name.")]
+_Limit: TypeAlias = Annotated[
+    int | None,
+    typer.Option("--limit", "-n", metavar="N", parser=integer(1), help="At most N jobs. Listings default to 50."),
+]
+_Payload: TypeAlias = Annotated[bool, typer.Option("--payload", help="Show the payloads, which may hold private data.")]
 
 _WORDS: Final = {
     "retry": ("Retry", "retried"),
@@ -44,6 +58,7 @@ _WORDS: Final = {
 
 def register(app: typer.Typer) -> None:
     app.command("jobs")(jobs)
+    app.command("dead")(dead)
 
 
 def jobs(
@@ -57,8 +72,8 @@ def jobs(
             help="active, pending, lane, scheduled, dead, awaiting_children or failing; may be repeated.",
         ),
     ] = None,
-    lane: Annotated[str | None, typer.Option("--lane", metavar="LANE", help="The jobs that wait in this lane.")] = None,
-    name: Annotated[str | None, typer.Option("--name", metavar="NAME", help="Only jobs of this full name.")] = None,
+    lane: Annotated[str | None, typer.Option("--lane", metavar="LANE", help="Only jobs of this lane.")] = None,
+    name: _Name = None,
     error: Annotated[
         str | None, typer.Option("--error", metavar="TEXT", help="Only jobs with this in their last error.")
     ] = None,
@@ -68,17 +83,14 @@ def jobs(
     retry: Annotated[bool, typer.Option("--retry", help="Retry the dead ones, after confirmation.")] = False,
     cancel: Annotated[bool, typer.Option("--cancel", help="Cancel all but dead ones, after confirmation.")] = False,
     remove: Annotated[bool, typer.Option("--remove", help="Delete all but active ones, after confirmation.")] = False,
-    limit: Annotated[
-        int | None,
-        typer.Option("--limit", "-n", metavar="N", parser=integer(1), help="At most N jobs. Listings default to 50."),
-    ] = None,
+    limit: _Limit = None,
     reverse: Annotated[bool, typer.Option("--reverse", "-r", help="Reverse the order within each state.")] = False,
     scan: Annotated[
         int, typer.Option("--scan", metavar="N", parser=integer(1), help="A listing searches at most N jobs.")
     ] = 10_000,
     after: Annotated[str | None, typer.Option("--after", metavar="MARK", help="Go on where a listing ended.")] = None,
     yes: Yes = False,
-    payload: Annotated[bool, typer.Option("--payload", help="Show the payloads, which may hold private data.")] = False,
+    payload: _Payload = False,
     url: Url = None,
     fence: Fence = None,
     wire: WireText = None,
@@ -91,6 +103,7 @@ def jobs(
     --state failing lists up to 200 jobs that have failed and are being retried, those that failed most often first.
 
     --retry, --cancel and --remove search to the end, and say how many jobs match before they change any.
+    With --lane and no --state, --cancel and --remove touch only the jobs that wait in the lane.
 
     Exit codes: 0 success; 1 not confirmed, or server unreachable; 2 invalid arguments or no such queue.
 
@@ -103,49 +116,129 @@ def jobs(
       echomq jobs --name tasks.send --error timeout --retry
       echomq jobs --name tasks.send --cancel
     """
-    from echomq.app.inspect import actions
-    from echomq.app.inspect.lanes import group_of
+    from echomq.app.inspect.lanes import id_of_lane
     from echomq.app.inspect.search import Query, Search, places_of
 
     flag = chosen_action({"--retry": retry, "--cancel": cancel, "--remove": remove, "--after": after})
     action = cast("Action", flag[2:]) if flag[2:] in _WORDS else None
     if action:
         require_yes(json=json, yes=yes)
-    places = places_of(state or (() if lane is None else ("lane",)))
-    if lane is not None and places != ("lane",):
-        raise InvalidInputError("--lane lists the jobs that wait in a lane; leave out --state")
-    group = None if lane is None else group_of(lane)
-    query = Query(places, () if name is None else (name,), error, text, group, reverse=reverse)
+    places = places_of(state or (["lane"] if lane is not None and (cancel or remove) else []))
+    lane_id = None if lane is None else id_of_lane(lane)
+    query = Query(places, () if name is None else (name,), error, text, lane_id, reverse=reverse)
     with connected(url, fence, wire) as conn:
         queues = known_queues(conn, [queue] if queue else [])
-        if queue and lane is not None:
-            find_lane(conn, queue, lane)
         if action:
-            chosen = conn.run(actions.targets(queues, query, action, limit or sys.maxsize))
-            _act(conn, queue, action, chosen, yes=yes, json=json)
+            done, left = _change(conn, queues, query, action, limit, _by_state, yes=yes)
+            if queue and lane is not None and not done + left:
+                find_lane(conn, queue, lane)
+            why_left = "had moved on, or had a child that is deleted" if retry else "had moved on"
+            outcome = _WORDS[action][1]
+            _report(queue, outcome, f"{counted(done, 'job')} {outcome}", done, left, why_left, json=json)
             return
         search = Search(queues, query, after)
-        found = conn.run(search.take(limit or 50, scan if query.filters else sys.maxsize))
+        found = conn.run(search.take(limit or _LISTED, scan if query.filters else sys.maxsize))
+        if queue and lane is not None and not (found or search.next or after):
+            find_lane(conn, queue, lane)
         _list(conn, queue, queues, search, found, filtered=query.filters, payload=payload, json=json)
 
 
-def _act(conn: Connector, queue: str | None, action: Action, chosen: list[FoundJob], *, yes: bool, json: bool) -> None:
+def dead(
+    queue: AnyQueue = None,
+    retry: Annotated[bool, typer.Option("--retry", help="Retry the jobs, after confirmation.")] = False,
+    purge: Annotated[bool, typer.Option("--purge", help="Delete the jobs permanently, after confirmation.")] = False,
+    name: _Name = None,
+    error: Annotated[
+        str | None, typer.Option("--error", metavar="TEXT", help="Only jobs whose last error contains this text.")
+    ] = None,
+    older_than: Annotated[
+        str | None, typer.Option("--older-than", metavar="SPAN", help="Only jobs dead for longer than this: 2h.")
+    ] = None,
+    limit: _Limit = None,
+    yes: Yes = False,
+    payload: _Payload = False,
+    url: Url = None,
+    fence: Fence = None,
+    wire: WireText = None,
+    json: Json = False,
+) -> None:
+    """List, retry or delete dead jobs.
+
+    Without QUEUE it lists those of all queues; --retry and --purge need one.
+
+    Jobs are listed in order of creation. The filters also apply to --retry and --purge. A job that someone else
+    retries in the meantime is left alone.
+
+    Exit codes: 0 success; 1 not confirmed, or server unreachable; 2 invalid arguments or no such queue.
+
+    \b
+    Examples:
+      echomq dead
+      echomq dead mail --error timeout --older-than 2h
+      echomq dead mail --retry --name tasks.send
+      echomq dead mail --purge --older-than 7d --yes
+    """
+    from echomq.app.inspect.search import Query
+
+    action = chosen_action({"--retry": retry, "--purge": purge})
+    if action and queue is None:
+        raise InvalidInputError(f"{action} needs a queue: write echomq dead QUEUE {action}; echomq dead lists them all")
+    if action:
+        require_yes(json=json, yes=yes)
+    dead_for_ms = None if older_than is None else parse_duration("--older-than", older_than)
+    query = Query(("dead",), () if name is None else (name,), error, dead_for_ms=dead_for_ms, match_case=True)
+
+    def which(count: int) -> str:
+        return f"{counted(count, 'dead job')} of queue {queue}{_in_words(query)}"
+
+    with connected(url, fence, wire) as conn:
+        queues = known_queues(conn, [queue] if queue else [])
+        if action:
+            change: Action = "retry" if retry else "remove"
+            done, left = _change(conn, queues, query, change, limit, lambda chosen: which(len(chosen)), yes=yes)
+            outcome, verb = ("retried", "retried") if retry else ("purged", "deleted")
+            why_left = "no longer dead, or with a child that is deleted" if retry else "no longer dead"
+            _report(queue, outcome, f"{which(done)} {verb}", done, left, why_left, json=json)
+        else:
+            _list_dead(conn, queue, queues, query, limit or _LISTED, payload=payload, json=json)
+
+
+def _change(
+    conn: Connector,
+    queues: Sequence[str],
+    query: Query,
+    action: Action,
+    limit: int | None,
+    which: Callable[[list[FoundJob]], str],
+    *,
+    yes: bool,
+) -> tuple[int, int]:
+    """Ask, naming `which` jobs match, and then act. Return on how many it worked, and on how many it did not."""
     from echomq.app.inspect import actions
 
-    doing, outcome = _WORDS[action]
+    chosen = conn.run(actions.targets(queues, query, action, limit or sys.maxsize))
     if chosen:
-        states = ", ".join(f"{n:,} {state.value}" for state, n in Counter(job.state for job in chosen).items())
-        queues = len({job.queue for job in chosen})
-        where = f"queue {chosen[0].queue}" if queues == 1 else counted(queues, "queue")
-        confirm(f"{doing} {counted(len(chosen), 'job')} of {where} ({states})?", yes=yes)
+        confirm(f"{_WORDS[action][0]} {which(chosen)}?", yes=yes)
     done = conn.run(actions.apply(action, chosen))
-    why_left = "had moved on, or had a child that is deleted" if action == "retry" else "had moved on"
-    left = f"; {len(chosen) - done:,} {why_left}" if len(chosen) > done else ""
-    report(
-        {"queue": queue, "outcome": outcome, "matched": len(chosen), "jobs": done},
-        f"{counted(done, 'job')} {outcome}{left}",
-        json=json,
-    )
+    return done, len(chosen) - done
+
+
+def _report(queue: str | None, outcome: str, sentence: str, done: int, left: int, why_left: str, *, json: bool) -> None:
+    about: dict[str, object] = {"queue": queue, "outcome": outcome, "matched": done + left, "jobs": done}
+    report(about, f"{sentence}; {left:,} {why_left}" if left else sentence, json=json)
+
+
+def _by_state(chosen: list[FoundJob]) -> str:
+    states = ", ".join(f"{n:,} {state.value}" for state, n in Counter(job.state for job in chosen).items())
+    queues = len({job.queue for job in chosen})
+    where = f"queue {chosen[0].queue}" if queues == 1 else counted(queues, "queue")
+    return f"{counted(len(chosen), 'job')} of {where} ({states})"
+
+
+def _in_words(query: Query) -> str:
+    text = f" named {query.names[0]!r}" if query.names else ""
+    text += f" with {query.error!r} in the error" if query.error is not None else ""
+    return text + (f" that died over {format_duration(query.dead_for_ms)} ago" if query.dead_for_ms is not None else "")
 
 
 def _list(
@@ -153,46 +246,48 @@ def _list(
     queue: str | None,
     queues: Sequence[str],
     search: Search,
-    found: list[Found],
+    found: list[JobView],
     *,
     filtered: bool,
     payload: bool,
     json: bool,
 ) -> None:
-    from echomq.app.inspect.jobs import described
+    from echomq.app.inspect.queues import overviews, totals
     from echomq.cli import job_rows, output, queue_rows
-    from echomq.protocol import discovery
 
-    listed = list(zip(found, conn.run(described(found)), strict=True))
-    overviews, broken = queue_rows.read(conn, queues, exact=queue is not None)
-    totals = _totals(overviews)
+    read, broken = conn.run(overviews(queues, exact=queue is not None))
+    sums = totals(read)
     for warning in queue_rows.unreadable(broken):
         output.warn(warning)
-    if json:
-        about = {"queue": queue, "now_ms": conn.run(discovery.clock(queue or "")), "total": totals}
-        shown = [job_rows.as_json(*each, payload=payload) for each in listed]
-        output.document({**about, "looked_at": search.looked_at, "next": search.next, "jobs": shown})
-        return
-    if listed:
-        first = 1 if queue else 0
-        headings = ["queue", *job_rows.HEADINGS, *(["payload"] if payload else [])]
-        rows = [[info.queue, *job_rows.row(each, info, payload=payload)] for each, info in listed]
-        output.table(headings[first:], [row[first:] for row in rows])
-    parts = {what: f"{n:,} {what}" for what, n in totals.items() if "_" not in what}
-    if lanes := sum(each.in_lanes.lanes for each in overviews):
-        parts["pending"] += f" ({totals['pending_in_lanes']:,} in {counted(lanes, 'lane')})"
+    parts = {state: f"{sums[state]:,} {state}" for state in ("active", "pending", "scheduled", "dead")}
+    if sums["lanes_waiting"]:
+        parts["pending"] += f" ({sums['pending_in_lanes']:,} in {counted(sums['lanes_waiting'], 'lane')})"
     looked = f" that match, of {search.looked_at:,} looked at" if filtered else ""
     more = f"; go on with --after {search.next}" if search.next else ""
     has = "the queue has" if queue else "the queues have"
-    output.line(f"{len(found):,} listed{looked}; {has} {', '.join(parts.values())}{more}")
-
-
-def _totals(overviews: Sequence[QueueOverview]) -> dict[str, int]:
-    return {
-        "active": sum(each.seen.active for each in overviews),
-        "pending": sum(each.pending for each in overviews),
-        "pending_flat": sum(each.seen.pending for each in overviews),
-        "pending_in_lanes": sum(each.in_lanes.jobs for each in overviews),
-        "scheduled": sum(each.seen.scheduled for each in overviews),
-        "dead": sum(each.seen.dead for each in overviews),
+    summary = f"{len(found):,} listed{looked}; {has} {', '.join(parts.values())}{more}"
+    total = {
+        name: sums[name] for name in ("active", "pending", "pending_flat", "pending_in_lanes", "scheduled", "dead")
     }
+    about = {"total": total, "looked_at": search.looked_at, "next": search.next}
+    job_rows.show(conn, queue, found, HEADINGS, about, summary, payload=payload, json=json)
+
+
+def _list_dead(
+    conn: Connector, queue: str | None, queues: Sequence[str], query: Query, limit: int, *, payload: bool, json: bool
+) -> None:
+    from echomq.app.inspect.search import Search
+    from echomq.cli import job_rows
+    from echomq.protocol.composition import one, or_refusal, together
+    from echomq.protocol.views import queue_view
+
+    search = Search(queues, query)
+    found = conn.run(search.take(limit))
+    views = conn.run(together(or_refusal(one(queue_view.queue(each))) for each in queues))
+    if queue and isinstance(views[0], Exception):
+        raise views[0]
+    total, looked_at = sum(seen.dead for seen in views if not isinstance(seen, Exception)), search.looked_at
+    where = f"queue {queue}" if queue else counted(len(queues), "queue")
+    summary = f"{len(found):,} listed, of {counted(total, 'dead job')} in {where}; {looked_at:,} looked at"
+    about = {"total": total, "looked_at": looked_at}
+    job_rows.show(conn, queue, found, DEAD_HEADINGS, about, summary, payload=payload, json=json)

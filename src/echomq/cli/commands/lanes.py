@@ -27,10 +27,10 @@ from echomq.cli.shared import (
 )
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import counted
-from echomq.identity.times import format_duration
+from echomq.identity.times import MS, format_duration
 
 if TYPE_CHECKING:
-    from echomq.protocol.views.lane_view import LaneView
+    from echomq.app.inspect.lanes import LaneInfo
     from echomq.wire import Connector
 
 HEADINGS: Final = ("lane", "id", ">depth", ">oldest", ">active", ">limit", ">weight", "paused")
@@ -85,7 +85,7 @@ def lanes(
       echomq lanes mail acme --weight 3 --new
       echomq lanes mail LAN0KHTOWnGLuC --drain
     """
-    from echomq.app.inspect.overview import lanes_of
+    from echomq.app.inspect import lanes as reading
     from echomq.protocol import discovery
 
     action = chosen_action(
@@ -99,23 +99,23 @@ def lanes(
     with connected(url, fence, wire, creates=new) as conn:
         known_queue(conn, queue, new=new)
         if lane is None:
-            _list(queue, conn.run(lanes_of(queue)), conn.run(discovery.clock(queue)), most, json=json)
+            _list(queue, conn.run(reading.lanes(queue)), conn.run(discovery.clock(queue)), most, json=json)
             return
         one = find_lane(conn, queue, lane, new=new)
         if not action:
-            _list(queue, (one,), conn.run(discovery.clock(queue)), most, json=json)
+            _list(queue, [one], conn.run(discovery.clock(queue)), most, json=json)
             return
-        name = one.text if lane == one.group else lane
-        outcome, sentence, more = _act(conn, queue, replace(one, text=name), action, ceiling, weight or None, yes=yes)
-        about: dict[str, object] = {"queue": queue, "lane": one.group, "action": action[2:], "outcome": outcome}
+        name = one.name if lane == one.id else lane
+        outcome, sentence, more = _act(conn, queue, replace(one, name=name), action, ceiling, weight or None, yes=yes)
+        about: dict[str, object] = {"queue": queue, "lane": one.id, "action": action[2:], "outcome": outcome}
         report(about | more, f"lane {lane} of queue {queue} {sentence}", json=json)
 
 
-def _list(queue: str, found: tuple[LaneView, ...], now_ms: int, most: int, *, json: bool) -> None:
-    from echomq.app.inspect.lanes import longest_first
+def _list(queue: str, found: list[LaneInfo], now_ms: int, most: int, *, json: bool) -> None:
+    from echomq.app.inspect.values import as_json
     from echomq.cli import output
 
-    shown = longest_first(found)[:most]
+    shown = found[:most]
     if json:
         output.document(
             {
@@ -123,59 +123,53 @@ def _list(queue: str, found: tuple[LaneView, ...], now_ms: int, most: int, *, js
                 "now_ms": now_ms,
                 "total": len(found),
                 "depth": sum(each.depth for each in found),
-                "lanes": [_as_json(queue, each, now_ms) for each in shown],
+                "lanes": [
+                    as_json(each) | {"lane": each.id, "text": each.name, "in_hand": each.active} for each in shown
+                ],
             }
         )
         return
     if shown:
-        output.table(HEADINGS, [_row(each, now_ms) for each in shown])
+        output.table(HEADINGS, [_row(each) for each in shown])
     depth = counted(sum(each.depth for each in found), "job")
     output.line(f"{len(shown):,} listed, of {counted(len(found), 'lane')} in queue {queue} with {depth} waiting")
 
 
-def _row(each: LaneView, now_ms: int) -> list[str]:
+def _row(each: LaneInfo) -> list[str]:
     return [
-        each.text or "-",
-        each.group,
+        each.name or "-",
+        each.id,
         f"{each.depth:,}",
-        format_duration(max(0, now_ms - each.oldest_due_ms)) if each.oldest_due_ms else "-",
-        f"{each.in_hand:,}",
+        format_duration(None if each.oldest_age is None else each.oldest_age // MS),
+        f"{each.active:,}",
         "-" if each.limit is None else f"{each.limit:,}",
         "-" if each.weight is None else f"{each.weight:,}",
         "paused" if each.paused else "",
     ]
 
 
-def _as_json(queue: str, each: LaneView, now_ms: int) -> dict[str, object]:
-    from echomq.app.inspect.lanes import lane_info
-    from echomq.app.inspect.values import as_json
-
-    return {**as_json(lane_info(queue, each, now_ms)), "lane": each.group, "text": each.text, "in_hand": each.in_hand}
-
-
 def _act(
-    conn: Connector, queue: str, lane: LaneView, action: str, ceiling: int | None, weight: int | None, *, yes: bool
+    conn: Connector, queue: str, lane: LaneInfo, action: str, ceiling: int | None, weight: int | None, *, yes: bool
 ) -> tuple[str, str, dict[str, object]]:
     """Perform the action. Return the outcome word, the end of the message, and extra JSON fields."""
     from echomq.protocol.verbs import lanes as verbs
 
-    group = lane.group
     if action == "--pause":
-        conn.run(verbs.pause(queue, group, name=lane.text))
+        conn.run(verbs.pause(queue, lane.id, name=lane.name))
         return "paused", "is paused", {}
     if action == "--resume":
-        conn.run(verbs.resume(queue, group))
+        conn.run(verbs.resume(queue, lane.id))
         return "resumed", "is resumed", {}
     if action == "--limit":
-        conn.run(verbs.limit(queue, group, ceiling, name=lane.text))
+        conn.run(verbs.limit(queue, lane.id, ceiling, name=lane.name))
         lifted = "has no limit" if ceiling is None else f"is limited to {counted(ceiling, 'active job')}"
         return "limited", lifted, {"limit": ceiling}
     if action == "--weight":
-        conn.run(verbs.weight(queue, group, weight, name=lane.text))
+        conn.run(verbs.weight(queue, lane.id, weight, name=lane.name))
         return "weighted", "has no weight" if weight is None else f"has the weight {weight:,}", {"weight": weight}
     if lane.depth:
-        confirm(f"Delete {counted(lane.depth, 'job')} of lane {lane.text or group} permanently?", yes=yes)
+        confirm(f"Delete {counted(lane.depth, 'job')} of lane {lane.name or lane.id} permanently?", yes=yes)
     drained = 0
-    while step := conn.run(verbs.drain(queue, group)):
+    while step := conn.run(verbs.drain(queue, lane.id)):
         drained += step
     return "drained", f"is drained: {counted(drained, 'job')} deleted", {"jobs": drained}

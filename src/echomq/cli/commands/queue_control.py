@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Final
+from dataclasses import asdict, replace
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -28,10 +29,6 @@ from echomq.identity.times import parse_duration, parse_rate
 
 if TYPE_CHECKING:
     from echomq.app.inspect.overview import QueueOverview
-    from echomq.wire import Connector
-
-_PAGE: Final = 100
-"""How many dead jobs to read per call."""
 
 
 def register(app: typer.Typer) -> None:
@@ -169,7 +166,7 @@ def obliterate(
 def _describe_contents(each: QueueOverview) -> str:
     seen = each.seen
     jobs = each.pending + seen.active + seen.scheduled + seen.dead
-    return f"Queue {each.queue} with {counted(jobs, 'job')} and {counted(seen.repeats + seen.crons, 'schedule')}"
+    return f"Queue {each.queue} with {counted(jobs, 'job')} and {counted(seen.schedules, 'schedule')}"
 
 
 def set_(
@@ -209,55 +206,29 @@ def set_(
       echomq set mail --keep-dead 10000 --keep-dead-for 7d
       echomq set mail --rate none
     """
-    from echomq.app.inspect.overview import overview
+    from echomq.app.inspect.settings import change_settings, dead_to_delete
     from echomq.cli import output, queue_rows
-    from echomq.protocol.verbs import admin
-
-    # Parse every option before writing any, so that an invalid one changes nothing.
-    most = None if ceiling is None else number_or_none("--ceiling", ceiling, least=1)
-    pace = None if rate is None else parse_rate(rate)
-    number = None if keep_dead is None else number_or_none("--keep-dead", keep_dead, least=0)
-    age_ms = None
-    if keep_dead_for not in (None, "none"):
-        age_ms = parse_duration("--keep-dead-for", keep_dead_for or "")
-    with connected(url, fence, wire, creates=new) as conn:
-        each = conn.run(overview(known_queue(conn, queue, new=new)))
-        kept = each.seen.setting("dead_max") if keep_dead is None else number
-        kept_ms = each.seen.setting("dead_age_ms") if keep_dead_for is None else age_ms
-        retains = keep_dead is not None or keep_dead_for is not None
-        if retains and (to_delete := _count_over_retention(conn, each, kept, kept_ms)):
-            require_yes(json=json, yes=yes)
-            some = f"{to_delete:,} of {counted(each.seen.dead, 'dead job')}"
-            confirm(f"Let the workers delete {some} of queue {queue} permanently?", yes=yes)
-        if ceiling is not None:
-            conn.run(admin.set_ceiling(queue, most))
-        if rate is not None:
-            conn.run(admin.set_rate(queue, pace[0] if pace else None, period_ms=pace[1] if pace else None))
-        if retains:
-            conn.run(admin.set_retention(queue, dead_max=kept, dead_age_ms=kept_ms))
-        each = conn.run(overview(queue))
-    if json:
-        output.document({"queue": queue, "settings": queue_rows.settings_json(each)})
-    else:
-        output.fields([("queue", queue), *queue_rows.settings_text(each)])
-
-
-def _count_over_retention(conn: Connector, each: QueueOverview, most: int | None, age_ms: int | None) -> int:
-    """Count the dead jobs that new retention limits would delete; 0 if the limits are unchanged."""
     from echomq.protocol.views import queue_view
 
-    if (most, age_ms) == (each.seen.setting("dead_max"), each.seen.setting("dead_age_ms")):
-        return 0
-    over = 0 if most is None else max(each.seen.dead - most, 0)
-    if age_ms is None:
-        return over
-    looked_at = to_delete = 0
-    after = ""
-    while True:
-        page = conn.run(queue_view.dead_after(each.queue, after, count=_PAGE, cut=20))
-        for job in page.jobs:
-            looked_at += 1
-            to_delete += looked_at <= over or (job.died_ms is not None and job.died_ms <= page.now_ms - age_ms)
-        if len(page.jobs) < _PAGE:
-            return to_delete
-        after = page.jobs[-1].id
+    changes: dict[str, int | None] = {}
+    if ceiling is not None:
+        changes["ceiling"] = number_or_none("--ceiling", ceiling, least=1)
+    if rate is not None:
+        changes["rate"], changes["rate_period_ms"] = parse_rate(rate) or (None, None)
+    if keep_dead is not None:
+        changes["keep_dead"] = number_or_none("--keep-dead", keep_dead, least=0)
+    if keep_dead_for is not None:
+        forever = keep_dead_for == "none"
+        changes["keep_dead_for_ms"] = None if forever else parse_duration("--keep-dead-for", keep_dead_for)
+    with connected(url, fence, wire, creates=new) as conn:
+        seen = conn.run(queue_view.queue(known_queue(conn, queue, new=new)))
+        if to_delete := conn.run(dead_to_delete(queue, seen, replace(seen.settings, **changes))):
+            require_yes(json=json, yes=yes)
+            some = f"{to_delete:,} of {counted(seen.dead, 'dead job')}"
+            confirm(f"Let the workers delete {some} of queue {queue} permanently?", yes=yes)
+        conn.run(change_settings(queue, changes))
+        settings = conn.run(queue_view.queue(queue)).settings
+    if json:
+        output.document({"queue": queue, "settings": asdict(settings)})
+    else:
+        output.fields([("queue", queue), *queue_rows.settings_text(settings)])

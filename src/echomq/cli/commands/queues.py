@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from echomq.cli.shared import Exact, Fence, Json, Url, WireText, connected, integer, known_queues, queue_name, seconds
 from echomq.identity.errors import EchoMQError, InvalidInputError
-
-if TYPE_CHECKING:
-    pass
 
 
 def register(app: typer.Typer) -> None:
@@ -34,11 +31,13 @@ def queues(
       echomq queues --url valkey://localhost:6379/0
       echomq queues --json | jq '.queues[] | select(.dead > 0) | .queue'
     """
+    from echomq.app.inspect.queues import explained, overviews
     from echomq.cli import output, queue_rows
+    from echomq.protocol.composition import together
 
     with connected(url, fence, wire) as conn:
-        found, broken = queue_rows.read(conn, known_queues(conn, (), exact=exact), exact=exact)
-        infos = queue_rows.explain(conn, found)
+        found, broken = conn.run(overviews(known_queues(conn, (), exact=exact), exact=exact))
+        infos = conn.run(together(map(explained, found)))
     warnings = queue_rows.warnings(found) + queue_rows.unreadable(broken)
     if json:
         output.document({"queues": list(map(queue_rows.as_json, found, infos)), "warnings": warnings})
@@ -88,6 +87,7 @@ def stats(
       echomq stats --watch 2
       echomq stats mail --watch 60 --json >> mail.jsonl
     """
+    from echomq.app.inspect.queues import overviews
     from echomq.cli import output, queue_rows
     from echomq.cli.stats_watch import Watch
 
@@ -98,7 +98,7 @@ def stats(
         if watch is not None:
             Watch(conn, queue, named, watch, times, exact=exact).run(json=json)
             return
-        found, broken = queue_rows.read(conn, named, exact=exact)
+        found, broken = conn.run(overviews(named, exact=exact))
     if queue and broken:
         raise EchoMQError(*queue_rows.unreadable(broken))
     if json:

@@ -10,7 +10,7 @@ from echomq.app.jobs.default_retries import SHORTEST, default_backoff
 from echomq.app.jobs.job_options import JobOptions
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
-from echomq.dashboard.pages.time_tabs import time_tabs
+from echomq.dashboard.page_parts import time_tabs
 from echomq.identity.text import cut
 from echomq.identity.times import format_duration
 from echomq.protocol.backoff import Exponential, Fixed, Jitter, Policy, delay_ms

@@ -12,13 +12,12 @@ from echomq.app.payload.encoding import Envelope
 from echomq.dashboard import shared_reads
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
-from echomq.dashboard.page_parts import moment, short
-from echomq.dashboard.pages.time_tabs import time_tabs
+from echomq.dashboard.page_parts import moment, short, time_tabs
 from echomq.identity.text import cut
 from echomq.identity.times import format_duration, utc_datetime
 from echomq.protocol.limits import listed
 from echomq.protocol.replies import State
-from echomq.protocol.views.queue_view import JobView, minted_ms
+from echomq.protocol.views.job_view import JobView
 
 _MOST_QUEUES: Final = 100
 _KINDS: Final = {"job": "job", "retry": "retry", "slot": "occurrence"}
@@ -55,7 +54,7 @@ class _Mark:
 
     kind: str
     name: str
-    minted_ms: int
+    created_ms: int
     score: int | None
     clock: str
     in_lane: bool
@@ -96,7 +95,7 @@ def _queue_field(queue: str, queues: tuple[str, ...]) -> Html:
 
 def _table(visit: Visit, queue: str, line: Timeline) -> Html:
     marks = [*map(_of_job, line.jobs), *(_of_occurrence(each, line.now_ms) for each in line.occurrences)]
-    in_claim_order = sorted(marks, key=lambda mark: (mark.minted_ms, mark.id))
+    in_claim_order = sorted(marks, key=lambda mark: (mark.created_ms, mark.id))
     rows = sorted(enumerate(in_claim_order), key=lambda ranked: ranked[1].score or 0)
     pending = sum(mark.score is None for mark in marks)
     return html(
@@ -140,10 +139,10 @@ def _of_job(job: JobView) -> _Mark:
     return _Mark(
         kind="retry" if job.failures else "job",
         name=short(job_name(job)),
-        minted_ms=minted_ms(job.id) or 0,
+        created_ms=job.created_ms or 0,
         score=job.at_ms if job.state is State.SCHEDULED else None,
         clock=_which_clock(job),
-        in_lane=bool(job.group),
+        in_lane=bool(job.lane_id),
         id=job.id,
     )
 
@@ -167,7 +166,7 @@ def _of_occurrence(run: ComingRun, now_ms: int) -> _Mark:
     return _Mark(
         kind="slot",
         name=f"{short(run.job)}, schedule {short(run.schedule)}",
-        minted_ms=max(run.due_ms, now_ms),
+        created_ms=max(run.due_ms, now_ms),
         score=run.due_ms,
         clock=f"server: {cut(when, 100)}{', with jitter' if timing.jitter_ms else ''}",
         in_lane=bool(timing.group),

@@ -40,7 +40,7 @@ def page(visit: Visit) -> Page:
     if job.state is State.ABSENT:
         gone = page_parts.empty("This job has completed and left nothing, was deleted, or was never sent.")
         return Page(job_id, gone, place="jobs", status=404)
-    payload = seen.row.get("payload")
+    payload = seen.payload
     log = "\n".join(cut_to(line, MAX_LOG_LINE) for line in seen.logs)
     story = {
         "Arguments": _box("\n".join(arguments(visit, payload)) if payload else ""),
@@ -66,7 +66,7 @@ def _read(queue: str, job_id: str, *, whole: bool = False) -> Plan[tuple[JobInfo
     seen: JobDetails = yield details(queue, job_id, logs=100 if whole else 1, children=_CHILDREN)
     if whole and LONG < max(each.size for each in (seen.result, *seen.row.values())) <= _LARGEST:
         seen = yield details(queue, job_id, logs=100, children=_CHILDREN, whole=True)
-    return (yield from info_of_details(queue, job_id, seen)), seen
+    return (yield from info_of_details(seen)), seen
 
 
 def _verdict(visit: Visit, job: JobInfo) -> Html:
@@ -99,14 +99,14 @@ def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
 def _dead_above(queue: str, seen: JobDetails, prefix: str) -> Plan[list[str]]:
     """Name a job's dead ancestors from the top down, so that each waits again before its child can end."""
     found: list[str] = []
-    while len(found) < _ANCESTORS and (parent := seen.text("parent")):
-        queue = seen.text("parent_queue") or queue
+    while len(found) < _ANCESTORS and (parent := seen.job.parent):
+        queue = seen.job.parent_queue or queue
         if not queue.startswith(prefix):
             break
         seen = yield details(queue, parent, logs=1, children=1)
-        if seen.state is not State.DEAD:
+        if seen.job.state is not State.DEAD:
             break
-        found.insert(0, page_parts.job_key(JobInfo(parent, queue, seen.state)))
+        found.insert(0, page_parts.job_key(JobInfo(parent, queue, seen.job.state)))
     return found
 
 
@@ -185,7 +185,7 @@ def _flow(visit: Visit, job: JobInfo, seen: JobDetails) -> Html:
             '<p class="tree">{} {}</p><ul class="tree">{}</ul>', name(parent), dot(parent.state.value), join(items)
         )
 
-    parent, queue = seen.text("parent"), seen.text("parent_queue") or job.queue
+    parent, queue = seen.job.parent, seen.job.parent_queue or job.queue
     above = tree(queue, parent) if parent and queue.startswith(visit.mq.scope()[0]) else Html()
     return above + (tree(job.queue, job.id) if _child_count(seen) else Html())
 

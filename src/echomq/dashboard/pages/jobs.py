@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from echomq.app.inspect.jobs import JobInfo, described
-from echomq.app.inspect.search import Found, Search
+from echomq.app.inspect.search import Search
 from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.arguments import arguments
 from echomq.dashboard.job_filter import FIELDS, job_filter
@@ -17,7 +16,7 @@ from echomq.identity.text import counted, cut, first_line
 from echomq.protocol.call import Plan
 from echomq.protocol.limits import listed
 from echomq.protocol.views.job_details import Field
-from echomq.protocol.views.queue_view import LONG
+from echomq.protocol.views.job_view import LONG
 
 _COUNTED: Final = {
     "pending": "Pending",
@@ -65,8 +64,8 @@ def page(visit: Visit) -> Page:
 
 
 def _read(search: Search) -> Plan[_Listing]:
-    found: Sequence[Found] = yield from search.take(page_parts.ROWS, shared_reads.SCAN)
-    payloads = (Field(each.job.payload_bytes, each.job.payload[:LONG]) for each in found)
+    found = yield from search.take(page_parts.ROWS, shared_reads.SCAN)
+    payloads = (Field(job.payload_bytes, job.payload[:LONG]) for job in found)
     return _Listing(list(zip((yield from described(found)), payloads, strict=True)), search.next, search.looked_at)
 
 

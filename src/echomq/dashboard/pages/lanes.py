@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from echomq.app.inspect.jobs import JobInfo
-from echomq.app.inspect.lanes import LaneInfo, group_of, lane_info, lanes, longest_first
+from echomq.app.inspect.lanes import LaneInfo, id_of_lane, lanes
 from echomq.app.inspect.overview import MANY_LANES
 from echomq.dashboard import charts, page_parts, shared_reads
 from echomq.dashboard.arguments import job_with_arguments
@@ -14,10 +14,8 @@ from echomq.dashboard.markup import html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import number, short
 from echomq.identity.text import counted
-from echomq.protocol import discovery
-from echomq.protocol.call import Call, Plan
+from echomq.protocol.call import Plan
 from echomq.protocol.composition import of_readable
-from echomq.protocol.keys import keys
 from echomq.protocol.views import lane_view
 
 _HOLDERS: Final = 3
@@ -73,18 +71,14 @@ def page(visit: Visit) -> Page:
 
 
 def _if_in_use(queue: str) -> Plan[list[str]]:
-    k = keys(queue)
-    lane_keys = (k.ring, k.paused, k.glimit, k.gactive, k.gweight, k.lanes)
-    return [queue] if (yield Call("survey lanes", lane_keys, (), bool, command="EXISTS")) else []
+    return [queue] if (yield lane_view.any_in_use(queue)) else []
 
 
 def _some(queue: str, wanted: str) -> Plan[list[LaneInfo]]:
     """Read the wanted lane, and some of those that are next in turn, paused or full."""
-    groups = {lane.group for each in (yield from lane_view.samples(queue, page_parts.ROWS)) for lane in each.lanes}
-    groups.update([group_of(wanted)] if wanted else [])
-    found: Sequence[lane_view.LaneView] = (yield lane_view.lanes(queue, sorted(groups))) if groups else ()
-    now_ms: int = yield discovery.clock(queue)
-    return [lane_info(queue, each, now_ms) for each in longest_first(found)]
+    ids = {lane.id for each in (yield from lane_view.samples(queue, page_parts.ROWS)) for lane in each.lanes}
+    ids.update([id_of_lane(wanted)] if wanted else [])
+    return (yield from lanes(queue, sorted(ids)))
 
 
 def _read(queues: Sequence[str], large: frozenset[str], wanted: str) -> Plan[tuple[list[LaneInfo], int]]:

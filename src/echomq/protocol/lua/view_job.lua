@@ -8,23 +8,12 @@
 --   bytes of the result, result; children outstanding or nil; a list of field, bytes, value ... of the row; how many
 --   log lines; a list of the last; then for processed, failed and unsuccessful a list: how many, child, value ...
 -- @include now
--- @include job_place
+-- @include describe_job
 -- @include values_key
 local id, cap = ARGV[1], tonumber(ARGV[2])
 local row = read_row(id, 'state', 'group')
 local state, at = 'absent', ''
-if row then
-  state = place_of(id, row[2]) or 'unknown'
-  if state == 'active' then at = redis.call('ZSCORE', base .. 'active', id) end
-  local due = redis.call('ZSCORE', base .. 'schedule', id)
-  if state == 'unknown' and due then
-    state, at = 'scheduled', due
-  elseif state == 'unknown' and redis.call('ZSCORE', base .. 'dead', id) then
-    state = 'dead'
-  elseif state == 'unknown' and row[1] == 'awaiting_children' then
-    state = row[1]
-  end
-end
+if row then state, at = state_of(id, row[2], row[1]) end
 local names = {}
 if row or redis.call('EXISTS', KEYS[1] .. ':result') == 1 then
   local all = redis.call('HGETALL', row and KEYS[1] or KEYS[1] .. ':info')

@@ -1,13 +1,13 @@
 #!lua flags=no-writes
 -- view jobs after: the jobs that follow a position in a place, even if the job at it has left (protocol §7, ours).
 -- KEYS[1] -> the place
--- ARGV[1] -> how many bytes of a long value to return   ARGV[2] -> the most jobs   ARGV[3] -> `reverse` or ''
--- ARGV[4], ARGV[5] -> score and id of the position; '' for the beginning
+-- ARGV[1], ARGV[2] -> how many bytes of a long value, and of the error, to return   ARGV[3] -> the most jobs
+-- ARGV[4] -> `reverse` or ''   ARGV[5], ARGV[6] -> score and id of the position; '' for the beginning
 -- returns now ms, 1 if more follow or 0, then for each job its score and what describe_job gives. It stops early once
 --   it has read a megabyte
 -- @include now
 -- @include describe_job
-local place, reverse, score, id = KEYS[1], ARGV[3] == 'reverse', ARGV[4], ARGV[5]
+local place, reverse, score, id = KEYS[1], ARGV[4] == 'reverse', ARGV[5], ARGV[6]
 local size = redis.call('ZCARD', place)
 -- Lua's own comparison follows the server's locale; a sorted set's does not.
 local function is_below(member)
@@ -26,12 +26,12 @@ if score ~= '' then
   end
   first = reverse and size - low or low
 end
-local found = redis.call(reverse and 'ZREVRANGE' or 'ZRANGE', place, first, first + ARGV[2] - 1, 'WITHSCORES')
+local found = redis.call(reverse and 'ZREVRANGE' or 'ZRANGE', place, first, first + ARGV[3] - 1, 'WITHSCORES')
 local out, bytes = { now, 0 }, 0
 for i = 1, #found, 2 do
-  local job = describe_job(found[i], tonumber(ARGV[1]))
+  local job, weight = describe_job(found[i], tonumber(ARGV[1]), tonumber(ARGV[2]))
   out[i + 2], out[i + 3] = found[i + 1], job
-  first, bytes = first + 1, bytes + job[4]
+  first, bytes = first + 1, bytes + weight
   if bytes > 1000000 then break end
 end
 out[2] = first < size and 1 or 0

@@ -9,8 +9,9 @@ from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import as_list
 from echomq.protocol.scripts import script
-from echomq.protocol.views import queue_view
-from echomq.protocol.views.queue_view import JobView, number, text_of
+from echomq.protocol.views import job_view
+from echomq.protocol.views.job_view import JobView
+from echomq.protocol.views.queue_view import number, text_of
 
 __all__ = ["MOST", "FailingJobs", "ids", "summary"]
 
@@ -46,6 +47,5 @@ def summary(queue: str, entries: int) -> Plan[FailingJobs]:
     found: tuple[str, ...] = (yield ids(queue)) if entries else ()
     if not found:
         return FailingJobs()
-    page: queue_view.JobViewPage = yield queue_view.jobs(queue, found[:1])
-    (worst,) = page.jobs
+    worst: JobView = (yield job_view.jobs(queue, found[:1]))[0]
     return FailingJobs(len(found), entries >= MOST, worst if worst.failures else None)

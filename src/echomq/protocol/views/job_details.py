@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import json
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import State, as_bytes, as_int, as_list
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import MAX_PAYLOAD, check_job, integer
-from echomq.protocol.views.queue_view import score_ms, text_of
+from echomq.protocol.views.job_view import JobView, from_row, run_of
+from echomq.protocol.views.queue_view import number, text_of, text_or_none
 
-__all__ = ["LONG", "Children", "Field", "JobDetails", "details"]
+__all__ = ["LONG", "Children", "FailedAttempt", "Field", "JobDetails", "details", "failed_attempts"]
 
 LONG = 65_536
 """How many bytes of a long value are read by default."""
@@ -46,12 +50,28 @@ class Children:
 
 
 @dataclass(frozen=True, slots=True)
-class JobDetails:
-    """A job at one instant. `at_ms` is its run-at or the end of its lease; TTLs are None where there is no key."""
+class FailedAttempt:
+    """A run that raised an error or lost its worker. `error` has no traceback."""
 
-    now_ms: int
-    state: State
-    at_ms: int | None
+    started_ms: int | None
+    failed_ms: int
+    worker: str | None
+    error: str
+
+
+@dataclass(frozen=True, slots=True)
+class JobDetails:
+    """A job with all that is stored beside its row. It is COMPLETED while its result is kept.
+
+    TTLs are None where there is no key.
+    """
+
+    job: JobView
+    finished_ms: int | None
+    lane_name: str | None
+    """With `finished_ms`: what a completed job has left, if it keeps its info."""
+    attempts: tuple[FailedAttempt, ...]
+    """Those that failed, from the oldest on."""
     lock_ms: int | None
     result_ms: int | None
     result: Field
@@ -63,14 +83,15 @@ class JobDetails:
     failed: Children
     ignored: Children
 
-    def text(self, name: str) -> str | None:
-        """A field of the row as text; None when it is absent."""
-        return self.row[name].text if name in self.row else None
+    @property
+    def payload(self) -> Field | None:
+        """None if the job has left only its result."""
+        return self.row.get("payload")
 
-    def number(self, name: str) -> int | None:
-        """Return a row field as a number, or None if it is absent or not numeric."""
-        text = self.text(name)
-        return int(text) if text is not None and text.isascii() and text.isdigit() else None
+    @property
+    def may_fail(self) -> bool:
+        """Whether its parent ignores its death."""
+        return "parent_policy" in self.row and self.row["parent_policy"].value == b"id"
 
 
 def _ttl(reply: Reply) -> int | None:
@@ -87,19 +108,35 @@ def _children(reply: Reply) -> Children:
     return Children(as_int(total), {text_of(items[i]): as_bytes(items[i + 1]) for i in range(0, len(items), 2)})
 
 
-def _details(reply: Reply) -> JobDetails:
-    now_ms, state, at, lock, kept, size, result, outstanding, row, log_lines, logs, processed, failed, ignored = (
+def _attempts(tries: Reply) -> tuple[FailedAttempt, ...]:
+    found: list[FailedAttempt] = []
+    for line in (text_or_none(tries) or "").split("\n"):
+        with suppress(ValueError, RecursionError):
+            run, failed_ms, error = line.split("\t")[:3]
+            started_ms, worker = run_of(run, int(run.partition(" ")[0]))
+            found.append(FailedAttempt(started_ms, int(failed_ms), worker, str(json.loads(error))))
+    return tuple(found)
+
+
+def _details(queue: str, job_id: str, reply: Reply) -> JobDetails:
+    now_ms, place, at, lock, kept, size, result, outstanding, items, log_lines, logs, processed, failed, ignored = (
         as_list(reply)
     )
+    state, row = State(text_of(place)), _row(as_list(items))
+    if state is State.ABSENT and _ttl(kept) is not None:
+        state = State.COMPLETED
+    values = {name.encode(): field.value for name, field in row.items()}
+    payload_bytes = row["payload"].size if "payload" in row else 0
     return JobDetails(
-        now_ms=as_int(now_ms),
-        state=State(text_of(state)),
-        at_ms=score_ms(at),
+        job=from_row(queue, job_id, state, as_int(now_ms), at, payload_bytes, values),
+        finished_ms=number(values.get(b"finished_ms")),
+        lane_name=text_or_none(values.get(b"lane")),
+        attempts=_attempts(values.get(b"tries")),
         lock_ms=_ttl(lock),
         result_ms=_ttl(kept),
         result=Field(as_int(size), as_bytes(result)),
         outstanding=None if outstanding is None else as_int(outstanding),
-        row=_row(as_list(row)),
+        row=row,
         log_lines=as_int(log_lines),
         logs=tuple(text_of(line) for line in as_list(logs)),
         processed=_children(processed),
@@ -116,4 +153,10 @@ def details(queue: str, job_id: str, *, logs: int = 20, children: int = 100, who
         integer("logs", logs, least=1, most=10_000),
         integer("children", children, least=1, most=10_000),
     )
-    return Call("survey job", (keys(queue).job(check_job(job_id)),), args, _details, _VIEW_JOB, subject=job_id)
+    row = keys(queue).job(check_job(job_id))
+    return Call("survey job", (row,), args, partial(_details, queue, job_id), _VIEW_JOB, subject=job_id)
+
+
+def failed_attempts(queue: str, job_id: str) -> Call[tuple[FailedAttempt, ...]]:
+    """Read only a job's failed attempts."""
+    return Call("survey attempts", (keys(queue).job_prefix + job_id,), ("tries",), _attempts, command="HGET")

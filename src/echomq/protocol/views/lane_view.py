@@ -10,30 +10,30 @@ from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import as_bytes, as_int, as_list
-from echomq.protocol.scripts import script
-from echomq.protocol.validation import group_of, integer
+from echomq.protocol.scripts import Script, script
+from echomq.protocol.validation import group_of
 from echomq.protocol.views.queue_view import earliest_due_ms, number, text_of, text_or_none
 
-__all__ = ["LaneSample", "LaneView", "depths", "lane_groups", "lanes", "samples"]
+__all__ = ["LaneSample", "LaneView", "any_in_use", "depths", "lane_ids", "lanes", "samples"]
 
 _VIEW_LANES = script("view_lanes")
 _VIEW_LANE_DEPTHS = script("view_lane_depths")
 
 _STEP = 1_000
-_SEARCH_STEP = 250
+_LANES_PER_CALL = 250
 
 
 @dataclass(frozen=True, slots=True)
 class LaneView:
-    """A lane's counts and settings. `servable` is how many jobs could be claimed now; `text` is its readable name."""
+    """A lane's counts and settings. `servable` is how many jobs could be claimed now; `name` is for people."""
 
-    group: str
+    id: str
     depth: int
     oldest: str | None
-    in_hand: int
+    active: int
     limit: int | None
     weight: int | None
-    text: str | None
+    name: str | None
     paused: bool
     servable: int
     oldest_due_ms: int | None = None
@@ -49,12 +49,12 @@ class LaneSample:
 
 
 def _lane(reply: Reply) -> LaneView:
-    group, depth, oldest, in_hand, limit, weight, text, paused, servable, *times = as_list(reply)
+    lane_id, depth, oldest, active, limit, weight, text, paused, servable, *times = as_list(reply)
     return LaneView(
-        text_of(group),
+        text_of(lane_id),
         as_int(depth),
         text_or_none(oldest),
-        number(in_hand) or 0,
+        number(active) or 0,
         number(limit),
         number(weight),
         text_or_none(text),
@@ -68,17 +68,28 @@ def _lanes(reply: Reply) -> tuple[LaneView, ...]:
     return tuple(map(_lane, as_list(reply)))
 
 
-def lanes(name: str, groups: Sequence[str]) -> Call[tuple[LaneView, ...]]:
-    """Read up to 1,000 lanes."""
-    integer("number of lanes", len(groups), least=1, most=1_000)
-    names = tuple(group_of(group) for group in groups)
-    return Call("survey lanes", (keys(name).pending,), names, _lanes, _VIEW_LANES, subject=name)
+def lanes(name: str, ids: Sequence[str]) -> Plan[list[LaneView]]:
+    """Read lanes, in bounded steps."""
+    return _in_steps(name, _VIEW_LANES, [group_of(each) for each in ids])
 
 
-def depths(name: str, groups: Sequence[str]) -> Call[tuple[LaneView, ...]]:
+def depths(name: str, ids: Sequence[str]) -> Plan[list[LaneView]]:
     """Like `lanes` for valid ids, but cheaper: it leaves out empty lanes, weights and names."""
-    integer("number of lanes", len(groups), least=1, most=1_000)
-    return Call("survey lanes", (keys(name).pending,), tuple(groups), _lanes, _VIEW_LANE_DEPTHS, subject=name)
+    return _in_steps(name, _VIEW_LANE_DEPTHS, ids)
+
+
+def _in_steps(name: str, view: Script, ids: Sequence[str]) -> Plan[list[LaneView]]:
+    found: list[LaneView] = []
+    for start in range(0, len(ids), _LANES_PER_CALL):
+        some = tuple(ids[start : start + _LANES_PER_CALL])
+        found += yield Call("survey lanes", (keys(name).pending,), some, _lanes, view, subject=name)
+    return found
+
+
+def any_in_use(name: str) -> Call[bool]:
+    """Whether any lane of the queue has a job or a setting."""
+    k = keys(name)
+    return Call("survey lanes", (k.ring, k.paused, k.glimit, k.gactive, k.gweight, k.lanes), (), bool, command="EXISTS")
 
 
 def samples(name: str, size: int) -> Plan[tuple[LaneSample, ...]]:
@@ -89,9 +100,7 @@ def samples(name: str, size: int) -> Plan[tuple[LaneSample, ...]]:
         key: str, total: int, pick: str, args: tuple[int, ...], fits: Callable[[LaneView], bool]
     ) -> Plan[LaneSample]:
         picked: list[Reply] = yield Call("survey lanes", (key,), args, as_list, command=pick)
-        groups = tuple(dict.fromkeys(_valid(picked)))
-        read: tuple[LaneView, ...] = (yield depths(name, groups)) if groups else ()
-        these = tuple(filter(fits, read))
+        these = tuple(filter(fits, (yield from depths(name, tuple(dict.fromkeys(_valid(picked)))))))
         return LaneSample(these, max(total * len(these) // max(len(picked), 1), len(these)))
 
     found: list[LaneSample] = []
@@ -120,12 +129,11 @@ def _search(name: str, key: str, scan: str, fits: Callable[[LaneView], bool]) ->
     cursor = b"0"
     while True:
         cursor, items = yield _scan(key, scan, cursor)
-        groups = _valid(items)
-        for start in range(0, len(groups), _SEARCH_STEP):
-            some = groups[start : start + _SEARCH_STEP]
+        ids = _valid(items)
+        for start in range(0, len(ids), _LANES_PER_CALL):
+            some = ids[start : start + _LANES_PER_CALL]
             if (yield Call("survey lanes", tuple(map(keys(name).lane, some)), (), as_int, command="EXISTS")):
-                read: tuple[LaneView, ...] = yield depths(name, some)
-                found |= {lane.group: lane for lane in read if fits(lane)}
+                found |= {lane.id: lane for lane in (yield from depths(name, some)) if fits(lane)}
         if cursor == b"0":
             return LaneSample(tuple(found.values()), len(found))
 
@@ -162,7 +170,7 @@ def _scan(key: str, command: str, cursor: bytes) -> Call[tuple[bytes, list[Reply
     return Call("survey books", (key,), (cursor, "COUNT", _STEP), decode, command=command)
 
 
-def lane_groups(name: str, *, waiting: bool = False) -> Plan[tuple[str, ...]]:
+def lane_ids(name: str, *, waiting: bool = False) -> Plan[tuple[str, ...]]:
     """List the queue's lane ids in steps; with `waiting`, only lanes that may have pending jobs.
 
     A lane with jobs is on the ring, is paused or has a limit (protocol §12.1).

@@ -1,41 +1,31 @@
-"""Read a queue's summary and pages of its jobs, each in one atomic call (protocol §7, ours).
-
-Nothing here writes or reads more than a page. Long values are cut at `LONG` bytes and come with their full size.
-"""
+"""Read a queue's counts, earliest entries and settings in one atomic call (protocol §7)."""
 
 from __future__ import annotations
 
 import math
 import shlex
-from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
-from echomq.identity.id_format import check, unix_ms
-from echomq.protocol.call import Arg, Call, Reply
+from echomq.identity.id_format import unix_ms
+from echomq.identity.times import MAX_PERIOD_MS
+from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import State, as_bytes, as_int, as_list
+from echomq.protocol.replies import as_bytes, as_int, as_list
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import integer
 from echomq.protocol.verbs.jobs import LEASE_MS
-from echomq.protocol.views.handle_view import progress_value
 
 __all__ = [
     "LIVE_MS",
-    "LONG",
     "MANY_DEAD",
     "QUIET_MS",
-    "JobView",
-    "JobViewPage",
+    "QueueSettings",
     "QueueView",
-    "dead_after",
     "dead_warning",
     "earliest_due_ms",
-    "job_view",
-    "jobs",
     "minted_ms",
     "number",
-    "page",
     "pairs",
     "queue",
     "score_ms",
@@ -52,11 +42,18 @@ QUIET_MS = 10_000
 MANY_DEAD = 1_000
 """This many dead jobs are worth a warning, unless a setting bounds them."""
 
-LONG = 4_096
-"""How many bytes of a payload or an error are read for a listing."""
-
 _VIEW_QUEUE = script("view_queue")
-_VIEW_JOBS = script("view_jobs")
+
+
+@dataclass(frozen=True, slots=True)
+class QueueSettings:
+    """A queue's limits; None is no limit. What the scripts ignore, as another client may store it, counts as none."""
+
+    ceiling: int | None
+    rate: int | None
+    rate_period_ms: int | None
+    keep_dead: int | None
+    keep_dead_for_ms: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,63 +87,23 @@ class QueueView:
     schedule_head_ms: int | None
     repeat_head_ms: int | None
     cron_head_ms: int | None
-    meta: dict[str, str] = field(default_factory=dict)
-    failing_entries: int = 0
-    oldest_due_ms: int | None = None
+    paused: bool
+    settings: QueueSettings
+    failing_entries: int
+    oldest_due_ms: int | None
     """When the flat job that has waited longest was due."""
-    workers_stuck: bool = False
+    workers_stuck: bool
     """Whether it has live workers, and timed-out threads hold every slot of each."""
 
     @property
-    def paused(self) -> bool:
-        """Whether the queue is paused; the field's value does not matter."""
-        return "paused" in self.meta
-
-    def setting(self, name: str) -> int | None:
-        """Return a numeric setting, or None if it is absent or not a number."""
-        try:
-            return int(self.meta[name])
-        except (KeyError, ValueError):
-            return None
+    def schedules(self) -> int:
+        """How many schedules it has, of any kind."""
+        return self.repeats + self.crons
 
     @property
     def dead_pile_up(self) -> bool:
         """Whether the queue has many dead jobs, and no setting that bounds them."""
-        return self.dead >= MANY_DEAD and self.setting("dead_max") is None and self.setting("dead_age_ms") is None
-
-
-@dataclass(frozen=True, slots=True)
-class JobView:
-    """A snapshot of a job. `at_ms` is its lease deadline or run-at time; `payload` may be truncated."""
-
-    id: str
-    state: State
-    at_ms: int | None
-    payload_bytes: int
-    payload: bytes
-    attempts: int
-    failures: int
-    stalled: int
-    group: str | None
-    last_error: str | None
-    died_ms: int | None
-    cancel: str | None
-    parent: str | None
-    parent_queue: str | None
-    dedup: str | None
-    progress: float | str | None
-    behind: str | None
-    started: str | None
-    """As stored; see `job_runs.started`."""
-
-
-@dataclass(frozen=True, slots=True)
-class JobViewPage:
-    """A page of jobs. `total` is the size of the set it came from."""
-
-    now_ms: int
-    total: int
-    jobs: tuple[JobView, ...]
+        return self.dead >= MANY_DEAD and self.settings.keep_dead is None and self.settings.keep_dead_for_ms is None
 
 
 def dead_warning(name: str, dead: int) -> str:
@@ -204,10 +161,29 @@ def pairs(items: list[Reply]) -> dict[str, str]:
     return {text_of(items[i]): text_of(items[i + 1]) for i in range(0, len(items), 2)}
 
 
+def _settings(meta: dict[str, str]) -> QueueSettings:
+    def setting(name: str, least: float = -math.inf, most: float = math.inf) -> int | None:
+        try:
+            value = int(meta[name])
+        except (KeyError, ValueError):
+            return None
+        return value if least <= value <= most else None
+
+    rate, period_ms = setting("max", 1), setting("period_ms", 1, MAX_PERIOD_MS)
+    return QueueSettings(
+        ceiling=setting("concurrency", 1),
+        rate=period_ms and rate,
+        rate_period_ms=rate and period_ms,
+        keep_dead=setting("dead_max"),
+        keep_dead_for_ms=setting("dead_age_ms"),
+    )
+
+
 def _queue_view(reply: Reply) -> QueueView:
     items = as_list(reply)
     numbers = iter([as_int(item) for item in items[:17]])
     heads = iter([score_ms(item) for item in items[19:23]])
+    meta = pairs(items[26:])
     return QueueView(
         now_ms=next(numbers),
         pending=next(numbers),
@@ -235,7 +211,8 @@ def _queue_view(reply: Reply) -> QueueView:
         failing_entries=as_int(items[23]),
         oldest_due_ms=earliest_due_ms(items[24]),
         workers_stuck=bool(as_int(items[25])),
-        meta=pairs(items[26:]),
+        paused="paused" in meta,
+        settings=_settings(meta),
     )
 
 
@@ -243,74 +220,3 @@ def queue(name: str, *, live_ms: int = LIVE_MS) -> Call[QueueView]:
     """Read a queue's counts, heads and settings. For lane depths, see `lane_view`."""
     args = (integer("live_ms", live_ms, least=1), QUIET_MS, LEASE_MS)
     return Call("survey queue", (keys(name).pending,), args, _queue_view, _VIEW_QUEUE, subject=name)
-
-
-def job_view(reply: Reply) -> JobView:
-    """Decode what `describe_job.lua` gives."""
-    items = as_list(reply)
-    if len(items) < 19:  # no row, no fields
-        items = [*items, *[None] * (19 - len(items))]
-    return JobView(
-        id=text_of(items[0]),
-        state=State(text_of(items[1])),
-        at_ms=score_ms(items[2]),
-        payload_bytes=as_int(items[3]),
-        payload=as_bytes(items[4]),
-        attempts=number(items[5]) or 0,
-        failures=number(items[6]) or 0,
-        stalled=number(items[7]) or 0,
-        group=text_or_none(items[8]),
-        last_error=text_or_none(items[9]),
-        died_ms=number(items[10]),
-        cancel=text_or_none(items[11]),
-        parent=text_or_none(items[12]),
-        parent_queue=text_or_none(items[13]),
-        dedup=text_or_none(items[14]),
-        progress=progress_value(text_or_none(items[15]), number=bool(items[16])),
-        behind=text_or_none(items[17]),
-        started=text_or_none(items[18]),
-    )
-
-
-def _page(reply: Reply) -> JobViewPage:
-    now_ms, total, *found = as_list(reply)
-    return JobViewPage(as_int(now_ms), as_int(total), tuple(map(job_view, found)))
-
-
-def _jobs(name: str, places: tuple[str, ...], cut: int, *args: Arg) -> Call[JobViewPage]:
-    all_args = (integer("cut", cut, least=0), *args)
-    return Call("survey jobs", (keys(name).pending, *places), all_args, _page, _VIEW_JOBS, subject=name)
-
-
-def jobs(name: str, ids: Sequence[str], *, cut: int = LONG) -> Call[JobViewPage]:
-    """Read jobs by id. A job without a row is ABSENT."""
-    return _jobs(name, (), cut, "ids", *ids)
-
-
-def page(
-    name: str,
-    state: State,
-    *,
-    group: str | None = None,
-    first: int = 0,
-    count: int = 100,
-    reverse: bool = False,
-    cut: int = LONG,
-) -> Call[JobViewPage]:
-    """Read a page of a state's or lane's jobs from rank `first`, without reading the earlier ones."""
-    k = keys(name)
-    places = {State.PENDING: k.pending, State.ACTIVE: k.active, State.SCHEDULED: k.schedule, State.DEAD: k.dead}
-    if group is not None:
-        place = k.lane(check(group))
-    elif state in places:
-        place = places[state]
-    else:
-        raise InvalidInputError(f"jobs that are {state.value} lie in no set that could be paged through")
-    mode = "reverse" if reverse else "rank"
-    span = (integer("first", first, least=0), integer("count", count, least=1, most=1_000))
-    return _jobs(name, (place,), cut, mode, *span)
-
-
-def dead_after(name: str, after: str = "", *, count: int = 500, cut: int = LONG) -> Call[JobViewPage]:
-    """Read the dead jobs after an id, in id order. Paging this way skips none when others die or are purged."""
-    return _jobs(name, (keys(name).dead,), cut, "after", after, integer("count", count, least=1, most=1_000))

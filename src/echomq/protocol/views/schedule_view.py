@@ -11,7 +11,8 @@ from echomq.protocol.replies import as_bytes, as_int, as_list
 from echomq.protocol.schedule_records import ScheduleKind, ScheduleRecord, definition_of, history_of
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import integer
-from echomq.protocol.views.queue_view import LONG, pairs, score_ms, text_of
+from echomq.protocol.views.job_view import LONG
+from echomq.protocol.views.queue_view import pairs, score_ms, text_of
 
 __all__ = ["SchedulePage", "ScheduleView", "first_schedules", "one_schedule", "schedule_page", "template"]
 

@@ -9,18 +9,19 @@ local function state_of(id, group, stored)
   if redis.call('ZSCORE', base .. 'dead', id) then return 'dead', '' end
   return stored == 'awaiting_children' and stored or 'unknown', ''
 end
--- Return id, state, score on active or schedule or '', bytes of the payload, payload, and the fields from `attempts` on
--- (nil when absent). Values are cut at `cap` bytes.
-local function describe_job(id, cap)
-  local row = read_row(
-    id, 'state', 'group', 'payload', 'attempts', 'failures', 'stalled', 'group', 'last_error', 'died_ms', 'cancel',
-    'parent', 'parent_queue', 'dedup', 'progress', 'progress_number', 'behind', 'started'
-  )
-  if not row then return { id, 'absent', '', 0, '' } end
-  if row[13] == '' then row[13] = false end -- no key, but a schedule waits for the job
-  local payload = row[3] or ''
+local LISTED = {
+  'state', 'group', 'payload', 'last_error', 'attempts', 'failures', 'stalled', 'died_ms', 'cancel', 'parent',
+  'parent_queue', 'dedup', 'progress', 'progress_number', 'behind', 'started',
+}
+-- Return id, state, score on active or schedule or '', bytes of the payload, then field, value ... of the listed fields
+-- that the row has. The error is cut at `error_cap` bytes, and other values at `cap`. The second result is its weight in bytes.
+local function describe_job(id, cap, error_cap)
+  local row = read_row(id, unpack(LISTED))
+  if not row then return { id, 'absent', '', 0 }, 0 end
   local state, at = state_of(id, row[2], row[1])
-  local job = { id, state, at, #payload, string.sub(payload, 1, cap) }
-  for n = 4, 17 do job[n + 2] = row[n] and string.sub(row[n], 1, cap) end
-  return job
+  local job = { id, state, at, #(row[3] or '') }
+  for n = 2, #LISTED do
+    if row[n] then job[#job + 1], job[#job + 2] = LISTED[n], string.sub(row[n], 1, n == 4 and error_cap or cap) end
+  end
+  return job, job[4] + math.min(#(row[4] or ''), error_cap)
 end

@@ -1,0 +1,45 @@
+"""Change a queue's settings, and tell beforehand how many dead jobs that would cost."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from echomq.protocol.call import Call, Plan
+from echomq.protocol.verbs import admin
+from echomq.protocol.views import job_walk, queue_view
+from echomq.protocol.views.job_view import Cut
+from echomq.protocol.views.queue_view import QueueSettings, QueueView
+
+
+def change_settings(queue: str, changes: Mapping[str, int | None]) -> Plan[None]:
+    """Set fields of `QueueSettings`; None lifts a limit. If one is invalid, none is changed."""
+    calls: list[Call[None]] = []
+    if "ceiling" in changes:
+        calls.append(admin.set_ceiling(queue, changes["ceiling"]))
+    if "rate" in changes:
+        calls.append(admin.set_rate(queue, changes["rate"], period_ms=changes["rate_period_ms"]))
+    if "keep_dead" in changes or "keep_dead_for_ms" in changes:
+        seen: QueueView = yield queue_view.queue(queue)
+        new = replace(seen.settings, **changes)
+        calls.append(admin.set_retention(queue, dead_max=new.keep_dead, dead_age_ms=new.keep_dead_for_ms))
+    yield from calls
+
+
+def dead_to_delete(queue: str, seen: QueueView, new: QueueSettings) -> Plan[int]:
+    """Count the dead jobs beyond new limits, as `lua/trim_dead.lua` will find them; 0 if the limits are unchanged."""
+    most, age_ms = new.keep_dead, new.keep_dead_for_ms
+    if (most, age_ms) == (seen.settings.keep_dead, seen.settings.keep_dead_for_ms):
+        return 0
+    over = 0 if most is None else max(seen.dead - most, 0)
+    if age_ms is None:
+        return over
+    looked_at = to_delete = 0
+    after: job_walk.Mark | None = job_walk.START
+    while after:
+        batch = yield from job_walk.read(queue, "dead", after, count=100, cut=Cut(20, 0))
+        for _, job in batch.jobs:
+            looked_at += 1
+            to_delete += looked_at <= over or (job.died_ms is not None and job.died_ms <= job.now_ms - age_ms)
+        after = batch.next
+    return to_delete

@@ -1,0 +1,143 @@
+"""`JobView`: a job's row, decoded. Whatever is unreadable counts as unknown (protocol §3, §7)."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple, cast
+
+from echomq.protocol.call import Call, Reply
+from echomq.protocol.keys import keys
+from echomq.protocol.replies import State, as_int, as_list
+from echomq.protocol.scripts import script
+from echomq.protocol.validation import MAX_PAYLOAD
+from echomq.protocol.views.handle_view import progress_value
+from echomq.protocol.views.queue_view import minted_ms, number, score_ms, text_of, text_or_none
+
+__all__ = ["LONG", "SHORT", "WHOLE", "WHOLE_ERROR", "Cut", "JobView", "from_row", "jobs", "listed_job", "run_of"]
+
+LONG: Final = 4_096
+"""How many bytes of a payload or an error are read for a listing."""
+
+_STARTED: Final = re.compile(r"([0-9]{1,20}) ([0-9]{1,20}) (.*)")
+_VIEW_JOBS: Final = script("view_jobs")
+
+
+class Cut(NamedTuple):
+    """How many bytes to read of a job's error, and of its other values."""
+
+    values: int
+    error: int
+
+
+SHORT: Final = Cut(LONG, LONG)
+WHOLE_ERROR: Final = Cut(LONG, MAX_PAYLOAD)
+WHOLE: Final = Cut(MAX_PAYLOAD, MAX_PAYLOAD)
+
+
+@dataclass(frozen=True, slots=True)
+class JobView:
+    """A job at the server's time `now_ms`. `at_ms` is its lease deadline or run-at time; values may be truncated."""
+
+    queue: str
+    id: str
+    state: State
+    now_ms: int
+    at_ms: int | None
+    payload_bytes: int
+    payload: bytes
+    attempts: int
+    failures: int
+    stalled: int
+    lane_id: str | None
+    last_error: str | None
+    died_ms: int | None
+    cancel: str | None
+    parent: str | None
+    parent_queue: str | None
+    dedup: str | None
+    progress: float | str | None
+    behind: str | None
+    started_ms: int | None
+    worker: str | None
+    """With `started_ms`: those of its latest run, unless it waits for another."""
+
+    @property
+    def created_ms(self) -> int | None:
+        """When it was sent. None if its id is invalid."""
+        return minted_ms(self.id)
+
+    @property
+    def age_ms(self) -> int | None:
+        """How long ago it was sent."""
+        return None if (created_ms := self.created_ms) is None else max(0, self.now_ms - created_ms)
+
+    @property
+    def late_ms(self) -> int | None:
+        """How overdue a scheduled job is. It was not due before it was sent."""
+        if self.state is not State.SCHEDULED:
+            return None
+        return 0 if self.at_ms is None else max(0, self.now_ms - max(self.at_ms, self.created_ms or 0))
+
+    @property
+    def dead_since_ms(self) -> int | None:
+        """When a dead job died; when it was sent, if its row does not say."""
+        return self.created_ms if self.died_ms is None else self.died_ms
+
+
+def run_of(started: str | None, token: int) -> tuple[int | None, str | None]:
+    """Return the start and the worker of a run from the field `started`, which may be an earlier run's."""
+    found = _STARTED.fullmatch(started or "")
+    return (int(found[2]), found[3]) if found and int(found[1]) == token else (None, None)
+
+
+def from_row(
+    queue: str, job_id: str, state: State, now_ms: int, at: Reply, payload_bytes: int, row: Mapping[bytes, bytes]
+) -> JobView:
+    """Decode a row. A listing has only the fields that `lua/lib/describe_job.lua` names."""
+    field = row.get
+    attempts = number(field(b"attempts")) or 0
+    has_run = state in (State.ACTIVE, State.DEAD, State.COMPLETED)
+    started_ms, worker = run_of(text_or_none(field(b"started")), attempts) if has_run else (None, None)
+    progress = text_of(row[b"progress"]) if b"progress" in row else None
+    return JobView(
+        queue=queue,
+        id=job_id,
+        state=state,
+        now_ms=now_ms,
+        at_ms=score_ms(at),
+        payload_bytes=payload_bytes,
+        payload=field(b"payload", b""),
+        attempts=attempts,
+        failures=number(field(b"failures")) or 0,
+        stalled=number(field(b"stalled")) or 0,
+        lane_id=text_or_none(field(b"group")),
+        last_error=text_or_none(field(b"last_error")),
+        died_ms=number(field(b"died_ms")),
+        cancel=text_or_none(field(b"cancel")),
+        parent=text_or_none(field(b"parent")),
+        parent_queue=text_or_none(field(b"parent_queue")),
+        dedup=text_or_none(field(b"dedup")),
+        progress=progress_value(progress, number=b"progress_number" in row),
+        behind=text_or_none(field(b"behind")),
+        started_ms=started_ms,
+        worker=worker,
+    )
+
+
+def listed_job(queue: str, now_ms: int, reply: Reply) -> JobView:
+    """Decode what `describe_job.lua` gives."""
+    job_id, state, at, size, *items = as_list(reply)
+    row = cast("dict[bytes, bytes]", dict(zip(items[::2], items[1::2], strict=True)))
+    return from_row(queue, text_of(job_id), State(text_of(state)), now_ms, at, as_int(size), row)
+
+
+def jobs(queue: str, ids: Sequence[str], cut: Cut = SHORT) -> Call[list[JobView]]:
+    """Read jobs by id. A job without a row is ABSENT."""
+
+    def decode(reply: Reply) -> list[JobView]:
+        now_ms, *found = as_list(reply)
+        return [listed_job(queue, as_int(now_ms), each) for each in found]
+
+    return Call("survey jobs", (keys(queue).pending,), (*cut, *ids), decode, _VIEW_JOBS, subject=queue)
