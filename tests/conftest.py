@@ -55,6 +55,13 @@ def pytest_configure() -> None:
             signal.signal(number, usual)
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """A test that is repeated for each kind of server is `extra` on all but the package's own."""
+    given = item.callspec.params.values() if hasattr(item, "callspec") else ()
+    if any(isinstance(value, Kind) and value is not Kind.VALKEY for value in given):
+        item.add_marker(pytest.mark.extra)
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """A run on another server, or on wire 6, is about the tests that start one: the others would repeat themselves."""
     if chosen() is Kind.VALKEY and not wire_6():

@@ -18,7 +18,7 @@ from support.browser import CHROMIUM, browsing, drag, expect, middle, picture, s
 from support.servers import Server
 
 pytestmark = [
-    pytest.mark.system,
+    pytest.mark.extra,
     pytest.mark.skipif(CHROMIUM is None, reason="the dashboard was not tested in a browser: no chromium on PATH"),
     pytest.mark.deadline(300),
 ]

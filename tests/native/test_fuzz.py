@@ -14,7 +14,7 @@ ROOT = Path(__file__).parent.parent.parent
 FUZZ = ROOT / "native" / "fuzz"
 SECONDS = 6
 
-pytestmark = pytest.mark.chaos
+pytestmark = [pytest.mark.chaos, pytest.mark.extra]  # the sanitizers are packages of their own
 
 
 def shell(*words: str | Path, cwd: Path = ROOT, **environment: str) -> subprocess.CompletedProcess[str]:

@@ -76,7 +76,7 @@ def test_a_restricted_user_with_a_password_function(cluster: ClusterServers, les
         node.execute("ACL", "DELUSER", "mail")
 
 
-@pytest.mark.system
+@pytest.mark.extra
 @pytest.mark.skipif(find_binary(Kind.REDIS) is None, reason="no Redis here, the one server built with TLS")
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl here to make certificates")
 def test_what_the_nodes_announce(start_cluster: Callable[..., ClusterServers], tmp_path: Path) -> None:
@@ -97,7 +97,7 @@ def test_what_the_nodes_announce(start_cluster: Callable[..., ClusterServers], t
     both_refuse(url, ConnectError, f"127.0.0.1:{nobody}.* cluster-announce-ip")
 
 
-@pytest.mark.system
+@pytest.mark.extra
 @pytest.mark.skipif(find_binary(Kind.REDIS) is None, reason="no Redis here, the one server built with TLS")
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl here to make certificates")
 def test_a_node_announced_by_address_has_a_certificate_for_that_or_for_the_url_s_host(

@@ -23,7 +23,7 @@ from support.servers import Kind, Server, find_binary, free_port
 from support.subprocesses import python
 
 pytestmark = [
-    pytest.mark.system,
+    pytest.mark.extra,
     pytest.mark.skipif(find_binary(Kind.REDIS) is None, reason="no Redis here, the one server built with TLS"),
     pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl here to make certificates"),
 ]

@@ -41,7 +41,7 @@ def test_the_packaged_server_is_found_without_importing_its_package() -> None:
     assert "valkey" not in sys.modules
 
 
-@pytest.mark.system
+@pytest.mark.extra
 def test_the_variable_comes_first(monkeypatch: pytest.MonkeyPatch) -> None:
     redis = binary_of(Kind.REDIS)
     if redis is None:
