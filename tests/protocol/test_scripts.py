@@ -7,6 +7,7 @@ import subprocess
 import sys
 from functools import cache
 from importlib.resources import files
+from pathlib import Path
 
 import pytest
 
@@ -23,9 +24,8 @@ FIRST_LINE = re.compile(r"#!lua( flags=[a-z,-]+)?")
 GROWS = {
     *("cron_fire", "cron_fire_many", "cron_put", "cron_run", "declared_write"),
     *(
-        "enqueue_with_options",
+        "admit",
         "enqueue",
-        "low_level_lane_enqueue",
         "enqueue_many",
         "repeat_fire",
         "flow_add",
@@ -77,9 +77,32 @@ def test_a_shared_piece_says_what_it_is_for() -> None:
 
 def test_a_shared_piece_is_included_somewhere() -> None:
     for piece in PIECES:
-        include = f"-- @include {piece.removesuffix('.lua')}\n"
-        everything = [text_of(f"{name}.lua") for name in NAMES] + [text_of(f"lib/{p}") for p in PIECES]
-        assert any(include in text for text in everything), piece
+        assert files_with(rf"-- @include( \w+)* {piece.removesuffix('.lua')}\s"), piece
+
+
+def files_with(pattern: str) -> set[str]:
+    names = [f"{name}.lua" for name in NAMES] + [f"lib/{piece}" for piece in PIECES]
+    return {name for name in names if re.search(pattern, text_of(name))}
+
+
+def test_one_piece_creates_rows() -> None:
+    assert files_with(r"'attempts', '?0\b") == {"lib/new_job.lua", "enqueue.lua"}
+    replace_a_payload = {"lib/dedup_follower.lua", "update_data.lua"}
+    assert files_with(r"'HSET(NX)?'.*'payload'") - replace_a_payload == {"lib/new_job.lua", "enqueue.lua"}
+
+
+def test_one_piece_adds_to_pending_and_to_lanes() -> None:
+    """Any other ZADD names a set of another kind, or only changes a score."""
+    named = r"base \.\. ('(active|schedule|dead|plans)'|kind|COPIES),|(registry|seen|failing),|[^,]+, 'XX'"
+    first_keys = {name.removesuffix(".lua") for name in files_with(r"'ZADD', KEYS\[1\], (?!'XX')")}
+    assert files_with(rf"'ZADD',\s*(?!\s|KEYS\[1\],|{named})") == {"lib/make_pending.lua", "enqueue.lua"}
+    for name in first_keys:
+        assert re.search(r"KEYS\[1\] -> (repeat|history|flow:backup)\b", text_of(f"{name}.lua")), name
+
+
+def test_no_verb_writes_a_row_or_a_set_by_a_plain_command() -> None:
+    for file in Path(jobs.__file__).parents[1].rglob("*.py"):
+        assert not re.search(r'command="(ZADD|HSET|HSETNX)"', file.read_text()), file.name
 
 
 def test_a_source_is_whole_and_holds_no_comment() -> None:

@@ -12,7 +12,7 @@ from hashlib import sha256
 from itertools import chain
 from typing import Final, NamedTuple
 
-from echomq.protocol.call import Call, Plan, Reply
+from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.errors import (
     DisconnectedError,
     InvalidInputError,
@@ -49,9 +49,18 @@ class NodeArgs(NamedTuple):
     parent: str
     link: str
     children: int
+    options: tuple[tuple[str, Arg], ...] = ()
+    """Names and values for lua/lib/new_job.lua."""
 
 
 _Parts = Sequence[Sequence[NodeArgs]]
+
+
+def flow_arguments(nodes: Sequence[NodeArgs]) -> list[Arg]:
+    """Return the arguments of `flow_add.lua`."""
+    args: list[Arg] = [arg for node in nodes for arg in node[:5]]
+    options = [arg for node in nodes for pair in node.options for arg in (node.id, *pair)]
+    return [*args, "", *options] if options else args
 
 
 def add_in_steps(queue: str, parts: _Parts) -> Plan[Mapping[str, Admission]]:
@@ -60,7 +69,7 @@ def add_in_steps(queue: str, parts: _Parts) -> Plan[Mapping[str, Admission]]:
     stored, adding = f"{base}flow:parts:{digest}", base + "flow:adding"
 
     def upload(number: int) -> Call[bool]:
-        args = (digest, number, len(parts), UPLOAD_TTL_MS, *(arg for node in parts[number - 1] for arg in node))
+        args = (digest, number, len(parts), UPLOAD_TTL_MS, *flow_arguments(parts[number - 1]))
         return Call("flow add", (stored, adding), args, as_flag, _UPLOAD, subject=root)
 
     def build(outcomes: Mapping[str, Admission]) -> Plan[None]:

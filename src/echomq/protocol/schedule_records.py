@@ -1,4 +1,4 @@
-"""A schedule's definition and history, as stored on the server (protocol §9, ours).
+"""A schedule's definition and history, as stored on the server (protocol §9).
 
 docs/protocol.md lists the fields of a `cron` record.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from typing import Final
+from typing import Any, Final
 
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.id_format import check
@@ -19,7 +19,8 @@ from echomq.protocol.validation import MAX_MS
 MAX_CATCH_UP: Final = 1_000
 """The most missed slots that one `fire` can catch up on, limited by vector size in Lua (protocol §5)."""
 
-_NUMBERS: Final = ("every_ms", "anchor_ms", "start_ms", "end_ms", "max_runs", "expires_in_ms")
+_NUMBERS: Final = {"every_ms": 1, "anchor_ms": 0, "start_ms": 0, "end_ms": 0, "max_runs": 1, "expires_in_ms": 0}
+"""The optional numbers of a definition, each with its least value."""
 _TEXTS: Final = ("line", "tz", "group", "lane", "dedup", "owner", "exclude")
 
 
@@ -107,6 +108,13 @@ class ScheduleDefinition:
         if self.after_end:
             out["after_end"] = "1"
         return out
+
+
+REPLACED: Final = (
+    *(name for name in ScheduleDefinition.__match_args__ if name != "catch_up_limit"),
+    *("slot_ms", "slot_offset", "waits_for", "paused", "resting", "rest"),
+)
+"""The fields that a new definition does not inherit. The others are its history, or another client's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,27 +243,18 @@ def definition_of(fields: dict[bytes, bytes]) -> ScheduleDefinition | None:
         or (catch_up not in ("skip", "one") if not limit else catch_up != "all" or counted is None)
     ):
         return None
+    simple: dict[str, Any] = {name: record.number(name, least=least) for name, least in _NUMBERS.items()}
+    simple |= {name: record.text(name) for name in _TEXTS}
+    simple["owner"] = simple["owner"] or record.text("resting")
     found = ScheduleDefinition(
         template,
-        every_ms=record.number("every_ms", least=1),
-        line=record.text("line"),
-        tz=record.text("tz"),
-        anchor_ms=record.number("anchor_ms"),
-        start_ms=record.number("start_ms"),
-        end_ms=record.number("end_ms"),
+        **simple,
         jitter_ms=record.number("jitter_ms") or 0,
         catch_up=catch_up,
         catch_up_limit=counted,
         overlap=record.text("overlap", "allow", ("allow", "skip", "wait", "cancel")),
-        max_runs=record.number("max_runs", least=1),
-        expires_in_ms=record.number("expires_in_ms"),
-        group=record.text("group"),
-        lane=record.text("lane"),
-        dedup=record.text("dedup"),
         dedup_ms=record.number("dedup_ms") or 0,
         dedup_way=record.text("dedup_way", "keep", ("keep", "replace")),
-        owner=record.text("owner") or record.text("resting"),
-        exclude=record.text("exclude"),
         after_end=b"after_end" in fields and b"every_ms" in fields,
     )
     return found if record.valid and _is_group(found.group) else None

@@ -1,7 +1,8 @@
 """Load the Lua scripts, resolve their includes and compute their SHA-1.
 
-A line `-- @include NAME` inserts `lua/lib/NAME.lua`, at most once per script. The word `SELF` is replaced by the name
-that the script uses in refusals.
+A line `-- @include NAME` inserts `lua/lib/NAME.lua`, at most once per script. Lua creates a script's functions on every
+call, so those that few calls need are included inside a block, by one indented line of names: only that block has them.
+The word `SELF` is replaced by the name that the script uses in refusals.
 """
 
 from __future__ import annotations
@@ -28,14 +29,14 @@ NATIVE: Final = frozenset(
 """The scripts that the native module also implements as commands, such as `EMQ.SCHEDULE` (protocol §5)."""
 
 _FOLDER: Final = files("echomq.protocol") / "lua"
-_INCLUDE: Final = re.compile(r"^-- @include (\w+)\n", re.MULTILINE)
+_INCLUDE: Final = re.compile(r"^( *)-- @include ([\w ]+)\n", re.MULTILINE)
 _NO_CODE: Final = re.compile(r"^[ \t]*(?:--(?! @include ).*)?\n", re.MULTILINE)
 """A blank line or a comment."""
 
 
 @cache
 def _pieces(path: str) -> list[str]:
-    """Split a Lua file into alternating code and include names."""
+    """Split a Lua file into code, and then the indent, the names and the following code of each include."""
     text = (_FOLDER / path).read_text("utf-8")
     return _INCLUDE.split(_NO_CODE.sub("", text))
 
@@ -43,10 +44,12 @@ def _pieces(path: str) -> list[str]:
 def _code(path: str, seen: set[str]) -> str:
     """Return a Lua file's code with includes resolved. Comments are stripped to save server memory."""
     code, *rest = _pieces(path)
-    for name, following in zip(rest[::2], rest[1::2], strict=True):
-        if name not in seen:
-            seen.add(name)
-            code += _code(f"lib/{name}.lua", seen)
+    for indent, names, following in zip(rest[::3], rest[1::3], rest[2::3], strict=True):
+        in_scope = set(seen) if indent else seen
+        for name in names.split():
+            if name not in in_scope:
+                in_scope.add(name)
+                code += indent.join(["", *_code(f"lib/{name}.lua", in_scope).splitlines(keepends=True)])
         code += following
     return code
 

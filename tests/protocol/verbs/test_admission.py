@@ -243,7 +243,7 @@ def test_a_duplicate_does_not_prolong_the_window(scene: Scene) -> None:
 def test_a_refused_admission_leaves_the_key_alone(scene: Scene) -> None:
     call = admit(scene.queue, scene.mint(), b"p", delay_ms=5, dedup=Dedup("k"))
     assert isinstance(scene.refusal(with_args(call, {0: "ORD0NgWEfAEJfs"})), KindError)
-    for changes in ({2: "on"}, {3: "-1"}, {3: "x"}):
+    for changes in ({3: "-1"}, {3: "x"}, {2: "at", 3: "x"}):
         assert "must be" in str(scene.refusal(with_args(call, changes)))
 
 

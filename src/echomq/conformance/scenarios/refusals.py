@@ -21,9 +21,8 @@ _BAD_TIMES = ("-1", "1.5", "1e3", "", "soon", " 5", "9007199254740992")
 _ADMIT = (
     "enqueue",
     "enqueue_many",
-    "low_level_lane_enqueue",
     "schedule",
-    "enqueue_with_options",
+    "admit",
     "flow_add",
     "repeat_fire",
     "repeat_register",

@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- cancel job: make a job dead as cancelled, unless it is active (protocol §3, ours). An active job gets a cancel
+-- cancel job: make a job dead as cancelled, unless it is active (protocol §3). An active job gets a cancel
 -- request instead: its worker learns of it from an event, any later worker from the row.
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> reason

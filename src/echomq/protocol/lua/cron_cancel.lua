@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- cron cancel: delete a schedule from every registry; occurrences already enqueued stay (protocol §9, ours).
+-- cron cancel: delete a schedule from every registry; occurrences already enqueued stay (protocol §9).
 -- KEYS[1] -> cron   KEYS[2] -> its record
 -- ARGV[1] -> name
 -- returns 1; 0 when there was none

@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- cron due: list the due schedules of all registries with their records, oldest first (protocol §9, ours). Names
+-- cron due: list the due schedules of all registries with their records, oldest first (protocol §9). Names
 -- without a record are removed, as are those in `plans` that an older client has replaced.
 -- KEYS[1] -> repeat   KEYS[2] -> cron
 -- ARGV[1] -> now ms   ARGV[2] -> limit, of each   ARGV[3] -> 1: nothing is due in a paused queue

@@ -1,5 +1,5 @@
 #!lua
--- cron fire: enqueue a schedule's occurrences and advance it to its next slot, or do neither (protocol §9, ours). The
+-- cron fire: enqueue a schedule's occurrences and advance it to its next slot, or do neither (protocol §9). The
 -- client computes the slots.
 -- KEYS[1] -> cron   KEYS[2] -> its record
 -- ARGV[1] -> name   ARGV[2] -> the stamp that was read   ARGV[3] -> its next slot, ms, or ''

@@ -1,5 +1,5 @@
 #!lua
--- cron fire many: fire several schedules with one occurrence each, unless the queue is paused (protocol §9, ours). One
+-- cron fire many: fire several schedules with one occurrence each, unless the queue is paused (protocol §9). One
 -- that has changed, is not due or fails is left to cron_fire.lua, which says why.
 -- KEYS[1] -> cron
 -- ARGV -> the ten arguments of cron_fire.lua for each, with the unsorted stamp of cron_coming.lua

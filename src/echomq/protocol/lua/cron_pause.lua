@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- cron pause: pause a schedule until it is put again, keeping its next slot (protocol §9, ours). One in `repeat` moves
+-- cron pause: pause a schedule until it is put again, keeping its next slot (protocol §9). One in `repeat` moves
 -- to `cron`, because only those records have a `paused` field.
 -- KEYS[1] -> cron   KEYS[2] -> its record
 -- ARGV[1] -> name

@@ -1,6 +1,6 @@
 #!lua
 -- cron put: write a schedule to one registry and remove it from the others, unless it changed since it was read
--- (protocol §9, ours).
+-- (protocol §9).
 -- KEYS[1] -> cron     KEYS[2] -> its record
 -- ARGV[1] -> name     ARGV[2] -> the stamp in repeat that was read, or ''   ARGV[3] -> that in cron or plans, or ''
 -- ARGV[4] -> the registry it goes to   ARGV[5] -> next run ms, or inf   ARGV[6...] -> field, value ... of its
@@ -10,6 +10,7 @@
 --   clients are kept, in `repeat` there are only `every_ms`, `template` and the last run.
 -- @include schedule_record
 -- @include last_run
+-- @include write_fields
 -- @include wake
 -- @include delete_schedule
 local name, kind = ARGV[1], ARGV[4]
@@ -23,22 +24,14 @@ local has_history, last_run = not is_new and is_record(before), {}
 if kind == 'repeat' or not has_history then
   if has_history or ARGV[2] ~= '' then last_run = last_run_fields(has_history and before or base .. 'repeat:' .. name) end
   redis.call('DEL', record)
-else
-  if before ~= record then redis.call('RENAME', before, record) end
-  redis.call(
-    'HDEL', record, 'every_ms', 'line', 'tz', 'anchor_ms', 'start_ms', 'end_ms', 'jitter_ms', 'catch_up', 'overlap',
-    'max_runs', 'expires_in_ms', 'group', 'lane', 'dedup', 'dedup_ms', 'dedup_way', 'owner', 'exclude', 'after_end',
-    'slot_ms', 'slot_offset', 'waits_for', 'paused', 'resting', 'rest'
-  )
+elseif before ~= record then
+  redis.call('RENAME', before, record)
 end
 for _, other in ipairs(kinds) do
   if other ~= kind and not is_new then delete_schedule(other, name) end
 end
 if #last_run > 0 then redis.call('HSET', record, unpack(last_run)) end
-redis.call('HSET', record, unpack(ARGV, 6))
-for i = 6, #ARGV, 2 do
-  if ARGV[i + 1] == '' and ARGV[i] ~= 'template' then redis.call('HDEL', record, ARGV[i]) end
-end
+write_fields(record, 6)
 redis.call('ZADD', base .. kind, ARGV[5], name)
 if ARGV[5] ~= 'inf' then wake_if_first(base .. kind, name) end
 return 1

@@ -1,5 +1,5 @@
 #!lua flags=no-writes
--- cron read: read a schedule from all registries (protocol §9, ours).
+-- cron read: read a schedule from all registries (protocol §9).
 -- KEYS[1] -> cron   KEYS[2] -> its record
 -- ARGV[1] -> name
 -- returns now ms, then for repeat and for cron {score or '', stamp, field, value ...}, {} where there is none; then

@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- cron rename: rename a schedule, keeping its next run and history (protocol §9, ours). This is atomic, so each
+-- cron rename: rename a schedule, keeping its next run and history (protocol §9). This is atomic, so each
 -- slot fires under exactly one name.
 -- KEYS[1] -> cron   KEYS[2] -> the record of the new name
 -- ARGV[1] -> the new name   ARGV[2] -> the old one   ARGV[3] -> its stamp in cron that was read

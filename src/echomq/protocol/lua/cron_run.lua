@@ -1,5 +1,5 @@
 #!lua
--- cron run: enqueue one extra occurrence with the schedule's options; its next run is unchanged (protocol §9, ours).
+-- cron run: enqueue one extra occurrence with the schedule's options; its next run is unchanged (protocol §9).
 -- KEYS[1] -> cron   KEYS[2] -> its record
 -- ARGV[1] -> name   ARGV[2] -> its registry   ARGV[3] -> the stamp that was read   ARGV[4] -> fresh id
 -- ARGV[5] -> payload
@@ -8,9 +8,8 @@
 -- @include now
 -- @include check_job_id
 -- @include id_is_taken
--- @include add_pending
 -- @include schedule_record
--- @include schedule_options
+-- @include admit_job
 -- @include unfinished_run
 local id, record = ARGV[4], base .. ARGV[2] .. ':' .. ARGV[1]
 local refused = check_job_id(id)
@@ -21,14 +20,8 @@ if not is_record(record) then return { 'changed', '' } end
 -- The extra occurrence becomes the last one, but must not hide an earlier one that the next slot has to wait for.
 local former = ARGV[2] == 'plans' and redis.call('HMGET', record, 'former_id', 'last_id')
 former = former and (unfinished(former[1]) or unfinished(former[2]))
-if ARGV[2] == 'repeat' then
-  check_types('pending')
-  add_pending(id, ARGV[5])
-  wake(1)
-else
-  local holder = add_occurrence(id, ARGV[5], (stamped_fields(record, '')))
-  if holder ~= 1 then return { 'held', holder } end
-end
+local holder = admit_job(id, ARGV[5], ARGV[2] == 'repeat' and {} or (stamped_fields(record, '')))
+if holder ~= 1 then return { 'held', holder } end
 redis.call('HSET', record, 'last_id', id, 'last_run_ms', string.format('%.0f', now))
 if former then redis.call('HSET', record, 'former_id', former) end
 redis.call('HDEL', record, 'last_late_ms')

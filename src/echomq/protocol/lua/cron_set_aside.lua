@@ -1,6 +1,5 @@
 #!lua flags=allow-oom
--- cron set aside: stop a schedule with an unreadable record from being due forever; the record stays (protocol §9,
--- ours).
+-- cron set aside: stop a schedule with an unreadable record from being due forever; the record stays (protocol §9).
 -- KEYS[1] -> cron   KEYS[2] -> its record
 -- ARGV[1] -> name   ARGV[2] -> the stamp that was read
 -- returns 1; 0 when it has changed since

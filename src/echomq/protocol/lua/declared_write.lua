@@ -1,6 +1,6 @@
 #!lua
 -- declared write: set a schedule's score and some fields, or delete it, unless it changed since it was read. Each step
--- of a handover is one such write (protocol §9, ours).
+-- of a handover is one such write (protocol §9).
 -- KEYS[1] -> cron   KEYS[2] -> its record
 -- ARGV[1] -> name   ARGV[2] -> the stamp that was read, or '' to create it   ARGV[3] -> cron | plans
 -- ARGV[4] -> next run ms, inf, or '' to delete it   ARGV[5...] -> field, value ...; an empty value removes the field
@@ -8,6 +8,7 @@
 -- invariant: the name is in one registry; it is in `declared` after a write, and not after a deletion.
 -- @include schedule_record
 -- @include delete_schedule
+-- @include write_fields
 -- @include wake
 local name, kind, score = ARGV[1], ARGV[3], ARGV[4]
 local was = registry_of(name)
@@ -25,8 +26,6 @@ if was ~= kind and ARGV[2] ~= '' then
   redis.call('RENAME', base .. was .. ':' .. name, record)
   redis.call('ZREM', base .. was, name)
 end
-for i = 5, #ARGV, 2 do
-  if ARGV[i + 1] == '' then redis.call('HDEL', record, ARGV[i]) else redis.call('HSET', record, ARGV[i], ARGV[i + 1]) end
-end
+write_fields(record, 5)
 if redis.call('ZADD', base .. kind, 'CH', score, name) == 1 and score ~= 'inf' then wake_if_first(base .. kind, name) end
 return 1

@@ -4,7 +4,7 @@
 -- ARGV[1] -> id   ARGV[2] -> the token under which it was delayed
 -- returns 1, also if there is nothing left to do; 0 if it is still active under that token
 -- @include now
--- @include job_place
+-- @include make_pending
 -- @include check_types
 -- @include wake
 local id = ARGV[1]

@@ -8,11 +8,12 @@ local wrong = check_shape('EMQ.ENQUEUE', 2, 2)
 if wrong then return wrong end
 -- @include check_job_id
 -- @include id_is_taken
--- @include add_pending
 -- @include wake
 local refused = check_job_id(ARGV[1])
 if refused then return refused end
 if id_is_taken(ARGV[1]) then return 0 end
-add_pending(ARGV[1], ARGV[2])
+-- Written out, because lib/new_job.lua would have every plain send create the functions of lanes.
+redis.call('ZADD', base .. 'pending', 0, ARGV[1])
+redis.call('HSET', row_of(ARGV[1]), 'state', 'pending', 'attempts', '0', 'payload', ARGV[2])
 wake(1)
 return 1

@@ -8,6 +8,7 @@ local wrong = check_list_shape('EMQ.ENQUEUEMANY', 0, 2, 1)
 if wrong then return wrong end
 -- @include check_job_id
 -- @include id_is_taken
+-- @include new_job
 -- @include check_types
 -- @include wake
 for i = 1, #ARGV, 2 do
@@ -18,28 +19,26 @@ local answers, admitted = {}, 0
 check_types('pending')
 -- Up to 1,000 jobs at a time: usually one EXISTS shows that none of the ids is taken.
 for first = 1, #ARGV, 2000 do
-  local last, keys, seen, vector, n = math.min(first + 1999, #ARGV), {}, {}, {}, 0
+  local last, keys, seen, added, n = math.min(first + 1999, #ARGV), {}, {}, {}, 0
   for i = first, last, 2 do
     local row = row_of(ARGV[i])
     keys[n + 1], keys[n + 2] = row, row .. ':result'
     n = n + 2
   end
   local fresh = redis.call('EXISTS', unpack(keys)) == 0
-  n = 0
   for i = first, last, 2 do
     local id = ARGV[i]
     if seen[id] or (not fresh and id_is_taken(id)) then
       answers[#answers + 1] = 0
     else
       seen[id] = true
-      redis.call('HSET', row_of(id), 'state', 'pending', 'attempts', '0', 'payload', ARGV[i + 1])
-      vector[n + 1], vector[n + 2] = '0', id
-      n = n + 2
+      new_row(id, ARGV[i + 1], 'pending')
+      added[#added + 1] = id
       answers[#answers + 1] = 1
     end
   end
-  if n > 0 then redis.call('ZADD', base .. 'pending', unpack(vector)) end
-  admitted = admitted + n / 2
+  add_all_pending(base .. 'pending', added)
+  admitted = admitted + #added
 end
 wake(admitted)
 return answers

@@ -1,6 +1,6 @@
 #!lua
 -- enqueue owed callback: remove an entry from `owed` and enqueue its on_dead callback, or do neither if another worker
--- was first (protocol §5, ours; docs/protocol.md).
+-- was first (protocol §5; docs/protocol.md).
 -- KEYS[1] -> owed   KEYS[2] -> pending
 -- ARGV[1] -> the entry   ARGV[2] -> id of the callback   ARGV[3] -> its payload; both optional
 -- returns 1; 0 when another worker was first; EMQKIND

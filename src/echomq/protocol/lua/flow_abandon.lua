@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- flow abandon: delete what was uploaded of a flow, unless the flow is accepted (protocol §8, ours). Safe to repeat.
+-- flow abandon: delete what was uploaded of a flow, unless the flow is accepted (protocol §8). Safe to repeat.
 -- KEYS[1] -> flow:parts:<digest> or flow:backup:<digest>, which have a TTL until then
 -- ARGV[1] -> digest
 -- returns 1 nothing is left; 0 the flow is accepted

@@ -4,23 +4,25 @@
 -- finished.
 -- KEYS[1] -> pending; or flow:backup:<digest> with the root of a flow across queues, which accepts that copy
 -- ARGV -> five per node: id, payload, parent or '', link, children. link is fp or id, then the parent's queue when it is
---   elsewhere; children is their number, 0 for a leaf.
+--   elsewhere; children is their number, 0 for a leaf. If any node has options: '', then id, name, value for each.
 -- returns per node, in order: 1 added, 0 already there; or, without writing, EMQSTATE flow add <id> followed by: not of
 --   this flow, not a parent, has other children, has no copy
 -- invariant: a waiting parent has no lane, and `:dependencies` counts its direct children. Each child either has a row
 --   that names the parent or has ended and is counted at once, so no parent waits forever.
 -- @include check_job_id
+-- @include flow_arguments
 -- @include add_flow_nodes
-for i = 1, #ARGV, 5 do
-  local refused = check_job_id(ARGV[i])
+local nodes, options = flow_arguments(1)
+for i = 1, #nodes, 5 do
+  local refused = check_job_id(nodes[i])
   if refused then return refused end
 end
 check_types('pending')
-if not string.find(KEYS[1], '}:flow:backup:', 1, true) then return add_flow_nodes(ARGV) end
+if not string.find(KEYS[1], '}:flow:backup:', 1, true) then return add_flow_nodes(nodes, options) end
 -- Beside its parts, a copy has three fields.
 if redis.call('HLEN', KEYS[1]) - 3 ~= tonumber(redis.call('HGET', KEYS[1], 'parts') or nil) then
   return redis.error_reply('EMQSTATE flow add ' .. ARGV[1] .. ' has no copy')
 end
-local answers = add_flow_nodes(ARGV)
+local answers = add_flow_nodes(nodes, options)
 if not answers.err then redis.call('PERSIST', KEYS[1]) end
 return answers

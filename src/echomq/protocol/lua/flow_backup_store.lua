@@ -1,5 +1,5 @@
 #!lua
--- flow backup store: store one part of the copy of a flow across queues (protocol §8, ours). The copy expires until
+-- flow backup store: store one part of the copy of a flow across queues (protocol §8). The copy expires until
 -- flow_add.lua accepts it. Safe to repeat.
 -- KEYS[1] -> flow:backup
 -- ARGV[1] -> digest   ARGV[2] -> the part's number, from 1   ARGV[3] -> number of parts   ARGV[4] -> the part

@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- flow backup take: take over the most overdue flow, for as long as its sender had it (protocol §8, ours). If the flow
+-- flow backup take: take over the most overdue flow, for as long as its sender had it (protocol §8). If the flow
 -- was never accepted, its copy is deleted.
 -- KEYS[1] -> flow:backup
 -- returns {digest, number of parts}, with 0 parts if its copy is deleted; or {} if none is overdue

@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- flow build: do one step for the oldest accepted flow (protocol §8, ours). It turns the next part into rows, whose
+-- flow build: do one step for the oldest accepted flow (protocol §8). It turns the next part into rows, whose
 -- leaves wait in `flow:held`. When no part is left, it makes them claimable. Any number of clients may call it.
 -- KEYS[1] -> flow:adding
 -- ARGV[1] -> the digest of the flow that the caller waits for, or '' for all
@@ -12,10 +12,7 @@ local function unfinished()
   return redis.call('LPOS', KEYS[1], ARGV[1]) and 1 or 0
 end
 local function move_some(from, to)
-  local members = {}
-  for i, id in ipairs(redis.call('ZRANGE', from, 0, MOVE - 1)) do members[2 * i - 1], members[2 * i] = '0', id end
-  if #members == 0 then return end
-  redis.call('ZADD', to, unpack(members))
+  add_all_pending(to, redis.call('ZRANGE', from, 0, MOVE - 1))
   redis.call('ZREMRANGEBYRANK', from, 0, MOVE - 1)
 end
 if unfinished() == 0 then return 0 end
@@ -24,7 +21,8 @@ local parts = base .. 'flow:parts:' .. redis.call('LINDEX', KEYS[1], 0)
 local number = redis.call('HGET', parts, 'next')
 local part = number and redis.call('HGET', parts, number)
 if part then
-  add_flow_nodes(cmsgpack.unpack(part), true)
+  local nodes, options = cmsgpack.unpack(part)
+  add_flow_nodes(nodes, options or {}, true)
   redis.call('HDEL', parts, number)
   redis.call('HINCRBY', parts, 'next', 1)
   return 1

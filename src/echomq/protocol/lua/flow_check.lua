@@ -1,5 +1,5 @@
 #!lua flags=no-writes
--- flow check: look at one part of a large flow before anything of it is written (protocol §8, ours).
+-- flow check: look at one part of a large flow before anything of it is written (protocol §8).
 -- KEYS[1] -> flow:parts:<digest>
 -- ARGV -> three per node: id, parent or '', number of children
 -- returns per node, in order: {1 if its parent is missing or no longer needs it, 1 if its id is in use, why that job is

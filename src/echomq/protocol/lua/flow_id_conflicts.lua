@@ -1,5 +1,5 @@
 #!lua flags=no-writes
--- flow id conflicts: find the nodes of a new flow whose ids belong to other jobs (protocol §8, ours).
+-- flow id conflicts: find the nodes of a new flow whose ids belong to other jobs (protocol §8).
 -- KEYS[1] -> pending
 -- ARGV -> four per node: id, parent or '', the parent's queue when it is elsewhere, number of children
 -- returns per node, in order: why its row is not of this flow, or ''

@@ -1,5 +1,5 @@
 #!lua
--- flow room: do nothing, in a script that a full server refuses (protocol §8, ours).
+-- flow room: do nothing, in a script that a full server refuses (protocol §8).
 -- KEYS[1] -> pending
 -- returns 1
 return 1

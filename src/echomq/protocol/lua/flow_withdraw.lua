@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- flow withdraw: remove a death notice from the outbox if the child has been reprocessed since (protocol §8, ours).
+-- flow withdraw: remove a death notice from the outbox if the child has been reprocessed since (protocol §8).
 -- Used when the parent has that death on record but is waiting again. A later death has its own notice.
 -- KEYS[1] -> flow:outbox of the child's queue
 -- ARGV[1] -> the entry   ARGV[2] -> child

@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- history add: add a worker's totals to the current minute, hour and day of each job name (protocol §2, ours). A field
+-- history add: add a worker's totals to the current minute, hour and day of each job name (protocol §2). A field
 -- that holds an earlier period, or is unreadable, is overwritten.
 -- KEYS[1] -> history
 -- ARGV -> per name: the name, then 7 numbers to add and 2 maxima, in the order of `Totals` in verbs/history.py

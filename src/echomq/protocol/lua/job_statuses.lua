@@ -1,5 +1,5 @@
 #!lua flags=no-writes
--- job statuses: read the state or outcome of many jobs (protocol §2, ours).
+-- job statuses: read the state or outcome of many jobs (protocol §2).
 -- KEYS[1] -> pending, which pins the slot
 -- ARGV -> ids, at most 1,000; then the bytes of results after which the other jobs are left out, or 0
 -- returns per job, in order: {completed, result}, {dead, last error, failures, stalled}, {state} or {absent}. A

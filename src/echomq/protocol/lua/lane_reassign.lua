@@ -5,6 +5,7 @@
 -- ARGV[1] -> id    ARGV[2] -> dst   ARGV[3] -> base
 -- returns 1; 0 same lane; -1 no row or no group; -2 not pending
 -- @include job_place
+-- @include make_pending
 -- @include check_types
 -- @include wake
 -- @include lane_names

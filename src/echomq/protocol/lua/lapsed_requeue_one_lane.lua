@@ -5,6 +5,7 @@
 -- returns how many of that group
 -- @include now
 -- @include job_place
+-- @include make_pending
 -- @include check_types
 -- @include ceiling
 check_lane_types(ARGV[1])

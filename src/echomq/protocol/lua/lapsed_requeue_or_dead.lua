@@ -10,6 +10,7 @@
 --   of the dead that were cancelled, with ARGV[5] the number of leases extended};
 --   ERR for a max or limit that is no positive integer
 -- @include job_place
+-- @include make_pending
 -- @include each_lapsed_lease
 -- @include move_to_dead
 -- @include parse_number

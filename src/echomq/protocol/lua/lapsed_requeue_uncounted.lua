@@ -5,6 +5,7 @@
 -- ARGV[1] -> base
 -- returns how many
 -- @include job_place
+-- @include make_pending
 -- @include each_lapsed_lease
 -- @include ceiling
 check_types('pending')

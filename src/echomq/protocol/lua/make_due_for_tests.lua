@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- make due for tests: atomically move all scheduled jobs and schedules earlier by a span (protocol §9, ours).
+-- make due for tests: atomically move all scheduled jobs and schedules earlier by a span (protocol §9).
 -- KEYS[1] -> schedule   KEYS[2] -> repeat   KEYS[3] -> cron
 -- ARGV[1] -> span ms   ARGV[2...] -> deduplication keys in full; those of throttles end earlier too
 -- returns how many moved in each set

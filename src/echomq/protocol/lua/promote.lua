@@ -9,7 +9,7 @@ local wrong = check_shape('EMQ.PROMOTE', 2, 2)
 if wrong then return wrong end
 -- @include now
 -- @include parse_number
--- @include job_place
+-- @include make_pending
 -- @include misplaced
 -- @include check_types
 -- @include wake
@@ -38,18 +38,15 @@ while left > 0 and passed < 1000 do
         passed, lane_error = passed + 1, why
       end
     else
-      if row then
-        flat[#flat + 1] = 0
-        flat[#flat + 1] = ids[i]
-      end
+      if row then flat[#flat + 1] = ids[i] end
       gone[#gone + 1] = ids[i]
     end
   end
-  if #flat > 0 then redis.call('ZADD', pending, unpack(flat)) end
+  add_all_pending(pending, flat)
   if #gone > 0 then redis.call('ZREM', schedule, unpack(gone)) end
-  for i = 2, #flat, 2 do redis.call('HSET', row_of(flat[i]), 'state', 'pending') end
+  for i = 1, #flat do redis.call('HSET', row_of(flat[i]), 'state', 'pending') end
   for _, job in ipairs(grouped) do claimable = claimable + make_pending(job[1], job[2]) end
-  claimable = claimable + #flat / 2
+  claimable = claimable + #flat
   selected = selected + #gone
   left = left - #gone
 end

@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- purge dead: delete these jobs if they are still dead (protocol §7, §8, ours). A parent that still waits for one dies.
+-- purge dead: delete these jobs if they are still dead (protocol §7, §8). A parent that still waits for one dies.
 -- A job whose parent cannot be notified stays and is not counted.
 -- KEYS[1] -> dead
 -- ARGV -> id ...

@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- record run info: record who runs these jobs and since when (protocol §3, ours). Sent just before a settlement, it also
+-- record run info: record who runs these jobs and since when (protocol §3). Sent just before a settlement, it also
 -- records a failed attempt, or copies the row to `:info`. A job that is settled or claimed again is skipped.
 -- KEYS[1] -> active
 -- ARGV[1] -> worker   then id, token, ms since the start, error or '', TTL ms of the copy or 0, per job

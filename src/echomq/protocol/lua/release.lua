@@ -1,11 +1,12 @@
 #!lua flags=allow-oom
--- release: make an active job pending again; attempts and failures are unchanged (protocol §5, ours). A job cancelled
+-- release: make an active job pending again; attempts and failures are unchanged (protocol §5). A job cancelled
 -- meanwhile becomes dead.
 -- KEYS[1] -> row   KEYS[2] -> active   KEYS[3] -> pending
 -- ARGV[1] -> id    ARGV[2] -> token    ARGV[3] -> base
 -- returns 1; dead: it was cancelled; EMQSTALE job gone; EMQSTALE release token mismatch; EMQSTATE release not active
 -- @include check_token
 -- @include job_place
+-- @include make_pending
 -- @include check_types
 -- @include move_to_dead
 -- @include ceiling

@@ -1,5 +1,5 @@
 #!lua
--- repeat fire: enqueue one occurrence and advance the schedule to its next slot, or do neither (protocol §9, ours).
+-- repeat fire: enqueue one occurrence and advance the schedule to its next slot, or do neither (protocol §9).
 -- KEYS[1] -> repeat   KEYS[2] -> record   KEYS[3] -> row   KEYS[4] -> pending
 -- ARGV[1] -> name     ARGV[2] -> the score that was read   ARGV[3] -> fresh job id
 -- ARGV[4] -> payload, ARGV[5] -> SHA-1 of the template that it was made of; both optional: else the template is admitted
@@ -12,7 +12,7 @@
 -- @include check_period
 -- @include check_job_id
 -- @include id_is_taken
--- @include add_pending
+-- @include new_job
 -- @include wake
 -- @include clock_leaps
 local refused = check_job_id(ARGV[3])
@@ -40,7 +40,7 @@ if ran_ahead(redis.call('HGET', record, 'ran_ahead'), slot) then
   redis.call('ZADD', KEYS[1], next_run, ARGV[1])
   return { 'lost', next_run }
 end
-add_pending(ARGV[3], ARGV[4] or template)
+new_job(ARGV[3], ARGV[4] or template)
 note_gap(record, grid, slot)
 redis.call('ZADD', KEYS[1], next_run, ARGV[1])
 redis.call(

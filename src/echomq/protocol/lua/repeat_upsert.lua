@@ -1,5 +1,5 @@
 #!lua
--- repeat upsert: create or update a schedule (protocol §9, ours). The next run is kept unless the period changed or the
+-- repeat upsert: create or update a schedule (protocol §9). The next run is kept unless the period changed or the
 -- name has no score.
 -- KEYS[1] -> repeat   KEYS[2] -> record
 -- ARGV[1] -> name     ARGV[2] -> every ms   ARGV[3] -> template   ARGV[4] -> in | at   ARGV[5] -> first run, ms: `in`

@@ -7,7 +7,7 @@
 -- returns 1; -1 no row; EMQSTATE not dead; EMQSTATE <child> is a deleted child. A job with a lane returns to it; a
 --   parent with outstanding children waits again.
 -- invariant: an undelivered notice of its death is now outdated, and is removed from the outbox by value (protocol §8).
--- @include job_place
+-- @include make_pending
 -- @include check_types
 -- @include wake
 -- @include tell_parent

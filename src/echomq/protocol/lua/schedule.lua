@@ -9,13 +9,13 @@ if wrong then return wrong end
 -- @include parse_due
 -- @include check_job_id
 -- @include id_is_taken
+-- @include new_job
 -- @include wake
 local due, refused = parse_due('EMQ.SCHEDULE', ARGV[3], ARGV[4])
 if not due then return refused end
 refused = check_job_id(ARGV[1])
 if refused then return refused end
 if id_is_taken(ARGV[1]) then return 0 end
-redis.call('ZADD', base .. 'schedule', due, ARGV[1])
-redis.call('HSET', row_of(ARGV[1]), 'state', 'scheduled', 'attempts', '0', 'payload', ARGV[2])
+new_job(ARGV[1], ARGV[2], nil, due)
 wake_if_first(base .. 'schedule', ARGV[1])
 return 1

@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- trim dead: delete dead jobs beyond the queue's `dead_max` and `dead_age_ms`, in bounded steps (protocol §7, ours).
+-- trim dead: delete dead jobs beyond the queue's `dead_max` and `dead_age_ms`, in bounded steps (protocol §7).
 -- Skips up to 1,000 jobs whose parent has a key of the wrong type.
 -- KEYS[1] -> dead   KEYS[2] -> meta
 -- ARGV[1] -> the id after which to look, or ''   ARGV[2] -> budget

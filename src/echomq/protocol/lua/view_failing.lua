@@ -1,5 +1,5 @@
 #!lua flags=no-writes
--- view failing: list the jobs that have failed and have neither completed nor died since (protocol §2, ours).
+-- view failing: list the jobs that have failed and have neither completed nor died since (protocol §2).
 -- KEYS[1] -> metrics:failing
 -- ARGV[1] -> the most entries to check
 -- returns id, failures of each, the one that is retried last first

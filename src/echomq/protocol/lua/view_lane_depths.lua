@@ -1,6 +1,6 @@
 #!lua flags=no-writes
 -- view lane depths: view_lanes for a summary, at a third of its cost. Leaves out empty lanes, weights and names
--- (protocol §6, ours).
+-- (protocol §6).
 -- KEYS[1] -> any key of the queue
 -- ARGV -> group ...
 -- returns a list per lane that has pending jobs, as view_lanes does

@@ -1,5 +1,5 @@
 #!lua flags=no-writes
--- view lanes: read the counts and settings of some lanes atomically (protocol §6, §7, ours).
+-- view lanes: read the counts and settings of some lanes atomically (protocol §6, §7).
 -- KEYS[1] -> any key of the queue
 -- ARGV -> group ...
 -- returns a list per lane: group, depth, its oldest id or '', active, limit, weight, text (nil when absent), 1 paused or

@@ -1,5 +1,5 @@
 #!lua flags=no-writes
--- view queue: read a queue's counts, earliest entries and settings atomically (protocol §7, ours).
+-- view queue: read a queue's counts, earliest entries and settings atomically (protocol §7).
 -- KEYS[1] -> any key of the queue
 -- ARGV[1] -> ms since its last heartbeat in which a worker counts as alive
 -- ARGV[2] -> ms in which it does so whatever its lease   ARGV[3] -> lease ms for workers that report none

@@ -1,5 +1,5 @@
 #!lua flags=no-writes
--- view schedules: a page of schedules with their records, the next one first (protocol §9, ours).
+-- view schedules: a page of schedules with their records, the next one first (protocol §9).
 -- KEYS[1] -> repeat, or cron, which stands for plans too
 -- ARGV[1] -> how many bytes of a long value to return
 -- ARGV[2] -> how the page is chosen: `rank` by ARGV[3] the first and ARGV[4] how many, `name` by ARGV[3] the name

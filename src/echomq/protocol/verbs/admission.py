@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from echomq.protocol.call import Call, Plan, Reply
+from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.errors import EchoMQError, InvalidInputError, WireError
 from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import keys_for_adding
@@ -19,7 +19,7 @@ from echomq.protocol.validation import check_job, group_of, integer, moment, new
 
 __all__ = ["Admitted", "Debounce", "Dedup", "Throttle", "admit", "admit_fresh"]
 
-_ENQUEUE_WITH_OPTIONS = script("enqueue_with_options")
+_ADMIT = script("admit")
 
 _PUT_OFF: Final = 2
 """The reply for a job that was sent for now, and that its key makes wait."""
@@ -89,13 +89,16 @@ def admit(
     dedup: Dedup | Debounce | Throttle | None = None,
 ) -> Call[Admitted]:
     """Enqueue a job with options. `lane_text` is the lane's readable name, stored for display."""
-    mode, value = ("", 0) if at_ms is None and delay_ms is None else moment(at_ms, delay_ms)
+    has_time = at_ms is not None or delay_ms is not None
+    options: tuple[Arg, ...] = moment(at_ms, delay_ms) if has_time else ()
     if lane_text and group is None:
         raise InvalidInputError(f"lane_text {lane_text!r:.200} needs the group that it names")
-    key, window_ms, way = "", 0, "keep"
     if dedup is not None:
         key = new_name("deduplication key", dedup.key, MAX_KEY)
-        window_ms, way = _span_and_way(dedup)
+        span_ms, way = _span_and_way(dedup)
+        options += ("dedup", key, "dedup_ms", span_ms, "dedup_way", way)
+    if group is not None:
+        options += ("group", group_of(group), "lane", within("lane", lane_text, MAX_NAME))
 
     def decode(reply: Reply) -> Admitted:
         if isinstance(reply, list):
@@ -104,26 +107,10 @@ def admit(
             return Admitted(Admission.DUPLICATE, as_text(reply))
         if as_int(reply) == 0:
             return Admitted(Admission.DUPLICATE, job_id)
-        return Admitted(Admission.SCHEDULED if mode or reply == _PUT_OFF else Admission.ADMITTED, job_id)
+        return Admitted(Admission.SCHEDULED if has_time or reply == _PUT_OFF else Admission.ADMITTED, job_id)
 
-    return Call(
-        "admit",
-        (keys_for_adding(queue).job(check_job(job_id)),),
-        (
-            job_id,
-            payload_of(payload),
-            mode,
-            value,
-            group_of(group) if group is not None else "",
-            key,
-            window_ms,
-            way,
-            within("lane", lane_text, MAX_NAME),
-        ),
-        decode,
-        _ENQUEUE_WITH_OPTIONS,
-        subject=job_id,
-    )
+    names = (keys_for_adding(queue).job(check_job(job_id)),)
+    return Call("admit", names, (job_id, payload_of(payload), *options), decode, _ADMIT, subject=job_id)
 
 
 def sharer_in(reply: Reply) -> str | None:

@@ -1,4 +1,4 @@
-"""The `cron` and `plans` registries, for schedules that say more than a plain period (protocol §2, §9, ours).
+"""The `cron` and `plans` registries, for schedules that say more than a plain period (protocol §2, §9).
 
 The client computes the next slot, and the scripts ensure that each slot fires once. These verbs handle a name in any
 registry, so that it never ends up in two.
@@ -18,6 +18,7 @@ from echomq.protocol.limits import MAX_CALENDAR, MAX_KEY, MAX_NAME, within
 from echomq.protocol.replies import as_bytes, as_flag, as_int, as_list, as_text, as_texts
 from echomq.protocol.schedule_records import (
     MAX_CATCH_UP,
+    REPLACED,
     ScheduleDefinition,
     ScheduleHistory,
     ScheduleKind,
@@ -184,7 +185,8 @@ def put(
     _check_new_texts(queue, name, definition, standing.entry)
     payload_of(definition.template)
     kind = definition.registry(paused=paused)
-    fields: dict[str, str | bytes] = {**definition.fields(), **(state or {})}
+    removed = dict.fromkeys(REPLACED if standing.cron else (), "")
+    fields: dict[str, str | bytes] = {**removed, **definition.fields(), **(state or {})}
     if kind is not ScheduleKind.REPEAT:
         if slot_ms is not None:
             fields["slot_ms"] = str(milliseconds("slot_ms", slot_ms))

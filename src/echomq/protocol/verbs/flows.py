@@ -36,6 +36,7 @@ from echomq.protocol.large_flows import (
     add_in_steps,
     conflict_error,
     finish_accepted,
+    flow_arguments,
     interrupted_error,
 )
 from echomq.protocol.replies import (
@@ -185,7 +186,7 @@ def _node_args(node: Node, parent: Node | None) -> NodeArgs:
 
 
 def _add_call(how: Script, queue: str, nodes: Sequence[_NodeAndParent], copy: str = "") -> Call[tuple[Admission, ...]]:
-    args = tuple(arg for placed in nodes for arg in _node_args(*placed))
+    args = tuple(flow_arguments([_node_args(*placed) for placed in nodes]))
     return Call("flow add", (copy or keys(queue).pending,), args, admissions, how, subject=nodes[0][0].id)
 
 

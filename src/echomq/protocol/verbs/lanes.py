@@ -34,7 +34,7 @@ __all__ = [
     "weight",
 ]
 
-_ENQUEUE = script("low_level_lane_enqueue")
+_ADMIT = script("admit")
 _CLAIM = script("low_level_lane_claim")
 _PAUSE = script("lane_pause")
 _RESUME = script("lane_resume")
@@ -62,15 +62,9 @@ def _name(name: str | None) -> tuple[str, ...]:
 
 def enqueue(queue: str, job_id: str, payload: bytes | str, group: str) -> Call[Admission]:
     """Enqueue a job in a lane, to be claimed when the lane's turn comes."""
-    k = keys_for_adding(queue)
-    return Call(
-        "enqueue to lane",
-        (k.job(check_job(job_id)), k.lane(group_of(group)), *_lane_keys(k)),
-        (job_id, payload_of(payload), group),
-        admitted,
-        _ENQUEUE,
-        subject=job_id,
-    )
+    row = keys_for_adding(queue).job(check_job(job_id))
+    args = (job_id, payload_of(payload), "group", group_of(group))
+    return Call("enqueue to lane", (row,), args, admitted, _ADMIT, subject=job_id)
 
 
 def claim(queue: str, *, lease_ms: int = LEASE_MS) -> Call[Claimed | None]:

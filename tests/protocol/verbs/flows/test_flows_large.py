@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import islice
 from typing import Any
 
+import msgspec
 import pytest
 
 from echomq.app.client.sender_events import observed
 from echomq.app.payload.placeholders import read_child_results
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import StateError
-from echomq.protocol.large_flows import UPLOAD_TTL_MS, finish_accepted
+from echomq.protocol.large_flows import UPLOAD_TTL_MS, NodeArgs, add_in_steps, finish_accepted, flow_arguments
 from echomq.protocol.replies import Admission, State
 from echomq.protocol.verbs import admin, flows, jobs
 from echomq.protocol.verbs.flows import Node
@@ -162,3 +164,33 @@ def test_adding_again_finds_notices_anywhere_in_a_long_outbox(scene: Scene) -> N
     add(scene, root)
     work_off(other)
     assert set(add(scene, root)) == {Admission.DUPLICATE}
+
+
+@pytest.mark.leaves_unsound("the one option that a row keeps is its lane, which no verb gives to a node")
+@pytest.mark.parametrize("in_steps", [False, True])
+def test_the_options_of_a_node_reach_its_row(scene: Scene, in_steps: bool) -> None:
+    root, first, second = scene.minter.mint_many(3)
+    nodes = [
+        NodeArgs(root, b"p", "", "", 2, (("group", "A"),)),
+        NodeArgs(first, b"", root, "fp", 0),
+        NodeArgs(second, b"p", root, "fp", 0, (("unknown", 1), ("group", "B"))),
+    ]
+    if in_steps:
+        scene.finish(add_in_steps(scene.queue, [nodes[:2], nodes[2:]]))
+    else:
+        call = next(flows.add(wide(scene, 1)))
+        scene.run(msgspec.structs.replace(call, args=tuple(flow_arguments(nodes))))
+    assert [scene.row(each.id).get(b"group") for each in nodes] == [b"A", None, b"B"]
+    assert b"unknown" not in scene.row(second)
+
+
+def test_a_stored_part_begins_with_the_five_values_of_each_node_that_older_workers_read(scene: Scene) -> None:
+    root, child = scene.minter.mint_many(2)
+    parts = [[NodeArgs(root, b"p", "", "", 1, (("unknown", 1),))], [NodeArgs(child, b"p", root, "fp", 0)]]
+    list(islice(one_by_one(scene, add_in_steps(scene.queue, parts)), ACCEPTED + 1))
+    (stored,) = scene.execute("KEYS", "*:flow:parts:*")
+    read = "return (cmsgpack.unpack(redis.call('HGET', KEYS[1], '1')))"
+    assert scene.execute("EVAL", read, 1, stored) == [root.encode(), b"p", b"", b"", b"1"]
+    assert scene.execute("HGET", stored, "2") == msgspec.msgpack.encode([child, "p", root, "fp", "0"])
+    scene.finish(finish_accepted(scene.queue))
+    assert work_off(scene) == [child, root]

@@ -83,7 +83,7 @@ local function only_broken_lanes() return taken == 0 and not touched and lane_er
 local function put_back()
   if reading_id then stuck[#stuck + 1] = { reading_id, reading_lane } end
   for _, job in ipairs(stuck) do
-    redis.call('ZADD', job[2] and lane_of(job[2]) or base .. 'pending', 0, job[1])
+    rare_paths().add_all_pending(job[2] and lane_of(job[2]) or base .. 'pending', { job[1] })
     if job[2] then pcall(update_ring, job[2]) end
   end
 end

@@ -1,8 +1,8 @@
--- add_flow_nodes adds nodes with the arguments and replies of flow_add.lua (protocol §8). With `accepted` they are one
--- part of a large flow, which can no longer be refused: leaves wait in `flow:held`, and a node whose id another job has
--- taken since the check counts as dead.
+-- add_flow_nodes adds nodes as flow_arguments gives them, with the replies of flow_add.lua (protocol §8). With
+-- `accepted` they are one part of a large flow, which can no longer be refused: leaves wait in `flow:held`, and a node
+-- whose id another job has taken since the check counts as dead.
 -- @include id_is_taken
--- @include add_pending
+-- @include new_job
 -- @include check_types
 -- @include tell_parent
 -- @include flow_conflict
@@ -37,7 +37,7 @@ local function count_at_once(id, parent, queue)
   end
 end
 local LEFT, THERE, NEW, TAKEN = 1, 2, 3, 4
-local function add_flow_nodes(args, accepted)
+local function add_flow_nodes(args, options, accepted)
   local waiting_parents, plan, fresh = {}, {}, {}
   for i = 1, #args, 5 do
     local id, parent, children = args[i], args[i + 2], tonumber(args[i + 4])
@@ -65,7 +65,7 @@ local function add_flow_nodes(args, accepted)
       return redis.error_reply('EMQSTATE flow add ' .. args[i] .. ' has other children')
     end
   end
-  local answers, claimable = {}, 0
+  local answers, leaves = {}, {}
   for i = 1, #args, 5 do
     local id, payload, parent, children = args[i], args[i + 1], args[i + 2], tonumber(args[i + 4])
     local policy, queue = string.sub(args[i + 3], 1, 2), string.sub(args[i + 3], 3)
@@ -84,17 +84,15 @@ local function add_flow_nodes(args, accepted)
       end
       if children > 0 then
         redis.call('UNLINK', row .. ':processed', row .. ':failed', row .. ':unsuccessful')
-        redis.call('HSET', row, 'state', 'awaiting_children', 'attempts', '0', 'payload', payload)
+        new_row(id, payload, 'awaiting_children', options[id])
         redis.call('SET', row .. ':dependencies', children)
-      elseif accepted then
-        redis.call('ZADD', base .. 'flow:held', 0, id)
-        redis.call('HSET', row, 'state', 'pending', 'attempts', '0', 'payload', payload)
       else
-        add_pending(id, payload)
-        claimable = claimable + 1
+        new_row(id, payload, 'pending', options[id])
+        leaves[#leaves + 1] = id
       end
     end
   end
-  wake(claimable)
+  add_all_pending(base .. (accepted and 'flow:held' or 'pending'), leaves)
+  if not accepted then wake(#leaves) end
   return answers
 end

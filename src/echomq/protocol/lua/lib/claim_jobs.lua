@@ -18,9 +18,7 @@ local function claim_jobs()
   if want > 0 then
     check_types('active', 'dead')
     local served, failure = pcall(serve_in_rotation, want)
-    if not served then
-      for i = at + 1, #popped do redis.call('ZADD', pending, 0, popped[i]) end
-    end
+    if not served then rare_paths().add_all_pending(pending, popped, at + 1) end
     put_back()
     if not served and taken == 0 then return caught_error(failure) end
     if only_broken_lanes() then return caught_error(lane_error) end

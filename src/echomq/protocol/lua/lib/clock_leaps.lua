@@ -1,4 +1,4 @@
--- What a schedule remembers in case the server's clock has leapt ahead and comes back (protocol §9, ours).
+-- What a schedule remembers in case the server's clock has leapt ahead and comes back (protocol §9).
 -- Note that the slots from `from` until before `to` were passed over. A hiccup just after a leap does not replace it.
 local function note_gap(record, from, to)
   if to <= from then return end

@@ -73,7 +73,7 @@ local function complete_batch(args, first, last, answers)
   if completed == 0 then return end
   if has_parent_keys(rows) then
     -- Included here so that other jobs do not create these functions.
--- @include expire_parent_keys
+    -- @include expire_parent_keys
     for i = 1, n do
       local answer = answers[before + i]
       if answer == 1 or answer == 2 then expire_parent_keys(row_of(ids[i]), args[first + 4 * i - 1]) end

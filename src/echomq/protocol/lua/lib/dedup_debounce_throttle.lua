@@ -3,6 +3,7 @@
 -- @include dedup_key_holder
 -- @include dedup_follower
 -- @include job_place
+-- @include make_pending
 -- @include check_types
 local function ms_text(ms) return string.format('%.0f', ms) end
 -- Limit a debounced time to the job's longest wait, which the first send that gives one fixes.

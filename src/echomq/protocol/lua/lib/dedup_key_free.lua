@@ -9,7 +9,7 @@ local function free_dedup_key(id, key)
   local follower, before, latest, schedule = unpack(read_row(id, 'follower', 'behind', 'latest', 'awaited_by') or {})
   if schedule then
     -- Included here so that other jobs do not create the function.
--- @include release_schedule
+    -- @include release_schedule
     redis.call('HDEL', row_of(id), 'awaited_by')
     if key == '' then redis.call('HDEL', row_of(id), 'dedup') end
     release_schedule(schedule, id)

@@ -3,7 +3,6 @@
 -- Call check_callbacks before the first write: it returns a refusal if an id, payload pair in ARGV has a bad id.
 -- @include check_job_id
 -- @include id_is_taken
--- @include add_pending
 -- @include check_types
 -- @include wake
 local function check_callbacks(first, last)
@@ -17,6 +16,7 @@ local function check_callbacks(first, last)
 end
 local function enqueue_callback(id, payload)
   if not id or id == '' or id_is_taken(id) then return end
-  add_pending(id, payload)
+  -- @include new_job
+  new_job(id, payload)
   wake(1)
 end

@@ -1,9 +1,8 @@
--- Fire one schedule of `cron` or `plans`, as cron_fire.lua describes (protocol §9, ours).
+-- Fire one schedule of `cron` or `plans`, as cron_fire.lua describes (protocol §9).
 -- @include now
 -- @include id_is_taken
--- @include add_pending
 -- @include schedule_record
--- @include schedule_options
+-- @include admit_job
 -- @include unfinished_run
 -- @include release_schedule
 -- @include clock_leaps
@@ -31,8 +30,8 @@ local function is_held_in_lane(record, last)
   return redis.call('SISMEMBER', base .. 'paused', record.group) == 1 and redis.call('ZSCORE', lane_of(record.group), last)
 end
 local function admit(id, payload, record)
-  if record.group or record.dedup then return add_occurrence(id, payload, record) == 1 end
-  add_pending(id, payload)
+  if record.group or record.dedup then return admit_job(id, payload, record) == 1 end
+  new_job(id, payload, record)
   owed_wakes = owed_wakes + 1
   return true
 end
@@ -53,7 +52,7 @@ local function fire_schedule(kind, score, from, to, ids, unsorted)
   if record.overlap or record.after_end then check_types('active', 'pending', 'schedule') end
   if record.overlap == 'cancel' and first_id and former(record, last) then
     -- Included here so that other schedules do not create these functions.
--- @include cancel_or_request
+    -- @include cancel_or_request
     check_lane_types(record.group ~= '' and record.group)
     for _, id in ipairs({ last, record.former_id }) do cancel_or_request(id, 'cancelled: its schedule is due again') end
   end

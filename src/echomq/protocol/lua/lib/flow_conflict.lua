@@ -1,4 +1,4 @@
--- flow_conflict returns why the existing row under a node's id is not that node's, or nil (protocol §8, ours): it would
+-- flow_conflict returns why the existing row under a node's id is not that node's, or nil (protocol §8): it would
 -- never notify this parent, it is not a parent, or it has a different number of children.
 -- `parent` is '' for a root; `queue` is '' for a parent in this queue.
 -- @include read_row

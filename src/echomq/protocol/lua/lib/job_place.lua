@@ -1,4 +1,4 @@
--- Find which set a job is in, and move it out of `active` or into `pending` (protocol §5, §6).
+-- Find which set a job is in, and move it out of `active` or `pending` (protocol §5, §6).
 -- @include read_row
 -- @include lane_counts
 -- @include lock
@@ -22,12 +22,4 @@ local function leave_place(id, group, place)
     if group then redis.call('ZREM', lane_of(group), id) end
   end
   return group and update_ring(group, before) or 0
-end
--- Make a job pending, in its lane if it has one. Returns how many jobs became claimable.
-local function make_pending(id, group)
-  redis.call('HSET', row_of(id), 'state', 'pending')
-  if not group then return redis.call('ZADD', base .. 'pending', 0, id) end
-  local before = lane_claimable(group)
-  redis.call('ZADD', lane_of(group), 0, id)
-  return update_ring(group, before)
 end

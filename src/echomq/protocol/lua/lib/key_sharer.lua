@@ -1,4 +1,4 @@
--- Find another function that uses a debounce's or throttle's key, so that the sender can be warned (protocol §7, ours).
+-- Find another function that uses a debounce's or throttle's key, so that the sender can be warned (protocol §7).
 -- Names are JSON strings. A throttle's key outlasts its job, so `by:<key>` keeps the name for as long.
 -- @include dedup_key_holder
 local function job_name(payload) return string.match(payload or '', '^{"v":1,"job":(".-"),"') end

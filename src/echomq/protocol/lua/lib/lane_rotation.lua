@@ -58,7 +58,7 @@ local function from_flat(limit)
         limit = limit - 1
       elseif behind and redis.call('ZCARD', pending) > behind then
         -- This job's death released a parent, which may sort before the remaining ids.
-        for j = i + 1, #ids do redis.call('ZADD', pending, 0, ids[j]) end
+        rare_paths().add_all_pending(pending, ids, i + 1)
         popped = {}
         break
       end

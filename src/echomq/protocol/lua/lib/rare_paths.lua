@@ -1,5 +1,5 @@
--- Functions needed only for jobs that have a parent, die, or are no longer active. Lua creates a script's functions on
--- every call, which costs more than reading a row, so these are created on first use.
+-- Functions needed only for jobs that have a parent, die, are put back or are no longer active. Lua creates a script's
+-- functions on every call, which costs more than reading a row, so these are created on first use.
 -- @include read_row
 -- @include now
 -- @include check_types
@@ -7,13 +7,12 @@
 local made
 local function rare_paths()
   if made then return made end
--- @include move_to_dead
--- @include job_place
--- @include lane_names
+  -- @include move_to_dead make_pending job_place lane_names
   made = {
     move_to_dead = move_to_dead,
     check_parent_types = check_parent_types,
     tell_parent_done = tell_parent_done,
+    add_all_pending = add_all_pending,
     place_of = place_of,
     leave_place = leave_place,
     uncount_lane_job = uncount_lane_job,

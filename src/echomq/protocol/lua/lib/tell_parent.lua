@@ -2,6 +2,7 @@
 -- another queue through the outbox. Each child counts once, and a notice for a parent that is gone is dropped.
 -- @include read_row
 -- @include now
+-- @include make_pending
 -- @include check_types
 -- @include wake
 -- @include publish_ended
@@ -31,7 +32,7 @@ local function count_down(parent)
   redis.call('SET', row .. ':dependencies', string.format('%.0f', left), 'KEEPTTL')
   if left == 0 and redis.call('HGET', row, 'state') == 'awaiting_children' then
     redis.call('HSET', row, 'state', 'pending', 'due_ms', string.format('%.0f', now))
-    redis.call('ZADD', base .. 'pending', 0, parent)
+    add_pending(parent)
     wake(1)
   end
 end

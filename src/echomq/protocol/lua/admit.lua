@@ -1,0 +1,23 @@
+#!lua
+-- admit: add one job with any options, such as a lane, a run-at time or a deduplication key (protocol §5, §6, §7).
+-- KEYS[1] -> row
+-- ARGV[1] -> id   ARGV[2] -> payload   ARGV[3...] -> name, value ... of the options that are set:
+--   `in` or `at`, in ms; `group`, and `lane`, the text that it was named by; `dedup`, the deduplication key, with its
+--   span `dedup_ms` and its `dedup_way` (dedup_debounce_throttle.lua)
+-- returns 1; 2 if it was sent for now and its key makes it wait; 0 if the id has a row or a stored result; the id of
+--   the job that holds the deduplication key; {one of those, the name in JSON} if another function's job held the key
+--   of a debounce or throttle; ERR due, EMQKIND
+-- @include parse_due
+-- @include check_job_id
+-- @include id_is_taken
+-- @include admit_job
+local options, due, refused = {}, nil, nil
+for i = 3, #ARGV, 2 do options[ARGV[i]] = ARGV[i + 1] end
+local mode = options.at and 'at' or options['in'] and 'in'
+if mode then due, refused = parse_due('EMQ.SCHEDULE', mode, options[mode]) end
+refused = refused or check_job_id(ARGV[1])
+if refused then return refused end
+if id_is_taken(ARGV[1]) then return 0 end
+local added, scheduled, sharer = admit_job(ARGV[1], ARGV[2], options, due)
+local answer = scheduled and not due and 2 or added
+return sharer and { answer, sharer } or answer

@@ -1,0 +1,25 @@
+-- The one place that creates a job's row (protocol §3, §5). `options` has values by name, or is nil. The row keeps those
+-- in ROW_OPTIONS. The caller has checked the id, and pushes the wakes.
+-- @include read_row
+-- @include make_pending
+local ROW_OPTIONS = { 'group' }
+-- For a job that is in no set, or that the caller adds to one.
+local function new_row(id, payload, state, options)
+  redis.call('HSET', row_of(id), 'state', state, 'attempts', '0', 'payload', payload)
+  if not options then return end
+  for _, name in ipairs(ROW_OPTIONS) do
+    if options[name] then redis.call('HSET', row_of(id), name, options[name]) end
+  end
+end
+-- A pending job, or one scheduled for `due`. Returns how many jobs became claimable. The set comes first, so that one
+-- of the wrong type leaves no row.
+local function new_job(id, payload, options, due)
+  local claimable = 0
+  if due then
+    redis.call('ZADD', base .. 'schedule', due, id)
+  else
+    claimable = add_pending(id, options and options.group)
+  end
+  new_row(id, payload, due and 'scheduled' or 'pending', options)
+  return claimable
+end
