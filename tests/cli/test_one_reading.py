@@ -1,0 +1,165 @@
+"""Python, the terminal and the dashboard find the same jobs and give the same numbers."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from html import unescape
+from typing import Any
+
+import pytest
+
+from echomq import EchoMQ, QueueProblem, flow
+from echomq.dashboard.request_response import Request
+from echomq.dashboard.site import Site
+from echomq.protocol.verbs import jobs, lanes, workers
+from support.servers import Server
+
+LONG_ERROR = f"OSError: {'x' * 20_000} the Cause"
+
+
+@pytest.fixture
+def mq(server: Server, queue: str) -> Iterator[EchoMQ]:
+    with EchoMQ(server.url, default_queue=queue) as mq:
+        yield mq
+
+
+@pytest.fixture(autouse=True)
+def patient_pages(monkeypatch: pytest.MonkeyPatch) -> None:
+    for limit in ("_PATIENCE_S", "_PREVIEW_S", "_MENU_S"):
+        monkeypatch.setattr(f"echomq.dashboard.page_context.{limit}", 120)
+
+
+def page(mq: EchoMQ, path: str, *, masked: bool = False, **query: str) -> str:
+    site = Site(mq, mask=(lambda _name, _value: "*") if masked else None)
+    answer = site.respond(Request("GET", path, {name: [text] for name, text in query.items()}, {}, "", True, "ada"))
+    assert answer.status == 200
+    return unescape(answer.body.decode())
+
+
+def listed(text: str) -> set[str]:
+    return set(re.findall(r'type="checkbox" name="job" value="\S+ \S+ (\w+)"', text))
+
+
+def fail(shop: Any, error: str, *, attempts: int) -> str:
+    job = shop.run(jobs.claim(shop.queue))
+    shop.run(jobs.retry(shop.queue, job.id, job.token, delay_ms=100_000, max_attempts=attempts, error=error))
+    return job.id
+
+
+def fill(mq: EchoMQ, shop: Any) -> dict[str, str]:
+    """Put a job in every place, and one of lane acme wherever it can be."""
+    ids = {"dead": shop.dead("boom", "TimeoutError: no answer")}
+    shop.lane("acme")
+    ids["dead in lane"] = fail(shop, LONG_ERROR, attempts=1)
+    shop.lane("acme")
+    ids["retried in lane"] = fail(shop, "timeoutError: slow", attempts=5)
+    ids["active in lane"] = shop.lane("acme")
+    shop.run(jobs.claim(shop.queue, lease_ms=100_000))
+    ids["pending in lane"], ids["paused lane"] = shop.lane("acme"), shop.lane("zeta")
+    mq.lane("zeta").pause()
+    ids["pending"], ids["due"] = shop.put("send", "x" * 9_000, "ada@example.org"), shop.overdue()
+    part = mq.job(name="part")(lambda: None)
+    sent = flow(mq.job(name="whole")(lambda: None).s(), [part.s()]).enqueue()
+    return ids | {"parent": sent.job.id, "child": sent.children[0].job.id}
+
+
+def test_the_same_filter_finds_the_same_jobs(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
+    ids = fill(mq, shop)
+    in_acme = [each for each in ids if each.endswith("in lane")]
+    cases: list[tuple[dict[str, str], list[str]]] = [
+        ({}, [each for each in ids if each != "parent"]),
+        ({"state": "pending"}, ["pending", "child", "pending in lane", "paused lane"]),
+        ({"state": "scheduled"}, ["due", "retried in lane"]),
+        ({"state": "failing"}, ["retried in lane"]),
+        ({"state": "awaiting_children"}, ["parent"]),
+        ({"name": "boom"}, ["dead"]),
+        ({"lane": "acme"}, in_acme),
+        ({"lane": lanes.lane_id("acme"), "state": "pending"}, ["pending in lane"]),
+        ({"lane": "acme", "state": "dead"}, ["dead in lane"]),
+        ({"error": "TIMEOUT"}, ["dead", "retried in lane"]),
+        ({"error": "the cause"}, ["dead in lane"]),
+        ({"text": "the cause"}, ["dead in lane"]),
+        ({"text": "ADA@example"}, ["pending"]),
+    ]
+    for given, names in cases:
+        flags = [word for name, value in given.items() for word in (f"--{name}", value)]
+        found = {
+            "Python": {job.id for job in mq.inspect.jobs(**given)},
+            "terminal": {job["id"] for job in run_cli("jobs", shop.queue, *flags, "--json").json["jobs"]},
+            "dashboard": listed(page(mq, "jobs", **given)),
+        }
+        if "text" not in given:  # a mask keeps the arguments from being searched
+            found["masked"] = listed(page(mq, "jobs", masked=True, **given))
+        assert found == {reader: {ids[name] for name in names} for reader in found}, given
+
+    dead = [run_cli("dead", "--error", text, "--json").json["jobs"] for text in ("the Cause", "the cause")]
+    assert [[job["id"] for job in each] for each in dead] == [[ids["dead in lane"]], []]
+
+    (link,) = set(re.findall(r'failure=(\w+)[^"]*">tenant<', page(mq, "failures", error="OSError")))
+    assert listed(page(mq, "jobs", failure=link, error="cause")) == {ids["dead in lane"]}
+
+
+def test_a_lane_alone_lets_the_terminal_remove_only_what_waits_in_it(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
+    ids = fill(mq, shop)
+    assert run_cli("jobs", "--lane", "acme", "--remove", "--yes", "--json").json["jobs"] == 1
+    assert shop.row(ids["pending in lane"]) == {}
+    assert run_cli("jobs", "--lane", "acme", "--retry", "--yes", "--json").json["jobs"] == 1
+
+
+@pytest.mark.parametrize(
+    ("settings", "paused", "claimable", "held"),
+    [
+        ({}, False, 3, 1),
+        ({}, True, 0, 4),
+        ({"ceiling": 1}, False, 0, 4),
+        ({"ceiling": 3}, False, 2, 1),
+        ({"rate": "2/1h"}, False, 2, 1),
+    ],
+)
+def test_the_same_count_is_the_same_number(
+    mq: EchoMQ, shop: Any, run_cli: Any, settings: Any, paused: bool, claimable: int, held: int
+) -> None:
+    fill(mq, shop)
+    shop.run(workers.beat(shop.queue, "w", "{}"))
+    mq.queue(shop.queue).set(**settings)
+    if paused:
+        mq.queue(shop.queue).pause()
+    counts = {"pending": 4, "active": 1, "scheduled": 2, "dead": 2, "failing": 1}
+
+    (info,) = mq.inspect.queues()
+    assert {state: getattr(info, state) for state in counts} == counts
+    assert {state: mq.inspect.jobs(state=state).count() for state in counts} == counts
+    assert (info.claimable, info.held) == (claimable, held)
+
+    for command in ("queues", "stats"):
+        (each,) = run_cli(command, "--json").json["queues"]
+        assert {state: each[state] for state in counts} == counts
+        assert (each["claimable"], sum(hold["jobs"] for hold in each["held"])) == (claimable, held)
+    total = run_cli("jobs", "--json").json["total"] | {
+        "failing": run_cli("health", "--json").json["queues"][0]["failing"]
+    }
+    assert {state: total[state] for state in counts} == counts
+
+    tabs = re.findall(r'state=(\w+)"[^>]*>\w+ <small>(\d+)</small>', page(mq, "jobs"))
+    assert {state: int(count) for state, count in tabs} == counts
+    assert f"hold back {held} job" in page(mq, "")
+
+    assert len(shop.run(jobs.claim_many(shop.queue, 10)).jobs) == claimable
+
+
+def test_an_unknown_name_in_a_lane_is_a_problem_of_its_queue(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
+    job_id = shop.lane("acme", "new")
+    shop.run(workers.beat(shop.queue, "w", json.dumps({"jobs": ["old"]})))
+    info = mq.queue(shop.queue).info()
+    assert (info.problems, info.why) == ((QueueProblem.UNKNOWN_NAME,), mq.handle(job_id).info().why)
+    assert run_cli("queues", "--json").json["queues"][0]["problems"] == ["unknown_name"]
+    assert "No worker knows the name new" in page(mq, "")
+
+
+def test_a_limit_that_the_scripts_ignore_is_none_to_every_reader(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
+    shop.put()
+    shop.raw.execute("HSET", shop.keys.meta, "concurrency", -1, "max", 5, "period_ms", 2**50)
+    info, settings = mq.queue(shop.queue).info(), run_cli("set", shop.queue, "--json").json["settings"]
+    assert (info.ceiling, info.rate, set(settings.values())) == (None, None, {None})
