@@ -43,6 +43,11 @@ def span(ms: int | None) -> timedelta | None:
         return None
 
 
+def as_ms(time: datetime | timedelta | None) -> int | None:
+    """Undo `instant` or `span`."""
+    return None if time is None else (time - EPOCH if isinstance(time, datetime) else time) // MS
+
+
 def utc_text(ms: int | None) -> str:
     """Format a Unix time in UTC, like the worker's log."""
     if (moment := instant(ms)) is None:

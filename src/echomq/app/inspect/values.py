@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from enum import Enum
 from typing import Any, cast
 
-from echomq.identity.times import EPOCH, MS
+from echomq.identity.times import as_ms
 
 
 def as_json(info: Any, without: Collection[str] = ()) -> dict[str, object]:
@@ -23,10 +23,8 @@ def as_json(info: Any, without: Collection[str] = ()) -> dict[str, object]:
 
 
 def _plain(value: object) -> object:
-    if isinstance(value, datetime):
-        return (value - EPOCH) // MS
-    if isinstance(value, timedelta):
-        return value // MS
+    if isinstance(value, datetime | timedelta):
+        return as_ms(value)
     if isinstance(value, Enum):
         return value.value
     if isinstance(value, tuple):

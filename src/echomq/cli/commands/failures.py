@@ -8,7 +8,7 @@ import typer
 
 from echomq.cli.shared import AnyQueue, Fence, Json, Url, WireText, connected, integer, known_queues
 from echomq.identity.text import counted
-from echomq.identity.times import format_duration, parse_duration, utc_text
+from echomq.identity.times import as_ms, format_duration, parse_duration, utc_text
 
 if TYPE_CHECKING:
     from echomq.app.inspect.failures import FailureInfo
@@ -70,8 +70,6 @@ def failures(
 
 
 def _row(each: FailureInfo) -> list[str]:
-    from echomq.app.times import instant_ms
-
-    died = utc_text(None if each.last_death is None else instant_ms("last_death", each.last_death))
+    died = utc_text(as_ms(each.last_death))
     counts = [f"{n:,}{'+' if each.at_least else ''}" for n in (each.dead, each.retrying)]
     return [each.queue, each.name or "-", *counts, died, each.example, each.error or "-"]

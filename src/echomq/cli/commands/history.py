@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
 from echomq.cli.shared import AnyQueue, Fence, Json, Url, WireText, connected, known_queues
-from echomq.identity.times import format_duration
+from echomq.identity.times import as_ms, format_duration
 
 if TYPE_CHECKING:
     from echomq.app.inspect.history import HistoryPoint
@@ -71,5 +70,5 @@ def _numbers(point: HistoryPoint) -> list[str]:
     return [
         *(f"{count:,}" for count in (point.completed, point.failed, point.dead)),
         f"{point.rate * 60:,.2f}",
-        *(format_duration(None if each is None else each // timedelta(milliseconds=1)) for each in times),
+        *(format_duration(as_ms(each)) for each in times),
     ]

@@ -27,7 +27,7 @@ from echomq.cli.shared import (
 )
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import counted
-from echomq.identity.times import MS, format_duration
+from echomq.identity.times import as_ms, format_duration
 
 if TYPE_CHECKING:
     from echomq.app.inspect.lanes import LaneInfo
@@ -140,7 +140,7 @@ def _row(each: LaneInfo) -> list[str]:
         each.name or "-",
         each.id,
         f"{each.depth:,}",
-        format_duration(None if each.oldest_age is None else each.oldest_age // MS),
+        format_duration(as_ms(each.oldest_age)),
         f"{each.active:,}",
         "-" if each.limit is None else f"{each.limit:,}",
         "-" if each.weight is None else f"{each.weight:,}",

@@ -8,7 +8,7 @@ import typer
 
 from echomq.cli.shared import AnyQueue, Fence, Json, Url, WireText, connected, known_queues
 from echomq.identity.text import counted, first_line
-from echomq.identity.times import format_duration
+from echomq.identity.times import as_ms, format_duration
 
 if TYPE_CHECKING:
     from echomq.app.inspect.jobs import JobInfo
@@ -57,9 +57,7 @@ def running(
 
 
 def _row(job: JobInfo, now_ms: int) -> list[str]:
-    from echomq.app.times import instant_ms
-
-    ran_ms = None if job.started is None else max(0, now_ms - instant_ms("started", job.started))
+    ran_ms = None if (started_ms := as_ms(job.started)) is None else max(0, now_ms - started_ms)
     arguments = [*map(repr, job.args or ()), *(f"{name}={value!r}" for name, value in (job.kwargs or {}).items())]
     cells = (job.id, job.name, job.queue, job.worker, format_duration(ran_ms), str(job.attempts), job.lane)
     progress = None if job.progress is None else first_line(str(job.progress))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
@@ -24,10 +24,10 @@ from echomq.cli.shared import (
 )
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import counted
-from echomq.identity.times import format_duration, utc_datetime
+from echomq.identity.times import as_ms, format_duration, utc_datetime
 
 if TYPE_CHECKING:
-    from echomq.app.schedules.schedule_handle import ScheduleInfo
+    from echomq.app.schedules.schedule_handle import ListedSchedule, ScheduleInfo
     from echomq.protocol.views.schedule_view import ScheduleView
     from echomq.wire import Connector
 
@@ -77,9 +77,10 @@ def schedules(
       echomq schedules mail digest --resume
       echomq schedules mail digest --cancel
     """
-    from echomq.app.schedules.schedule_handle import preview
+    from echomq.app.schedules.schedule_handle import by_next_run, info_of_view, preview
     from echomq.cli import output
     from echomq.protocol import discovery
+    from echomq.protocol.views import schedule_view
 
     action = chosen_action({"--next": count, "--now": now, "--pause": pause, "--resume": resume, "--cancel": cancel})
     if action and name is None:
@@ -94,12 +95,13 @@ def schedules(
             about: dict[str, object] = {"queue": queue, "recurrence": name, "action": action[2:]}
             report(about | outcome, sentence, json=json)
             return
-        total, found = _all(conn, queue, limit) if name is None else (1, [_named(conn, queue, name)])
         now_ms = conn.run(discovery.clock(queue))
-        listed = [(each, _info(queue, each, cron, now_ms)) for each, cron in found]
+        total = conn.run(schedule_view.total(queue)) if name is None else 1
+        found = _first(conn, queue, limit) if name is None else [_named(conn, queue, name)]
+        listed = sorted(((each.view, info_of_view(*each)) for each in found), key=lambda each: by_next_run(each[1]))
         runs = None if name is None or count is None else conn.run(preview(queue, name, count))
     if json:
-        shown = [_as_json(each, info, now_ms, runs, payload=payload) for each, info in listed]
+        shown = [_as_json(each, info, runs, payload=payload) for each, info in listed]
         about = {"queue": queue, "now_ms": now_ms, "total": total}
         output.document({**about, "schedules": shown, "repeats": shown}, whole=name is not None)
     elif name is None:
@@ -145,52 +147,42 @@ def _show(each: ScheduleView, info: ScheduleInfo, now_ms: int, runs: list[dateti
     output.fields([(label, value) for label, value in fields if value], wrap=True)
 
 
-def _all(conn: Connector, queue: str, limit: int) -> tuple[int, list[tuple[ScheduleView, bool]]]:
-    """Return the number of schedules and the next `limit` to run, each with whether it is in the cron set."""
-    from echomq.protocol.views import schedule_view
+def _first(conn: Connector, queue: str, limit: int) -> list[ListedSchedule]:
+    """Return the schedules that are due first."""
+    from echomq.app.schedules.schedule_handle import listed_schedules
 
-    total = 0
-    found: list[tuple[ScheduleView, bool]] = []
-    for cron in (False, True):
-        page = conn.run(schedule_view.first_schedules(queue, limit, cron=cron))
-        found += [(each, cron) for each in page.recurrences]
-        total += page.total
-    found.sort(key=lambda kind: (kind[0].next_ms is None, kind[0].next_ms or 0))
-    return total, found[:limit]
+    found = conn.run(listed_schedules(queue, limit))
+    return sorted(found, key=lambda each: (each.view.next_ms is None, each.view.next_ms))[:limit]
 
 
-def _named(conn: Connector, queue: str, name: str) -> tuple[ScheduleView, bool]:
+def _named(conn: Connector, queue: str, name: str) -> ListedSchedule:
     from echomq.app.did_you_mean import nearest
+    from echomq.app.schedules.schedule_handle import ListedSchedule
+    from echomq.protocol.schedule_records import ScheduleKind
     from echomq.protocol.views import schedule_view
 
-    for cron in (False, True):
-        if found := conn.run(schedule_view.one_schedule(queue, name, cron=cron)).recurrences:
-            return found[0], cron
-    _, some = _all(conn, queue, 1_000)
-    names = [each.name for each, _ in some]
+    for kind in (ScheduleKind.REPEAT, ScheduleKind.CRON):
+        page = conn.run(schedule_view.one_schedule(queue, name, cron=kind is ScheduleKind.CRON))
+        if page.recurrences:
+            return ListedSchedule(queue, kind, page.recurrences[0], page.now_ms)
+    names = [each.view.name for each in _first(conn, queue, 1_000)]
     raise InvalidInputError(f"queue {queue!r} has no schedule {name!r}; nearest: {nearest(name, names)}")
-
-
-def _info(queue: str, each: ScheduleView, cron: bool, now_ms: int) -> ScheduleInfo:
-    from echomq.app.schedules.schedule_handle import info_of_view
-    from echomq.protocol.schedule_records import ScheduleKind
-
-    return info_of_view(queue, ScheduleKind.CRON if cron else ScheduleKind.REPEAT, each, now_ms)
 
 
 def _run_now(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], str]:
     """Enqueue an extra occurrence, with the same options as the regular ones."""
     from echomq.app.schedules.registration import run_now
+    from echomq.protocol.schedule_records import ScheduleKind
     from echomq.protocol.verbs import jobs
     from echomq.protocol.views import schedule_view
 
-    seen, cron = _named(conn, queue, name)
-    if _info(queue, seen, cron, 0).definition is not None:
+    found = _named(conn, queue, name)
+    if found.view.parsed(found.kind).definition is not None:
         job_id, _, duplicate = conn.run(run_now(queue, name))
         if duplicate:
             raise NotNowError(f"schedule {name!r} of queue {queue!r} has an unfinished job with its key: {job_id}")
     else:  # registered by another client
-        template = conn.run(schedule_view.template(queue, name, cron=cron))
+        template = conn.run(schedule_view.template(queue, name, cron=found.kind is ScheduleKind.CRON))
         if template is None:
             raise NotNowError(f"schedule {name!r} of queue {queue!r} has no template: there is nothing to run")
         job_id = conn.mint()
@@ -210,14 +202,13 @@ def _pause(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], s
 
 def _resume(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], str]:
     from echomq.app.schedules.registration import resume
-    from echomq.protocol import discovery
+    from echomq.app.schedules.schedule_handle import info_of_view
 
     _named(conn, queue, name)
     conn.run(resume(queue, name))
-    found, cron = _named(conn, queue, name)
-    info = _info(queue, found, cron, conn.run(discovery.clock()))
+    info = info_of_view(*_named(conn, queue, name))
     sentence = f"schedule {name} of queue {queue} runs next: {_when(info)}"
-    return {"outcome": "resumed", "next_run_ms": _next_ms(found, info)}, sentence
+    return {"outcome": "resumed", "next_run_ms": as_ms(info.next_run)}, sentence
 
 
 def _cancel(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], str]:
@@ -231,7 +222,7 @@ def _cancel(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], 
 def _timing(each: ScheduleView, info: ScheduleInfo) -> str:
     """Return the period or cron expression, or the raw fields if another client wrote the record."""
     if info.every is not None:
-        return format_duration(info.every // timedelta(milliseconds=1))
+        return format_duration(as_ms(info.every))
     if info.line is not None:
         return f"{info.line} {info.tz}"
     return ", ".join(f"{key}={value}" for key, value in sorted(each.record.items())) or "-"
@@ -244,17 +235,12 @@ def _when(info: ScheduleInfo) -> str:
     return why_no_run(info) if info.next_run is None else in_zone(info.next_run, zone_or_utc(info.tz))
 
 
-def _next_ms(each: ScheduleView, info: ScheduleInfo) -> int | None:
-    """Return the next run. The score is not that if it depends on the end of the last run."""
-    return _ms(info.next_run) if info.waits_for or "after_end" in each.record else each.next_ms
-
-
 def _row(each: ScheduleView, info: ScheduleInfo, now_ms: int, *, payload: bool) -> list[str]:
     from echomq.cli.job_rows import payload_text
 
-    next_ms = _next_ms(each, info)
+    next_ms = as_ms(info.next_run)
     away = None if next_ms is None else next_ms - now_ms
-    ran_ms = _ms(info.last_run)
+    ran_ms = as_ms(info.last_run)
     cells = [
         each.name,
         _timing(each, info),
@@ -269,26 +255,20 @@ def _row(each: ScheduleView, info: ScheduleInfo, now_ms: int, *, payload: bool) 
 
 
 def _as_json(
-    each: ScheduleView, info: ScheduleInfo, now_ms: int, runs: list[datetime] | None, *, payload: bool
+    each: ScheduleView, info: ScheduleInfo, runs: list[datetime] | None, *, payload: bool
 ) -> dict[str, object]:
     from echomq.app.inspect.values import as_json
     from echomq.cli.job_rows import payload_json
     from echomq.cli.schedule_report import runs_json, zone_or_utc
 
-    next_ms = _next_ms(each, info)
     document: dict[str, object] = {
         **as_json(info, without=("definition",)),
         "text": info.text,
-        "next_run_ms": next_ms,
         **({} if runs is None else runs_json(runs, zone_or_utc(info.tz))),
-        "late_ms": max(0, now_ms - next_ms) if next_ms is not None else None,
-        "last_late_ms": None if info.lateness is None else info.lateness // timedelta(milliseconds=1),
+        "late_ms": as_ms(info.next_run and info.overdue),
+        "last_late_ms": as_ms(info.lateness),
         "last_job": info.last_id,
         "template_bytes": each.template_bytes,
         "record": each.record,
     }
     return document | payload_json(each.template, each.template_bytes) if payload else document
-
-
-def _ms(when: datetime | None) -> int | None:
-    return None if when is None else (when - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1)

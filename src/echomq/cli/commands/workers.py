@@ -8,7 +8,7 @@ import typer
 
 from echomq.cli.shared import Fence, Json, Url, WireText, connected, known_queues, queue_name
 from echomq.identity.text import counted
-from echomq.identity.times import MS, format_duration
+from echomq.identity.times import as_ms, format_duration
 
 if TYPE_CHECKING:
     from echomq.app.inspect.workers import WorkerInfo
@@ -66,8 +66,8 @@ def _row(worker: WorkerInfo) -> list[str]:
         "-" if worker.pid is None else str(worker.pid),
         ", ".join(worker.queues),
         "-" if worker.in_hand is None else f"{worker.in_hand:,}{of}",
-        format_duration(None if worker.uptime is None else worker.uptime // MS),
-        format_duration(worker.silent // MS),
+        format_duration(as_ms(worker.uptime)),
+        format_duration(as_ms(worker.silent)),
         worker.version or "-",
         _state(worker),
     ]

@@ -14,7 +14,7 @@ from echomq.protocol.validation import integer
 from echomq.protocol.views.job_view import LONG
 from echomq.protocol.views.queue_view import pairs, score_ms, text_of
 
-__all__ = ["SchedulePage", "ScheduleView", "first_schedules", "one_schedule", "schedule_page", "template"]
+__all__ = ["SchedulePage", "ScheduleView", "first_schedules", "one_schedule", "schedule_page", "template", "total"]
 
 PER_PAGE: Final = 50
 """Schedules per call, so that the server is never busy for 5 ms."""
@@ -94,6 +94,13 @@ def first_schedules(name: str, most: int, *, cron: bool, brief: bool = False) ->
         first, now_ms = first + step, now_ms or page.now_ms
         if first >= min(most, page.total):
             return SchedulePage(now_ms, page.total, tuple(found))
+
+
+def total(name: str) -> Plan[int]:
+    """Count a queue's schedules of all kinds, even if the rest of it cannot be read."""
+    plain: SchedulePage = yield schedule_page(name, count=1, brief=True)
+    others: SchedulePage = yield schedule_page(name, cron=True, count=1, brief=True)
+    return plain.total + others.total
 
 
 def one_schedule(name: str, schedule_name: str, *, cron: bool = False, cut: int = LONG) -> Call[SchedulePage]:
