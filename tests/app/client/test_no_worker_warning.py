@@ -19,7 +19,7 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("polls", [False, True])
 def test_it_warns_once_and_the_result_still_arrives(mq: EchoMQ, caplog, monkeypatch, polls: bool) -> None:
-    monkeypatch.setattr("echomq.app.client.client.must_poll", lambda: polls)
+    monkeypatch.setattr("echomq.app.client.blocking_wait.must_poll", lambda: polls)
     job = mq.job(name="five")(lambda: 5).enqueue()
     with ThreadPoolExecutor() as threads:
         result = threads.submit(job.get)

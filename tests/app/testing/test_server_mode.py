@@ -84,11 +84,11 @@ async def test_one_that_is_cancelled_while_it_opens_leaves_no_server() -> None:
     mq, _ = make()
     trial = mq.testing()
     opening = asyncio.ensure_future(trial.__aenter__())
-    await until(lambda: mq.backend.trial is not None)
+    await until(lambda: mq.backend.test is not None)
     opening.cancel()
     with pytest.raises(asyncio.CancelledError):
         await opening
-    assert mq.backend.trial is None
+    assert mq.backend.test is None
     with pytest.raises(InvalidInputError, match="does not run"):
         assert trial.url
 
@@ -117,7 +117,7 @@ def test_a_block_is_used_once_and_blocks_may_nest() -> None:
         assert [job.args for job in mq.enqueued()] == [("outer",)]
         with pytest.raises(InvalidInputError, match="begin another one"):
             outer.__enter__()
-        assert mq.backend.trial is outer
+        assert mq.backend.test is outer
 
 
 def test_another_server_during_the_test_is_forgotten_at_its_end(server: Server) -> None:
@@ -205,9 +205,9 @@ def test_a_forked_child_that_leaves_the_block_takes_nothing_along(server: Server
         pid = os.fork()
         if pid == 0:
             with contextlib.suppress(BaseException):
-                mq.backend.trial.__exit__(None, None, None)  # type: ignore[union-attr]
+                mq.backend.test.__exit__(None, None, None)  # type: ignore[union-attr]
                 gc.collect()
-            os._exit(0 if mq.backend.trial is None else 1)
+            os._exit(0 if mq.backend.test is None else 1)
         assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == 0
         assert [job.args for job in mq.enqueued()] == [("ada",)]
         mq.drain_blocking()
@@ -281,7 +281,7 @@ def test_a_wrong_server_is_said(server: Server) -> None:
         pytest.fail("it cannot begin")
     with pytest.raises(InvalidInputError):
         mq.testing(7)  # type: ignore[call-overload]
-    assert (repr(mq), mq.backend.trial) == (before, None)
+    assert (repr(mq), mq.backend.test) == (before, None)
 
 
 def test_nothing_stays_open(start_server: Callable[..., Server]) -> None:
@@ -337,7 +337,7 @@ def test_a_drain_leaves_the_jobs_of_the_other_app(server: Server, by_url: bool) 
 
 
 def test_a_wait_that_nobody_will_answer_says_so(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("echomq.app.client.result_wait_in_tests.PATIENCE_S", 0.01)
+    monkeypatch.setattr("echomq.app.client.blocking_wait.PATIENCE_S", 0.01)
     mq, _ = make()
     with mq.testing(server.url):
         job = mq.jobs["send"].enqueue("ada")

@@ -50,7 +50,7 @@ class Backend:
     """The arguments given to `use_server`."""
     test_prefix: str = ""
     """Prepended to every queue name, before the app's own prefix."""
-    trial: ShiftedClock | None = None
+    test: ShiftedClock | None = None
     """The running test, if any."""
     eager: ServerStandIn | None = None
     """Replaces the server in eager mode."""
@@ -58,6 +58,7 @@ class Backend:
 
     # Former names, kept for the programs that use them.
     aside = property(lambda self: self.test_prefix)
+    trial = property(lambda self: self.test)
     moved = property(lambda self: self.server_override)
 
 
@@ -76,3 +77,5 @@ class Connected(Protocol):
     def server_ms(self) -> int: ...
 
     async def aserver_ms(self) -> int: ...
+
+    async def aending(self, queue: str, job_id: str, timeout_s: float | None) -> JobStatus: ...

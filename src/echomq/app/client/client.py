@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-import time
 import warnings
 from collections.abc import Coroutine, Iterable
 from dataclasses import replace
@@ -11,8 +10,8 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from echomq.app.client.backend import Backend
+from echomq.app.client.blocking_wait import ending
 from echomq.app.client.connections import Connections
-from echomq.app.client.polling import must_poll, poll
 from echomq.app.client.send_hooks import SendHook
 from echomq.app.client.send_options import SendOptions
 from echomq.app.client.sender_events import observed
@@ -23,7 +22,7 @@ from echomq.app.inspect.queue_names import queue_of
 from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.user_codecs import Codec, Codecs
 from echomq.protocol.call import Call, Plan
-from echomq.protocol.errors import DisconnectedError, QueueNameError
+from echomq.protocol.errors import QueueNameError
 from echomq.protocol.keys import check_queue
 from echomq.protocol.validation import MAX_PAYLOAD, check_job, flag, integer
 from echomq.protocol.verbs import admin
@@ -230,7 +229,7 @@ class Client:
 
     def _should_read_clock(self) -> bool:
         backend = self._backend
-        return backend.trial is None and backend.eager is None and backend.server_clock.is_stale
+        return backend.test is None and backend.eager is None and backend.server_clock.is_stale
 
     def admit(self, name: str, queue: str, payload: bytes, options: SendOptions) -> Admitted:
         """Enqueue a payload under a new id. The reply has that id, or the id of the job holding the dedup key.
@@ -262,22 +261,8 @@ class Client:
         return await self.arun(admin.cancel_job(where or self.default_queue, job_id, reason=reason))
 
     def ending(self, queue: str, job_id: str, timeout_s: float | None) -> JobStatus:
-        """Wait until a job ends or the timeout passes, and return its status. Used by `Job.get`."""
-        if self._backend.eager is not None:
-            return self._backend.eager.ending(job_id)
-        began = time.monotonic()
-        try:
-            (status,) = self.run(statuses(queue, (job_id,)))
-        except DisconnectedError:
-            if timeout_s == 0:
-                raise
-        else:
-            if status.is_final or timeout_s == 0:
-                return status
-        left_s = None if timeout_s is None else max(0.0, timeout_s - (time.monotonic() - began))
-        if must_poll():
-            return poll(self.run, queue, job_id, left_s)
-        return self.wait_for(self.aending(queue, job_id, left_s))
+        """Wait until a job ends or the timeout passes, and return its status."""
+        return ending(self, queue, job_id, timeout_s)
 
     async def aending(self, queue: str, job_id: str, timeout_s: float | None) -> JobStatus:
         """Async version of `ending`. For `Job.result`."""
@@ -332,8 +317,8 @@ class Client:
 
     def ahead_ms(self) -> int | None:
         """Return how far the schedule clock is ahead of the server's: 0 unless a test has advanced it."""
-        trial = self._backend.trial
-        return 0 if trial is None else trial.ahead_ms()
+        test = self._backend.test
+        return 0 if test is None else test.ahead_ms()
 
 
 def _prefix(prefix: str) -> str:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 from msgspec.structs import force_setattr
 
 from echomq.app import migration_hints
-from echomq.app.client import result_wait_in_tests
+from echomq.app.client.blocking_wait import ADVICE, awatched_ending, is_watched, time_left, watched_ending
 from echomq.app.client.client import Client
 from echomq.app.errors import NoResultError, ResultError, ResultTimeoutError, failure_of
 from echomq.app.payload.encoding import name_in
@@ -207,10 +207,10 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         return self.queue
 
     def _ending(self, seconds: float | None) -> JobStatus:
-        return result_wait_in_tests.ending(self.mq, self.queue, self.id, seconds)
+        return watched_ending(self.mq, self.queue, self.id, seconds)
 
     async def _aending(self, seconds: float | None) -> JobStatus:
-        return await result_wait_in_tests.aending(self.mq, self.queue, self.id, seconds)
+        return await awatched_ending(self.mq, self.queue, self.id, seconds)
 
 
 migration_hints.advise_on(Job, migration_hints.ON_HANDLES)
@@ -238,11 +238,11 @@ class JobById(Job[object], frozen=True, eq=False):
         try:
             self._queue()
         except DisconnectedError:  # a wait outlasts an outage: search again once the server answers
-            if (status := super()._ending(_left(seconds, began))).state is not State.ABSENT:
+            if (status := super()._ending(time_left(seconds, began))).state is not State.ABSENT:
                 return status
         else:
-            return super()._ending(_left(seconds, began))
-        return self._ending(_left(seconds, began))
+            return super()._ending(time_left(seconds, began))
+        return self._ending(time_left(seconds, began))
 
     async def _aending(self, seconds: float | None) -> JobStatus:
         began = time.monotonic()
@@ -251,15 +251,11 @@ class JobById(Job[object], frozen=True, eq=False):
         except TimeoutError:
             return JobStatus(State.UNKNOWN)
         except DisconnectedError:
-            if (status := await super()._aending(_left(seconds, began))).state is not State.ABSENT:
+            if (status := await super()._aending(time_left(seconds, began))).state is not State.ABSENT:
                 return status
         else:
-            return await super()._aending(_left(seconds, began))
-        return await self._aending(_left(seconds, began))
-
-
-def _left(seconds: float | None, began: float) -> float | None:
-    return None if seconds is None else max(0.0, seconds - (time.monotonic() - began))
+            return await super()._aending(time_left(seconds, began))
+        return await self._aending(time_left(seconds, began))
 
 
 def _timeout_seconds(job: Job[Any], timeout: Seconds | None) -> float | None:
@@ -289,8 +285,8 @@ def _result_of(job: Job[Any], status: JobStatus, waited_s: float | None) -> Any:
     where = f"it is {status.state.value}"
     if status.state is State.UNKNOWN:
         where = "the server has not said where it is"
-    elif status.state is not State.ACTIVE and result_wait_in_tests.is_watched(job.mq, None):
-        where += f"; {result_wait_in_tests.ADVICE}"
+    elif status.state is not State.ACTIVE and is_watched(job.mq, None):
+        where += f"; {ADVICE}"
     elif status.state is State.PENDING:
         where += f"; no worker has taken it from queue {job.queue!r}, and job.info().why says why"
     elif status.state is State.SCHEDULED:

@@ -72,19 +72,13 @@ class BulkSend:
         """
         sends: list[Send] = []
         payloads: list[bytes] = []
-        function = options = job = None
+        last: dict[object, Send] = {}  # by function; calls with the same options are checked once, and share it
         most, size = batch_size(self._mq), 0
         try:
             for bound in self._bounds:
-                # A run of calls with the same function and options is looked at once, and shares its `Send`.
-                if (
-                    job is None
-                    or type(bound) is not Bound
-                    or bound.job is not function
-                    or bound.options is not options
-                    or bound.takes
-                ):
-                    job, function, options = self._send_of(bound), bound.job, bound.options
+                job = last.get(bound.job) if type(bound) is Bound and not bound.takes else None
+                if job is None or job.options is not bound.options:
+                    job = last[bound.job] = self._send_of(bound)
                 sends.append(job)
                 payloads.append(bound.encoded)
                 size += len(bound.encoded)
@@ -101,15 +95,12 @@ class BulkSend:
 
     def record(self, batch: Sent) -> None:
         """Record a finished batch. A job that failed keeps the id that it was sent with."""
-        sends, ids, answers = batch
         mq, handles, admitted = self._mq, self._jobs, Admission.ADMITTED
-        if answers.count(admitted) == sends.count(sends[0]) == len(sends):  # the handles differ only in their ids
-            like = handle_of(mq, sends[0], Admitted(admitted, ""))
-            name, queue, keeps = like.name, like.queue, like.keeps_result
-            handles += [Job(job_id, name, queue, False, mq, keeps) for job_id in ids]
-            return
-        for job, job_id, answer in zip(sends, ids, answers, strict=True):
-            if answer is not admitted and isinstance(answer, EchoMQError):
+        for job, job_id, answer in zip(*batch, strict=True):
+            if answer is admitted:  # as `handle_of`, which would slow a bulk send by a tenth
+                handles.append(Job(job_id, job.name, job.queue, False, mq, job.result_ttl_ms > 0))
+                continue
+            if isinstance(answer, EchoMQError):
                 self._errors[len(handles)] = answer
             handles.append(handle_of(mq, job, answer if isinstance(answer, Admitted) else Admitted(admitted, job_id)))
 

@@ -20,7 +20,7 @@ from echomq.app.jobs.default_retries import (
     MAX_ATTEMPTS,
     default_backoff,
 )
-from echomq.app.jobs.job_function import CoroutineJob, JobFunction, PlainJob
+from echomq.app.jobs.job_function import CoroutineJob, JobFunction, PlainJob, read_signature
 from echomq.app.jobs.job_names import job_name
 from echomq.app.jobs.job_options import RESULT_TTL, JobOptions, JobOptionsDict
 from echomq.app.jobs.retry_snooze_discard import Instruction
@@ -72,7 +72,7 @@ class JobDecorator:
         job = job_of(self._mq, function, options)
         if self._options.process and job.is_coroutine:
             raise JobDefinitionError(f"job {job.name!r} is a coroutine: process=True is for plain functions")
-        if job.settle():
+        if read_signature(job):
             check_values(job)
         self._add(job)
         return job

@@ -102,6 +102,18 @@ def handle_of(mq: Client, job: Send, admitted: Admitted) -> Job[Any]:
     return Job(admitted.id, job.name, job.queue, duplicate, mq, duplicate or job.result_ttl_ms > 0)
 
 
+def read_signature(job: JobFunction[..., Any]) -> bool:
+    """Try to read a job's signature. Return False if an annotation uses a name that is not defined yet.
+
+    Raises `JobDefinitionError` for any other problem.
+    """
+    try:
+        job.arguments = Arguments(job.name, job.function, strict=True)
+    except UnresolvedError:
+        return False
+    return True
+
+
 def call_text(bound: Bound[Any]) -> str:
     """Describe a call for an error message, without any argument values."""
     return f"job {bound.job.name!r} of queue {bound.queue!r}"
@@ -330,17 +342,6 @@ class JobFunction(BoundJob[P, R]):
         """The function's signature, read at definition if possible and otherwise on first use."""
         return Arguments(self.name, self.function)
 
-    def settle(self) -> bool:
-        """Try to read the signature. Return False if an annotation uses a name that is not defined yet.
-
-        Raises `JobDefinitionError` for any other problem.
-        """
-        try:
-            self.arguments = Arguments(self.name, self.function, strict=True)
-        except UnresolvedError:
-            return False
-        return True
-
     @cached_property
     def returns(self) -> ReturnValue:
         """Encodes and decodes results according to the return annotation."""
@@ -398,6 +399,7 @@ class JobFunction(BoundJob[P, R]):
     # Former names, kept for the programs that use them.
     keeps = keeps_result
     promised = encode_with_placeholders
+    settle = read_signature
     stamped = with_hook_meta
 
 

@@ -86,7 +86,7 @@ def address_of(mq: App) -> Address | None:
                 modules,
                 mq.server_override,
                 test_prefix=mq.backend.test_prefix,
-                under_test=mq.backend.trial is not None,
+                under_test=mq.backend.test is not None,
             )
     return None
 

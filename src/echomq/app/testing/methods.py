@@ -71,7 +71,7 @@ class MethodsForTests(App):
     @property
     def clock(self) -> Clock:
         """The test's clock, for fast-forwarding scheduled jobs and schedules: `mq.clock.advance(hours=1)`."""
-        return self._trial("mq.clock").clock
+        return self._running_test("mq.clock").clock
 
     async def drain(
         self,
@@ -94,8 +94,8 @@ class MethodsForTests(App):
         """
         from echomq.app.testing.drain import DrainOptions
 
-        trial = self._trial("mq.drain()")
-        return await trial.drain(DrainOptions(retries, schedules, raise_errors, concurrency, timeout))
+        test = self._running_test("mq.drain()")
+        return await test.drain(DrainOptions(retries, schedules, raise_errors, concurrency, timeout))
 
     def drain_blocking(
         self,
@@ -131,15 +131,15 @@ class MethodsForTests(App):
         """
         from echomq.app.testing.enqueued import select
 
-        trial = self._trial("mq.enqueued()")
+        test = self._running_test("mq.enqueued()")
         self.warn_on_a_loop("enqueued")
-        return select(self, trial.enqueued(), what)
+        return select(self, test.enqueued(), what)
 
     async def aenqueued(self, what: JobSelector | None = None) -> list[Enqueued]:
         """Async version of `enqueued`."""
         from echomq.app.testing.enqueued import select
 
-        return select(self, await self._trial("mq.aenqueued()").aenqueued(), what)
+        return select(self, await self._running_test("mq.aenqueued()").aenqueued(), what)
 
     def assert_enqueued(
         self,
@@ -163,9 +163,9 @@ class MethodsForTests(App):
         from echomq.app.testing.enqueued import ExpectedJob, assert_found
 
         expected = ExpectedJob(self, what, args, queue=queue, lane=lane, at=at, within=within)
-        trial = self._trial("mq.assert_enqueued()")
+        test = self._running_test("mq.assert_enqueued()")
         self.warn_on_a_loop("assert_enqueued")
-        return assert_found(expected, trial.enqueued(), times)
+        return assert_found(expected, test.enqueued(), times)
 
     async def aassert_enqueued(
         self,
@@ -183,7 +183,7 @@ class MethodsForTests(App):
         from echomq.app.testing.enqueued import ExpectedJob, assert_found
 
         expected = ExpectedJob(self, what, args, queue=queue, lane=lane, at=at, within=within)
-        return assert_found(expected, await self._trial("mq.aassert_enqueued()").aenqueued(), times)
+        return assert_found(expected, await self._running_test("mq.aassert_enqueued()").aenqueued(), times)
 
     def assert_not_enqueued(
         self, what: JobSelector, /, *args: object, queue: str | None = None, lane: str | None = None
@@ -193,9 +193,9 @@ class MethodsForTests(App):
         from echomq.app.testing.enqueued import ExpectedJob, assert_none_found
 
         expected = ExpectedJob(self, what, args, queue=queue, lane=lane, within=WITHIN)
-        trial = self._trial("mq.assert_not_enqueued()")
+        test = self._running_test("mq.assert_not_enqueued()")
         self.warn_on_a_loop("assert_not_enqueued")
-        assert_none_found(expected, trial.enqueued())
+        assert_none_found(expected, test.enqueued())
 
     async def aassert_not_enqueued(
         self, what: JobSelector, /, *args: object, queue: str | None = None, lane: str | None = None
@@ -205,10 +205,10 @@ class MethodsForTests(App):
         from echomq.app.testing.enqueued import ExpectedJob, assert_none_found
 
         expected = ExpectedJob(self, what, args, queue=queue, lane=lane, within=WITHIN)
-        assert_none_found(expected, await self._trial("mq.aassert_not_enqueued()").aenqueued())
+        assert_none_found(expected, await self._running_test("mq.aassert_not_enqueued()").aenqueued())
 
-    def _trial(self, what: str) -> Trial:
-        trial = self._backend.trial
-        if trial is None:
+    def _running_test(self, what: str) -> Trial:
+        test = self._backend.test
+        if test is None:
             raise NotTestingError(f"{what} is for tests: use it inside of `with mq.testing():`")
-        return cast("Trial", trial)
+        return cast("Trial", test)

@@ -53,8 +53,12 @@ class ServerTrial(Trial):
         self._stack = ExitStack()
         self._connections: Connections | None = None
         self._pid = os.getpid()
-        self.aside = ""
+        self._test_prefix = ""
+
+    @property
+    def aside(self) -> str:
         """The prefix of this test's queue names."""
+        return self._test_prefix
 
     @property
     def url(self) -> str:
@@ -76,7 +80,9 @@ class ServerTrial(Trial):
         """Return the test's queues: the app's own, and any others it has sent to."""
         existing: tuple[str, ...] = yield from queues()
         own = (
-            each for each in existing if (each.startswith(self.aside) if self.aside else not _TEST_PREFIX.match(each))
+            each
+            for each in existing
+            if (each.startswith(self._test_prefix) if self._test_prefix else not _TEST_PREFIX.match(each))
         )
         return tuple(dict.fromkeys([*self.mq.queues, *own]))
 
@@ -132,17 +138,17 @@ class ServerTrial(Trial):
                 connections = self._where.connections(self.mq)
                 stack.callback(self._where.leave, self, fence=connections.fence)
                 stack.callback(connections.close)
-                self.aside = "" if self._where.enter(self) else _new_test_prefix()
+                self._test_prefix = "" if self._where.enter(self) else _new_test_prefix()
             else:
-                self.aside = _new_test_prefix()
+                self._test_prefix = _new_test_prefix()
                 connections = base.connections.for_tests(self._where)
                 stack.callback(self._delete_queues)
                 stack.callback(connections.close_everywhere)
             if host is not None:
-                self.aside = host.aside
+                self._test_prefix = host._test_prefix  # noqa: SLF001  (the same class)
             self._connections = connections
             server = (self.url, None if base.server_override is None else base.server_override[1])
-            self._use_backend(Backend(connections, server, self.aside, trial=self))
+            self._use_backend(Backend(connections, server, self._test_prefix, test=self))
             stack.callback(self._restore_backend)
             self._together.append(self)
             stack.callback(self._together.remove, self)
@@ -173,4 +179,4 @@ class ServerTrial(Trial):
         if self._together:
             return  # another app still uses them
         with connect(self.url, fence=self.mq.backend.connections.fence) as conn:
-            conn.run(delete_queues(self.aside))
+            conn.run(delete_queues(self._test_prefix))

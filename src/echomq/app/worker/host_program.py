@@ -9,7 +9,7 @@ import threading
 from collections.abc import Generator
 from contextlib import contextmanager
 
-from echomq.app.client.polling import threads_are_greenlets
+from echomq.app.client.blocking_wait import threads_are_greenlets
 from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
 from echomq.identity.errors import InvalidInputError
 

@@ -157,7 +157,7 @@ class ScheduleWatch:
         sync, (prefix, known) = self._sync, self._sync.mq.scope()
         queues = dict.fromkeys((*sync.queues, *(known if sync.declared else ())))
         # Only a scan finds the queues of older versions, which is worth it for a schedule that is new here.
-        may_scan = may_scan and sync.mq.backend.trial is None
+        may_scan = may_scan and sync.mq.backend.test is None
         scans = may_scan and None in await self.run_each(one(read(place)) for place in sync.served)
         lists = await self.run_each(
             [queue_index.candidates() if scans else queue_index.entries()] if sync.served else ()

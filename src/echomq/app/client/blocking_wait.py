@@ -1,0 +1,118 @@
+"""Blocks until a job ends. The wait itself is the `ResultWaiter`'s, on the app's background loop.
+
+Where no loop can run in a background thread, under gevent and at a program's exit, it polls instead. Inside
+`mq.testing()`, where no job runs unless the test sees to it, a long wait first checks that anybody works.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+import threading
+import time
+from contextlib import suppress
+from math import inf
+from typing import Final
+
+from echomq.app.client.backend import Connected
+from echomq.app.client.no_worker_warning import NoWorkerWarning
+from echomq.app.errors import ResultTimeoutError
+from echomq.protocol.call import Plan
+from echomq.protocol.errors import DisconnectedError, EchoMQError
+from echomq.protocol.replies import State
+from echomq.protocol.verbs import metrics, workers
+from echomq.protocol.verbs.results import JobStatus, statuses
+
+log: Final = logging.getLogger("echomq")
+
+PATIENCE_S = 5.0
+"""How long a worker that a test has started may take to show up."""
+ADVICE: Final = "in mq.testing() jobs run when you call mq.drain_blocking() or await mq.drain()"
+_LONGEST_PAUSE_S: Final = 0.2
+
+
+def ending(mq: Connected, queue: str, job_id: str, timeout_s: float | None) -> JobStatus:
+    """Return a job's final status, or its last known status after `timeout_s`."""
+    if mq.backend.eager is not None:
+        return mq.backend.eager.ending(job_id)
+    began = time.monotonic()
+    try:
+        (status,) = mq.run(statuses(queue, (job_id,)))
+    except DisconnectedError:
+        if timeout_s == 0:
+            raise
+    else:
+        if status.is_final or timeout_s == 0:
+            return status
+    if must_poll():
+        return _poll(mq, queue, job_id, time_left(timeout_s, began))
+    return mq.backend.connections.loop_thread.run(mq.aending(queue, job_id, time_left(timeout_s, began)))
+
+
+def time_left(seconds: float | None, began: float) -> float | None:
+    """Return what is left of a timeout that `began` at this reading of the monotonic clock."""
+    return None if seconds is None else max(0.0, seconds - (time.monotonic() - began))
+
+
+def threads_are_greenlets() -> bool:
+    """Return whether gevent has patched `threading`."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and bool(monkey.is_module_patched("threading"))
+
+
+def must_poll() -> bool:
+    """Return whether a blocking wait has to do without a background thread."""
+    return threads_are_greenlets() or not threading.main_thread().is_alive()
+
+
+def _poll(mq: Connected, queue: str, job_id: str, timeout_s: float | None) -> JobStatus:
+    until = inf if timeout_s is None else time.monotonic() + timeout_s
+    status, pause_s = JobStatus(State.UNKNOWN), 0.002
+    no_worker = NoWorkerWarning(queue)
+    while True:
+        with suppress(DisconnectedError):
+            (status,) = mq.run(statuses(queue, (job_id,)))
+        if status.is_final or (left_s := until - time.monotonic()) <= 0:
+            return status
+        if timeout_s is None:
+            with suppress(EchoMQError):
+                mq.run(no_worker.check())
+        time.sleep(min(pause_s, left_s))  # until the next poll
+        pause_s = min(pause_s * 1.5, _LONGEST_PAUSE_S)
+
+
+def is_watched(mq: Connected, timeout_s: float | None) -> bool:
+    """Whether this is a long wait on a test's server."""
+    return mq.backend.test is not None and mq.backend.eager is None and (timeout_s is None or timeout_s > PATIENCE_S)
+
+
+def watched_ending(mq: Connected, queue: str, job_id: str, timeout_s: float | None) -> JobStatus:
+    """Like `ending`, but in a test, look after a while whether anybody works."""
+    if is_watched(mq, timeout_s):
+        if (status := ending(mq, queue, job_id, PATIENCE_S)).is_final:
+            return status
+        mq.run(_check_served(queue, job_id, timeout_s))
+        timeout_s = timeout_s and timeout_s - PATIENCE_S
+    return ending(mq, queue, job_id, timeout_s)
+
+
+async def awatched_ending(mq: Connected, queue: str, job_id: str, timeout_s: float | None) -> JobStatus:
+    """Async version of `watched_ending`."""
+    if is_watched(mq, timeout_s):
+        if (status := await mq.aending(queue, job_id, PATIENCE_S)).is_final:
+            return status
+        await mq.arun(_check_served(queue, job_id, timeout_s))
+        timeout_s = timeout_s and timeout_s - PATIENCE_S
+    return await mq.aending(queue, job_id, timeout_s)
+
+
+def _check_served(queue: str, job_id: str, timeout_s: float | None) -> Plan[None]:
+    """If the job waits and no worker serves its queue, warn, or end a wait that has no timeout."""
+    if (yield workers.seen(queue)):
+        return
+    state: State = yield metrics.state(queue, job_id)  # a drain may just have ended
+    if state in (State.PENDING, State.SCHEDULED, State.AWAITING_CHILDREN):
+        text = f"job {job_id} is {state}, and no worker serves {queue}: {ADVICE}"
+        if timeout_s is None:
+            raise ResultTimeoutError(f"{text}; to wait for a worker, give a timeout", state)
+        log.warning("%s", text)
