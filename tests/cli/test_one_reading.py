@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator
+from dataclasses import asdict
 from html import unescape
 from typing import Any
 
@@ -145,6 +146,10 @@ def test_the_same_count_is_the_same_number(
     tabs = re.findall(r'state=(\w+)"[^>]*>\w+ <small>(\d+)</small>', page(mq, "jobs"))
     assert {state: int(count) for state, count in tabs} == counts
     assert f"hold back {held} job" in page(mq, "")
+
+    for groups in (map(asdict, mq.inspect.failures()), run_cli("failures", "--json").json["failures"]):
+        assert sorted((each["dead"], each["retrying"]) for each in groups) == [(0, 1), (1, 0), (1, 0)]
+    assert "2 dead jobs and 1 being retried, in 3 groups" in page(mq, "failures")
 
     assert len(shop.run(jobs.claim_many(shop.queue, 10)).jobs) == claimable
 

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from echomq.identity.text import MAX_CHARS, cut_to
+from echomq.identity.text import MAX_CHARS as _SHOWN
+from echomq.identity.text import cut_to
 from echomq.protocol.errors import InvalidInputError
 
 MAX_NAME: Final = 4_096
@@ -37,4 +38,4 @@ def within(what: str, text: str, limit: int, error: type[InvalidInputError] = In
 
 def listed(text: str) -> str:
     """Return `text` for a listing: whole, unless it is longer than any name or key may be."""
-    return text if len(text) <= MAX_KEY else cut_to(text, MAX_CHARS)
+    return text if len(text) <= MAX_KEY else cut_to(text, _SHOWN)

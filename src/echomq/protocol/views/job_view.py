@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final, NamedTuple, cast
 
 from echomq.protocol.call import Call, Reply
+from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import State, as_int, as_list
 from echomq.protocol.scripts import script
@@ -36,8 +36,7 @@ WHOLE_ERROR: Final = Cut(LONG, MAX_PAYLOAD)
 WHOLE: Final = Cut(MAX_PAYLOAD, MAX_PAYLOAD)
 
 
-@dataclass(frozen=True, slots=True)
-class JobView:
+class JobView(Record, frozen=True):
     """A job at the server's time `now_ms`. `at_ms` is its lease deadline or run-at time; values may be truncated."""
 
     queue: str

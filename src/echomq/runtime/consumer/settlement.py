@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Protocol, cast
 
 from echomq.identity.errors import EchoMQError
+from echomq.identity.text import first_line
 from echomq.protocol.backoff import Policy, check_policy, delay_ms
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import FINAL, Refusal, ServerError, StaleTokenError, UnexpectedReplyError, refusal_of
@@ -320,11 +321,11 @@ class Settler:
             self.parent_deaths.child_died(job.id)
             if not reported:
                 write = log.error if active.reason is None else log.info
-                write("job %s of %s is dead: %s", job.id, self._queue, _first_line(outcome))
+                write("job %s of %s is dead: %s", job.id, self._queue, _error_line(outcome))
         elif verdict is RetryReply.SCHEDULED:
             self.counts.retried += 1
             if not reported:
-                log.warning("job %s of %s failed (%d): %s", job.id, self._queue, job.failures + 1, _first_line(outcome))
+                log.warning("job %s of %s failed (%d): %s", job.id, self._queue, job.failures + 1, _error_line(outcome))
         elif isinstance(outcome, Later):
             self.counts.snoozed += 1
             self.yielded |= outcome.yield_time
@@ -334,7 +335,7 @@ class Settler:
             self.counts.lapsed += 1
             self.lapsed = True
             if not reported:
-                log.error("job %s of %s lapsed: %s", job.id, self._queue, _first_line(outcome))
+                log.error("job %s of %s lapsed: %s", job.id, self._queue, _error_line(outcome))
         self._active.discard(active)
 
     def _detect_missed_cancel(self, active: ActiveJob) -> None:
@@ -406,6 +407,6 @@ def _finished(job: Claimed, outcome: Outcome | None) -> Finished:
     return Finished(job.id, job.attempts, outcome.result, outcome.result_ttl_ms)
 
 
-def _first_line(outcome: Outcome | None) -> str:
+def _error_line(outcome: Outcome | None) -> str:
     text = outcome.error if isinstance(outcome, Retry | Bury | Lapsed) else repr(outcome)
-    return text.split("\n", 1)[0][:LINE]
+    return first_line(text)[:LINE]

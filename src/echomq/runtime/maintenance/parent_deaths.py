@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 from echomq.identity.errors import EchoMQError
+from echomq.identity.text import first_line
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.discovery import queue_of
 from echomq.protocol.errors import reason_of_child
@@ -132,7 +133,7 @@ class ParentDeaths:
         if lookup.cause is not None:
             text = (error or b"").decode("utf-8", "replace")
             self.watch.emit(Dead(lookup.queue, lookup.job, text))
-            log.error("job %s of %s is dead: %s", lookup.job, lookup.queue, one_line(text.split("\n", 1)[0]))
+            log.error("job %s of %s is dead: %s", lookup.job, lookup.queue, one_line(first_line(text)))
         if lookup.notice is not None:
             queue, above, notice_error = lookup.notice
             self._waiting.append(_Lookup(queue, above, lookup.level + 1, _Cause(lookup.job, died_ms, notice_error)))
