@@ -3,7 +3,7 @@
 One round trip settles the finished jobs and claims their replacements. While it is under way, a second one can leave
 with the jobs finished since, so that the server and the handlers work at the same time.
 
-On a cluster, a queue whose primary does not answer is *stalled*. It leaves its share of the slots to the other queues,
+On a cluster, a queue whose primary does not answer is *silent*. It leaves its share of the slots to the other queues,
 and claims again only after an answer. If a late claim brings jobs that no longer fit, they are handed back.
 """
 
@@ -26,7 +26,7 @@ from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer.reserved_slots import LongJobs
 from echomq.runtime.consumer.settlement import Settlements, Settler
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
-from echomq.runtime.consumer.stall_watch import StallWatch
+from echomq.runtime.consumer.silence_watch import SilenceWatch
 from echomq.runtime.error_text import one_line
 from echomq.runtime.events.observers import LimitHit, Telemetry
 from echomq.runtime.maintenance.due_timer import DueTimer, next_due_calls
@@ -118,10 +118,10 @@ class Fetcher:
         """This consumer has ended or reprieved a lease, and no sweep has counted that yet."""
         self.last: Claims | None = None
         self.under_way: list[RoundTrip] = []
-        self._stall_watch: StallWatch | None = None
-        self._stalled = False
+        self._silence_watch: SilenceWatch | None = None
+        self._is_silent = False
         self.surplus = 0
-        """How many of the jobs just claimed must be handed back, because their claim had stalled."""
+        """How many of the jobs just claimed must be handed back, because their primary had been silent."""
 
     def on_wake(self) -> None:
         self.wakes += 1
@@ -140,19 +140,19 @@ class Fetcher:
         room = self._concurrency - self.used
         if self._shared is None:
             return room
-        return 0 if self._stalled else min(room, self._shared.room(self))
+        return 0 if self._is_silent else min(room, self._shared.room(self))
 
     @property
     def used(self) -> int:
         """The concurrency in use by running jobs, timed-out functions and claims under way."""
         settler = self._settler
-        asked = 0 if self._stalled else self._asked
+        asked = 0 if self._is_silent else self._asked
         return len(self._active) - len(settler.waiting) - settler.settling + asked + len(self._late)
 
     @property
     def wants(self) -> bool:
         """Whether the consumer would claim if the shared limit allowed it."""
-        return self.may_find_jobs and not self.suspended and not self._stalled and self.used < self._concurrency
+        return self.may_find_jobs and not self.suspended and not self._is_silent and self.used < self._concurrency
 
     @property
     def needs_wake(self) -> bool:
@@ -236,16 +236,16 @@ class Fetcher:
         self.under_way.append(trip)
         if self._shared is not None:
             self._shared.changed(self)
-            self._watch_for_stall(conn)
+            self._watch_for_silence(conn)
         return trip
 
-    def _watch_for_stall(self, conn: AsyncConnector) -> None:
+    def _watch_for_silence(self, conn: AsyncConnector) -> None:
         if conn.is_cluster:
-            self._stall_watch = self._stall_watch or StallWatch(self.under_way, self._stall)
-            self._stall_watch.watch()
+            self._silence_watch = self._silence_watch or SilenceWatch(self.under_way, self._give_up_slots)
+            self._silence_watch.watch()
 
-    def _stall(self) -> None:
-        self._stalled = True
+    def _give_up_slots(self) -> None:
+        self._is_silent = True
         if self.long_jobs is not None:
             for trip in self.under_way:
                 self.long_jobs.claim_returned(trip.long_slots)
@@ -298,9 +298,9 @@ class Fetcher:
             is_away = is_outage(error)
             raise
         finally:
-            if self._stall_watch is not None:
-                self._stall_watch.last_took_s = now - trip.sent_at
-                self._stalled = is_away or (self._stalled and bool(self.under_way))
+            if self._silence_watch is not None:
+                self._silence_watch.last_took_s = now - trip.sent_at
+                self._is_silent = is_away or (self._is_silent and bool(self.under_way))
             if self._shared is not None:
                 self._shared.changed(self)
 
@@ -354,7 +354,7 @@ class Fetcher:
         shared.claim_returned(self, trip.asked, claimed)
         if self.long_jobs is not None:
             self.long_jobs.claim_returned(trip.long_slots)
-        self.surplus = max(claimed - shared.room(self), 0) if self._stalled else 0
+        self.surplus = max(claimed - shared.room(self), 0) if self._is_silent else 0
 
     def _is_still_due(self, trip: RoundTrip, promoted: int, now: float) -> bool:
         timer = self.timer

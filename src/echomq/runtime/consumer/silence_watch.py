@@ -7,27 +7,30 @@ from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 CHECK_S: Final = 0.25
-"""A round trip that is unanswered at two checks in a row has stalled. One check could follow a blocked event loop."""
 
 
 class _RoundTrip(Protocol):
     is_back: bool
+    sent_at: float
 
 
-class StallWatch:
-    """Calls `on_stall` when the oldest of the round trips `under_way` stalls. One timer serves many of them."""
+class SilenceWatch:
+    """Calls `on_silent` when the oldest of the round trips `under_way` is overdue. One timer serves many of them.
 
-    def __init__(self, under_way: Sequence[_RoundTrip], on_stall: Callable[[], None]) -> None:
+    It must be unanswered at two checks in a row, because one check could follow a blocked event loop. And it must have
+    taken twice as long as the last one, or no claim would count on a primary that is always slow.
+    """
+
+    def __init__(self, under_way: Sequence[_RoundTrip], on_silent: Callable[[], None]) -> None:
         self._under_way = under_way
-        self._on_stall = on_stall
+        self._on_silent = on_silent
         self._is_checking = False
         self._seen: _RoundTrip | None = None
         self.last_took_s = 0.0
-        """How long the last round trip took. A primary that is always slow is not watched, or no claim would count."""
 
     def watch(self) -> None:
         """Called when a round trip has been sent."""
-        if not self._is_checking and self.last_took_s < CHECK_S:
+        if not self._is_checking:
             self._is_checking = True
             asyncio.get_running_loop().call_later(CHECK_S, self._check)
 
@@ -36,7 +39,7 @@ class StallWatch:
         seen, self._seen = self._seen, next((trip for trip in self._under_way if not trip.is_back), None)
         if self._seen is None:
             return
-        if self._seen is seen:
-            self._on_stall()
+        if self._seen is seen and asyncio.get_running_loop().time() - self._seen.sent_at > 2 * self.last_took_s:
+            self._on_silent()
         else:
             self.watch()
