@@ -28,6 +28,7 @@ from _server import Client, Server
 
 from echomq import EchoMQ, mint
 from echomq.protocol.call import Call
+from echomq.protocol.schedule_store import ScheduleStore
 from echomq.protocol.verbs import cron
 from echomq.protocol.views.schedule_view import PER_PAGE, schedule_page
 from echomq.runtime.maintenance.prepared_fires import PER_CALL
@@ -111,7 +112,7 @@ def longest_steps(client: Client) -> str:
         return call.decode(reply)
 
     def fire(entry: cron.ScheduleRecord, at_ms: int) -> Call[cron.CronFired]:
-        return fire_call("default", entry, entry.definition, at_ms, ahead_ms=0, mint=mint)
+        return fire_call(ScheduleStore("default"), entry, entry.definition, at_ms, mint)
 
     template = b'{"v":1,"job":"noop","args":[],"kwargs":{}}'
     missed = cron.ScheduleDefinition(template, line="0 * * * *", tz="UTC", catch_up="all", catch_up_limit=1_000)

@@ -11,6 +11,7 @@ from echomq import EchoMQ, Every
 from echomq.app.worker.schedule_sync import Finding, ScheduleSync
 from echomq.identity.minter import mint
 from echomq.protocol import stored_schedules
+from echomq.protocol.schedule_store import ScheduleStore
 from echomq.protocol.verbs import workers
 from echomq.runtime.maintenance.heartbeat import Heartbeat
 from echomq.scheduling.fire_call import fire_call
@@ -124,5 +125,5 @@ def fire(mq: EchoMQ) -> int:
 
     wait_until(due)
     stored = due()
-    call = fire_call(place.queue, stored.record, stored.record.definition, stored.now_ms, ahead_ms=0, mint=mint)
+    call = fire_call(ScheduleStore(place.queue), stored.record, stored.record.definition, stored.now_ms, mint)
     return len(mq.run(call).ids)

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
+
+from msgspec.structs import replace
 
 from echomq.protocol.call import Call, Plan, RoundTrip
 from echomq.protocol.errors import EchoMQError, ServerError
 
 T = TypeVar("T")
+U = TypeVar("U")
 
 _PER_TRIP: Final = 100
 
@@ -18,6 +21,11 @@ def one(call: Call[T]) -> Plan[T]:
     """Make a plan of one call."""
     result: T = yield call
     return result
+
+
+def mapped(call: Call[T], convert: Callable[[T], U]) -> Call[U]:
+    """Return a call whose result is converted."""
+    return replace(cast("Call[U]", call), decode=lambda reply: convert(call.decode(reply)))
 
 
 def together(plans: Iterable[Plan[T]]) -> Plan[list[T]]:

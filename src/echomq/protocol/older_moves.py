@@ -1,4 +1,4 @@
-"""Finishes what older workers leave, which move a schedule instead of copying it (protocol §9, ours).
+"""Finishes what older workers leave, which move a schedule instead of copying it (protocol §9).
 
 They pause the record, copy it, delete it and resume the copy, and keep a backup in the copy's `replaces`.
 """
@@ -12,8 +12,7 @@ import msgspec
 
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.schedule_records import ScheduleKind
-from echomq.protocol.schedule_rest import Rest, linked, resting
-from echomq.protocol.stored_schedules import SchedulePlace, StoredSchedule, delete, read, update, write
+from echomq.protocol.stored_schedules import Rest, SchedulePlace, StoredSchedule, delete, linked, read, update, write
 from echomq.protocol.verbs.cron import NEVER
 
 
@@ -57,7 +56,8 @@ def convert(stored: StoredSchedule, wanted: Container[SchedulePlace]) -> Plan[bo
     for place, saved in replaced.items():
         if saved and place in wanted and place != stored.place:
             fields = _by_name(saved.fields) | {"rota": stored.text("rota")} | linked([stored.place])
-            yield write(place, "", saved.kind, NEVER, fields | resting(saved.fields, Rest(next_ms=saved.next_ms)))
+            fields |= Rest.of(saved.fields, saved.next_ms).fields(saved.fields.get(b"owner", b""))
+            yield write(place, "", saved.kind, NEVER, fields)
             # With the backup still there, a later cancel would look like a move.
             others = [pair for pair in replaced.items() if pair[0] != place]
             yield update(stored, {"replaces": msgspec.json.encode(others)} | linked([place], stored))

@@ -175,11 +175,11 @@ class ScheduleRecord:
         """Return the record on the clock of a test, which is `ahead_ms` ahead of the server's."""
         if not ahead_ms:
             return self
-        ended_ms = self.history.ended_ms
+        ended_ms, since_ms = (each and each + ahead_ms for each in (self.history.ended_ms, self.history.since_ms))
         return replace(
             self,
             score=self.score if self.next_ms is None else str(self.next_ms + ahead_ms),
-            history=replace(self.history, ended_ms=None if ended_ms is None else ended_ms + ahead_ms),
+            history=replace(self.history, ended_ms=ended_ms, since_ms=since_ms),
         )
 
 

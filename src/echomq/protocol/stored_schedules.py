@@ -1,13 +1,14 @@
-"""Reads and writes the records of declared schedules, field by field (protocol §9, ours).
+"""Reads and writes the records of declared schedules, field by field (protocol §9).
 
 Every write depends on the record's stamp, and returns False if the record has changed since it was read.
+A resting record has no `owner`, so that older workers take it for none of theirs, and move the running one instead.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Final, NamedTuple, TypeVar
+from typing import Annotated, Final, NamedTuple, TypeVar
 
 import msgspec
 
@@ -25,6 +26,7 @@ _SCAN: Final = script("declared_scan")
 _WRITE: Final = script("declared_write")
 _RENAME: Final = script("cron_rename")
 _REGISTRIES: Final = (ScheduleKind.CRON, ScheduleKind.PLANS)
+_MOST_LINKS: Final = 8
 
 
 class SchedulePlace(NamedTuple):
@@ -35,6 +37,27 @@ class SchedulePlace(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.name} of queue {self.queue}"
+
+
+class Rest(msgspec.Struct, frozen=True):
+    """What a schedule needs to continue, and when it began to rest."""
+
+    since_ms: int = 0
+    next_ms: Annotated[int, msgspec.Meta(ge=0)] | None = None
+    slot_ms: str = ""
+    waits_for: str = ""
+    paused: bool = False
+
+    @classmethod
+    def of(cls, fields: Mapping[bytes, bytes], next_ms: int | None, since_ms: int = 0) -> Rest:
+        """Take it from the fields of a running schedule."""
+        slot, awaited = (fields.get(name, b"").decode("utf-8", "replace") for name in (b"slot_ms", b"waits_for"))
+        return cls(since_ms, next_ms, slot, awaited, b"paused" in fields)
+
+    def fields(self, owner: str | bytes) -> dict[str, str | bytes]:
+        """Return what to write to let a record rest. Whatever could make it due is put aside."""
+        put_aside = dict.fromkeys(("owner", "slot_ms", "waits_for", "waiting"), "")
+        return {"resting": owner, "rest": msgspec.json.encode(self), **put_aside}
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +77,18 @@ class StoredSchedule:
     def owner(self) -> str:
         return self.text("owner") or self.text("resting")
 
+    @property
+    def rest(self) -> Rest:
+        """What it has put aside, or would if it came to rest now."""
+        if self.rests:
+            return self.json("rest", Rest) or Rest()
+        return Rest.of(self.fields, self.record.next_ms, self.now_ms)
+
+    @property
+    def links(self) -> list[SchedulePlace]:
+        """The places that it has come from or gone to, the latest first."""
+        return self.json("linked", list[SchedulePlace]) or []
+
     def text(self, field: str) -> str:
         return self.fields.get(field.encode(), b"").decode("utf-8", "replace")
 
@@ -63,6 +98,12 @@ class StoredSchedule:
             return msgspec.json.decode(self.text(field), type=shape)
         except msgspec.DecodeError:
             return None
+
+
+def linked(places: Iterable[SchedulePlace], stored: StoredSchedule | None = None) -> dict[str, str | bytes]:
+    """Return the field that links a schedule with `places`, besides those that `stored` has."""
+    links = dict.fromkeys([*places, *(stored.links if stored else ())])
+    return {"linked": msgspec.json.encode(list(links)[:_MOST_LINKS])}
 
 
 def _stored(place: SchedulePlace, kind: ScheduleKind, reply: Reply, now_ms: Reply) -> StoredSchedule | None:

@@ -1,7 +1,4 @@
-"""Builds the call that fires a due schedule (protocol §9).
-
-Slots, scores and `now_ms` are on the schedules' clock, which in a test is `ahead_ms` ahead of the server's.
-"""
+"""Builds the call that fires a due schedule (protocol §9). All times are on the clock of its store."""
 
 from __future__ import annotations
 
@@ -11,8 +8,8 @@ from typing import Final
 
 from echomq.protocol.call import Call
 from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleRecord
+from echomq.protocol.schedule_store import ScheduleStore
 from echomq.protocol.validation import MAX_MS
-from echomq.protocol.verbs import cron
 from echomq.protocol.verbs.cron import CronFired, Occurrence
 from echomq.scheduling.missed_runs import DueRun, due_run, schedule_times
 from echomq.scheduling.occurrence_payload import payload_for_slot
@@ -22,18 +19,12 @@ _SLOTS_PER_CALL: Final = 25
 
 
 def fire_call(
-    queue: str,
-    entry: ScheduleRecord,
-    definition: ScheduleDefinition,
-    now_ms: int,
-    *,
-    ahead_ms: int,
-    mint: Callable[[], str],
+    store: ScheduleStore, entry: ScheduleRecord, definition: ScheduleDefinition, now_ms: int, mint: Callable[[], str]
 ) -> Call[CronFired]:
     """Return the call for a record in `cron` or `plans`. Raises `InvalidInputError` if this host lacks its zone."""
     stored_ms, due_ms = stored_slot(entry), entry.next_ms
     if stored_ms is None or due_ms is None:  # it waits for a run to end, and the script looks whether that has
-        return cron.fire(queue, entry, (), next_slot_ms=None, next_due_ms=None)
+        return store.fire(entry, ())
     times = schedule_times(entry.name, definition, stored_ms)
     slot_ms = current_slot(times, stored_ms, entry.history.offset_ms, now_ms)
     if slot_ms is not None and (slot_ms != stored_ms or definition.after_end):
@@ -51,17 +42,16 @@ def fire_call(
         Occurrence(
             mint(),
             slot,
-            (due_ms if slot == slot_ms else times.due_ms(slot)) - ahead_ms,
+            due_ms if slot == slot_ms else times.due_ms(slot),
             payload_for_slot(definition.template, slot, definition.expires_in_ms) or definition.template,
         )
         for slot in slots
     )
-    return cron.fire(
-        queue,
+    return store.fire(
         entry,
         occurrences,
         next_slot_ms=next_ms,
-        next_due_ms=None if next_ms is None else min(times.due_ms(next_ms), MAX_MS) - ahead_ms,
+        next_due_ms=None if next_ms is None else min(times.due_ms(next_ms), MAX_MS),
         offset_ms=utc_offset_ms(definition.tz, next_ms),
         skipped=skipped,
     )

@@ -66,7 +66,7 @@ class Rig:
         """Let time pass, fire what is due, and return how many jobs are pending."""
 
         async def run() -> None:
-            runner = ScheduleRunner(self.queue, ahead=lambda: self.ahead_ms)
+            runner = ScheduleRunner(self.queue, clock=lambda: self.ahead_ms)
             async with aconnect(self.url) as conn:
                 if review:
                     await runner.review.step(conn)

@@ -27,6 +27,7 @@ from echomq import cron as crons
 from echomq.app.schedules import registration
 from echomq.app.schedules.registration import Registered
 from echomq.protocol.schedule_records import ScheduleKind
+from echomq.protocol.schedule_store import ScheduleStore
 from support.raw import RawClient
 from support.servers import Server
 
@@ -264,10 +265,12 @@ def test_a_record_that_cannot_be_read_is_named_by_every_verb_and_can_be_replaced
         assert (info(mq).definition, [each.name for each in mq.schedules()]) == (None, ["n"])
         verbs = [registration.run_now, registration.resume, registration.pause]
         if (kind, writes) == ("cron", "HSET"):
-            assert mq.run(verbs.pop()(queue, "n", ahead_ms))  # a hash can say so, whatever else it says
+            assert mq.run(
+                verbs.pop()(ScheduleStore(queue, lambda: ahead_ms), "n")
+            )  # a hash can say so, whatever else it says
         for verb in verbs:
             with pytest.raises(InvalidInputError, match=rf"schedule 'n' of queue '{queue}' has a record that cannot"):
-                mq.run(verb(queue, "n", ahead_ms))
+                mq.run(verb(ScheduleStore(queue, lambda: ahead_ms), "n"))
     assert hourly.cancel()
     assert mq.schedule("n").info() is None
 

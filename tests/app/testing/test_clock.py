@@ -254,9 +254,9 @@ async def test_nothing_fires_while_scores_are_being_moved(server: Server, queue:
         await mq.arun(repeat.register(queue, "n", every_ms=3_600_000, template=b"{}", first_run_ms=1))
         conn = await mq.aconnection()
         for ahead in moving.values():
-            assert await ScheduleRunner(queue, ahead=ahead).fire(conn, now_ms) == 1, "so that it looks again"
+            assert await ScheduleRunner(queue, clock=ahead).fire(conn, now_ms) == 1, "so that it looks again"
             assert await mq.arun(jobs.pending_size(queue)) == 0
-        await ScheduleRunner(queue, ahead=lambda: 0).fire(conn, now_ms)
+        await ScheduleRunner(queue, clock=lambda: 0).fire(conn, now_ms)
         assert await mq.arun(jobs.pending_size(queue)) == 1
 
 

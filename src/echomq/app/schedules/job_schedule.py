@@ -16,6 +16,7 @@ from echomq.identity.minter import wall_clock_ms
 from echomq.protocol.call import Plan
 from echomq.protocol.limits import MAX_NAME, within
 from echomq.protocol.schedule_records import ScheduleDefinition
+from echomq.protocol.schedule_store import ScheduleStore
 from echomq.protocol.validation import name_of
 
 P = ParamSpec("P")
@@ -62,7 +63,7 @@ class JobSchedule(Schedule, Generic[P, R]):
         """Return the next slots that it would have if it were registered now, in its zone. Needs no server."""
         from echomq.app.schedules.preview import next_slots
 
-        return next_slots(self._timing, count, wall_clock_ms() + (self.mq.ahead_ms() or 0))
+        return next_slots(self._timing, count, _now_ms(self._job))
 
     async def apreview(self, count: int = 10, /) -> list[datetime]:
         """Async version of `preview`."""
@@ -101,7 +102,12 @@ class JobSchedule(Schedule, Generic[P, R]):
         """Return the plan that registers the schedule. `owner` is the package that declares it."""
         definition, timing = definition_for(self._job, self._options, self._timing, args, kwargs, owner)
         rewrite = not owner and self.mq.backend.connections.replicas > 0
-        return register(self.queue, self.name, definition, timing, self.mq.ahead_ms() or 0, rewrite=rewrite)
+        return register(ScheduleStore(self.queue, self.mq.ahead_ms), self.name, definition, timing, rewrite=rewrite)
+
+
+def _now_ms(job: ScheduledJob) -> int:
+    """Return the time on the schedules' clock, without asking the server."""
+    return ScheduleStore(job.queue, job.mq.ahead_ms).time(wall_clock_ms())
 
 
 def definition_for(
@@ -117,7 +123,7 @@ def definition_for(
 
     within("the name of a job", job.name, MAX_NAME)
     template = job.encoded(args, kwargs, options)
-    timing = read_calendars(timing, wall_clock_ms() + (job.mq.ahead_ms() or 0))
+    timing = read_calendars(timing, _now_ms(job))
     return timing.of(template, owner=owner, **options.schedule_fields()), timing
 
 

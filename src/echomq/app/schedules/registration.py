@@ -19,6 +19,7 @@ from echomq.protocol.schedule_records import (
     ScheduleRecord,
     ScheduleRecords,
 )
+from echomq.protocol.schedule_store import ScheduleStore
 from echomq.protocol.stored_schedules import SchedulePlace, write
 from echomq.protocol.verbs import cron, repeat
 from echomq.protocol.verbs.repeat import Firing, Registration
@@ -57,24 +58,23 @@ class NextRun:
 
 
 def register(
-    queue: str, name: str, definition: ScheduleDefinition, timing: Timing, ahead_ms: int = 0, *, rewrite: bool = False
+    store: ScheduleStore, name: str, definition: ScheduleDefinition, timing: Timing, *, rewrite: bool = False
 ) -> Plan[Registered]:
     """Create or update a schedule to match `definition`.
 
     Raises `InvalidInputError` for a new schedule with no future slot, unless it is declared in code (has an owner).
-    `ahead_ms` is how far a test has advanced the schedule clock. `rewrite` writes an unchanged schedule too, because
-    only a write waits for replicas.
+    `rewrite` writes an unchanged schedule too, because only a write waits for replicas.
     """
     caught_up = missed = 0
     for _ in range(_TRIES):
-        records: ScheduleRecords = yield from read_schedule(queue, name, ahead_ms)
+        records: ScheduleRecords = yield store.look(name)
         stored, old, now_ms = records.entry, _corrected(records), records.now_ms
         next_run = next_run_of(old, now_ms, name, definition, timing)
         if old is None and next_run.slot_ms is None and not definition.owner:
             raise _never_runs(name, definition, now_ms)
         if old is not None and (slots := _slots_left_behind(old, definition, next_run, now_ms)):
             missed = max(missed, len(slots))
-            if call := _catch_up(queue, old, definition, next_run, slots[-1], now_ms=now_ms, ahead_ms=ahead_ms):
+            if call := _catch_up(store, old, definition, next_run, slots[-1], now_ms=now_ms):
                 fired = yield call  # this changes the record, so the write below fails and it is read again
                 caught_up += len(fired.ids)
                 missed = caught_up if fired.verdict is Firing.LOST else missed
@@ -83,12 +83,10 @@ def register(
         next_ms = None if next_run.paused or next_run.waits_for else next_run.due_ms
         kept = stored is not None and next_ms is not None and next_ms == stored.next_ms
         same = old is not None and old is stored and _is_unchanged(records, old, definition, next_run)
-        if (rewrite or not same) and not (
-            yield _put(queue, name, definition, records, next_run, old=old, ahead_ms=ahead_ms)
-        ):
+        if (rewrite or not same) and not (yield _put(store, name, definition, records, next_run, old=old)):
             continue
         verdict = Registration.UNCHANGED if same else Registration.REGISTERED if old is None else Registration.UPDATED
-        return Registered(verdict, _datetime_of(next_ms), kept, caught_up, max(missed - caught_up, 0))
+        return Registered(verdict, datetime_of(next_ms), kept, caught_up, max(missed - caught_up, 0))
     raise _kept_changing(name)
 
 
@@ -105,27 +103,25 @@ def _corrected(records: ScheduleRecords) -> ScheduleRecord | None:
 
 
 def _put(
-    queue: str,
+    store: ScheduleStore,
     name: str,
     definition: ScheduleDefinition,
     records: ScheduleRecords,
     next_run: NextRun,
     *,
     old: ScheduleRecord | None,
-    ahead_ms: int,
 ) -> Call[bool]:
     from echomq.scheduling.outdated_slots import state_fields
 
     stored = ScheduleHistory() if records.entry is None else records.entry.history
-    history = ScheduleHistory(since_ms=records.now_ms - ahead_ms) if old is None else old.history
+    history = ScheduleHistory(since_ms=records.now_ms) if old is None else old.history
     state = state_fields(stored, history, definition.tz, next_run.slot_ms)
     if next_run.waits_for:
         state["waits_for"] = next_run.waits_for
     if history.ended_ms is not None and not definition.after_end and next_run.slot_ms != history.slot_ms:
         state["ended_ms"] = ""
-    due_ms = None if next_run.due_ms is None else next_run.due_ms - ahead_ms
-    return cron.put(
-        queue, name, definition, records, slot_ms=next_run.slot_ms, due_ms=due_ms, paused=next_run.paused, state=state
+    return store.put(
+        name, definition, records, slot_ms=next_run.slot_ms, due_ms=next_run.due_ms, paused=next_run.paused, state=state
     )
 
 
@@ -144,14 +140,13 @@ def _slots_left_behind(old: ScheduleRecord, new: ScheduleDefinition, next_run: N
 
 
 def _catch_up(
-    queue: str,
+    store: ScheduleStore,
     old: ScheduleRecord,
     new: ScheduleDefinition,
     next_run: NextRun,
     newest_ms: int,
     *,
     now_ms: int,
-    ahead_ms: int,
 ) -> Call[cron.CronFired | repeat.Fired] | None:
     """Return the call that fires the old timing's due slots by the new rules, or None if those allow no run."""
     from echomq.scheduling.fire_call import fire_call
@@ -159,15 +154,13 @@ def _catch_up(
 
     before = old.definition
     assert before is not None
-    assert old.next_ms is not None
     if next_run.paused or next_run.slot_ms is None or old.history.waits_for or newest_ms < (new.start_ms or 0):
         return None
     if old.kind is ScheduleKind.REPEAT:
         if new.catch_up == "skip":
             return None
         payload = payload_for_slot(new.template, newest_ms, new.expires_in_ms) or new.template
-        score = str(old.next_ms - ahead_ms) if ahead_ms else old.score or ""
-        return repeat.fire(queue, old.name, score=score, job_id=mint(), payload=payload, template=before.template)
+        return store.fire_plain(old.name, old.score or "", mint(), payload, before.template)
     rules = replace(
         before,
         template=new.template,
@@ -178,77 +171,48 @@ def _catch_up(
         tz=before.tz or new.tz,
         max_runs=new.max_runs,
     )
-    return fire_call(queue, old, rules, now_ms, ahead_ms=ahead_ms, mint=mint)
+    return fire_call(store, old, rules, now_ms, mint)
 
 
-def read_schedule(queue: str, name: str, ahead_ms: int) -> Plan[ScheduleRecords]:
-    """Read a schedule's records, shifting their times by `ahead_ms`."""
-    records: ScheduleRecords = yield cron.look(queue, name)
-    if not ahead_ms:
-        return records
-    plain, entry = (each and each.shifted(ahead_ms) for each in (records.repeat, records.cron))
-    return ScheduleRecords(records.now_ms + ahead_ms, plain, entry)
-
-
-def pause(queue: str, name: str, ahead_ms: int = 0) -> Plan[bool]:
+def pause(store: ScheduleStore, name: str) -> Plan[bool]:
     """Pause a schedule. Return False if it does not exist; raise `InvalidInputError` if it is unreadable."""
-    if not ahead_ms:
-        return (yield from _pause_by_script(queue, name))
-    for _ in range(_TRIES):
-        records = yield from read_schedule(queue, name, ahead_ms)
-        entry = records.entry
-        if entry is None or entry.kind is not ScheduleKind.REPEAT or entry.definition is None:
-            return (yield from _pause_by_script(queue, name))
-        # The pause script would use the unshifted score as the slot.
-        written: bool = yield cron.put(
-            queue, name, entry.definition, records, slot_ms=entry.next_ms, due_ms=None, paused=True
-        )
-        if written:
-            return True
-    raise _kept_changing(name)
-
-
-def _pause_by_script(queue: str, name: str) -> Plan[bool]:
-    done: cron.Paused = yield cron.pause(queue, name)
-    if done is cron.Paused.ABSENT:
-        records: ScheduleRecords = yield cron.look(queue, name)
-        if records.entry is not None:
-            raise _unreadable(queue, name)
+    done = yield from store.pause(name)
+    if done is cron.Paused.ABSENT and (yield store.look(name)).entry is not None:
+        raise _unreadable(store.queue, name)
     return done is not cron.Paused.ABSENT
 
 
-def resume(queue: str, name: str, ahead_ms: int = 0) -> Plan[bool]:
+def resume(store: ScheduleStore, name: str) -> Plan[bool]:
     """Resume a schedule at its next future slot. Returns and raises like `pause`."""
     for _ in range(_TRIES):
-        records = yield from read_schedule(queue, name, ahead_ms)
+        records: ScheduleRecords = yield store.look(name)
         old = records.entry
         if old is None:
             return False
         if old.definition is None:
-            raise _unreadable(queue, name)
+            raise _unreadable(store.queue, name)
         if not old.history.paused:
             return True
         if old.history.resting:  # it must not fire beside the one that runs in its place
-            if (yield write(SchedulePlace(queue, name), old.stamp, old.kind, cron.NEVER, {"paused": ""})):
+            if (yield write(SchedulePlace(store.queue, name), old.stamp, old.kind, cron.NEVER, {"paused": ""})):
                 return True
             continue
         definition, old = old.definition, _corrected(records)
         next_run = next_run_of(old, records.now_ms, name, definition, Timing(definition, paused=False))
-        written: bool = yield _put(queue, name, definition, records, next_run, old=old, ahead_ms=ahead_ms)
-        if written:
+        if (yield _put(store, name, definition, records, next_run, old=old)):
             return True
     raise _kept_changing(name)
 
 
-def run_now(queue: str, name: str, ahead_ms: int = 0) -> Plan[tuple[str, bytes, bool]]:
+def run_now(store: ScheduleStore, name: str) -> Plan[tuple[str, bytes, bool]]:
     """Enqueue an extra occurrence. Return its id, the template, and whether an existing job held the dedup key."""
     from echomq.scheduling.occurrence_payload import payload_for_slot
 
     for _ in range(_TRIES):
-        records = yield from read_schedule(queue, name, ahead_ms)
-        entry, definition = registered(queue, name, records)
+        records: ScheduleRecords = yield store.look(name)
+        entry, definition = registered(store.queue, name, records)
         payload = payload_for_slot(definition.template, records.now_ms, definition.expires_in_ms) or definition.template
-        verdict, job_id = yield cron.run(queue, entry, mint(), payload)
+        verdict, job_id = yield cron.run(store.queue, entry, mint(), payload)
         if verdict in (cron.ManualRun.ADMITTED, cron.ManualRun.HELD):
             return job_id, definition.template, verdict is cron.ManualRun.HELD
     raise _kept_changing(name)
@@ -384,12 +348,13 @@ def _is_unchanged(
     )
 
 
-def _datetime_of(at_ms: int | None) -> datetime | None:
+def datetime_of(at_ms: int | None) -> datetime | None:
+    """Convert one of a schedule's times, if it has that one."""
     return None if at_ms is None else utc_datetime(at_ms)
 
 
 def _never_runs(name: str, definition: ScheduleDefinition, now_ms: int) -> InvalidInputError:
-    end, now = _datetime_of(definition.end_ms), _datetime_of(now_ms)
+    end, now = datetime_of(definition.end_ms), datetime_of(now_ms)
     if end is None or now is None:
         return InvalidInputError(f"schedule {name!r} would never run: no slot follows its start; give an earlier start")
     why = "has passed" if end < now else "comes before its first slot"

@@ -13,11 +13,11 @@ from typing import NamedTuple
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
 from echomq.app.payload.encoding import name_in
-from echomq.app.schedules.registration import pause, read_schedule, registered, resume, run_now
+from echomq.app.schedules.registration import datetime_of, pause, registered, resume, run_now
 from echomq.identity.errors import InvalidInputError
-from echomq.identity.times import utc_datetime
 from echomq.protocol.call import Plan
-from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleKind, ScheduleRecord
+from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleKind, ScheduleRecord, ScheduleRecords
+from echomq.protocol.schedule_store import ScheduleClock, ScheduleStore, server_clock
 from echomq.protocol.validation import integer
 from echomq.protocol.verbs import cron
 from echomq.protocol.views import schedule_view
@@ -90,9 +90,8 @@ class Schedule:
         """The schedule's queue."""
         return self.mq.full_queue_name(self._queue)
 
-    @property
-    def _ahead(self) -> int:
-        return self.mq.ahead_ms() or 0
+    def _store(self) -> ScheduleStore:
+        return ScheduleStore(self.mq.checked_queue(self.queue), self.mq.ahead_ms)
 
     def __repr__(self) -> str:
         return f"<schedule {self.name} in {self.queue}>"
@@ -100,11 +99,11 @@ class Schedule:
     def info(self) -> ScheduleInfo | None:
         """Return the schedule's next run, last run, lateness and so on, or None if it does not exist."""
         self.mq.warn_on_a_loop("info")
-        return self.mq.run(_info(self.mq.checked_queue(self.queue), self.name, self._ahead))
+        return self.mq.run(_info(self._store(), self.name))
 
     async def ainfo(self) -> ScheduleInfo | None:
         """Async version of `info`."""
-        return await self.mq.arun(_info(self.mq.checked_queue(self.queue), self.name, self._ahead))
+        return await self.mq.arun(_info(self._store(), self.name))
 
     def preview(self, count: int = 10, /) -> list[datetime]:
         """Return its next runs, in its own zone, beginning with one that is overdue.
@@ -113,11 +112,11 @@ class Schedule:
         schedule does not exist.
         """
         self.mq.warn_on_a_loop("preview")
-        return self.mq.run(preview(self.mq.checked_queue(self.queue), self.name, count, self._ahead))
+        return self.mq.run(preview(self._store(), self.name, count))
 
     async def apreview(self, count: int = 10, /) -> list[datetime]:
         """Async version of `preview`."""
-        return await self.mq.arun(preview(self.mq.checked_queue(self.queue), self.name, count, self._ahead))
+        return await self.mq.arun(preview(self._store(), self.name, count))
 
     @property
     def text(self) -> str:
@@ -125,7 +124,7 @@ class Schedule:
         from echomq.scheduling.timetable import describe
 
         self.mq.warn_on_a_loop("info")
-        records = self.mq.run(cron.look(self.mq.checked_queue(self.queue), self.name))
+        records = self.mq.run(self._store().look(self.name))
         return describe(registered(self.queue, self.name, records)[1])
 
     def cancel(self) -> bool:
@@ -140,11 +139,11 @@ class Schedule:
     def pause(self) -> bool:
         """Pause the schedule until `resume`, even if it is registered again. Return False if it does not exist."""
         self.mq.warn_on_a_loop("pause")
-        return self.mq.run(pause(self.mq.checked_queue(self.queue), self.name, self._ahead))
+        return self.mq.run(pause(self._store(), self.name))
 
     async def apause(self) -> bool:
         """Async version of `pause`."""
-        return await self.mq.arun(pause(self.mq.checked_queue(self.queue), self.name, self._ahead))
+        return await self.mq.arun(pause(self._store(), self.name))
 
     def resume(self) -> bool:
         """Resume the schedule at its next future slot. Return False if it does not exist.
@@ -152,11 +151,11 @@ class Schedule:
         Slots missed during the pause are not caught up. Does nothing if it is not paused.
         """
         self.mq.warn_on_a_loop("resume")
-        return self.mq.run(resume(self.mq.checked_queue(self.queue), self.name, self._ahead))
+        return self.mq.run(resume(self._store(), self.name))
 
     async def aresume(self) -> bool:
         """Async version of `resume`."""
-        return await self.mq.arun(resume(self.mq.checked_queue(self.queue), self.name, self._ahead))
+        return await self.mq.arun(resume(self._store(), self.name))
 
     def run_now(self) -> Job[object]:
         """Enqueue an extra occurrence now, even while paused. The next run and the run count do not change.
@@ -166,46 +165,46 @@ class Schedule:
         schedule does not exist.
         """
         self.mq.warn_on_a_loop("run_now")
-        job_id, job, duplicate = self.mq.run(_run(self.mq.checked_queue(self.queue), self.name, self._ahead))
+        job_id, job, duplicate = self.mq.run(_run(self._store(), self.name))
         return Job(job_id, job, self.queue, duplicate, self.mq)
 
     async def arun_now(self) -> Job[object]:
         """Async version of `run_now`."""
-        job_id, job, duplicate = await self.mq.arun(_run(self.mq.checked_queue(self.queue), self.name, self._ahead))
+        job_id, job, duplicate = await self.mq.arun(_run(self._store(), self.name))
         return Job(job_id, job, self.queue, duplicate, self.mq)
 
 
-def preview(queue: str, name: str, count: int, ahead_ms: int = 0) -> Plan[list[datetime]]:
+def preview(store: ScheduleStore, name: str, count: int) -> Plan[list[datetime]]:
     """See `Schedule.preview`."""
     from echomq.scheduling.coming_runs import coming_runs
     from echomq.scheduling.timetable import Timetable
 
     integer("count", count, least=0, most=100_000)
-    records = yield from read_schedule(queue, name, ahead_ms)
-    entry, definition = registered(queue, name, records)
+    records: ScheduleRecords = yield store.look(name)
+    entry, definition = registered(store.queue, name, records)
     runs = map(Timetable.of(definition).local_datetime, islice(coming_runs(entry, records.now_ms), count))
     return [run for run in runs if run.year < MAXYEAR]
 
 
-def _run(queue: str, name: str, ahead_ms: int) -> Plan[tuple[str, str, bool]]:
-    job_id, template, duplicate = yield from run_now(queue, name, ahead_ms)
+def _run(store: ScheduleStore, name: str) -> Plan[tuple[str, str, bool]]:
+    job_id, template, duplicate = yield from run_now(store, name)
     return job_id, name_in(template, len(template)) or "", duplicate
 
 
-def _info(queue: str, name: str, ahead_ms: int) -> Plan[ScheduleInfo | None]:
-    records = yield from read_schedule(queue, name, ahead_ms)
+def _info(store: ScheduleStore, name: str) -> Plan[ScheduleInfo | None]:
+    records: ScheduleRecords = yield store.look(name)
     entry = records.entry
     if entry is None:
         return None
     template = b"" if entry.definition is None else entry.definition.template
-    return info_of(queue, entry, records.now_ms, name_in(template, len(template)))
+    return info_of(store.queue, entry, records.now_ms, name_in(template, len(template)))
 
 
-def schedules(queues: Iterable[str], ahead_ms: int = 0, *, resting: bool = True) -> Plan[list[ScheduleInfo]]:
+def schedules(queues: Iterable[str], ahead_ms: int, *, resting: bool = True) -> Plan[list[ScheduleInfo]]:
     """List the schedules of the given queues, sorted by next run within each queue."""
     found: list[ScheduleInfo] = []
     for queue in queues:
-        own = [info_of_view(*each, ahead_ms) for each in (yield from listed_schedules(queue))]
+        own = [info_of_view(*each, lambda: ahead_ms) for each in (yield from listed_schedules(queue))]
         found += sorted((each for each in own if resting or not each.resting), key=by_next_run)
     return found
 
@@ -233,19 +232,18 @@ def listed_schedules(queue: str, most: int = sys.maxsize, *, brief: bool = False
 
 
 def info_of_view(
-    queue: str, kind: ScheduleKind, view: schedule_view.ScheduleView, now_ms: int, ahead_ms: int = 0
+    queue: str, kind: ScheduleKind, view: schedule_view.ScheduleView, now_ms: int, clock: ScheduleClock = server_clock
 ) -> ScheduleInfo:
     """Convert a `ScheduleView` to a `ScheduleInfo`."""
-    entry = view.parsed(kind).shifted(ahead_ms)
-    return info_of(queue, entry, now_ms + ahead_ms, name_in(view.template, view.template_bytes))
+    store = ScheduleStore(queue, clock)
+    return info_of(
+        queue, store.seen(view.parsed(kind)), store.time(now_ms), name_in(view.template, view.template_bytes)
+    )
 
 
 def info_of(queue: str, entry: ScheduleRecord, now_ms: int, job: str | None) -> ScheduleInfo:
     """Convert a `ScheduleRecord` to a `ScheduleInfo`."""
     from echomq.scheduling.coming_runs import coming_runs
-
-    def moment(at_ms: int | None) -> datetime | None:
-        return None if at_ms is None else utc_datetime(at_ms)
 
     definition, history, next_ms = entry.definition, entry.history, entry.next_ms
     if history.waits_for:
@@ -272,10 +270,10 @@ def info_of(queue: str, entry: ScheduleRecord, now_ms: int, job: str | None) -> 
         and not history.resting
         and history.slot_ms is None
         and next_ms is None,
-        next_run=moment(next_ms),
-        next_slot=moment(next_ms if plain or history.slot_ms is None else history.slot_ms),
-        last_run=moment(history.last_run_ms),
-        last_slot=moment(history.last_slot_ms),
+        next_run=datetime_of(next_ms),
+        next_slot=datetime_of(next_ms if plain or history.slot_ms is None else history.slot_ms),
+        last_run=datetime_of(history.last_run_ms),
+        last_slot=datetime_of(history.last_slot_ms),
         lateness=None if history.last_late_ms is None else timedelta(milliseconds=history.last_late_ms),
         overdue=timedelta(milliseconds=0 if next_ms is None else max(now_ms - next_ms, 0)),
         runs=None if plain else history.runs,

@@ -23,8 +23,19 @@ from echomq.app.worker.schedule_overlap import left_behind
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.errors import ServerError, WireError
 from echomq.protocol.older_moves import convert, replaced_by
-from echomq.protocol.schedule_rest import Rest, linked, links_of, rest_of, resting
-from echomq.protocol.stored_schedules import Fields, SchedulePlace, StoredSchedule, read, rename, update, write
+from echomq.protocol.schedule_records import REPLACED
+from echomq.protocol.schedule_store import ScheduleStore
+from echomq.protocol.stored_schedules import (
+    Fields,
+    Rest,
+    SchedulePlace,
+    StoredSchedule,
+    linked,
+    read,
+    rename,
+    update,
+    write,
+)
 from echomq.protocol.verbs.cron import NEVER
 
 log: Final = logging.getLogger("echomq.worker")
@@ -34,7 +45,10 @@ _DEPLOY_MS: Final = 900_000
 _ABANDONED_MS: Final = 60_000
 """A wait that nobody has kept up for so long begins again."""
 _MOST_RELATIVES: Final = 32
-_OF_OCCURRENCE: Final = ("template", "group", "lane", "dedup", "dedup_ms", "dedup_way", "expires_in_ms", "owner")
+_TIMES: Final = (
+    *("every_ms", "line", "tz", "anchor_ms", "start_ms", "end_ms", "jitter_ms", "exclude", "after_end"),
+    *("catch_up", "catch_up_limit", "overlap", "max_runs"),
+)
 _HISTORY: Final = (
     *("runs", "skipped", "last_slot_ms", "last_run_ms", "last_late_ms", "last_id", "former_id", "ended_ms"),
     *("slot_offset", "since_ms", "gap", "ran_ahead", "left_queue", "left_id", "left_until_ms"),
@@ -47,8 +61,8 @@ def line_up(each: Declaration, own: StoredSchedule | None, old: StoredSchedule) 
     if own is not None:
         return update(own, links)
     first = next_run_of(None, old.now_ms, each.place.name, each.definition, each.timing)
-    state = {b"owner": each.owner.encode(), b"slot_ms": str(first.slot_ms or "").encode()}
-    fields = each.definition.fields() | each.labels | links | resting(state, Rest(next_ms=first.due_ms))
+    rest = Rest(next_ms=first.due_ms, slot_ms=str(first.slot_ms or ""))
+    fields = each.definition.fields() | each.labels | links | rest.fields(each.owner)
     return write(each.place, "", each.definition.registry(), NEVER, fields | {"paused": "1" if first.paused else ""})
 
 
@@ -84,7 +98,7 @@ class Handover:
                 return True
         if not own.rests:
             if self._running:  # an older EchoMQ has registered the other again, or both were registered at once
-                yield update(own, resting(own.fields, rest_of(own)), NEVER)
+                yield update(own, own.rest.fields(own.owner), NEVER)
             return bool(self._running)
         if self._running and not (yield from self._has_waited()):
             return False
@@ -97,7 +111,7 @@ class Handover:
         declarers = yield from declarers_of(other.place, starting=self._starting)
         is_mate = each.is_named_with(other) and not is_ours
         if not is_mate and (is_mate := self._shares_rota(other)) and self._runs_beside(other, declarers):
-            if not each.is_separate and own.place not in links_of(other):
+            if not each.is_separate and own.place not in other.links:
                 yield update(other, linked([own.place], other))
             elif (yield update(own, _new_rota())):
                 log.info("the schedule %s is separate from %s", own.place, other.place)
@@ -115,7 +129,7 @@ class Handover:
         """Read the linked schedules that run. If this one rests, read all, and those linked with them."""
         each, own = self._each, self._own
         stated = filter(None, [each.formerly, *each.alias_places])
-        places = list(dict.fromkeys([own.place, *stated, *links_of(own), *replaced_by(own)]))
+        places = list(dict.fromkeys([own.place, *stated, *own.links, *replaced_by(own)]))
         found: list[StoredSchedule] = []
         for place in islice(places, 1, _MOST_RELATIVES):
             other: StoredSchedule | None = None
@@ -125,14 +139,14 @@ class Handover:
                 continue
             if not other.owner and place == each.formerly:  # `register()` has made it, and only a declared one can rest
                 adopted = replace(other.record.definition, owner=each.owner)
-                yield from register(*place, adopted, Timing(adopted))
+                yield from register(ScheduleStore(place.queue), place.name, adopted, Timing(adopted))
                 other = yield read(place)
             if not (other and other.owner):
                 continue
             # A stranger may have taken the place since.
-            if each.has_job_of(other) or each.is_named_with(other) or not set(places).isdisjoint(links_of(other)):
+            if each.has_job_of(other) or each.is_named_with(other) or not set(places).isdisjoint(other.links):
                 found.append(other)
-                places += [link for link in links_of(other) if own.rests and link not in places]
+                places += [link for link in other.links if own.rests and link not in places]
         return found
 
     def _shares_rota(self, other: StoredSchedule) -> bool:
@@ -168,14 +182,14 @@ class Handover:
 
     def _rest(self, other: StoredSchedule) -> Call[bool]:
         """Let a relative rest. If it does already, its stamp still changes, so that two can never wake at once."""
-        fields = {"fence": other.record.stamp} if other.rests else resting(other.fields, rest_of(other))
+        fields = {"fence": other.record.stamp} if other.rests else other.rest.fields(other.owner)
         return update(other, linked([self._own.place], other) | fields, NEVER)
 
     def _wake(self) -> Plan[None]:
         """Continue from the schedule that ran last. Its mates rest first, except those that it has waited out."""
         each, own, mates = self._each, self._own, self._mates
         beside = [other for other in self._running if not each.succeeds(other)]
-        last = max([own, *mates], key=lambda e: (e.record.history.last_slot_ms or 0, rest_of(e).since_ms))
+        last = max([own, *mates], key=lambda e: (e.record.history.last_slot_ms or 0, e.rest.since_ms))
         is_renamed = last.place in each.alias_places and last.place.name == job_in(last) and not last.rests
         is_renamed = is_renamed and not own.record.history.paused
         for other in mates:
@@ -198,17 +212,15 @@ class Handover:
 
     def _copy(self, last: StoredSchedule, more: Fields) -> Call[bool]:
         """Write the times and history of `last`, with this code's arguments. Registering then changes the times."""
-        each, own, rest, history = self._each, self._own, rest_of(last), last.record.history
-        assert last.record.definition is not None
-        assert own.record.definition is not None
-        times = replace(last.record.definition, **{name: getattr(each.definition, name) for name in _OF_OCCURRENCE})
-        fields = dict.fromkeys([*own.record.definition.fields(), "resting", "rest", "waiting", "fence"], "")
+        each, own, rest, history = self._each, self._own, last.rest, last.record.history
+        times = replace(each.definition, **{name: getattr(last.record.definition, name) for name in _TIMES})
+        fields = dict.fromkeys([*REPLACED, "waiting", "fence"], "")
         fields |= {name: last.text(name) for name in _HISTORY} | {"slot_ms": rest.slot_ms, "waits_for": rest.waits_for}
         limit = each.definition.max_runs
         is_used_up = last is not own and limit is not None and history.runs >= limit
         if is_used_up and not (limit == times.max_runs and each.has_call_of(last)):  # only the same one stays over
             fields["runs"] = ""
-        is_paused = history.paused or (own.record.history.paused and not rest_of(own).paused)
+        is_paused = history.paused or (own.record.history.paused and not own.rest.paused)
         due_ms = rest.next_ms
         if rest.waits_for:  # its end may have passed unnoticed
             due_ms = own.now_ms

@@ -23,7 +23,7 @@ from echomq.protocol.call import Plan
 from echomq.protocol.errors import ServerError, WireError
 from echomq.protocol.older_moves import convert, move_of
 from echomq.protocol.schedule_records import ScheduleRecord, ScheduleRecords
-from echomq.protocol.schedule_rest import links_of
+from echomq.protocol.schedule_store import ScheduleStore
 from echomq.protocol.stored_schedules import SchedulePlace, StoredSchedule, declared_in, delete, is_marked, read, update
 from echomq.protocol.verbs.repeat import Registration
 from echomq.runtime.maintenance.heartbeat import DeclaringWorker
@@ -113,7 +113,7 @@ class ScheduleSync:
         if self.leftovers is None and is_complete:
             # What a declared schedule has yet to inherit from stays, whichever worker serves that.
             heirs = [each for place, each in stored.items() if place in self.declared and each.rests]
-            kept = {old.place for old in continued.values()}.union(*map(links_of, heirs))
+            kept = {old.place for old in continued.values()}.union(*(each.links for each in heirs))
             self.leftovers = [place for place, each in strays.items() if place not in kept and self._may_own(each)]
             yield from self.clear_up(len(self.leftovers), starting=True)
 
@@ -141,7 +141,7 @@ class ScheduleSync:
                 finding = Finding.CANCELLED
             elif own is None:
                 finding, old = Finding.LOST if continued is None else (yield from self._create(each, old)), None
-            elif old and own.owner and not own.rests and old.place not in links_of(own):
+            elif old and own.owner and not own.rests and old.place not in own.links:
                 old = None if (yield line_up(each, own, old)) else old
             elif (yield from (handover := Handover(each, own, self.declared, starting=starting)).step()):
                 source = handover.has_woken_from or source
@@ -196,7 +196,8 @@ class ScheduleSync:
     def _register(self, each: Declaration, seen: ScheduleRecord | None, *, with_pause: bool) -> Plan[bool]:
         """Register a schedule. Return False instead if it has been created, cancelled, changed or stopped since."""
         timing = each.timing if with_pause else replace(each.timing, paused=None)
-        plan, answer = register(*each.place, each.definition, timing, self.mq.ahead_ms() or 0), None
+        store = ScheduleStore(each.place.queue, self.mq.ahead_ms)
+        plan, answer = register(store, each.place.name, each.definition, timing), None
         try:
             while True:
                 answer = yield plan.send(answer)
@@ -229,7 +230,7 @@ class ScheduleSync:
             if stored and stored.owner:
                 # The second is an app that has lost a whole package.
                 is_ours = stored.owner in self._packages or self._packages <= set(stored.text("packages").split("\n"))
-                has_heir = any(self.findings.get(link) is Finding.PENDING for link in links_of(stored))
+                has_heir = any(self.findings.get(link) is Finding.PENDING for link in stored.links)
                 if has_heir or (yield from declarers_of(place, starting=starting)):
                     stays = is_served
                 elif not (self.prunes and is_served and is_ours):

@@ -80,6 +80,7 @@ def schedules(
     from echomq.app.schedules.schedule_handle import by_next_run, info_of_view, preview
     from echomq.cli import output
     from echomq.protocol import discovery
+    from echomq.protocol.schedule_store import ScheduleStore
     from echomq.protocol.views import schedule_view
 
     action = chosen_action({"--next": count, "--now": now, "--pause": pause, "--resume": resume, "--cancel": cancel})
@@ -99,7 +100,7 @@ def schedules(
         total = conn.run(schedule_view.total(queue)) if name is None else 1
         found = _first(conn, queue, limit) if name is None else [_named(conn, queue, name)]
         listed = sorted(((each.view, info_of_view(*each)) for each in found), key=lambda each: by_next_run(each[1]))
-        runs = None if name is None or count is None else conn.run(preview(queue, name, count))
+        runs = None if name is None or count is None else conn.run(preview(ScheduleStore(queue), name, count))
     if json:
         shown = [_as_json(each, info, runs, payload=payload) for each, info in listed]
         about = {"queue": queue, "now_ms": now_ms, "total": total}
@@ -173,12 +174,13 @@ def _run_now(conn: Connector, queue: str, name: str) -> tuple[dict[str, object],
     """Enqueue an extra occurrence, with the same options as the regular ones."""
     from echomq.app.schedules.registration import run_now
     from echomq.protocol.schedule_records import ScheduleKind
+    from echomq.protocol.schedule_store import ScheduleStore
     from echomq.protocol.verbs import jobs
     from echomq.protocol.views import schedule_view
 
     found = _named(conn, queue, name)
     if found.view.parsed(found.kind).definition is not None:
-        job_id, _, duplicate = conn.run(run_now(queue, name))
+        job_id, _, duplicate = conn.run(run_now(ScheduleStore(queue), name))
         if duplicate:
             raise NotNowError(f"schedule {name!r} of queue {queue!r} has an unfinished job with its key: {job_id}")
     else:  # registered by another client
@@ -203,9 +205,10 @@ def _pause(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], s
 def _resume(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], str]:
     from echomq.app.schedules.registration import resume
     from echomq.app.schedules.schedule_handle import info_of_view
+    from echomq.protocol.schedule_store import ScheduleStore
 
     _named(conn, queue, name)
-    conn.run(resume(queue, name))
+    conn.run(resume(ScheduleStore(queue), name))
     info = info_of_view(*_named(conn, queue, name))
     sentence = f"schedule {name} of queue {queue} runs next: {_when(info)}"
     return {"outcome": "resumed", "next_run_ms": as_ms(info.next_run)}, sentence

@@ -224,12 +224,13 @@ def _register(
     from echomq.app.schedules.schedule_handle import preview
     from echomq.cli import output
     from echomq.cli.schedule_report import run_fields, runs_json, why_no_run, zone_or_utc
+    from echomq.protocol.schedule_store import ScheduleStore
 
     before = schedule.info()
     done = schedule.register(*args, **kwargs)
     info = schedule.info()
     where = zone_or_utc(info.tz) if info and info.tz else now.tzinfo or UTC
-    runs = schedule.mq.run(preview(schedule.queue, schedule.name, 3))
+    runs = schedule.mq.run(preview(ScheduleStore(schedule.queue), schedule.name, 3))
     if json:
         about = {"queue": schedule.queue, "name": schedule.name, "text": schedule.text, "tz": str(where)}
         output.document({**about, **as_json(done), **runs_json(runs, where)})

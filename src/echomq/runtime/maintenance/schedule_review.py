@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from time import monotonic
 from typing import Final
 
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.call import Plan
 from echomq.protocol.schedule_records import ScheduleRecords
+from echomq.protocol.schedule_store import ScheduleClock, ScheduleStore
 from echomq.protocol.verbs import cron
 from echomq.runtime.periodic_loop import log
 from echomq.scheduling.outdated_slots import CLOCK_SLACK_MS, corrected, state_fields, utc_offset_ms
@@ -21,11 +22,11 @@ _WATCH_S: Final = 600.0
 
 
 class ScheduleReview:
-    """One queue's review, done in short steps. For `ahead`, see `ScheduleRunner`."""
+    """One queue's review, done in short steps."""
 
-    def __init__(self, queue: str, ahead: Callable[[], int | None]) -> None:
+    def __init__(self, queue: str, clock: ScheduleClock) -> None:
         self._queue = queue
-        self._ahead = ahead
+        self._store = partial(ScheduleStore, queue, clock)
         self._cursor: tuple[int, str] | None = None
         self._clock_ms: float | None = None
         """The server's clock minus the monotonic one."""
@@ -61,7 +62,7 @@ class ScheduleReview:
     async def step(self, conn: AsyncConnector) -> int:
         """Check some schedules, and return how many were corrected."""
         cursor = self._cursor = self._cursor or cron.SCAN_START
-        found = await conn.run(cron.scan(self._queue, cursor, slack_ms=CLOCK_SLACK_MS + (self._ahead() or 0)))
+        found = await conn.run(self._store().scan(cursor, slack_ms=CLOCK_SLACK_MS))
         self.has_seen_many |= found.cursor is not None
         names = list(found.doubtful)
         for name, tz, slot_ms, offset_ms in found.zoned:
@@ -85,21 +86,19 @@ class ScheduleReview:
 
     def _correct(self, name: str) -> Plan[bool]:
         """Correct one schedule. Return True also if another process has just changed it."""
-        ahead_ms = self._ahead()
-        records: ScheduleRecords = yield cron.look(self._queue, name)
-        if records.entry is None or ahead_ms is None or ahead_ms != self._ahead():
+        store = self._store()
+        records: ScheduleRecords = yield store.look(name)
+        if (stored := records.entry) is None or store.is_outdated():
             return False
-        stored = records.entry.shifted(ahead_ms)
-        right = corrected(stored, records.now_ms + ahead_ms)
+        right = corrected(stored, records.now_ms)
         if right is stored or right.definition is None:
             return False
-        yield cron.put(
-            self._queue,
+        yield store.put(
             name,
             right.definition,
             records,
             slot_ms=right.history.slot_ms,
-            due_ms=None if right.next_ms is None else right.next_ms - ahead_ms,
+            due_ms=right.next_ms,
             paused=right.history.paused,
             state=state_fields(stored.history, right.history, right.definition.tz, right.history.slot_ms),
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from echomq.identity.errors import EchoMQError, InvalidInputError
@@ -12,7 +13,8 @@ from echomq.protocol.call import Call
 from echomq.protocol.errors import ServerError
 from echomq.protocol.keys import check_queue
 from echomq.protocol.replies import Admission
-from echomq.protocol.verbs import cron, repeat
+from echomq.protocol.schedule_store import ScheduleClock, ScheduleStore, server_clock
+from echomq.protocol.verbs import cron
 from echomq.protocol.verbs.cron import CronDue, CronFired
 from echomq.protocol.verbs.repeat import Due, Fired, Firing
 from echomq.runtime.error_text import one_line
@@ -34,16 +36,10 @@ _MOST_REFUSED: Final = 1_000
 _MINTS: Final = 5
 
 
-def no_offset() -> int:
-    """The default for `ahead`: schedules follow the server's clock."""
-    return 0
-
-
 class ScheduleRunner:
     """Fires one queue's due schedules, unless the queue is paused.
 
-    `watch` receives each occurrence that this runner enqueues. `ahead` returns by how many ms a test has moved the
-    scores back from their slots, or None while it is moving them.
+    `watch` receives each occurrence that this runner enqueues.
     """
 
     def __init__(
@@ -52,22 +48,22 @@ class ScheduleRunner:
         mint_id: Callable[[], str] = mint,
         *,
         watch: Telemetry = hub,
-        ahead: Callable[[], int | None] = no_offset,
+        clock: ScheduleClock = server_clock,
     ) -> None:
         self._queue = check_queue(queue)
         self._mint = mint_id
         self._telemetry = watch
-        self._ahead = ahead
+        self._store = partial(ScheduleStore, queue, clock)
         self._calendar_warning = CalendarWarning(queue)
         self._refused: set[str] = set()
-        self.review = ScheduleReview(queue, ahead)
-        self.prepared = PreparedFires(queue, lambda due: self._call(due, due.due_ms, 0))
+        self.review = ScheduleReview(queue, clock)
+        self.prepared = PreparedFires(queue, lambda due: self._call(ScheduleStore(queue), due, due.due_ms))
         self._has_fired_many = False
 
     def should_prepare(self, now_ms: int, next_ms: int) -> bool:
         """Return whether the queue is known to have many schedules, and its next due time is near."""
         has_many = self._has_fired_many or self.review.has_seen_many
-        return has_many and abs(next_ms - now_ms) <= LEAD_MS and self._ahead() == 0
+        return has_many and abs(next_ms - now_ms) <= LEAD_MS and self._store().is_on_server_time
 
     async def fire(self, conn: AsyncConnector, now_ms: int) -> int:
         """Fire the schedules due at `now_ms`, and return how many advanced, here or in another process.
@@ -77,11 +73,11 @@ class ScheduleRunner:
         """
         moved = await self._fire_prepared(conn, now_ms)
         for _ in range(_READS):
-            ahead_ms, refused = self._ahead(), min(len(self._refused), _MOST_REFUSED)
-            dues = await conn.run(cron.due(self._queue, now_ms=now_ms, limit=PER_READ + refused, unless_paused=True))
-            if ahead_ms is None or ahead_ms != self._ahead():
-                return moved + 1  # a test moved the scores during the read, so the caller should try again
-            advanced = await self._fire_each(conn, [*dues.repeat, *dues.cron], now_ms, ahead_ms)
+            store, refused = self._store(), min(len(self._refused), _MOST_REFUSED)
+            dues = await conn.run(store.due(now_ms, PER_READ + refused))
+            if store.is_outdated():
+                return moved + 1  # so that the caller tries again
+            advanced = await self._fire_each(conn, store, [*dues.repeat, *dues.cron], store.time(now_ms))
             moved += advanced
             if advanced + min(len(self._refused), _MOST_REFUSED) - refused < PER_READ:
                 break
@@ -105,10 +101,12 @@ class ScheduleRunner:
                 raise answer
         return moved
 
-    async def _fire_each(self, conn: AsyncConnector, pending: list[Due | CronDue], now_ms: int, ahead_ms: int) -> int:
+    async def _fire_each(
+        self, conn: AsyncConnector, store: ScheduleStore, pending: list[Due | CronDue], now_ms: int
+    ) -> int:
         moved = 0
         for _ in range(_MINTS):
-            calls = [(due, call) for due in pending if (call := self._call(due, now_ms, ahead_ms)) is not None]
+            calls = [(due, call) for due in pending if (call := self._call(store, due, now_ms)) is not None]
             if not calls:
                 break
             pending = []
@@ -131,34 +129,22 @@ class ScheduleRunner:
             for job_id in ids:
                 self._telemetry.emit(Added(self._queue, job_id, Admission.ADMITTED))
 
-    def _call(self, due: Due | CronDue, now_ms: int, ahead_ms: int) -> Call[Any] | None:
+    def _call(self, store: ScheduleStore, due: Due | CronDue, now_ms: int) -> Call[Any] | None:
         """Build the call that fires a schedule, or return None if this host cannot."""
         try:
-            return (
-                self._repeat_call(due, now_ms, ahead_ms)
-                if isinstance(due, Due)
-                else self._cron_call(due, now_ms, ahead_ms)
-            )
+            if isinstance(due, Due):
+                slot_ms = _latest_slot(due, now_ms)
+                payload = None if slot_ms is None else payload_for_slot(due.template, slot_ms)
+                return store.fire_plain(due.name, due.score, self._mint(), payload, due.template)
+            entry, definition = due.entry, due.entry.definition
+            if definition is None or not is_readable(definition):
+                return cron.set_aside_unreadable(self._queue, entry)
+            if definition.exclude:
+                self._calendar_warning.check(entry.name, definition, now_ms)
+            return fire_call(store, entry, definition, now_ms, self._mint)
         except InvalidInputError as error:  # such as a time zone that only other hosts know
             self._log_refusal(_name(due), error)
             return None
-
-    def _repeat_call(self, due: Due, now_ms: int, ahead_ms: int) -> Call[Fired]:
-        slot_ms = _latest_slot(due, now_ms)
-        payload = None if slot_ms is None else payload_for_slot(due.template, slot_ms + ahead_ms)
-        return repeat.fire(
-            self._queue, due.name, score=due.score, job_id=self._mint(), payload=payload, template=due.template
-        )
-
-    def _cron_call(self, due: CronDue, now_ms: int, ahead_ms: int) -> Call[CronFired] | Call[bool]:
-        entry, definition = due.entry, due.entry.definition
-        if definition is None or not is_readable(definition):
-            return cron.set_aside_unreadable(self._queue, entry)
-        if definition.exclude:
-            self._calendar_warning.check(entry.name, definition, now_ms + ahead_ms)
-        return fire_call(
-            self._queue, entry.shifted(ahead_ms), definition, now_ms + ahead_ms, ahead_ms=ahead_ms, mint=self._mint
-        )
 
     def _moved(self, due: Due | CronDue, answer: object) -> bool:
         unreadable = isinstance(answer, bool) or (isinstance(answer, Fired) and answer.verdict is Firing.UNREADABLE)
