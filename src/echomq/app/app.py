@@ -24,10 +24,10 @@ from echomq.app.schedules.schedule_handle import Schedule, ScheduleInfo, schedul
 from echomq.app.schedules.schedule_options import checked_zone
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import InvalidInputError
-from echomq.protocol.validation import check_job, flag
+from echomq.protocol.validation import check_job, flag, is_switched_on
 from echomq.wire import Wire
 from echomq.wire.connector_options import FENCE
-from echomq.wire.default_server import is_switched_on
+from echomq.wire.server_choice import ServerChoice
 from echomq.wire.url import PasswordFunction
 
 if TYPE_CHECKING:
@@ -70,19 +70,10 @@ class App(Client, HookMethods):
         tz: str | tzinfo | None = None,
     ) -> None:
         HookMethods.__init__(self, middleware)
+        server = ServerChoice(url, home, durable, embedded=embedded, replicas=replicas, password=password)
         Client.__init__(
             self,
-            Connections(
-                url,
-                home,
-                durable,
-                fence=fence,
-                wire=wire,
-                patience=patience,
-                embedded=embedded,
-                replicas=replicas,
-                password=password,
-            ),
+            Connections(server, fence=fence, wire=wire, patience=patience),
             default_queue=default_queue,
             prefix=prefix,
             max_payload=max_payload,

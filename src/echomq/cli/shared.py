@@ -146,17 +146,15 @@ class NotNowError(EchoMQError):
 
 def embedded_server(*, creates: bool) -> Source:
     """Return the embedded server and name it on stderr. Its folder must exist, unless the command `creates` things."""
-    from echomq.wire import default_server
-    from echomq.wire.embedded import EmbeddedSource
+    from echomq.wire import server_choice
 
-    default_server.check_allowed()
-    source = EmbeddedSource()
+    source = server_choice.embedded_source()
     if not creates and source.is_missing:
         raise EmbeddedServerError(
             f"there is no embedded server in {source.home}: run this in your project's folder, or give --url; "
-            f"{default_server.url_advice()}"
+            f"{server_choice.url_advice()}"
         )
-    print(default_server.describe(source.home, borrowed=source.borrowed), file=sys.stderr)
+    print(server_choice.describe(source), file=sys.stderr)
     return source
 
 

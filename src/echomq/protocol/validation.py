@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 from echomq.identity.id_format import check, check_job
 from echomq.identity.text import cut_to
 from echomq.identity.times import MAX_MS, MAX_PERIOD_MS
@@ -25,6 +27,7 @@ __all__ = [
     "error_of",
     "group_of",
     "integer",
+    "is_switched_on",
     "milliseconds",
     "moment",
     "name_of",
@@ -148,3 +151,12 @@ def flag(what: str, value: object) -> bool:
     if not isinstance(value, bool):
         raise InvalidInputError(f"{what} must be True or False, not {value!r:.200}")
     return value
+
+
+def is_switched_on(variable: str, what: str) -> bool:
+    """Read an environment variable that can turn `what` off."""
+    text = os.environ.get(variable, "").strip().lower()
+    on = text in ("", "1", "true", "yes", "on")
+    if not on and text not in ("0", "false", "no", "off"):
+        raise InvalidInputError(f"{variable}={text:.100} is neither 0 nor 1; write 0 to turn {what} off")
+    return on

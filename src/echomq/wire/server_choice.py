@@ -1,16 +1,30 @@
-"""Chooses a connector's server: the one that a URL names, or the embedded server."""
+"""Chooses the server: the one that a URL names, or else the embedded one, which is named once and can be turned off."""
 
 from __future__ import annotations
 
+import codecs
+import inspect
+import logging
+import os
+import sys
+from contextlib import suppress
+from dataclasses import replace
 from functools import cache
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
-from echomq.protocol.errors import ConnectError, EchoMQError
-from echomq.wire.default_server import announce, check_allowed
-from echomq.wire.url import Service, Target, parse_url
+from echomq.protocol.errors import ConnectError, EchoMQError, EmbeddedServerError, InvalidInputError
+from echomq.protocol.validation import flag, integer, is_switched_on
+from echomq.wire.url import PasswordFunction, Service, Target, parse_url
 
 if TYPE_CHECKING:
+    from echomq.wire.embedded import EmbeddedSource
     from echomq.wire.sentinels import PrimaryFinder
+
+ENV_URL: Final = "ECHOMQ_URL"
+ENV_EMBEDDED: Final = "ECHOMQ_EMBEDDED"
+
+_log: Final = logging.getLogger("echomq")
+_announced: Final[set[str]] = set()
 
 
 class Source(Protocol):
@@ -69,12 +83,8 @@ def may_block(source: Source) -> bool:
 def resolve(where: str | Source | None) -> Source:
     """Return the source for a URL, or the embedded server for None. A `Source` is returned unchanged."""
     if where is None:
-        # Imported when used: most deployments name their server.
-        from echomq.wire.embedded.start_on_demand import EmbeddedSource
-
-        check_allowed()
-        source = EmbeddedSource(None)
-        announce(source.home, borrowed=source.borrowed)
+        source = embedded_source()
+        _announce(source)
         return source
     if isinstance(where, str):
         return FixedSource(parse_url(where))
@@ -89,3 +99,156 @@ def prepared(source: Source) -> Target:
         raise
     except Exception as error:
         raise ConnectError(f"the server could not be prepared: {error!r}") from error
+
+
+class ServerChoice:
+    """An app's server, from its arguments and the environment. `target` is None for the embedded server."""
+
+    def __init__(
+        self,
+        url: str | None,
+        home: str | os.PathLike[str] | None = None,
+        durable: bool = False,
+        *,
+        embedded: bool | None = None,
+        replicas: int = 0,
+        password: str | PasswordFunction | None = None,
+    ) -> None:
+        if home is not None and not isinstance(home, (str, os.PathLike)):
+            raise InvalidInputError(f"home must be the path of a folder, as text or a Path, not {home!r:.200}")
+        self._home, self._durable = home, flag("durable", durable)
+        self._embedded = None if embedded is None else flag("embedded", embedded)
+        if home is None and not durable:
+            url = url if url is not None else os.environ.get(ENV_URL) or None
+        elif url is not None:
+            raise InvalidInputError("EchoMQ takes a url or the embedded server's home and durable, not both")
+        elif embedded is False:
+            raise InvalidInputError("home and durable are for the embedded server: leave them out with embedded=False")
+        self._url = url
+        self._replicas = integer("replicas", replicas, least=0)
+        self._password = _checked_password(password)
+        self._found_home: os.PathLike[str] | None = None
+        # Parse now, so that an invalid URL fails on the line that gives it.
+        self.target = target = None if url is None else self._target_of(url)
+        # Load now what connecting needs: the first send may come from a signal handler or finalizer that cannot import.
+        if target is None:
+            with suppress(EmbeddedServerError):
+                _embedded_class()
+        elif target.path is None:
+            codecs.lookup("idna")
+            if target.service is not None:
+                primary_finder(target.service)
+
+    def _target_of(self, url: str) -> Target:
+        target, password = parse_url(url), self._password
+        target = replace(target, replicas=self._replicas or target.replicas)
+        if isinstance(password, str):
+            return replace(target, password=password or target.password)
+        return replace(target, password_function=password)
+
+    def __repr__(self) -> str:
+        if self.target is not None:
+            return self.target.name
+        return f"embedded server in {os.fspath(self._home)}" if self._home is not None else "embedded server"
+
+    @property
+    def replicas(self) -> int:
+        """How many replicas must confirm a write."""
+        return self._replicas if self.target is None else self.target.replicas
+
+    def with_url(self, url: str | None) -> ServerChoice:
+        """Return a choice of that server, with the app's password unless the URL has one. None chooses as before."""
+        if url is None:
+            url, home, durable, password = self._url, self._home, self._durable, self._password
+        else:
+            home, durable, password = None, False, None if parse_url(url).password else self._password
+        return ServerChoice(url, home, durable, embedded=self._embedded, replicas=self._replicas, password=password)
+
+    def source(self, *, quiet: bool = False) -> Source:
+        """Return a `Source` for a new connector. `quiet` skips the embedded server's notice.
+
+        That server's folder is kept until `forget_home`, so that `os.chdir` does not lead to another server.
+        """
+        if self.target is not None:
+            return FixedSource(self.target)
+        source = embedded_source(self._found_home or self._home, durable=self._durable, embedded=self._embedded)
+        if self._replicas:
+            raise InvalidInputError(
+                f"replicas={self._replicas}, but the embedded server has none: name a server, or move the setting to "
+                f"the URL that you deploy with, as in {ENV_URL}=valkey://host?replicas={self._replicas}"
+            )
+        may_surprise = not self._embedded and (self._home is None or os.environ.get(ENV_URL))
+        if self._found_home is None and not quiet and (may_surprise or source.borrowed):
+            _announce(source)
+        self._found_home = source.home
+        return source
+
+    def forget_home(self) -> None:
+        self._found_home = None
+
+
+def _checked_password(password: str | PasswordFunction | None) -> str | PasswordFunction | None:
+    if inspect.iscoroutinefunction(password):
+        raise InvalidInputError(
+            "password must be a plain function, not an async one: it runs in a thread and may block"
+        )
+    if not (password is None or isinstance(password, str) or callable(password)):
+        raise InvalidInputError(f"password must be a str or a function that returns one, not {type(password).__name__}")
+    return password
+
+
+# The embedded server
+
+
+def embedded_source(
+    home: str | os.PathLike[str] | None = None, *, durable: bool = False, embedded: bool | None = None
+) -> EmbeddedSource:
+    """Return the embedded server. Raises `InvalidInputError` if `embedded`, or else the environment, turns it off."""
+    switch = "embedded=False"
+    if embedded is None:
+        embedded = is_switched_on(ENV_EMBEDDED, "the embedded server")
+        switch = f"{ENV_EMBEDDED}={os.environ.get(ENV_EMBEDDED, '').strip().lower()}"
+    if not embedded:
+        raise InvalidInputError(f"no server URL is in use, and {switch} turns the embedded server off; {url_advice()}")
+    return _embedded_class()(home, durable=durable)
+
+
+@cache
+def _embedded_class() -> type[EmbeddedSource]:
+    """Imported only when needed: most deployments name their server."""
+    from echomq.wire.embedded import EmbeddedSource
+
+    return EmbeddedSource
+
+
+def url_advice() -> str:
+    """Say how to name a server. It never quotes a URL, which may hold a password."""
+    if os.environ.get(ENV_URL):
+        return f"{ENV_URL} is set, but is ignored with home=, durable=True or connect(None)"
+    for name in ("VALKEY_URL", "REDIS_URL"):
+        if os.environ.get(name):
+            return f'{name} is set, but EchoMQ does not read it: to use that server, set {ENV_URL}="${name}"'
+    return f"to use your own server, set {ENV_URL}"
+
+
+def describe(source: EmbeddedSource) -> str:
+    """Name the server in use."""
+    text = f"EchoMQ uses the embedded server in {source.home}; {url_advice()}"
+    if source.borrowed:
+        text += (
+            f". All projects below {source.home.parent} share that server and can run each other's jobs;"
+            " to give this one its own, run `mkdir .echomq` in its folder"
+        )
+    return text
+
+
+def _announce(source: EmbeddedSource) -> None:
+    """Name the server in use, once per process."""
+    text = describe(source)
+    if text in _announced:
+        return
+    _announced.add(text)
+    if not _log.disabled:
+        _log.warning("%s", text)
+    elif sys.stderr is not None:  # by default, `dictConfig` disables every logger that it does not mention
+        sys.stderr.write(f"{text}\n")

@@ -207,6 +207,6 @@ def test_an_app_keeps_its_embedded_server_when_the_folder_changes(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     connections = EchoMQ(home="data").backend.connections
-    before = repr(connections.source())
+    before = repr(connections.server.source())
     monkeypatch.chdir(tmp_path.parent)
-    assert repr(connections.source()) == before
+    assert repr(connections.server.source()) == before

@@ -157,7 +157,7 @@ class Client:
         from echomq.runtime.connection_factory import ConnectionFactory
 
         connections = self._backend.connections
-        return ConnectionFactory(connections.source, fence=connections.fence, wire=connections.wire)
+        return ConnectionFactory(connections.server.source, fence=connections.fence, wire=connections.wire)
 
     def use_server(self, url: str | None = None, *, wire: Wire | None = None) -> None:
         """Switch to another server or wire version. Call this before sending anything.

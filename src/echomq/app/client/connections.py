@@ -3,36 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-import codecs
 import contextlib
-import inspect
-import os
 import threading
 import weakref
 from collections.abc import AsyncGenerator, Callable
 from dataclasses import replace
 from datetime import timedelta
-from functools import cache
-from typing import TYPE_CHECKING
 
 from echomq.app.client.concurrent_sends import ConcurrentSends
 from echomq.app.client.loop_thread import LoopThread
 from echomq.app.client.result_waiter import ResultWaiter
-from echomq.identity.errors import InvalidInputError
 from echomq.identity.forks import notice_fork
-from echomq.protocol.errors import EmbeddedServerError
-from echomq.protocol.validation import flag, integer, name_of
+from echomq.protocol.validation import name_of
 from echomq.wire import FENCE, AsyncConnector, Connector, ConnectorOptions, Wire, fork
 from echomq.wire.connector_options import check_patience
 from echomq.wire.connectors.blocking_connector import router_factory
-from echomq.wire.default_server import ENV_URL, announce, check_allowed
 from echomq.wire.native_or_script import check_wire
 from echomq.wire.outage import Reachability
-from echomq.wire.server_choice import FixedSource, Source, primary_finder
-from echomq.wire.url import PasswordFunction, Target, parse_url
-
-if TYPE_CHECKING:
-    from echomq.wire.embedded import EmbeddedSource
+from echomq.wire.server_choice import ServerChoice
 
 PATIENCE_S = 10.0
 """Long enough for a failover, which takes 3 to 5 seconds."""
@@ -100,55 +88,25 @@ class _LoopConnector:
 
 
 class Connections:
-    """An app's server address and its connectors. A forked child opens its own.
+    """An app's server and its connectors. A forked child opens its own.
 
     `wire` defaults to the URL's, then to "auto".
     """
 
     def __init__(
         self,
-        url: str | None,
-        home: str | os.PathLike[str] | None = None,
-        durable: bool = False,
+        server: ServerChoice,
         *,
         fence: str = FENCE,
         wire: Wire | None = None,
         patience: float | timedelta = PATIENCE_S,
-        embedded: bool | None = None,
-        replicas: int = 0,
-        password: str | PasswordFunction | None = None,
     ) -> None:
-        if home is not None and not isinstance(home, (str, os.PathLike)):
-            raise InvalidInputError(f"home must be the path of a folder, as text or a Path, not {home!r:.200}")
-        if url is not None and (home is not None or flag("durable", durable)):
-            raise InvalidInputError("EchoMQ takes a url or the embedded server's home and durable, not both")
-        self._embedded = None if embedded is None else flag("embedded", embedded)
-        if embedded is False and (home is not None or durable):
-            raise InvalidInputError("home and durable are for the embedded server: leave them out with embedded=False")
-        if url is None and home is None and not durable:
-            url = os.environ.get(ENV_URL) or None
-        self._url = url
+        self.server = server
+        self.replicas = server.replicas
         self._wire: Wire | None = wire
-        self._replicas = integer("replicas", replicas, least=0)
-        self._password = _checked_password(password)
-        # Parse now, so that an invalid URL fails on the line that gives it.
-        self._target = None if url is None else self._target_of(url)
-        # Load now what connecting needs: the first send may come from a signal handler or finalizer that cannot import.
-        if self._target is None:
-            with contextlib.suppress(EmbeddedServerError):
-                _embedded_source()
-        else:
-            if self._target.path is None:
-                codecs.lookup("idna")
-            if self._target.service is None:
-                router_factory()
-            else:
-                primary_finder(self._target.service)
-        self._home = home
-        self._found_home: os.PathLike[str] | None = None
-        """The embedded server's folder, kept until `close` so that `os.chdir` does not lead to another server."""
-        self._durable = flag("durable", durable)
-        named = None if self._target is None else self._target.wire
+        if server.target is not None and server.target.service is None:
+            router_factory()  # as in `ServerChoice`, nothing is left to import at the first send
+        named = None if server.target is None else server.target.wire
         self.fence = name_of("fence", fence)
         self.wire: Wire = check_wire(wire if wire is not None else named or "auto")
         self._patience = check_patience(patience.total_seconds() if isinstance(patience, timedelta) else patience)
@@ -164,71 +122,25 @@ class Connections:
         """Runs coroutines for blocking callers."""
         fork.on_fork(self)
 
-    def _target_of(self, url: str) -> Target:
-        target, password = parse_url(url), self._password
-        target = replace(target, replicas=self._replicas or target.replicas)
-        if isinstance(password, str):
-            return replace(target, password=password or target.password)
-        return replace(target, password_function=password)
-
     def for_tests(self, url: str) -> Connections:
         """Return new connections to a test's server, which has neither the app's replicas nor its password."""
-        return Connections(url, fence=self.fence, wire=self._wire, patience=self._patience)
+        return Connections(ServerChoice(url), fence=self.fence, wire=self._wire, patience=self._patience)
 
     def __repr__(self) -> str:
-        if self._target is not None:
-            return self._target.name
-        return f"embedded server in {os.fspath(self._home)}" if self._home is not None else "embedded server"
+        return repr(self.server)
 
     def with_server(self, url: str | None, wire: Wire | None) -> Connections:
         """Return new connections with another URL or wire version. None keeps the current value."""
         wire = wire if wire is not None else self._wire
-        if url is not None:
-            password = None if parse_url(url).password else self._password
-            return Connections(
-                url, fence=self.fence, wire=wire, patience=self._patience, replicas=self._replicas, password=password
-            )
-        return Connections(
-            self._url,
-            self._home,
-            self._durable,
-            fence=self.fence,
-            wire=wire,
-            patience=self._patience,
-            embedded=self._embedded,
-            replicas=self._replicas,
-            password=self._password,
-        )
-
-    def source(self, *, quiet: bool = False) -> Source:
-        """Return a `Source` for a new connector to the app's server. `quiet` skips the embedded server's notice."""
-        if self._target is not None:
-            return FixedSource(self._target)
-        check_allowed(self._embedded)
-        if self._replicas:
-            raise InvalidInputError(
-                f"replicas={self._replicas}, but the embedded server has none: name a server, or move the setting to "
-                f"the URL that you deploy with, as in {ENV_URL}=valkey://host?replicas={self._replicas}"
-            )
-        source = _embedded_source()(self._found_home or self._home, durable=self._durable)
-        may_surprise = not self._embedded and (self._home is None or os.environ.get(ENV_URL))
-        if self._found_home is None and not quiet and (may_surprise or source.borrowed):
-            announce(source.home, borrowed=source.borrowed)
-        self._found_home = source.home
-        return source
-
-    @property
-    def replicas(self) -> int:
-        """How many replicas must confirm a write."""
-        return self._replicas if self._target is None else self._target.replicas
+        return Connections(self.server.with_url(url), fence=self.fence, wire=wire, patience=self._patience)
 
     def options(self) -> ConnectorOptions:
         """Return the options of the app's connectors."""
         options = ConnectorOptions(fence=self.fence, wire=self.wire, patience=self._patience)
-        return options if self._target is None else options.with_url_timeouts(self.source())
+        return options if self.server.target is None else options.with_url_timeouts(self.server.source())
 
     def _connect(self) -> Connector:
-        connector = Connector(self.source(), self.options(), reachability=self._reachability)
+        connector = Connector(self.server.source(), self.options(), reachability=self._reachability)
         try:
             connector.open()
         except BaseException:
@@ -281,7 +193,9 @@ class Connections:
         return self._loop_connector().listener(self._new_listener)
 
     def _new_listener(self) -> AsyncConnector:
-        return AsyncConnector(self.source(), replace(self.options(), lease_node=False), reachability=self._reachability)
+        return AsyncConnector(
+            self.server.source(), replace(self.options(), lease_node=False), reachability=self._reachability
+        )
 
     def _loop_connector(self) -> _LoopConnector:
         notice_fork()
@@ -293,7 +207,7 @@ class Connections:
                 if (ended := each()) is not None and ended.is_closed():
                     self._by_loop.pop(ended, None)
             connector = self._by_loop[loop] = _LoopConnector(
-                AsyncConnector(self.source(), self.options(), reachability=self._reachability)
+                AsyncConnector(self.server.source(), self.options(), reachability=self._reachability)
             )
         return connector
 
@@ -301,7 +215,7 @@ class Connections:
         """Close the blocking connector and fail blocking waits for results. The next use reconnects."""
         notice_fork()
         self.loop_thread.close()
-        self._found_home = None
+        self.server.forget_home()
         with self._lock:
             connector, self._blocking = self._blocking, None
             if self._at_exit is not None:
@@ -334,24 +248,6 @@ class Connections:
         self._by_loop.clear()
         self._blocking = self._last_sends = None
         self._lock = threading.RLock()  # a thread of the parent may have held it
-
-
-def _checked_password(password: str | PasswordFunction | None) -> str | PasswordFunction | None:
-    if inspect.iscoroutinefunction(password):
-        raise InvalidInputError(
-            "password must be a plain function, not an async one: it runs in a thread and may block"
-        )
-    if not (password is None or isinstance(password, str) or callable(password)):
-        raise InvalidInputError(f"password must be a str or a function that returns one, not {type(password).__name__}")
-    return password
-
-
-@cache
-def _embedded_source() -> type[EmbeddedSource]:
-    """Imported only when needed: most deployments name their server."""
-    from echomq.wire.embedded import EmbeddedSource
-
-    return EmbeddedSource
 
 
 def _close_soon(connector: _LoopConnector) -> None:

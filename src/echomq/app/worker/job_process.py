@@ -107,7 +107,9 @@ class _JobLoop:
         )
         router = Router(lambda claimed: dispatcher.route(self._queue, claimed))
         await lifespan.start(self._mq.lifespan_hooks)
-        self._mq.backend.connections.source(quiet=True)  # find the embedded server before a job can change the folder
+        self._mq.backend.connections.server.source(
+            quiet=True
+        )  # find the embedded server before a job can change the folder
         self._main_thread.after_call = _ProcessState().restore
         runner = Runner(
             router,

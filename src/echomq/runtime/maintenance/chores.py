@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from enum import Enum, auto
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.replies import Sweep
@@ -57,7 +58,8 @@ _MAKE_JOBS: Final = frozenset({Chore.REVIEW_SCHEDULES, Chore.DELIVER_OUTBOX, Cho
 """What may make a job pending, so that a burst has to wait for it."""
 
 
-class _Row(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class _Row:
     """A chore is routine at every so many `beats` (0: at none), provided that it `is_needed` at that time."""
 
     beats: int

@@ -25,7 +25,7 @@ def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def choose(**options: Any) -> None:
-    EchoMQ(**options).backend.connections.source()
+    EchoMQ(**options).backend.connections.server.source()
 
 
 @pytest.mark.parametrize(
