@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
+from echomq.app.client.send_options import BY_KEYWORD, Option, Place
 from echomq.app.inspect.overview import envelope_of
 from echomq.app.payload.encoding import Envelope
 from echomq.cli import output
@@ -19,6 +20,11 @@ if TYPE_CHECKING:
     from echomq.protocol.views.job_details import Children, FailedAttempt, JobDetails
 
 __all__ = ["details_json", "show_details"]
+
+_SHOWN_OPTIONS: Final = [
+    each for each in BY_KEYWORD.values() if each.place in (Place.ENVELOPE, Place.ENVELOPE_END) and each.name != "meta"
+]
+"""The values in `meta` are only shown with the payload."""
 
 _FORMATTED_FIELDS: Final = frozenset(
     (
@@ -54,17 +60,24 @@ def _envelope_fields(envelope: Envelope | str | None) -> list[tuple[str, str]]:
     takes += [", ".join(envelope.kwargs)] if envelope.kwargs else []
     takes += [f"arguments encoded by the codec {printable(envelope.codec)!r}"] if envelope.codec is not None else []
     fields = [("takes", " and ".join(takes) or "no arguments")]
-    if envelope.max_attempts is not None:
-        fields.append(("max attempts", f"{envelope.max_attempts:,}"))
-    if envelope.timeout_ms is not None:
-        fields.append(("timeout", format_duration(envelope.timeout_ms)))
-    if envelope.expires_ms is not None:
-        fields.append(("expires", local_and_utc(envelope.expires_ms)))
+    fields += [
+        (option.keyword.replace("_", " "), _option_text(option, value))
+        for option in _SHOWN_OPTIONS
+        if (value := getattr(envelope, option.name)) is not None
+    ]
     if envelope.slot_ms is not None:
         fields.append(("slot", local_and_utc(envelope.slot_ms)))
     if envelope.meta:
         fields.append(("meta", ", ".join(envelope.meta)))
     return fields
+
+
+def _option_text(option: Option, value: Any) -> str:
+    if option.place is Place.ENVELOPE_END:
+        return local_and_utc(value)
+    if option.is_span:
+        return format_duration(value)
+    return f"{value:,}" if isinstance(value, int) else str(value)
 
 
 def show_details(info: JobInfo, details: JobDetails, *, payload: bool) -> None:
@@ -163,9 +176,7 @@ def _envelope_json(envelope: Envelope | str | None, *, payload: bool) -> object:
         return None
     known: dict[str, object] = {
         "job": envelope.job,
-        "max_attempts": envelope.max_attempts,
-        "timeout_ms": envelope.timeout_ms,
-        "expires_ms": envelope.expires_ms,
+        **{option.name: getattr(envelope, option.name) for option in _SHOWN_OPTIONS},
         "slot_ms": envelope.slot_ms,
         "codec": envelope.codec,
         "arguments": len(envelope.args),

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
-from echomq.app.client.send_options import SendOptions
+from echomq.app.client.send_options import Place, SendOptions, copied
 from echomq.app.errors import EnvelopeError
 from echomq.app.inspect.jobs import info_of_details
 from echomq.app.inspect.overview import envelope_of
@@ -16,8 +16,6 @@ from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.views.job_details import JobDetails, details
-
-_KEPT: Final = ("max_attempts", "timeout_ms", "result_ttl_ms", "meta", "on_dead")
 
 
 class _Edited(msgspec.Struct, forbid_unknown_fields=True):
@@ -55,11 +53,11 @@ def send(visit: Visit) -> str:
     job = mq.run(info_of_details(seen))
     if job.lane and job.lane == seen.job.lane_id:
         raise InvalidInputError(f"nothing was sent: lane {job.lane} has no name; send the job with echomq.lanes")
-    kept = {name: value for name in _KEPT if (value := getattr(call, name)) is not None}
+    kept = copied(call, Place.ENVELOPE)
     payload = write_envelope(
         call.job, edited.args, edited.kwargs, kept, codec=mq.codecs.first, max_bytes=mq.max_payload
     )
-    return mq.admit(call.job, job.queue, payload, SendOptions(lane=job.lane)).id
+    return mq.admit(call.job, job.queue, payload, SendOptions(**copied(job, Place.ROW))).id
 
 
 def _as_json(call: Envelope) -> str:

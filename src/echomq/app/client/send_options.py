@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass
 from enum import Enum, Flag, auto
 from functools import lru_cache, partial
 from operator import attrgetter
 from typing import Any, Final, TypedDict
 
 import msgspec
+from msgspec.structs import replace
 
 from echomq.app.client.send_hooks import SendHook, run_send_hooks
 from echomq.app.client.shared_key_warning import warning_of_sharer
@@ -23,6 +24,7 @@ from echomq.app.payload.value_errors import full_reason
 from echomq.app.times import Seconds, first_ms, limit_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.call import Call
+from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import check_queue
 from echomq.protocol.limits import MAX_KEY, within
 from echomq.protocol.replies import Admission
@@ -111,13 +113,18 @@ class Option:
     check: Callable[[str, Any], object] | None
     """Takes the keyword and what was given. Returns the value to store, or raises `InvalidInputError`."""
     name: str
-    """The field of `SendOptions`, and the name that it is stored under. That of a span ends in `_ms`."""
+    """The field of `SendOptions`, and the name that it is stored under."""
     place: Place
     uses: Use
     noun: str = ""
     """What a refusal calls it, if not by its keyword."""
     methods: str = ""
     """What sets it, if no keyword does."""
+
+    @property
+    def is_span(self) -> bool:
+        """Whether its value is a duration, in milliseconds."""
+        return self.name.endswith("_ms")
 
     @property
     def how_given(self) -> str:
@@ -176,9 +183,9 @@ _row_values: Final = attrgetter(*(each.name for each in OPTIONS if each.place is
 _EXPIRY: Final = re.compile(rb',"expires_ms":\d+}$')
 
 
-def values_in(stored: object, place: Place, use: Use) -> dict[str, Any]:
-    """Return by name the options of one place and use that are set in `stored`, such as an `Envelope`."""
-    names = (each.name for each in OPTIONS if each.place is place and each.uses & use)
+def copied(stored: object, place: Place) -> dict[str, Any]:
+    """Return the options in one place that a copy of a job keeps. `stored` has them by name, like an `Envelope`."""
+    names = (each.name for each in OPTIONS if each.place is place and Use.COPY in each.uses)
     return {name: value for name in names if (value := getattr(stored, name)) is not None}
 
 
@@ -198,8 +205,7 @@ class RunAt:
         return self.at_ms if self.at_ms is not None else now_ms + (self.delay_ms or 0)
 
 
-@dataclass(frozen=True, slots=True)
-class SendOptions:
+class SendOptions(Record, frozen=True):
     """The validated options of one send. None means the job's default."""
 
     when: RunAt = RunAt()
@@ -216,7 +222,7 @@ class SendOptions:
     """The name of the `on_dead` callback."""
     debounce_or_throttle: Debounce | Throttle | None = None
     """Set by `debounce(...)` and `throttle(...)`, which put their key in `dedup` too."""
-    before_hooks: SendOptions | None = field(default=None, compare=False, repr=False)
+    before_hooks: SendOptions | None = None
     """The options as the sender gave them, if middleware has seen to `meta` since."""
 
     def updated(self, options: SendOptionsDict) -> SendOptions:

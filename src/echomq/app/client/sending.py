@@ -23,7 +23,7 @@ from echomq.protocol.call import Call, Plan
 from echomq.protocol.errors import DisconnectedError, EchoMQError, ReplicationError, WireError
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs import jobs
-from echomq.protocol.verbs.admission import Admitted, name_id
+from echomq.protocol.verbs.admission import Admitted, accepted, fresh_ids, name_id
 from echomq.wire.calls import run_plan, run_plan_blocking
 from echomq.wire.replication import REMEMBER_IDS_MS
 
@@ -35,7 +35,6 @@ PART_SIZE: Final = 200
 
 _MAX_REPEATS: Final = 10
 """Stops a send that itself makes something on the way close the connection."""
-_MAX_MINTS: Final = 100
 _ADMITTED: Final = Admission.ADMITTED
 
 Answer: TypeAlias = Admission | Admitted | EchoMQError
@@ -110,22 +109,6 @@ async def asend(mq: Connected, job: Send, payload: bytes) -> Admitted:
     if (mq.events or is_observed()) and (publications := announce_added(queue, admitted, events=mq.events)):
         await sends.flushed().run_many(publications)
     return admitted
-
-
-def fresh_ids(what: str, mint: Callable[[], str]) -> Iterator[str]:
-    """Yield ids to try in turn for the job `what`. Raises `EchoMQError` once too many were taken."""
-    for _ in range(_MAX_MINTS):
-        yield mint()
-    raise EchoMQError(
-        f"{what}: {_MAX_MINTS} fresh ids in a row were taken; does another host use this one's clock and node?"
-    )
-
-
-def accepted(answer: object, job_id: str) -> Admitted | None:
-    """Return the answer to an enqueue as an `Admitted`, or None if it is an error or says that the id is taken."""
-    if isinstance(answer, Admitted):
-        return None if answer.verdict is Admission.DUPLICATE and answer.id == job_id else answer
-    return Admitted(answer, job_id) if isinstance(answer, Admission) and answer is not Admission.DUPLICATE else None
 
 
 def may_have_run(answer: object) -> bool:

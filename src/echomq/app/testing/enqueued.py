@@ -81,7 +81,7 @@ def waiting(mq: App, queues: Iterable[str]) -> Plan[list[Enqueued]]:
 
 def _enqueued(mq: App, seen: JobView, lane_names: Mapping[str, str]) -> Enqueued:
     name, args, kwargs, meta = read_payload(mq, seen.payload)
-    sent = KEYED_SENDS.get(mq.backend.trial, {}).get(seen.id)
+    sent = KEYED_SENDS.get(mq.backend.test, {}).get(seen.id)
     return Enqueued(
         seen.id,
         name,
@@ -93,7 +93,7 @@ def _enqueued(mq: App, seen: JobView, lane_names: Mapping[str, str]) -> Enqueued
         meta=meta,
         state=seen.state,
         failures=seen.failures,
-        options=sent_options.of_stored_job(seen.id, seen.payload, seen.dedup, sent),
+        options=sent_options.of_stored_job(seen, sent),
     )
 
 

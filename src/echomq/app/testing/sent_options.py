@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import replace
 from datetime import timedelta
 from typing import Any, Final
 
@@ -11,6 +10,7 @@ from echomq.app.client.send_options import BY_KEYWORD, Dedup, Place, SendOptions
 from echomq.app.errors import EnvelopeError
 from echomq.app.payload.encoding import decode
 from echomq.identity.id_format import unix_ms
+from echomq.protocol.views.job_view import JobView
 
 _COMPARED: Final = [each for keyword, each in BY_KEYWORD.items() if keyword not in ("queue", "lane", "meta")]
 
@@ -18,25 +18,31 @@ _COMPARED: Final = [each for keyword, each in BY_KEYWORD.items() if keyword not 
 def by_name(options: SendOptions) -> dict[str, Any]:
     """Return the options that are set, under the names that `options(...)` takes."""
     found = {
-        each.keyword: timedelta(milliseconds=value) if each.name.endswith("_ms") else value
+        each.keyword: timedelta(milliseconds=value) if each.is_span else value
         for each in _COMPARED
         if (value := getattr(options, each.name)) is not None
     }
     return found if options.dedup is None else found | {"dedup": options.key}
 
 
-def of_stored_job(job_id: str, payload: bytes, key: str | None, sent: SendOptions | None) -> dict[str, Any]:
+def of_stored_job(job: JobView, sent: SendOptions | None) -> dict[str, Any]:
     """Return the options of a job on the server. `sent` has them if this process sent it, and with a key."""
     try:
-        envelope = decode(payload)
+        envelope = decode(job.payload)
     except EnvelopeError:
         return {}
-    stored = {each.name: getattr(envelope, each.name) for each in _COMPARED if each.place is Place.ENVELOPE}
-    if sent is not None:  # a later send may have replaced the envelope
-        return by_name(replace(sent, **stored))
-    if envelope.expires_ms is not None:
-        stored["expires_ms"] = envelope.expires_ms - (envelope.at_ms or unix_ms(job_id) + (envelope.delay_ms or 0))
-    return by_name(SendOptions(**stored, dedup=Dedup(key, replace=envelope.at_ms is False) if key else None))
+    stored = {each.name: getattr(job if each.place is Place.ROW else envelope, each.name) for each in _COMPARED}
+    if sent is not None:
+        stored |= {
+            "expires_ms": sent.expires_ms,
+            "dedup": sent.dedup,
+            "debounce_or_throttle": sent.debounce_or_throttle,
+        }
+    else:
+        stored["dedup"] = Dedup(job.dedup, replace=envelope.at_ms is False) if job.dedup else None
+        if envelope.expires_ms is not None:
+            stored["expires_ms"] -= envelope.at_ms or unix_ms(job.id) + (envelope.delay_ms or 0)
+    return by_name(SendOptions(**stored))
 
 
 def differences(expected: Mapping[str, Any], actual: Mapping[str, Any], within: timedelta) -> list[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
@@ -128,6 +128,22 @@ def name_id(error: WireError, what: str, job_id: str) -> None:
     error.add_note(f"{what} has the id {job_id}: its state there tells whether it was admitted")
 
 
+def fresh_ids(what: str, mint: Callable[[], str]) -> Iterator[str]:
+    """Yield ids to try in turn for the job `what`. Raises `EchoMQError` once too many were taken."""
+    for _ in range(_MAX_MINTS):
+        yield mint()
+    raise EchoMQError(
+        f"{what}: {_MAX_MINTS} fresh ids in a row were taken; does another host use this one's clock and node?"
+    )
+
+
+def accepted(answer: object, job_id: str) -> Admitted | None:
+    """Return the answer to an enqueue as an `Admitted`, or None if it is an error or says that the id is taken."""
+    if isinstance(answer, Admitted):
+        return None if answer.verdict is Admission.DUPLICATE and answer.id == job_id else answer
+    return Admitted(answer, job_id) if isinstance(answer, Admission) and answer is not Admission.DUPLICATE else None
+
+
 def admit_fresh(
     what: str, mint: Callable[[], str], admit: Callable[[str], Call[Admission] | Call[Admitted]]
 ) -> Plan[Admitted]:
@@ -136,16 +152,12 @@ def admit_fresh(
     `admit` builds the call for an id, and `what` names the job in errors. After a `WireError` the job may or may not
     exist, so the call is not repeated and the error names the id. Raises `EchoMQError` if every id is taken.
     """
-    for _ in range(_MAX_MINTS):
-        job_id = mint()
+    ids, admitted = fresh_ids(what, mint), None
+    while admitted is None:
+        job_id = next(ids)
         try:
-            answer: Admission | Admitted = yield admit(job_id)
+            admitted = accepted((yield admit(job_id)), job_id)
         except WireError as error:
             name_id(error, what, job_id)
             raise
-        admitted = answer if isinstance(answer, Admitted) else Admitted(answer, job_id)
-        if admitted.verdict is not Admission.DUPLICATE or admitted.id != job_id:
-            return admitted
-    raise EchoMQError(
-        f"{what}: {_MAX_MINTS} fresh ids in a row were taken; does another host use this one's clock and node?"
-    )
+    return admitted
