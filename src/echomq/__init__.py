@@ -121,7 +121,7 @@ if TYPE_CHECKING:
     from echomq.app.inspect.queues import QueueInfo
     from echomq.app.inspect.workers import WorkerInfo
     from echomq.app.inspector import Inspect, JobPage, JobSearch
-    from echomq.app.jobs.callback_options import Failure, Success
+    from echomq.app.jobs.callback_arguments import Failure, Success
     from echomq.app.jobs.flow import Flow, FlowJobs, Group, chain, chord, flow, group, may_fail
     from echomq.app.jobs.job_context import JobContext, current_job
     from echomq.app.jobs.job_function import Bound
@@ -161,7 +161,7 @@ else:
         "EchoMQError": "echomq.identity.errors",
         "Every": "echomq.app.schedules.declared",
         "Exponential": "echomq.protocol.backoff",
-        "Failure": "echomq.app.jobs.callback_options",
+        "Failure": "echomq.app.jobs.callback_arguments",
         "FailureInfo": "echomq.app.inspect.failures",
         "Fixed": "echomq.protocol.backoff",
         "Flow": "echomq.app.jobs.flow",
@@ -193,7 +193,7 @@ else:
         "Sending": "echomq.app.client.send_hooks",
         "Snooze": "echomq.app.jobs.retry_snooze_discard",
         "State": "echomq.protocol.replies",
-        "Success": "echomq.app.jobs.callback_options",
+        "Success": "echomq.app.jobs.callback_arguments",
         "Supervisor": "echomq.app.worker.supervisor",
         "Worker": "echomq.app.worker.worker",
         "WorkerInfo": "echomq.app.inspect.workers",

@@ -14,8 +14,8 @@ from echomq.app.client.job_handle import Job, JobById
 from echomq.app.client.lane_handle import Lane
 from echomq.app.jobs.bulk_send import asend_all, send_all
 from echomq.app.jobs.decorator import JobDecorator
+from echomq.app.jobs.decorator_options import JobOptionsDict
 from echomq.app.jobs.job_function import Bound, CoroutineJob, JobFunction, PlainJob
-from echomq.app.jobs.job_options import JobOptionsDict
 from echomq.app.jobs.middleware import HookMethods
 from echomq.app.jobs.registry import Registry
 from echomq.app.payload.return_values import ReturnValue

@@ -9,7 +9,7 @@ import typer
 
 from echomq import Dedup, EchoMQ
 from echomq.app.client.send_options import BY_KEYWORD, OPTIONS, Place, SendOptions, SendOptionsDict, Use
-from echomq.app.jobs.job_options import JobOptions, JobOptionsDict
+from echomq.app.jobs.decorator_options import JobOptions, JobOptionsDict
 from echomq.app.payload.encoding import Envelope
 from echomq.cli import program
 

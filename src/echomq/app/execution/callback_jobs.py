@@ -11,7 +11,7 @@ import msgspec
 
 from echomq.app.client.server_clock import QueueClock, host_clock
 from echomq.app.errors import EnvelopeError
-from echomq.app.jobs.callback_options import Failure, Success
+from echomq.app.jobs.callback_arguments import Failure, Success
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope, decode, decode_body, write_envelope
 from echomq.app.payload.value_errors import reason_without_value

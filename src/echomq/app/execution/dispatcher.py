@@ -21,7 +21,7 @@ from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.middleware_runner import MiddlewareRunner
 from echomq.app.execution.side_threads import SideThreads
 from echomq.app.execution.unknown_jobs import UnknownJobs
-from echomq.app.jobs.callback_options import NO_CALLBACKS
+from echomq.app.jobs.decorator_options import NO_CALLBACKS
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.encoding import Envelope, decode, decode_body, renamed

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import Any, Final
 
-from echomq.app.jobs.default_retries import BACKOFF_WITH_OWN_ATTEMPTS, default_backoff
+from echomq.app.jobs.decorator_options import BACKOFF_WITH_OWN_ATTEMPTS, default_backoff
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Snooze, retry_in
 from echomq.app.payload.encoding import Envelope

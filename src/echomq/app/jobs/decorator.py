@@ -3,32 +3,26 @@
 from __future__ import annotations
 
 import inspect
-import math
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine
 from dataclasses import replace
-from datetime import timedelta
-from typing import Any, Final, ParamSpec, TypeVar, cast, overload
+from typing import Any, Final, ParamSpec, TypeVar, overload
 
 from echomq.app.client.client import Client
-from echomq.app.client.send_options import NO_OPTIONS
 from echomq.app.did_you_mean import check_keywords
 from echomq.app.errors import JobDefinitionError, SerializationError
-from echomq.app.jobs.callback_options import NO_CALLBACKS, Callbacks, JobOrName
-from echomq.app.jobs.default_retries import (
-    ATTEMPTS_WITH_OWN_BACKOFF,
-    BACKOFF_WITH_OWN_ATTEMPTS,
-    MAX_ATTEMPTS,
-    default_backoff,
+from echomq.app.jobs.decorator_options import (
+    NO_CALLBACKS,
+    Callbacks,
+    JobOptions,
+    JobOptionsDict,
+    JobOrName,
+    checked_options,
 )
 from echomq.app.jobs.job_function import CoroutineJob, JobFunction, PlainJob, read_signature
 from echomq.app.jobs.job_names import job_name
-from echomq.app.jobs.job_options import RESULT_TTL, JobOptions, JobOptionsDict
-from echomq.app.jobs.retry_snooze_discard import Instruction
-from echomq.app.schedules.declared import check_arguments, declared
+from echomq.app.schedules.declared import check_arguments
 from echomq.app.schedules.job_schedule import check_options
-from echomq.app.times import Seconds, first_ms, limit_ms, wait_ms
-from echomq.protocol.backoff import Fixed, Policy, check_policy
-from echomq.protocol.validation import flag, integer, name_of
+from echomq.protocol.validation import name_of
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -45,7 +39,7 @@ class JobDecorator:
         self._mq = mq
         self._add = add
         self._name = None if (name := options.get("name")) is None else name_of("the name of a job", name)
-        self._options = _options(mq, options)
+        self._options = checked_options(mq, options)
         self._callbacks = options.get("on_success"), options.get("on_failure"), options.get("on_dead")
 
     # A coroutine function is also a function that returns some R; the first overload that fits is the right one.
@@ -84,85 +78,6 @@ def name_for(function: Callable[..., Any]) -> str:
     if not name or name.endswith("<lambda>"):
         raise JobDefinitionError(f"{function!r} has no name of its own: give it one with @mq.job(name=...)")
     return job_name(function)
-
-
-def _options(mq: Client, options: JobOptionsDict) -> JobOptions:
-    queue, timeout = options.get("queue"), options.get("timeout")
-    process = False if (given := options.get("process")) is None else given
-    attempts, backoff, result_ttl = options.get("max_attempts"), options.get("backoff"), options.get("result_ttl")
-    policy = _backoff(backoff, default_backoff if attempts is None else BACKOFF_WITH_OWN_ATTEMPTS)
-    if attempts is None:
-        attempts = MAX_ATTEMPTS if backoff is None else ATTEMPTS_WITH_OWN_BACKOFF
-        if not callable(backoff) and isinstance(backoff, Sequence):
-            attempts = max(attempts, len(backoff) + 1)  # so that every wait is used
-    max_attempts = integer("max_attempts", attempts, least=1)
-    retry_on = _errors("retry_on", options.get("retry_on"))
-    discard_on = _errors("discard_on", options.get("discard_on"))
-    for kind in retry_on:
-        if issubclass(kind, discard_on):
-            raise JobDefinitionError(
-                f"retry_on and discard_on both speak of {kind.__qualname__}: an error is tried again or it is not"
-            )
-    if retry_on and max_attempts == 1:
-        raise JobDefinitionError("max_attempts=1 lets nothing be tried again, so retry_on has no use: leave one out")
-    return JobOptions(
-        name="",
-        queue=mq.own_default_queue if queue is None else mq.app_queue_name(queue),
-        max_attempts=max_attempts,
-        backoff=policy,
-        aliases=_aliases(options.get("aliases")),
-        timeout_ms=None if timeout is None or timeout == math.inf else limit_ms("timeout", timeout),
-        result_ttl_ms=first_ms("result_ttl", RESULT_TTL if result_ttl is None else result_ttl),
-        keep_info=None if (keep := options.get("keep_info")) is None else flag("keep_info", keep),
-        process=flag("process", process),
-        schedules=declared(options.get("schedule")),
-        retry_on=retry_on,
-        discard_on=discard_on,
-        sends=NO_OPTIONS.updated(
-            {"lane": options.get("lane"), "expires": options.get("expires"), "meta": options.get("meta")}
-        ),
-    )
-
-
-def _backoff(given: Policy | Seconds | Sequence[Seconds] | None, default: Policy) -> Policy:
-    if given is None:
-        return default
-    if isinstance(given, int | float | timedelta):
-        return Fixed(wait_ms("backoff", given))
-    if callable(given) or not isinstance(given, Sequence) or type(given) in (str, bytes):
-        return check_policy(cast("Policy", given))
-    waits_ms = [wait_ms("a wait of backoff", each) for each in given]
-    if not waits_ms:
-        raise JobDefinitionError("backoff is empty: list the seconds before each retry, as in backoff=[10, 60, 300]")
-    return lambda failures: waits_ms[min(failures, len(waits_ms)) - 1]
-
-
-def _aliases(names: Iterable[str] | None) -> tuple[str, ...]:
-    if names is None:
-        return ()
-    if isinstance(names, str):
-        raise JobDefinitionError(f"aliases must be a list of names, not a text; write aliases=[{names!r:.200}]")
-    if not isinstance(names, Iterable):
-        raise JobDefinitionError(f"aliases must be a list of names, not {names!r:.200}")
-    return tuple(dict.fromkeys(name_of("an alias of a job", name) for name in names))
-
-
-def _errors(what: str, given: object) -> tuple[type[BaseException], ...]:
-    if given is None:
-        return ()
-    kinds: tuple[object, ...] = cast("tuple[object, ...]", given) if isinstance(given, tuple) else (given,)
-    if not kinds:
-        raise JobDefinitionError(f"{what} is empty: name one type of exception or more, or leave it out")
-    out: list[type[BaseException]] = []
-    for kind in kinds:
-        if not isinstance(kind, type) or not issubclass(kind, BaseException):
-            raise JobDefinitionError(f"{what} takes a type of exception or a tuple of them, not {kind!r:.200}")
-        if issubclass(kind, Instruction):
-            raise JobDefinitionError(
-                f"{what} is about failures, and {kind.__qualname__} is no failure: what it says is done anyway"
-            )
-        out.append(kind)
-    return tuple(out)
 
 
 def check_values(job: JobFunction[..., Any]) -> None:

@@ -17,7 +17,7 @@ from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
 from echomq.app.client.send_options import NO_OPTIONS, RunAt, SendOptions, SendOptionsDict
 from echomq.app.client.sending import Send, asend, send
-from echomq.app.jobs.job_options import JobOptions
+from echomq.app.jobs.decorator_options import JobOptions
 from echomq.app.payload import encoding
 from echomq.app.payload.encoding import NOTHING
 from echomq.app.payload.json_values import encode_value, has_placeholder

@@ -12,7 +12,8 @@ import msgspec
 
 from echomq.app.did_you_mean import nearest
 from echomq.app.errors import JobDefinitionError
-from echomq.app.jobs.callback_options import Callbacks, Failure, Success
+from echomq.app.jobs.callback_arguments import Failure, Success
+from echomq.app.jobs.decorator_options import Callbacks
 from echomq.app.jobs.job_function import JobFunction
 
 _SUCCESS: Final = Success("JOB00000000001", "job", "queue", 1, None, [], {})

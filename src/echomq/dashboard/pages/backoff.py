@@ -6,8 +6,7 @@ import json
 from dataclasses import asdict, dataclass, replace
 from typing import Final
 
-from echomq.app.jobs.default_retries import SHORTEST, default_backoff
-from echomq.app.jobs.job_options import JobOptions
+from echomq.app.jobs.decorator_options import SHORTEST, JobOptions, default_backoff
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import time_tabs

@@ -1,4 +1,4 @@
-"""Callback options and arguments: `@mq.job(on_success=..., on_failure=..., on_dead=...)`.
+"""The arguments of callbacks: `@mq.job(on_success=..., on_failure=..., on_dead=...)`.
 
 A callback is a separate job in the same queue, enqueued atomically with the settlement of the original job
 (docs/protocol.md). Its one argument is a `Success` or a `Failure`. Without an annotation it is a dict of their fields
@@ -10,8 +10,7 @@ when the job dies for any reason: the last failure, a `Discard`, cancellation, e
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any
 
 import msgspec
 
@@ -50,25 +49,3 @@ class Failure(msgspec.Struct, frozen=True, tag_field="type", tag="failure"):
     args: list[Any] | None = None
     kwargs: dict[str, Any] | None = None
     meta: dict[str, Any] | None = None
-
-
-class NamedJob(Protocol):
-    """The part of `JobFunction` that a callback option needs."""
-
-    name: str
-    is_coroutine: bool
-
-
-JobOrName: TypeAlias = NamedJob | str | None
-
-
-@dataclass(frozen=True, slots=True)
-class Callbacks:
-    """The names of a job's callbacks."""
-
-    on_success: str | None = None
-    on_failure: str | None = None
-    on_dead: str | None = None
-
-
-NO_CALLBACKS: Final = Callbacks()

@@ -1,0 +1,212 @@
+"""The options of `@mq.job(...)`: their keywords, defaults and checks. Those that a send has too are in `OPTIONS`."""
+
+from __future__ import annotations
+
+import math
+import random
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Final, Protocol, TypeAlias, TypedDict, cast
+
+from echomq.app.client.client import Client
+from echomq.app.client.send_options import BY_KEYWORD, NO_OPTIONS, SendOptions, SendOptionsDict, Use
+from echomq.app.errors import JobDefinitionError
+from echomq.app.jobs.retry_snooze_discard import Instruction
+from echomq.app.schedules.declared import DeclaredSchedule, ScheduleOption, declared
+from echomq.app.times import Seconds, wait_ms
+from echomq.protocol.backoff import Exponential, Fixed, Policy, check_policy, delay_ms
+from echomq.protocol.validation import flag, name_of
+
+Errors: TypeAlias = type[BaseException] | tuple[type[BaseException], ...]
+"""Types of exceptions, as `except` takes them."""
+
+RESULT_TTL_MS: Final = 3_600_000
+
+MAX_ATTEMPTS: Final = 13
+"""The twelve delays between these add up to at least 4,095 seconds, to outlast an outage of whatever a job calls."""
+
+ATTEMPTS_WITH_OWN_BACKOFF: Final = 3
+"""For a job that gives `backoff` but not `max_attempts`."""
+BACKOFF_WITH_OWN_ATTEMPTS: Final = Fixed(1_000)
+"""For a job or send that gives `max_attempts`, when the job gives no `backoff`."""
+
+SHORTEST: Final = Exponential(base=1_000, cap=3_600_000)
+
+
+def default_backoff(failures: int) -> int:
+    """Return a delay in ms that starts at a second and doubles, plus up to a quarter at random."""
+    shortest = delay_ms(SHORTEST, failures)
+    return shortest + random.randint(0, shortest // 4)
+
+
+class NamedJob(Protocol):
+    """The part of `JobFunction` that a callback option needs."""
+
+    name: str
+    is_coroutine: bool
+
+
+JobOrName: TypeAlias = NamedJob | str | None
+
+
+@dataclass(frozen=True, slots=True)
+class Callbacks:
+    """The names of a job's callbacks."""
+
+    on_success: str | None = None
+    on_failure: str | None = None
+    on_dead: str | None = None
+
+
+NO_CALLBACKS: Final = Callbacks()
+
+
+class JobOptionsDict(TypedDict, total=False):
+    """The keyword arguments of `@mq.job(...)`. None means the default."""
+
+    name: str | None
+    """The name in payloads, `module.function` by default. Set it to move the function while jobs are queued."""
+    aliases: Iterable[str] | None
+    """Former names, which queued jobs may still have."""
+    queue: str | None
+    """The queue it is sent to: the app's default queue unless given."""
+    lane: str | None
+    """The lane it is sent to, unless `options(lane=...)` names another."""
+    max_attempts: int | None
+    """How many failed attempts make the job dead. The default is 13, or 3 if `backoff` is given."""
+    backoff: Policy | Seconds | Sequence[Seconds] | None
+    """The wait before each retry. The default is a second, doubling each time unless `max_attempts` is given."""
+    retry_on: Errors | None
+    """Retry only these exceptions. Any other makes the job dead at once."""
+    discard_on: Errors | None
+    """Never retry these exceptions: the job is dead at once."""
+    timeout: Seconds | None
+    """How long one run may take. A send can override it."""
+    result_ttl: Seconds | None
+    """How long the result is kept for `job.result()`: an hour by default, zero for not at all."""
+    keep_info: bool | None
+    """Keep all of `job.info()` after completion, as long as the result. The default is the app's."""
+    process: bool | None
+    """Run this plain function in a job process, which can be killed without harming the worker."""
+    expires: Seconds | None
+    """How long after its due time the job may still start. A send can override it."""
+    meta: Mapping[str, object] | None
+    """A mapping sent with the job. A send can override it."""
+    schedule: ScheduleOption | None
+    """`Every(hours=1)`, `Cron("30 2 * * *", tz="Europe/Berlin")`, or a list of these: registered at worker start."""
+    on_success: JobOrName
+    """A job, or its name, to run with a `Success` after each completion."""
+    on_failure: JobOrName
+    """A job, or its name, to run with a `Failure` after each failed attempt."""
+    on_dead: JobOrName
+    """A job, or its name, to run with a `Failure` when this job dies for any reason."""
+
+
+@dataclass(frozen=True, slots=True)
+class JobOptions:
+    """The validated options of a job."""
+
+    name: str
+    queue: str
+    max_attempts: int = MAX_ATTEMPTS
+    backoff: Policy = default_backoff
+    aliases: tuple[str, ...] = ()
+    timeout_ms: int | None = None
+    result_ttl_ms: int = RESULT_TTL_MS
+    process: bool = False
+    retry_on: tuple[type[BaseException], ...] = ()
+    """Empty: every failure is tried again."""
+    discard_on: tuple[type[BaseException], ...] = ()
+    sends: SendOptions = NO_OPTIONS
+    """The default options of each send."""
+    schedules: tuple[DeclaredSchedule, ...] = ()
+    """The schedules declared with `schedule=`."""
+    callbacks: Callbacks = NO_CALLBACKS
+    keep_info: bool | None = None
+
+    def retries(self, error: BaseException) -> bool:
+        """Whether a failure is worth another attempt."""
+        # Not isinstance(): an exception can override `__class__`.
+        kind = type(error)
+        return not issubclass(kind, self.discard_on) and (not self.retry_on or issubclass(kind, self.retry_on))
+
+
+def checked_options(mq: Client, options: JobOptionsDict) -> JobOptions:
+    """Validate all options but the name and the callbacks, which depend on the function."""
+    own, backoff = _send_options(options, Use.CODE), options.get("backoff")
+    policy = _backoff(backoff, default_backoff if own.max_attempts is None else BACKOFF_WITH_OWN_ATTEMPTS)
+    if (max_attempts := own.max_attempts) is None:
+        max_attempts = MAX_ATTEMPTS if backoff is None else ATTEMPTS_WITH_OWN_BACKOFF
+        if not callable(backoff) and isinstance(backoff, Sequence):
+            max_attempts = max(max_attempts, len(backoff) + 1)  # so that every wait is used
+    retry_on = _errors("retry_on", options.get("retry_on"))
+    discard_on = _errors("discard_on", options.get("discard_on"))
+    for kind in retry_on:
+        if issubclass(kind, discard_on):
+            raise JobDefinitionError(
+                f"retry_on and discard_on both speak of {kind.__qualname__}: an error is tried again or it is not"
+            )
+    if retry_on and max_attempts == 1:
+        raise JobDefinitionError("max_attempts=1 lets nothing be tried again, so retry_on has no use: leave one out")
+    return JobOptions(
+        name="",
+        queue=mq.own_default_queue if own.queue is None else mq.app_queue_name(own.queue),
+        max_attempts=max_attempts,
+        backoff=policy,
+        aliases=_aliases(options.get("aliases")),
+        timeout_ms=None if options.get("timeout") == math.inf else own.timeout_ms,
+        result_ttl_ms=RESULT_TTL_MS if own.result_ttl_ms is None else own.result_ttl_ms,
+        keep_info=None if (keep := options.get("keep_info")) is None else flag("keep_info", keep),
+        process=(process := options.get("process")) is not None and flag("process", process),
+        schedules=declared(options.get("schedule")),
+        retry_on=retry_on,
+        discard_on=discard_on,
+        sends=_send_options(options, Use.JOB),
+    )
+
+
+def _send_options(options: Mapping[str, object], use: Use) -> SendOptions:
+    given = {keyword: options.get(keyword) for keyword, each in BY_KEYWORD.items() if use in each.uses}
+    return NO_OPTIONS.updated(cast("SendOptionsDict", given))
+
+
+def _backoff(given: Policy | Seconds | Sequence[Seconds] | None, default: Policy) -> Policy:
+    if given is None:
+        return default
+    if isinstance(given, int | float | timedelta):
+        return Fixed(wait_ms("backoff", given))
+    if callable(given) or not isinstance(given, Sequence) or type(given) in (str, bytes):
+        return check_policy(cast("Policy", given))
+    waits_ms = [wait_ms("a wait of backoff", each) for each in given]
+    if not waits_ms:
+        raise JobDefinitionError("backoff is empty: list the seconds before each retry, as in backoff=[10, 60, 300]")
+    return lambda failures: waits_ms[min(failures, len(waits_ms)) - 1]
+
+
+def _aliases(names: Iterable[str] | None) -> tuple[str, ...]:
+    if names is None:
+        return ()
+    if isinstance(names, str):
+        raise JobDefinitionError(f"aliases must be a list of names, not a text; write aliases=[{names!r:.200}]")
+    if not isinstance(names, Iterable):
+        raise JobDefinitionError(f"aliases must be a list of names, not {names!r:.200}")
+    return tuple(dict.fromkeys(name_of("an alias of a job", name) for name in names))
+
+
+def _errors(what: str, given: object) -> tuple[type[BaseException], ...]:
+    if given is None:
+        return ()
+    kinds: tuple[object, ...] = cast("tuple[object, ...]", given) if isinstance(given, tuple) else (given,)
+    if not kinds:
+        raise JobDefinitionError(f"{what} is empty: name one type of exception or more, or leave it out")
+    out: list[type[BaseException]] = []
+    for kind in kinds:
+        if not isinstance(kind, type) or not issubclass(kind, BaseException):
+            raise JobDefinitionError(f"{what} takes a type of exception or a tuple of them, not {kind!r:.200}")
+        if issubclass(kind, Instruction):
+            raise JobDefinitionError(
+                f"{what} is about failures, and {kind.__qualname__} is no failure: what it says is done anyway"
+            )
+        out.append(kind)
+    return tuple(out)
