@@ -28,6 +28,14 @@ def mapped(call: Call[T], convert: Callable[[T], U]) -> Call[U]:
     return replace(cast("Call[U]", call), decode=lambda reply: convert(call.decode(reply)))
 
 
+def in_turn(plans: Iterable[Plan[T]]) -> Plan[list[T]]:
+    """Run plans one after the other, and return their results."""
+    results: list[T] = []
+    for plan in plans:
+        results.append((yield from plan))  # noqa: PERF401  (a comprehension cannot yield)
+    return results
+
+
 def together(plans: Iterable[Plan[T]]) -> Plan[list[T]]:
     """Run plans side by side, so that they share their round trips. Return their results in order."""
     results: dict[int, T] = {}
