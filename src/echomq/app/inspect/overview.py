@@ -232,7 +232,8 @@ def overview(queue: str, *, seen: QueueView | None = None, sample: int | None = 
     """
     found: QueueView = seen if seen is not None else (yield queue_view.queue(queue))
     samples: Sequence[LaneSample] = ()
-    if estimated := sample is not None and found.lane_entries > MANY_LANES:
+    estimated = sample is not None and found.lane_entries > MANY_LANES
+    if sample and estimated:
         samples = yield from lane_view.samples(queue, sample)
     elif found.lane_entries:
         samples = yield from _all_lanes(queue)
