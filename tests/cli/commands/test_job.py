@@ -31,6 +31,15 @@ def test_a_job_is_found_in_whichever_queue_has_it(run_cli: Any, open_queue: Call
     assert run_cli("job", "USR0NgWEfAEJfs").code == 2
 
 
+def test_the_options_of_its_send_are_shown(run_cli: Any, shop: Any) -> None:
+    options = {"max_attempts": 1_200, "timeout_ms": 90_000, "result_ttl_ms": 0, "expires_ms": 4_102_444_800_000}
+    shop.run(jobs.enqueue(shop.queue, job_id := mint(), json.dumps({"v": 1, "job": "send", **options})))
+    seen = facts(run_cli("job", job_id))
+    assert (seen["max attempts"], seen["timeout"], seen["result ttl"]) == ("1,200", "1m 30s", "0ms")
+    assert "2100-01-01" in seen["expires"]
+    assert options.items() <= run_cli("job", job_id, "--json").json["envelope"].items()
+
+
 @pytest.mark.usefixtures("stopped_clock")
 def test_everything_about_an_active_job(run_cli: Any, shop: Any) -> None:
     shop.put("send", "secret@example.org", subject="hush")
