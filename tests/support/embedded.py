@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from echomq.wire.embedded import server_keeper
+from echomq.wire.embedded import server_supervisor
 from echomq.wire.embedded.folder import locate
 from support.raw import RawClient
 from support.servers import wait_until
@@ -87,8 +87,8 @@ def alive(pid: int) -> bool:
 def pid_of(home: Path, name: str) -> int:
     """Wait for a pid file in the folder and return its pid."""
     path = str(home / name)
-    wait_until(lambda: server_keeper.read_pid(path), what=f"a pid in {path}")
-    pid = server_keeper.read_pid(path)
+    wait_until(lambda: server_supervisor.read_pid(path), what=f"a pid in {path}")
+    pid = server_supervisor.read_pid(path)
     assert pid is not None
     return pid
 
@@ -124,18 +124,21 @@ def is_free(path: Path) -> bool:
 
 def is_gone(home: Path) -> bool:
     """Whether neither a supervisor nor a server of the folder is left."""
-    return is_free(home / server_keeper.START_LOCK) and is_free(home / server_keeper.SERVER_LOCK)
+    return is_free(home / server_supervisor.START_LOCK) and is_free(home / server_supervisor.SERVER_LOCK)
 
 
 def starts(home: Path) -> int:
     """How many servers the folder has had."""
-    return (home / server_keeper.SUPERVISOR_LOG).read_text().count(": started server")
+    return (home / server_supervisor.SUPERVISOR_LOG).read_text().count(": started server")
 
 
 def stop(home: Path) -> None:
     """End a folder's supervisor and server, whatever their state, by their pids."""
-    for name, number in ((server_keeper.SUPERVISOR_PID, signal.SIGTERM), (server_keeper.SERVER_PID, signal.SIGKILL)):
-        pid = server_keeper.read_pid(str(home / name))
+    for name, number in (
+        (server_supervisor.SUPERVISOR_PID, signal.SIGTERM),
+        (server_supervisor.SERVER_PID, signal.SIGKILL),
+    ):
+        pid = server_supervisor.read_pid(str(home / name))
         if pid is not None and not is_gone(home):
             with contextlib.suppress(OSError):
                 os.kill(pid, signal.SIGCONT)

@@ -8,7 +8,7 @@ from typing import Final
 from echomq.protocol.call import Call
 from echomq.protocol.cluster_slots import slot_of
 from echomq.protocol.keys import VERSION
-from echomq.wire.retryable_errors import writes
+from echomq.wire.call_kinds import writes
 
 HOME_SLOT: Final = slot_of(VERSION)
 """The slot of what belongs to all queues: the fence, the id node leases and the index of queues."""

@@ -1,6 +1,6 @@
 """The handshake that precedes a connection's first call, written without I/O (protocol §11).
 
-Both connectors drive the same generator, which yields each `HandshakeStep` and returns `ConnectionTerms`. The
+Both connectors drive the same generator, which yields each `Instruction` and returns `ConnectionTerms`. The
 steps are: RESP3 and client name, the server's version, role and mode, database, version fence, limits, native
 commands, missing scripts, and (once per process and server) configuration warnings. Nothing is written before the fence
 has been read.
@@ -12,7 +12,7 @@ import logging
 import ssl
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, TypeVar
 
 from echomq.protocol.call import Arg, Call, Reply
 from echomq.protocol.errors import (
@@ -40,6 +40,8 @@ from echomq.wire.resp import raw
 from echomq.wire.server_limits import Limits
 from echomq.wire.sockets import certificate_names
 from echomq.wire.url import Target
+
+T = TypeVar("T")
 
 _log: Final = logging.getLogger("echomq")
 
@@ -139,12 +141,10 @@ class ConnectionTerms:
     in_cluster: bool = False
 
 
-HandshakeStep: TypeAlias = SendCommands | Sleep | AskPassword
+Instruction: TypeAlias = SendCommands | Sleep | AskPassword
 Outcome: TypeAlias = "Reply | ServerError"
-Steps: TypeAlias = Generator[HandshakeStep, "list[Outcome]", list[Outcome]]
-Step: TypeAlias = Generator[HandshakeStep, "list[Outcome]", None]
-LoadSteps: TypeAlias = Generator[HandshakeStep, "list[Outcome]", Sequence[Script]]
-Handshake: TypeAlias = Generator[HandshakeStep, "list[Outcome]", ConnectionTerms]
+Exchange: TypeAlias = Generator[Instruction, "list[Outcome]", T]
+Handshake: TypeAlias = Exchange[ConnectionTerms]
 
 
 def handshake(
@@ -200,7 +200,7 @@ def greet_only(target: Target, name: str) -> Handshake:
     return ConnectionTerms(Limits())
 
 
-def _greet(target: Target, name: str) -> Generator[HandshakeStep, list[Outcome], dict[Reply, Reply]]:
+def _greet(target: Target, name: str) -> Exchange[dict[Reply, Reply]]:
     greeted = yield from _ask(_greeting(target, name))
     yield from _check_version(target, greeted[0])
     server = _check_greeting(target, greeted[0])
@@ -217,7 +217,7 @@ def _greet(target: Target, name: str) -> Generator[HandshakeStep, list[Outcome],
     return server
 
 
-def _ask(commands: Sequence[tuple[Arg, ...]]) -> Steps:
+def _ask(commands: Sequence[tuple[Arg, ...]]) -> Exchange[list[Outcome]]:
     """Return the replies to `commands`, retrying while the server is loading or busy."""
     batch = SendCommands(tuple(raw(*words) for words in commands))
     while True:
@@ -250,7 +250,7 @@ def tls_advice(target: Target, tls: ssl.SSLContext | None) -> str:
     return f"; if it takes only TLS, begin the URL with {schemes}"
 
 
-def _with_password(target: Target) -> Generator[HandshakeStep, list[Outcome], Target]:
+def _with_password(target: Target) -> Exchange[Target]:
     if target.password_function is None:
         return target
     yield (step := AskPassword(target))
@@ -272,7 +272,7 @@ def _greeting(target: Target, name: str) -> list[tuple[Arg, ...]]:
     return commands
 
 
-def _check_version(target: Target, hello: Outcome) -> Step:
+def _check_version(target: Target, hello: Outcome) -> Exchange[None]:
     version = ""
     if isinstance(hello, dict) and isinstance(stated := hello.get(b"version"), bytes):
         version = stated.decode("ascii", "replace")
@@ -317,7 +317,7 @@ def _check_greeting(target: Target, hello: Outcome) -> dict[Reply, Reply]:
     raise ServerRefusedError(f"{target.address} refuses the connection: {advice} ({text})")
 
 
-def _check_fence(target: Target, ours: str, seen: Outcome) -> Step:
+def _check_fence(target: Target, ours: str, seen: Outcome) -> Exchange[None]:
     if seen is None:
         claimed, seen = yield from _ask([("SET", VERSION, ours, "NX"), ("GET", VERSION)])
         if seen is None and isinstance(claimed, ServerError):
@@ -342,7 +342,7 @@ def _check_fence(target: Target, ours: str, seen: Outcome) -> Step:
         )
 
 
-def _fence_is_elsewhere(target: Target, ours: str, seen: Outcome) -> Step:
+def _fence_is_elsewhere(target: Target, ours: str, seen: Outcome) -> Exchange[None]:
     if target.cluster_role == "node":  # it has been checked at the home
         return
     while isinstance(seen, ServerError) and refusal_of(seen) in {Refusal.ASK, *UNSERVED}:
@@ -353,7 +353,7 @@ def _fence_is_elsewhere(target: Target, ours: str, seen: Outcome) -> Step:
     yield from _check_fence(target, ours, seen)
 
 
-def _load_missing(target: Target, scripts: Sequence[Script], known: Outcome) -> LoadSteps:
+def _load_missing(target: Target, scripts: Sequence[Script], known: Outcome) -> Exchange[Sequence[Script]]:
     """Load missing scripts, so that NOSCRIPT only follows a SCRIPT FLUSH. Return the scripts known to be loaded."""
     if not isinstance(known, list):
         text = known.reply if isinstance(known, ServerError) else repr(known)

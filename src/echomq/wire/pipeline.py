@@ -45,17 +45,17 @@ from echomq.protocol.errors import (
 from echomq.protocol.scripts import Script
 from echomq.wire import native_or_script
 from echomq.wire.call_hash_slots import first_to_wait, slot_for
-from echomq.wire.handshake import ConnectionTerms
-from echomq.wire.listed_queues import MAY_CREATE_QUEUE, ListedQueues
-from echomq.wire.outage import Outage
-from echomq.wire.primary_changes import Primary
-from echomq.wire.resp import NOT_YET, Answer, ErrorReply, HiredisError, Push, pack, raw, reader
-from echomq.wire.retryable_errors import (
+from echomq.wire.call_kinds import (
     KEEPALIVE,
     NODE_KEEPALIVE,
     is_housekeeping,
     writes,
 )
+from echomq.wire.handshake import ConnectionTerms
+from echomq.wire.listed_queues import MAY_CREATE_QUEUE, ListedQueues
+from echomq.wire.outage import Outage
+from echomq.wire.primary_changes import Primary
+from echomq.wire.resp import NOT_YET, Answer, ErrorReply, HiredisError, Push, pack, raw, reader
 from echomq.wire.server_limits import Limits, too_large
 
 _MAX_SENDS: Final = 3

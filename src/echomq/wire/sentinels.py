@@ -25,7 +25,7 @@ from echomq.protocol.errors import DENIED, ConnectError, EchoMQError, Refusal, w
 from echomq.wire import fork
 from echomq.wire.handshake import NotReadyError, ServerRefusedError, hello_words, not_trusted
 from echomq.wire.resp import NOT_YET, Answer, ErrorReply, HiredisError, Push, pack_words, reader
-from echomq.wire.sockets import CONNECT_TIMEOUT_S, open_socket, shut_down
+from echomq.wire.sockets import CONNECT_TIMEOUT_S, is_tls_timeout, open_socket, shut_down
 from echomq.wire.url import Service, Target
 
 _log: Final = logging.getLogger("echomq")
@@ -169,7 +169,7 @@ def _explained(sentinel: Target, error: OSError | ConnectError, seconds: float) 
     if sentinel.tls is None:
         if isinstance(error, ConnectionError) and not isinstance(error, ConnectionRefusedError):
             return ConnectionError(f"{error.strerror or error} (if it uses TLS, add sentinel_ssl=true to the URL)")
-    elif isinstance(error, (ssl.SSLError, ConnectionResetError)) or "handshake" in str(error):
+    elif isinstance(error, (ssl.SSLError, ConnectionResetError)) or is_tls_timeout(error):
         with suppress(OSError), closing(SentinelConnection(replace(sentinel, tls=None), seconds)) as plain:
             if plain.answers_ping():
                 return ServerRefusedError(f"{sentinel.address} does not use TLS: add sentinel_ssl=false to the URL")

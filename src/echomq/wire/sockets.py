@@ -1,15 +1,20 @@
-"""Opens blocking sockets, and sets the TCP options that both connectors use."""
+"""Opens and waits for blocking sockets, and sets the TCP options that both connectors use."""
 
 from __future__ import annotations
 
+import select
 import socket
 import ssl
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, Protocol
 
 from echomq.wire.url import Target
 
 CONNECT_TIMEOUT_S: Final = 2.0
+
+POLLIN: Final[int] = getattr(select, "POLLIN", 1)
+POLLOUT: Final[int] = getattr(select, "POLLOUT", 4)
 
 _IDLE_S: Final = 5
 _PROBE_INTERVAL_S: Final = 2
@@ -85,8 +90,49 @@ def _open_tcp(target: Target, context: ssl.SSLContext | None, name: str, timeout
     return sock
 
 
+def is_tls_timeout(error: Exception) -> bool:
+    """Return whether the server took the connection and left TLS unanswered. Only the text from `ssl` tells that."""
+    return isinstance(error, TimeoutError) and "handshake" in str(error)
+
+
 def shut_down(sock: socket.socket) -> None:
     """Wake any thread that waits on the socket, and fail its further use."""
     with suppress(OSError):
         # An SSLSocket's own method first switches TLS off, while another thread may be writing.
         socket.socket.shutdown(sock, socket.SHUT_RDWR)
+
+
+class Poll(Protocol):
+    """What a connection uses of a poll object."""
+
+    def register(self, sock: socket.socket, events: int, /) -> None: ...
+
+    def modify(self, sock: socket.socket, events: int, /) -> None: ...
+
+    def poll(self, timeout_ms: float | None = None, /) -> Sequence[object]: ...
+
+
+class _Select:
+    """A `Poll` for a socket that is always watched for reading."""
+
+    def __init__(self) -> None:
+        self._reading: list[socket.socket] = []
+        self._writing: list[socket.socket] = []
+
+    def register(self, sock: socket.socket, events: int, /) -> None:
+        self._reading, self._writing = [sock], [sock] if events & POLLOUT else []
+
+    modify = register
+
+    def poll(self, timeout_ms: float | None = None, /) -> Sequence[object]:
+        timeout_s = None if timeout_ms is None else timeout_ms / 1_000
+        try:
+            readable, writable, _ = select.select(self._reading, self._writing, [], timeout_s)
+        except ValueError:  # the socket is closed, which `select.poll` reports as an event
+            return self._reading
+        return readable + writable
+
+
+def new_poll() -> Poll:
+    """Return a poll object without a socket: `select.poll`, which takes any descriptor, or on Windows `select`."""
+    return select.poll() if hasattr(select, "poll") else _Select()

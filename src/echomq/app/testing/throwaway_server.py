@@ -125,5 +125,5 @@ def _stop_and_remove(source: EmbeddedSource, home: Path, pid: int) -> None:
             signalled = True
             with suppress(OSError):
                 os.kill(seen.supervisor_pid, signal.SIGTERM)
-        time.sleep(_POLL_S)  # the keeper is detached, so it must be polled
+        time.sleep(_POLL_S)  # the supervisor is detached, so it must be polled
     shutil.rmtree(home, ignore_errors=True)

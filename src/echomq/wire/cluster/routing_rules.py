@@ -30,13 +30,13 @@ from echomq.protocol.errors import (
 )
 from echomq.protocol.guard_key import guarded
 from echomq.wire.call_hash_slots import slot_for
+from echomq.wire.call_kinds import is_housekeeping
 from echomq.wire.cluster.node_state import NodeState
 from echomq.wire.cluster.slot_map import REFRESH_EVERY_S, SlotMap
 from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.outage import Outage
 from echomq.wire.pipeline import PendingCall, ReplyTarget
 from echomq.wire.resp import pack
-from echomq.wire.retryable_errors import is_housekeeping
 
 S = TypeVar("S", bound=ReplyTarget)
 

@@ -12,12 +12,12 @@ from typing import Any, Final, Protocol, TypeAlias, TypeVar, cast
 
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import ConnectError, DisconnectedError, ServerError
+from echomq.wire.call_kinds import only_reads
 from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.handshake import AskPassword, Handshake, Outcome, SendCommands, not_trusted, tls_advice
 from echomq.wire.pipeline import PendingCall, Pipeline, lost, refusal, unreadable
 from echomq.wire.replication import ReplicatedPipeline
 from echomq.wire.resp import ErrorReply, pack
-from echomq.wire.retryable_errors import only_reads
 from echomq.wire.server_choice import primary_finder
 from echomq.wire.sockets import certificate_names, record_accepted, tune
 from echomq.wire.url import Target

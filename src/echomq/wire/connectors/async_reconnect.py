@@ -30,6 +30,7 @@ from echomq.protocol.errors import (
     copy_of,
 )
 from echomq.wire import fork
+from echomq.wire.call_kinds import IDLE_S
 from echomq.wire.cluster.known_clusters import raise_if_cluster
 from echomq.wire.connector_options import RECONNECT, ConnectorOptions
 from echomq.wire.connectors.async_connection import AsyncCall, AsyncConnection, call_in_thread
@@ -38,7 +39,6 @@ from echomq.wire.handshake import PERMANENT_ERRORS, ClusterFoundError, handshake
 from echomq.wire.outage import Outage, Reachability
 from echomq.wire.pipeline import PendingCall, refusal
 from echomq.wire.resp import pack, raw
-from echomq.wire.retryable_errors import IDLE_S
 from echomq.wire.server_choice import Source, may_block, prepared
 from echomq.wire.subscriptions import ChannelMap, MessageBuffer
 from echomq.wire.url import Target

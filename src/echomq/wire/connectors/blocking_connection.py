@@ -12,15 +12,14 @@ from typing import Final, TypeAlias, cast
 
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import ConnectError
+from echomq.wire.call_kinds import IDLE_S
 from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.handshake import AskPassword, Handshake, NotReadyError, Outcome, SendCommands, not_trusted, tls_advice
 from echomq.wire.pipeline import PendingCall, Pipeline, outcome
 from echomq.wire.replication import ReplicatedPipeline
 from echomq.wire.resp import pack
-from echomq.wire.retryable_errors import IDLE_S
 from echomq.wire.server_choice import primary_finder
-from echomq.wire.socket_poll import POLLIN, POLLOUT, new_poll
-from echomq.wire.sockets import open_socket, shut_down
+from echomq.wire.sockets import POLLIN, POLLOUT, new_poll, open_socket, shut_down
 from echomq.wire.url import Target
 
 _CHUNK: Final = 1 << 16

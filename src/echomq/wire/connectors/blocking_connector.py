@@ -38,6 +38,7 @@ from echomq.protocol.replies import Admission
 from echomq.protocol.scripts import script
 from echomq.protocol.verbs import jobs
 from echomq.wire import fork, id_node_lease
+from echomq.wire.call_kinds import only_reads
 from echomq.wire.calls import check_calls, check_command, not_a_call, run_plan_blocking
 from echomq.wire.cluster.known_clusters import raise_if_cluster
 from echomq.wire.connector_options import DEFAULT, RECONNECT, ConnectorOptions, ConnectorOptionsDict, Timeout
@@ -53,7 +54,6 @@ from echomq.wire.handshake import PERMANENT_ERRORS, ClusterFoundError, handshake
 from echomq.wire.outage import Reachability
 from echomq.wire.pipeline import PendingCall, lost
 from echomq.wire.resp import pack, pack_words, raw
-from echomq.wire.retryable_errors import only_reads
 from echomq.wire.server_choice import Source, prepared, resolve
 from echomq.wire.subscriptions import BUFFER, MessageBuffer
 from echomq.wire.url import Target

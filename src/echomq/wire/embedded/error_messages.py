@@ -5,22 +5,25 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import signal
 from pathlib import Path
 
-from echomq.wire.embedded import probe, server_keeper
+from echomq.wire.embedded import probe, server_supervisor
 from echomq.wire.embedded.folder import Folder
 from echomq.wire.embedded.server_program import BINARY_VARIABLE, repair_command
+from echomq.wire.embedded.server_supervisor import Failure
 
 __all__ = ["blames_module", "not_started", "progress", "start_timed_out", "without_module"]
 
 _DAMAGED_LOG = re.compile(r"the append only file ([^\s:]+)")
 _DAMAGED_DUMP = re.compile(r"loading the DB|\brdb\b|\bRDB\b")
-_MODULE = re.compile(r"load ?module|was killed by signal (4|6|7|8|10|11)\b|exit status 1\Z")
-"""Signs that the module is at fault: a message about loading it, a crash signal, or an exit with nothing logged."""
+_MODULE = re.compile(r"load ?module")
+_CRASHES = (signal.SIGILL, signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGSEGV)
 
 
-def not_started(folder: Folder, binary: str, text: str) -> str:
-    """Explain why the server did not start. `text` is its output or its keeper's."""
+def not_started(folder: Folder, binary: str, failure: Failure) -> str:
+    """Explain why the server did not start."""
+    text = str(failure)
     message = f"embedded server: the server in {folder.home} did not start: {text}"
     damaged = _DAMAGED_LOG.search(text)
     if damaged and ".base." not in damaged[1]:  # a base file is a dump, which the checker would empty
@@ -44,13 +47,13 @@ def not_started(folder: Folder, binary: str, text: str) -> str:
     return f"{message}\nSee {folder.server_log} and {folder.supervisor_log}."
 
 
-def blames_module(text: str) -> bool:
-    """Return whether the failure in `text` may have been caused by loading the native module."""
-    return _MODULE.search(text) is not None
+def blames_module(failure: Failure) -> bool:
+    """Return whether the native module may be at fault: the server says so, crashed, or left with nothing logged."""
+    return bool(_MODULE.search(str(failure))) or -failure.code in _CRASHES or (failure.code == 1 and not failure.log)
 
 
-def without_module(binary: str, module: Path, text: str) -> str:
-    why = " ".join(text.split())
+def without_module(binary: str, module: Path, failure: Failure) -> str:
+    why = " ".join(str(failure).split())
     return f"{binary} does not take the native module {module} and runs without it, by scripts: {why}"
 
 
@@ -61,7 +64,7 @@ def progress(folder: Folder) -> str:
 
 
 def start_timed_out(folder: Folder, found: probe.ServerAnswer, *, ours: bool) -> str:
-    """Explain a start timeout in a folder that has a keeper. `ours` means that we started that keeper."""
+    """Explain a start timeout in a folder that has a supervisor. `ours` means that we started that supervisor."""
     match found:
         case probe.ServerAnswer.LOADING:
             return f"embedded server: still {progress(folder)}; it goes on, try again in a moment"
@@ -73,7 +76,7 @@ def start_timed_out(folder: Folder, found: probe.ServerAnswer, *, ours: bool) ->
 
 def _why_absent(folder: Folder, *, ours: bool) -> str:
     """Explain why nothing is listening, using the pid and host recorded in the folder."""
-    pid, host = _keeper_pid_and_host(folder)
+    pid, host = _supervisor_pid_and_host(folder)
     here = os.uname().nodename
     name = f"supervisor {pid}" if pid else "a supervisor"
     if ours or (host == here and pid and _is_alive(pid)):
@@ -92,13 +95,13 @@ def _why_absent(folder: Folder, *, ours: bool) -> str:
     )
 
 
-def _keeper_pid_and_host(folder: Folder) -> tuple[int | None, str]:
-    """Return the pid and host of the most recent keeper, if recorded."""
+def _supervisor_pid_and_host(folder: Folder) -> tuple[int | None, str]:
+    """Return the pid and host of the most recent supervisor, if recorded."""
     try:
         host = folder.supervisor_pid.read_text("utf-8", "replace").partition("\n")[2].strip()
     except OSError:
         host = ""
-    return server_keeper.read_pid(str(folder.supervisor_pid)), host
+    return server_supervisor.read_pid(str(folder.supervisor_pid)), host
 
 
 def _is_alive(pid: int) -> bool:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from echomq.protocol.errors import EmbeddedServerError
-from echomq.wire.embedded import server_keeper
+from echomq.wire.embedded import server_supervisor
 
 __all__ = ["FOLDER_NAME", "HOME_VARIABLE", "Folder", "find_home", "is_borrowed", "locate", "open_folder"]
 
@@ -40,36 +40,36 @@ class Folder:
     @property
     def data(self) -> Path:
         """The directory of the server's append-only file."""
-        return self.home / server_keeper.DATA
+        return self.home / server_supervisor.DATA
 
     @property
     def start_lock(self) -> Path:
-        """Held exclusively by the folder's keeper."""
-        return self.home / server_keeper.START_LOCK
+        """Held exclusively by the folder's supervisor."""
+        return self.home / server_supervisor.START_LOCK
 
     @property
     def users_lock(self) -> Path:
         """Every user of the server holds a shared lock on this file."""
-        return self.home / server_keeper.USERS_LOCK
+        return self.home / server_supervisor.USERS_LOCK
 
     @property
     def server_log(self) -> Path:
-        return self.home / server_keeper.SERVER_LOG
+        return self.home / server_supervisor.SERVER_LOG
 
     @property
     def supervisor_log(self) -> Path:
-        """The keeper's log, plus anything the server printed before opening its own."""
-        return self.home / server_keeper.SUPERVISOR_LOG
+        """The supervisor's log, plus anything the server printed before opening its own."""
+        return self.home / server_supervisor.SUPERVISOR_LOG
 
     @property
     def server_pid(self) -> Path:
         """Holds the server's pid while it runs."""
-        return self.home / server_keeper.SERVER_PID
+        return self.home / server_supervisor.SERVER_PID
 
     @property
     def supervisor_pid(self) -> Path:
-        """Holds the keeper's pid and host name while it runs."""
-        return self.home / server_keeper.SUPERVISOR_PID
+        """Holds the supervisor's pid and host name while it runs."""
+        return self.home / server_supervisor.SUPERVISOR_PID
 
 
 def find_home(explicit: str | os.PathLike[str] | None = None) -> Path:
@@ -112,9 +112,9 @@ def is_borrowed(home: Path) -> bool:
 def _is_used(home: Path) -> bool:
     """Return whether the folder's server is running, or has stored a key of any queue."""
     try:
-        return (home / server_keeper.SUPERVISOR_PID).exists() or any(
+        return (home / server_supervisor.SUPERVISOR_PID).exists() or any(
             file.stat().st_size > _UNUSED_BYTES or b"emq:{" in file.read_bytes()
-            for file in (home / server_keeper.DATA).rglob("*")
+            for file in (home / server_supervisor.DATA).rglob("*")
             if file.is_file()
         )
     except OSError:

@@ -9,7 +9,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from echomq.protocol.errors import EmbeddedServerError
-from echomq.wire.embedded import error_messages, locks, probe, server_keeper
+from echomq.wire.embedded import error_messages, locks, probe, server_supervisor
 from echomq.wire.embedded.folder import Folder, find_home, locate, open_folder
 from echomq.wire.embedded.server_program import find_binary
 from echomq.wire.module_file import find_module
@@ -25,7 +25,7 @@ class ServerStatus:
     socket: str
     url: str
     supervised: bool
-    """Whether a keeper, in the background or the foreground, owns the folder."""
+    """Whether a supervisor, in the background or the foreground, owns the folder."""
     reach: probe.ServerAnswer
     in_use: bool
     """Whether any process is using the server."""
@@ -49,8 +49,8 @@ def status(home: str | os.PathLike[str] | None = None) -> ServerStatus:
         supervised=supervised,
         reach=probe.ping(folder.socket),
         in_use=locks.is_held(folder, folder.users_lock, shared=False),
-        supervisor_pid=server_keeper.read_pid(str(folder.supervisor_pid)) if supervised else None,
-        server_pid=server_keeper.read_pid(str(folder.server_pid)) if supervised else None,
+        supervisor_pid=server_supervisor.read_pid(str(folder.supervisor_pid)) if supervised else None,
+        server_pid=server_supervisor.read_pid(str(folder.server_pid)) if supervised else None,
     )
 
 
@@ -65,7 +65,7 @@ def serve(
     folder = open_folder(find_home(home))
     start_fd = locks.try_start_lock(folder)
     if start_fd is None:
-        pid = server_keeper.read_pid(str(folder.supervisor_pid))
+        pid = server_supervisor.read_pid(str(folder.supervisor_pid))
         raise EmbeddedServerError(
             f"embedded server: {folder.home} has a running server (supervisor pid {pid or 'unknown'}, socket"
             f" {folder.socket}); use that one, or stop it first: it goes by itself soon after its last user"
@@ -86,8 +86,10 @@ def serve(
     say("server stopped")
 
 
-def _run(folder: Folder, binary: str, start_fd: int, *, durable: bool, module: Path | None) -> str:
-    return server_keeper.ServerKeeper(
+def _run(
+    folder: Folder, binary: str, start_fd: int, *, durable: bool, module: Path | None
+) -> server_supervisor.Failure | None:
+    return server_supervisor.ServerSupervisor(
         home=str(folder.home),
         socket=folder.socket,
         binary=binary,

@@ -1,4 +1,4 @@
-"""The client side of the folder's locks: the shared users' lock, and the start lock that is passed to a keeper.
+"""The client side of the folder's locks: the shared users' lock, and the start lock that is passed to a supervisor.
 
 An `flock` belongs to the open file, which a fork shares. So every file opened here is tracked and closed in a forked
 child, which takes its own lock if it needs one. None survives an exec. All descriptors are above 2, in case the program
@@ -18,10 +18,7 @@ from pathlib import Path
 
 from echomq.identity.forks import notice_fork, on_fork
 from echomq.protocol.errors import EmbeddedServerError
-from echomq.wire.embedded.descriptors import above_stdio, open_above_stdio, pipe_above_stdio
 from echomq.wire.embedded.folder import Folder, unusable
-
-__all__ = ["close", "drop", "hold", "is_held", "passing_on", "share_start_lock", "tracked_pipe", "try_start_lock"]
 
 
 @dataclass(slots=True)
@@ -39,7 +36,7 @@ _holds: dict[Path, _Hold] = {}
 def hold(folder: Folder, holder: object, *, deadline: float) -> None:
     """Hold the users' lock for `holder` until `drop`. Calling it again has no effect.
 
-    All holders in a process share one lock. This waits while a stopping keeper holds it exclusively.
+    All holders in a process share one lock. This waits while a stopping supervisor holds it exclusively.
     """
     notice_fork()
     pause = 0.001
@@ -80,7 +77,7 @@ def drop(folder: Folder, holder: object) -> None:
 
 
 def try_start_lock(folder: Folder) -> int | None:
-    """Return the start lock's descriptor, to pass to a keeper and then close. None if a keeper already has it."""
+    """Return the start lock's descriptor, to pass to a supervisor and then close. None if one already has it."""
     with _guard:
         return _try_lock(folder, folder.start_lock, fcntl.LOCK_EX)
 
@@ -88,8 +85,8 @@ def try_start_lock(folder: Folder) -> int | None:
 def share_start_lock(folder: Folder) -> int | None:
     """Return a copy of the start lock if this thread was interrupted while taking it or passing it on.
 
-    A signal handler or finalizer cannot wait for the code that it interrupted. So both launch a keeper with the same
-    open file, and the second keeper exits.
+    A signal handler or finalizer cannot wait for the code that it interrupted. So both launch a supervisor with the
+    same open file, and the second supervisor exits.
     """
     with _guard:
         for fd, thread in _opened_by.copy().items():
@@ -98,7 +95,7 @@ def share_start_lock(folder: Folder) -> int | None:
                     fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 except BlockingIOError:
                     continue
-                copy = above_stdio(os.dup(fd))
+                copy = _above_stdio(os.dup(fd))
                 _open.add(copy)
                 return copy
     return None
@@ -113,7 +110,7 @@ def close(fd: int) -> None:
 def tracked_pipe() -> tuple[int, int]:
     """Create a pipe whose write end is closed in forked children, so that they cannot delay its EOF."""
     with _guard:
-        reader, writer = pipe_above_stdio()
+        reader, writer = _pipe_above_stdio()
         _open.add(writer)
         return reader, writer
 
@@ -201,3 +198,25 @@ def _in_parent() -> None:
 
 os.register_at_fork(before=_before_fork, after_in_parent=_in_parent)
 on_fork(_Hold, _in_child)
+
+
+def _above_stdio(fd: int) -> int:
+    """Move `fd` above 2 if needed and return it.
+
+    A new file takes the number of a closed standard stream, and a subprocess would overwrite it with its own stream.
+    """
+    if fd > 2:
+        return fd
+    try:
+        return fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, 3)
+    finally:
+        os.close(fd)
+
+
+def open_above_stdio(path: str, flags: int) -> int:
+    return _above_stdio(os.open(path, flags, 0o600))
+
+
+def _pipe_above_stdio() -> tuple[int, int]:
+    reader, writer = os.pipe()  # create both first, or the second could reuse the number the first one freed
+    return _above_stdio(reader), _above_stdio(writer)

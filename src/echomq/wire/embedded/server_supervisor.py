@@ -1,13 +1,12 @@
-"""The keeper: a detached process that owns the embedded server. If the keeper dies, so does the server.
+"""The supervisor: a detached process that owns the embedded server. If the supervisor dies, so does the server.
 
-Messages and the folder's file names call it the supervisor. To start within milliseconds, it is run by path with
-`python -I -S` and imports nothing from echomq and little of the standard library (no pathlib). That is why the folder's
-file names are defined here.
+To start within milliseconds, it is run by path with `python -I -S` and imports nothing from echomq and little of the
+standard library (no pathlib). That is why the folder's file names are defined here.
 
 Invariants:
 
-* `start.lock` is held from before the keeper exists (its starter passes the lock on) until it exits.
-* The server inherits `server.lock` and holds it even without a keeper, so two servers never write to one folder.
+* `start.lock` is held from before the supervisor exists (its starter passes the lock on) until it exits.
+* The server inherits `server.lock` and holds it even without a supervisor, so two servers never write to one folder.
 * An idle server is stopped only while `users.lock` is held exclusively, so no user arrives during shutdown.
 * The user's data is never deleted.
 """
@@ -38,14 +37,8 @@ SERVER_LOG = "server.log"
 SUPERVISOR_LOG = "supervisor.log"
 DATA = "data"
 
-STARTED = "started"
-"""The report's first line: the server was launched, and nothing of an older one is left."""
-FATAL = "fatal"
-"""The server refused to run and would refuse again; the text after it says why."""
-LOG_FOLLOWS = "; its log says:\n"
-"""In a report, this parts the reason from the end of the server's log."""
-LOST = "lost"
-"""The server was stopped or killed from outside; another start may do better."""
+STARTED = b"started\n"
+"""Begins the report once the server was launched, and nothing of an older one is left. A `Failure` may follow."""
 
 IDLE_S = 10.0
 """Seconds without a user after which the server is stopped."""
@@ -66,6 +59,33 @@ _NOISE = (
     "Configuration loaded",
     "Server initialized",
 )
+
+
+class Failure:
+    """Why the server did not start, or has ended. `log` is the end of its log, and `code` its exit code or -signal.
+
+    `is_fatal`: it would refuse again. Otherwise it was stopped or killed from outside, and another start may do better.
+    """
+
+    def __init__(self, reason: str, *, is_fatal: bool, code: int = 0, log: str = "") -> None:
+        self.reason = reason
+        self.is_fatal = is_fatal
+        self.code = code
+        self.log = log
+
+    def __str__(self) -> str:
+        return f"{self.reason}; its log says:\n{self.log}" if self.log else self.reason
+
+    def encode(self) -> bytes:
+        return f"{self.is_fatal:d}\0{self.code}\0{self.reason}\0{self.log}".encode("utf-8", "replace")[:4096]
+
+    @staticmethod
+    def decode(report: bytes) -> Failure:
+        if not report:
+            return Failure("its supervisor ended without a word", is_fatal=False)
+        is_fatal, code, rest = report.decode("utf-8", "replace").split("\0", 2)
+        reason, _, log = rest.partition("\0")
+        return Failure(reason, is_fatal=is_fatal == "1", code=int(code), log=log)
 
 
 def server_arguments(home: str, socket: str, *, durable: bool, module: str = "") -> list[str]:
@@ -180,7 +200,7 @@ def _size(path: str) -> int:
         return 0
 
 
-class ServerKeeper:
+class ServerSupervisor:
     """Starts, watches and stops one server.
 
     `start_fd` holds the folder's start lock. With `idle_s=None` the server runs until it is told to stop. `module` is
@@ -216,8 +236,8 @@ class ServerKeeper:
         self._started = time.monotonic()
         self._free_since: float | None = None
 
-    def run(self) -> str:
-        """Run the server until it exits. Return why it failed, or an empty string. Main thread only."""
+    def run(self) -> Failure | None:
+        """Run the server until it exits. Return why it failed, if it did. Main thread only."""
         _fill_standard_files()
         wake, waker = os.pipe()
         os.set_blocking(waker, False)
@@ -242,12 +262,12 @@ class ServerKeeper:
                 if fd >= 0:
                     os.close(fd)
 
-    def _supervise(self, wake: int) -> str:
-        failure = self._start()
-        if failure:
-            self._report(FATAL, failure)
+    def _supervise(self, wake: int) -> Failure | None:
+        if reason := self._start():
+            failure = Failure(reason, is_fatal=True)
+            self._report(failure.encode())
             return failure
-        self._report(STARTED, "")
+        self._report(STARTED)
         while self._status is None:
             select.select([wake], [], [], self._poll_s if self._bound else 0.01)
             with suppress(BlockingIOError):
@@ -267,11 +287,11 @@ class ServerKeeper:
     def _stop_soon(self, *_: object) -> None:
         self._stop_requested = True
 
-    def _report(self, verdict: str, text: str) -> None:
+    def _report(self, data: bytes) -> None:
         if self._report_fd is None:
             return
         with suppress(OSError):  # the starting process is no longer listening
-            os.write(self._report_fd, f"{verdict}\n{text}".encode("utf-8", "replace")[:4096])
+            os.write(self._report_fd, data)
 
     # Starting
 
@@ -301,7 +321,7 @@ class ServerKeeper:
         return ""
 
     def _await_old_server(self, server_fd: int) -> bool:
-        """Take the server lock. A server whose keeper died gets SIGTERM, then SIGKILL.
+        """Take the server lock. A server whose supervisor died gets SIGTERM, then SIGKILL.
 
         On Linux such a server is already shutting down. Elsewhere it has not been signalled yet.
         """
@@ -334,15 +354,15 @@ class ServerKeeper:
         if pid:
             return pid
         try:
-            os.setsid()  # a terminal's Ctrl-C reaches only the keeper
+            os.setsid()  # a terminal's Ctrl-C reaches only the supervisor
             os.umask(0o077)
             os.set_inheritable(server_fd, True)
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
             signal.signal(signal.SIGHUP, signal.SIG_DFL)
             os.chdir(self._path(DATA))
             if prctl is not None:
-                # The signal fires when this thread exits; as the main thread, it lives as long as the keeper. SIGTERM
-                # lets the server save the writes it has acknowledged.
+                # The signal fires when this thread exits; as the main thread, it lives as long as the supervisor.
+                # SIGTERM lets the server save the writes it has acknowledged.
                 prctl(_PR_SET_PDEATHSIG, int(signal.SIGTERM), 0, 0, 0)
             if os.getppid() == parent:
                 os.execve(self._binary, argv, environment)  # noqa: S606 - a shell is not wanted
@@ -407,7 +427,7 @@ class ServerKeeper:
                 deadline += _STOP_S
             time.sleep(0.005)  # waitpid has no timeout
 
-    def _explain_end(self) -> str:
+    def _explain_end(self) -> Failure | None:
         assert self._status is not None
         code = os.waitstatus_to_exitcode(self._status)
         for name in (SERVER_PID, SUPERVISOR_PID):
@@ -415,29 +435,27 @@ class ServerKeeper:
                 os.unlink(self._path(name))
         if self._stop_requested or code == 0:
             self._log("the server has stopped")
-            self._report(LOST, "it was stopped")
-            return ""
+            self._report(Failure("it was stopped", is_fatal=False).encode())
+            return None
         manner = f"was killed by signal {-code}" if code < 0 else f"ended with exit status {code}"
-        text = f"the server {manner}"
-        tail = log_tail(self._path(SERVER_LOG), self._log_offset)
-        if tail:
-            text = text + LOG_FOLLOWS + tail
-        self._log(text)
-        self._report(LOST if code < 0 else FATAL, text)
-        return text
+        log = log_tail(self._path(SERVER_LOG), self._log_offset)
+        failure = Failure(f"the server {manner}", is_fatal=code > 0, code=code, log=log)
+        self._log(str(failure))
+        self._report(failure.encode())
+        return failure
 
 
 def main(arguments: list[str]) -> None:
     """Detach and run. Arguments: HOME SOCKET BINARY START_FD REPORT_FD IDLE_S DURABLE MODULE (may be empty)."""
     home, socket, binary, start_fd, report_fd, idle_s, durable, module = arguments
     if os.lseek(int(start_fd), 1, os.SEEK_CUR) > 1:
-        return  # the file's offset counts the keepers that were given this lock: see `locks.share_start_lock`
+        return  # the file's offset counts those that were given this lock: see `locks.share_start_lock`
     for fd in (int(start_fd), int(report_fd)):
         os.set_inheritable(fd, False)
     if os.fork():
-        os._exit(0)  # orphan the keeper, so that it leaves no zombie in the user's process
+        os._exit(0)  # orphan the supervisor, so that it leaves no zombie in the user's process
     os.umask(0o077)
-    keeper = ServerKeeper(
+    supervisor = ServerSupervisor(
         home=home,
         socket=socket,
         binary=binary,
@@ -447,7 +465,7 @@ def main(arguments: list[str]) -> None:
         durable=durable == "1",
         module=module,
     )
-    sys.exit(1 if keeper.run() else 0)
+    sys.exit(1 if supervisor.run() else 0)
 
 
 if __name__ == "__main__":

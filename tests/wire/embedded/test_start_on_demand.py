@@ -146,7 +146,7 @@ def test_the_server_is_gone_soon_after_its_last_user_and_keeps_its_data(home: Pa
 
 
 def test_by_default_the_server_is_gone_within_30_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
-    from echomq.wire.embedded.launch import idle_s
+    from echomq.wire.embedded.start_on_demand import idle_s
 
     monkeypatch.delenv("ECHOMQ_IDLE_SECONDS")
     assert 5 <= idle_s() <= 20  # and a poll of at most one second

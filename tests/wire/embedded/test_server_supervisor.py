@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from echomq.protocol.errors import EmbeddedServerError
-from echomq.wire.embedded import server_keeper
+from echomq.wire.embedded import server_supervisor
 from echomq.wire.embedded.folder import locate
 from echomq.wire.embedded.server_program import find_binary
 from echomq.wire.embedded.start_on_demand import EmbeddedSource
@@ -47,7 +47,7 @@ def test_a_pid_file_that_names_a_stranger_harms_nobody(home: Path, source: Embed
         try:
             home.mkdir(mode=0o700)
             (home / "server.pid").write_text(f"{stranger.pid}\n")
-            assert not server_keeper.is_our_server(stranger.pid, str(home), locate(home).socket)
+            assert not server_supervisor.is_our_server(stranger.pid, str(home), locate(home).socket)
             source.prepare()
             assert stranger.poll() is None
         finally:
@@ -59,7 +59,7 @@ def test_a_server_that_outlived_its_supervisor_is_stopped_and_followed(home: Pat
     (home / "data").mkdir(mode=0o700, parents=True)
     lock = os.open(home / "server.lock", os.O_RDWR | os.O_CREAT, 0o600)
     fcntl.flock(lock, fcntl.LOCK_EX)
-    words = server_keeper.server_arguments(str(home), locate(home).socket, durable=False)
+    words = server_supervisor.server_arguments(str(home), locate(home).socket, durable=False)
     with subprocess.Popen([find_binary(), *words], cwd=home / "data", pass_fds=[lock]) as old:
         os.close(lock)
         (home / "server.pid").write_text(f"{old.pid}\n")
@@ -155,7 +155,7 @@ exec {find_binary()} "$@"
     starter, other = EmbeddedSource(home, start_s=0.2), EmbeddedSource(home, start_s=0.2)
     with pytest.raises(EmbeddedServerError, match=r"this machine may be very busy; it goes on, try again"):
         starter.prepare()
-    pid_of(home, server_keeper.SUPERVISOR_PID)
+    pid_of(home, server_supervisor.SUPERVISOR_PID)
     with pytest.raises(EmbeddedServerError, match=r"supervisor \d+ is here .* try again"):
         other.prepare()
     gate.touch()

@@ -14,7 +14,7 @@ from echomq.identity.minter import mint
 from echomq.protocol.errors import NativeMissingError
 from echomq.protocol.verbs import jobs
 from echomq.wire import connect
-from echomq.wire.embedded import launch
+from echomq.wire.embedded import start_on_demand
 from echomq.wire.embedded.foreground import status
 from echomq.wire.embedded.start_on_demand import EmbeddedSource
 from support.embedded import call, is_gone, starts, stop
@@ -60,7 +60,7 @@ def test_the_embedded_server_has_the_module_and_the_app_uses_it(
 def test_without_a_built_module_it_starts_without_and_says_so_once_to_who_debugs(
     home: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(launch, "find_module", lambda: None)
+    monkeypatch.setattr(start_on_demand, "find_module", lambda: None)
     caplog.set_level(logging.DEBUG, "echomq")
     with connect(EmbeddedSource(home), wire="auto") as conn:
         assert conn.wire == 4
@@ -91,7 +91,7 @@ def test_a_file_that_is_no_module_keeps_no_server_from_starting(
 ) -> None:
     (tmp_path / "echomq.so").write_text("no module")
     monkeypatch.setenv("ECHOMQ_SERVER_BIN", str(find_binary(kind)))
-    monkeypatch.setattr(launch, "find_module", lambda: tmp_path / "echomq.so")
+    monkeypatch.setattr(start_on_demand, "find_module", lambda: tmp_path / "echomq.so")
     with connect(EmbeddedSource(home), wire="auto") as conn:
         assert conn.wire == 4
     [warning] = [each.message for each in caplog.records if each.levelno >= logging.WARNING]
@@ -114,7 +114,7 @@ def test_what_native_commands_wrote_is_read_by_a_server_without_them(
         assert all(f"cmdstat_emq.{name}:" in stats for name in ("schedule", "promote", "claim", "delay", "reschedule"))
         assert "evalsha:calls=1," in stats  # the preflight's
     stop(home)
-    monkeypatch.setattr(launch, "find_module", lambda: None)
+    monkeypatch.setattr(start_on_demand, "find_module", lambda: None)
     with connect(EmbeddedSource(home), wire="auto") as conn:
         assert conn.wire == 4
         assert conn.execute("ZRANGE", "emq:{q}:schedule", 0, -1, "WITHSCORES") == [
