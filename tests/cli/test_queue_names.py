@@ -12,7 +12,7 @@ from echomq import EchoMQ, Worker
 from echomq.app.inspect.queue_names import all_queues
 from echomq.identity.minter import mint
 from echomq.protocol import discovery, queue_index
-from echomq.protocol.queue_index import INDEX, SCAN
+from echomq.protocol.keys import INDEX, INDEX_SCAN
 from echomq.protocol.verbs import admin, flows, jobs, lanes, workers
 from echomq.wire import aconnect, connect
 from support.consumer_scene import until
@@ -90,7 +90,7 @@ async def test_a_worker_keeps_the_scan_going(server: Server, shop: Any, monkeypa
     worker = Worker(mq)
     serving = asyncio.ensure_future(worker.serve())
     try:
-        await until(lambda: shop.raw.execute("HGET", SCAN, "complete"), "the scan's end")
+        await until(lambda: shop.raw.execute("HGET", INDEX_SCAN, "complete"), "the scan's end")
         await until(lambda: all(shop.raw.execute("HMGET", INDEX, "a", "b")), "the first heartbeats, which may be later")
     finally:
         worker.stop()

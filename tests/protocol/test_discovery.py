@@ -8,7 +8,7 @@ import pytest
 
 from echomq.identity.minter import mint
 from echomq.protocol import discovery
-from echomq.protocol.discovery import queue_of
+from echomq.protocol.keys import queue_of
 from echomq.protocol.verbs import jobs
 from echomq.wire import connect
 from support.servers import Server

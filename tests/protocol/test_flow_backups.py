@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from echomq.protocol.errors import DisconnectedError, StateError
-from echomq.protocol.flow_backups import index_key
 from echomq.protocol.large_flows import UPLOAD_TTL_MS
 from echomq.protocol.verbs import admin, flows, jobs
 from echomq.protocol.verbs.flows import Node, OnDeath
@@ -62,7 +61,7 @@ def test_nothing_is_left_if_the_root_was_never_added_or_is_removed(scene: Scene,
     if error.sent:
         scene.run(admin.remove_job(scene.queue, root.id))
     else:
-        (copy,) = scene.execute("KEYS", f"{index_key(scene.queue)}:*")
+        (copy,) = scene.execute("KEYS", f"{scene.keys.flow_backups}:*")
         assert 0 < scene.execute("PTTL", copy) <= UPLOAD_TTL_MS, "it goes without a worker too"
     finish_later(scene)
     assert scene.dump() == {}

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from echomq.protocol.cluster_slots import slot_of
+import echomq
 from echomq.protocol.errors import QueueNameError
-from echomq.protocol.keys import keys
+from echomq.protocol.keys import keys, slot_of
 
 QUEUES = st.text(min_size=1, max_size=20).filter(
     lambda q: q.isprintable() and not any(c in "{}" or c.isspace() for c in q)
@@ -44,8 +47,27 @@ def test_every_key_is_spelt_as_the_protocol_spells_it() -> None:
         k.events: "events",
         k.lanes: "lanes",
         k.workers: "workers",
+        k.subkey("JOB0NgWEfAEJfs", "logs"): "job:JOB0NgWEfAEJfs:logs",
+        k.dedup("a"): "de:a",
+        k.cron_record("a"): "cron:a",
+        k.flow_parts("a"): "flow:parts:a",
+        k.flow_backup("a"): "flow:backup:a",
+        k.job_history("a"): "history:a",
     }
     assert all(key == "emq:{mail}:" + name for key, name in spelt.items())
+
+
+def test_no_other_module_spells_a_key() -> None:
+    """The conformance suite does, so that it checks the spelling."""
+    package = Path(echomq.__file__).parent
+    spelling = re.compile(r"""(base|prefix|row)(\) \+ | \+ |\})["a-z]*(:[a-z]|[a-z]:)|\bbase \+ "[a-z]|"\{emq\}:""")
+    found = {
+        file.relative_to(package).as_posix()
+        for layer in ("protocol", "wire", "runtime", "app", "cli", "dashboard")
+        for file in (package / layer).rglob("*.py")
+        if spelling.search(file.read_text())
+    }
+    assert found == {"protocol/keys.py"}
 
 
 def test_the_keys_of_a_name_are_made_once() -> None:

@@ -331,8 +331,8 @@ ALONE: dict[str, Verb] = {**FLAT, **LANES, **QUEUES, **SCHEDULES}
 def _overdue_backup(scene: Scene) -> str:
     digest = flow_backups.digest_of([b"p"])
     scene.finish(flow_backups.store(scene.queue, "", digest, [b"p"]))
-    scene.execute("PERSIST", flow_backups.copy_key(scene.queue, digest))
-    scene.execute("ZADD", flow_backups.index_key(scene.queue), 0, digest)
+    scene.execute("PERSIST", scene.keys.flow_backup(digest))
+    scene.execute("ZADD", scene.keys.flow_backups, 0, digest)
     return digest
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from echomq.protocol.flow_backups import index_key
 from echomq.protocol.replies import Admission, Claimed, Completion, State
 from echomq.protocol.verbs import admin, flows, jobs, metrics
 from echomq.protocol.verbs.flows import Node, OnDeath
@@ -103,9 +102,9 @@ def deliver(scene: Scene) -> int:
 
 def finish_later(scene: Scene) -> None:
     """What a worker does about interrupted flows once their senders' time is over."""
-    for digest in scene.execute("ZRANGE", index_key(scene.queue), 0, -1):
+    for digest in scene.execute("ZRANGE", scene.keys.flow_backups, 0, -1):
         overdue = "#!lua flags=allow-oom\nreturn redis.call('ZADD', KEYS[1], 0, ARGV[1])"
-        scene.execute("EVAL", overdue, 1, index_key(scene.queue), digest)
+        scene.execute("EVAL", overdue, 1, scene.keys.flow_backups, digest)
     scene.finish(flows.finish_interrupted(scene.queue))
 
 

@@ -201,7 +201,7 @@ class App(Client, HookMethods):
 
     def _list_schedules(self, queue: str | None, resting: bool) -> Plan[list[ScheduleInfo]]:
         queues = self.queues if queue is None else (queue,)
-        return schedules(queues, self.ahead_ms() or 0, resting=flag("resting", resting))
+        return schedules(queues, self.ahead_ms, resting=flag("resting", resting))
 
     def handle(self, job_id: str, *, queue: str | None = None) -> Job[object]:
         """Return the handle for a job id, without contacting the server. Without `queue`, its first use finds it.

@@ -145,7 +145,7 @@ class Inspect:
         return self._over(queue, lambda queues: history(queues, names, ring))
 
     def _schedules(self, queues: Sequence[str]) -> Plan[list[ScheduleInfo]]:
-        return of_readable([schedules([queue], self._mq.ahead_ms() or 0) for queue in queues])
+        return of_readable([schedules([queue], self._mq.ahead_ms) for queue in queues])
 
 
 @dataclass(frozen=True, slots=True)

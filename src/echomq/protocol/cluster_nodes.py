@@ -9,8 +9,8 @@ from itertools import count
 from typing import Final, TypeVar
 
 from echomq.protocol.call import Call, Plan, Reply
-from echomq.protocol.cluster_slots import slot_of
 from echomq.protocol.errors import DENIED, ServerError, refusal_of
+from echomq.protocol.keys import slot_of
 from echomq.protocol.replies import as_int, as_list, as_text
 
 T = TypeVar("T")

@@ -1,4 +1,4 @@
-"""Find the queues and jobs on a server, in bounded steps and never with KEYS (protocol §2, ours)."""
+"""Find the queues and jobs on a server, in bounded steps and never with KEYS (protocol §2)."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ from itertools import product
 
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.cluster_nodes import primaries
-from echomq.protocol.errors import QueueNameError
-from echomq.protocol.keys import check_queue, keys
+from echomq.protocol.keys import ANY_QUEUE, keys, queue_of
 from echomq.protocol.replies import as_int, as_list
 from echomq.protocol.scanning import scan_page
 from echomq.protocol.validation import check_job
@@ -15,19 +14,8 @@ from echomq.protocol.validation import check_job
 __all__ = ["clock", "exists", "has_job", "queues"]
 
 # Most keys are job rows, so skip them. Every queue has other keys too, unless it holds only waiting flow parents.
-_NON_ROW_KEYS = ("emq:{*}:[^j]*", "")
-_PARENT_KEYS = ("emq:{*}:job:*:dependencies", "string")
-
-
-def queue_of(key: bytes) -> str | None:
-    """Return the queue that a key belongs to, or None."""
-    head, brace, _ = key.partition(b"}:")
-    if not brace or not head.startswith(b"emq:{"):
-        return None
-    try:
-        return check_queue(head[5:].decode())
-    except (QueueNameError, UnicodeDecodeError):
-        return None
+_NON_ROW_KEYS = (ANY_QUEUE.base + "[^j]*", "")
+_PARENT_KEYS = (ANY_QUEUE.subkey("*", "dependencies"), "string")
 
 
 def queues() -> Plan[tuple[str, ...]]:
@@ -56,27 +44,18 @@ def exists(queue: str, key: str = "") -> Call[bool]:
     k = keys(queue)
     names = (
         *(k.pending, k.active, k.schedule, k.dead, k.ring, k.paused, k.glimit, k.gactive, k.gweight, k.lanes),
-        *(
-            k.wake,
-            k.meta,
-            k.metrics_completed,
-            k.metrics_failed,
-            k.repeat,
-            k.cron,
-            k.plans,
-            k.outbox,
-            k.rejected,
-            k.workers,
-        ),
-        *(k.base + "flow:adding", k.base + key),
+        *(k.wake, k.meta, k.metrics_completed, k.metrics_failed, k.repeat, k.cron, k.plans),
+        *(k.outbox, k.rejected, k.workers, k.flow_adding, k.base + key),
     )
     return Call("exists", names, (), _any, command="EXISTS", subject=queue)
 
 
 def has_job(queue: str, job_id: str) -> Call[bool]:
     """Whether the queue has a row or a stored result for the job."""
-    row = keys(queue).job(check_job(job_id))
-    return Call("holds", (row, row + ":result"), (), _any, command="EXISTS", subject=job_id)
+    k = keys(queue)
+    return Call(
+        "holds", (k.job(check_job(job_id)), k.subkey(job_id, "result")), (), _any, command="EXISTS", subject=job_id
+    )
 
 
 def _now_ms(reply: Reply) -> int:

@@ -34,16 +34,6 @@ class FlowBackup(NamedTuple):
     parts: list[bytes]
 
 
-def index_key(queue: str) -> str:
-    """The key that lists a queue's copies."""
-    return keys(queue).base + "flow:backup"
-
-
-def copy_key(queue: str, digest: str) -> str:
-    """The key of one copy."""
-    return f"{index_key(queue)}:{digest}"
-
-
 def digest_of(parts: Sequence[bytes]) -> str:
     """Name a copy by its contents."""
     return sha256(b"".join(sha256(part).digest() for part in parts)).hexdigest()[:32]
@@ -54,21 +44,21 @@ def store(queue: str, root: str, digest: str, parts: Sequence[bytes]) -> Plan[No
     for number, part in enumerate(parts, 1):
         args = (digest, number, len(parts), part, _WAIT_MS + _WAIT_PER_PART_MS * len(parts), UPLOAD_TTL_MS)
         with suppress(ReplicationError):  # adding the root raises it too, and by then its job exists
-            yield Call("flow backup", (index_key(queue),), args, as_int, _STORE, subject=root)
+            yield Call("flow backup", (keys(queue).flow_backups,), args, as_int, _STORE, subject=root)
 
 
 def abandon(queue: str, digest: str) -> Call[bool]:
     """Delete a copy and return True, unless its flow is accepted."""
-    return abandon_upload(copy_key(queue, digest), digest)
+    return abandon_upload(keys(queue).flow_backup(digest), digest)
 
 
 def take(queue: str) -> Plan[FlowBackup | None]:
     """Take over one overdue copy. It is overdue again later, unless it is dropped."""
-    taken = yield Call("flow backup take", (index_key(queue),), (), as_list, _TAKE, subject=queue)
+    taken = yield Call("flow backup take", (keys(queue).flow_backups,), (), as_list, _TAKE, subject=queue)
     if not taken:
         return None
     digest, count = as_text(taken[0]), as_int(taken[1])
-    copy = (copy_key(queue, digest),)
+    copy = (keys(queue).flow_backup(digest),)
     parts: list[bytes] = []
     for number in range(1, count + 1):
         part = yield Call("flow backup read", copy, (number,), lambda reply: reply, command="HGET", subject=queue)
@@ -81,4 +71,4 @@ def take(queue: str) -> Plan[FlowBackup | None]:
 
 def drop(queue: str, digest: str) -> Call[int]:
     """Delete a copy."""
-    return Call("flow backup drop", (index_key(queue),), (digest,), as_int, _DROP, subject=queue)
+    return Call("flow backup drop", (keys(queue).flow_backups,), (digest,), as_int, _DROP, subject=queue)

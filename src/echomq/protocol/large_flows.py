@@ -65,8 +65,8 @@ def flow_arguments(nodes: Sequence[NodeArgs]) -> list[Arg]:
 
 def add_in_steps(queue: str, parts: _Parts) -> Plan[Mapping[str, Admission]]:
     """Add the nodes, which are given parents first, and return each one's outcome by id."""
-    base, root, digest = keys(queue).base, parts[0][0].id, _digest(parts)
-    stored, adding = f"{base}flow:parts:{digest}", base + "flow:adding"
+    k, root, digest = keys(queue), parts[0][0].id, _digest(parts)
+    stored, adding = k.flow_parts(digest), k.flow_adding
 
     def upload(number: int) -> Call[bool]:
         args = (digest, number, len(parts), UPLOAD_TTL_MS, *flow_arguments(parts[number - 1]))
@@ -110,7 +110,7 @@ def abandon_upload(stored: str, digest: str) -> Call[bool]:
 
 def finish_accepted(queue: str) -> Plan[None]:
     """Build the queue's accepted flows, whose senders may have died. Costs one plain command if there is none."""
-    adding = keys(queue).base + "flow:adding"
+    adding = keys(queue).flow_adding
     if (yield Call("flow adding", (adding,), (), as_int, command="LLEN", subject=queue)):
         yield from _build(adding, "", queue, {})
 

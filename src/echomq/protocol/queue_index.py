@@ -1,4 +1,4 @@
-"""The index of a server's queues (protocol §2, ours).
+"""The index of a server's queues (protocol §2).
 
 A client lists each queue that it writes to. Queues of clients that don't are found by a scan of the keyspace, which
 commands and workers take a few pages further at a time. An entry is a hint: readers check that its queue exists. Each
@@ -17,16 +17,14 @@ from typing import Final
 
 from echomq.protocol.call import Arg, Call, Plan
 from echomq.protocol.cluster_nodes import primaries
-from echomq.protocol.discovery import clock, queue_of
+from echomq.protocol.discovery import clock
 from echomq.protocol.errors import ServerError
+from echomq.protocol.keys import INDEX, INDEX_SCAN, QUEUE_PREFIX, queue_of
 from echomq.protocol.replies import as_blobs, as_bytes, as_int, as_list
 from echomq.protocol.scanning import scan_page
 from echomq.protocol.scripts import Script
 
-__all__ = ["INDEX", "RENEW_MS", "SCAN", "add", "candidates", "entries", "forget", "is_temporary", "scan_if_due"]
-
-INDEX: Final = "{emq}:queues"
-SCAN: Final = "{emq}:queues:scan"
+__all__ = ["RENEW_MS", "add", "candidates", "entries", "forget", "is_temporary", "scan_if_due"]
 
 RENEW_MS: Final = 600_000
 """A client that still writes to a queue lists it again after this long."""
@@ -63,7 +61,7 @@ def is_temporary(queue: str) -> bool:
 
 def add(entries: Iterable[tuple[str, str]]) -> Call[bool]:
     """List queues, each given with one of its keys without the base. Return whether the server took the write."""
-    return _write(_ADD, (INDEX, SCAN), *(word for entry in entries for word in entry))
+    return _write(_ADD, (INDEX, INDEX_SCAN), *(word for entry in entries for word in entry))
 
 
 def forget(queues: Sequence[str]) -> Call[bool]:
@@ -115,7 +113,7 @@ def _size(homes: Sequence[str]) -> Plan[int]:
 
 
 def _progress(homes: Sequence[str]) -> Plan[_Progress]:
-    fields = yield Call("discover", (SCAN,), ("primary", "cursor", "at_ms", "complete"), as_list, command="HMGET")
+    fields = yield Call("discover", (INDEX_SCAN,), ("primary", "cursor", "at_ms", "complete"), as_list, command="HMGET")
     primary, cursor, at_ms, seen = (each if each and each.isdigit() and int(each) < 2**64 else b"0" for each in fields)
     return _Progress(int(primary) % len(homes), cursor, int(at_ms), complete=int(seen) == len(homes))
 
@@ -128,7 +126,7 @@ def entries(prefix: str = "", enough: float = math.inf) -> Plan[dict[str, str]]:
         page = yield Call("discover", (INDEX,), (cursor, "COUNT", 1_000), as_list, command="HSCAN")
         cursor, items = as_bytes(page[0]), as_blobs(page[1])
         for name, entry in zip(items[::2], items[1::2], strict=True):
-            if (queue := queue_of(b"emq:{%b}:" % name)) and queue.startswith(prefix):
+            if (queue := queue_of(b"%b%b}:" % (QUEUE_PREFIX.encode(), name))) and queue.startswith(prefix):
                 listed[queue] = entry.partition(b" ")[2].decode("utf-8", "replace")
         if cursor == b"0" or len(listed) >= enough:
             return listed
@@ -139,7 +137,7 @@ def _scan(homes: Sequence[str], start: _Progress, pages: int | None) -> Plan[tup
     found: dict[bytes, bytes] = {}
     primary, cursor, done = start.primary, start.cursor, 0
     while done != pages:
-        cursor, names = yield scan_page("discover", cursor, "emq:{*", home=homes[primary])
+        cursor, names = yield scan_page("discover", cursor, QUEUE_PREFIX + "*", home=homes[primary])
         for name in names:
             head, _, key = name.partition(b"}:")
             if key and not found.get(head):
@@ -159,4 +157,4 @@ def _save(found: dict[str, str], reached: _Progress, primary_count: int) -> Plan
     for start in range(0, len(entries), _NAMES_PER_CALL):
         if not (yield add(entries[start : start + _NAMES_PER_CALL])):
             return
-    yield _write(_SCANNED, (SCAN,), reached.cursor, reached.primary, primary_count)
+    yield _write(_SCANNED, (INDEX_SCAN,), reached.cursor, reached.primary, primary_count)

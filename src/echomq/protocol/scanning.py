@@ -55,5 +55,5 @@ def _page(reply: Reply) -> Page:
 
 
 def scan(k: Keys, pattern: str, cursor: bytes) -> Call[Page]:
-    """Scan one page of a queue's keys. `pattern` omits the queue's prefix; the returned keys include it."""
-    return scan_page("scan", cursor, escaped(k.base) + pattern, home=k.base, count=SHORT_SCAN)
+    """Scan one page of a queue's keys. `pattern` may omit the queue's base; the returned keys include it."""
+    return scan_page("scan", cursor, escaped(k.base) + k.name_of(pattern), home=k.base, count=SHORT_SCAN)

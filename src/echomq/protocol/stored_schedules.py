@@ -126,12 +126,12 @@ def read(place: SchedulePlace) -> Call[StoredSchedule | None]:
 
 def is_marked(place: SchedulePlace) -> Call[bool]:
     """Whether a write has left the schedule's marker. A cancel keeps it; an emptied server and pruning do not."""
-    return Call("look", (keys(place.queue).base + "declared",), (place.name,), bool, command="SISMEMBER")
+    return Call("look", (keys(place.queue).declared,), (place.name,), bool, command="SISMEMBER")
 
 
 def may_have_declared(queue: str) -> Call[bool]:
     """Whether the queue is worth a search by `declared_in`."""
-    registries = tuple(keys(queue).base + kind for kind in _REGISTRIES)
+    registries = (keys(queue).cron, keys(queue).plans)
     return Call("find schedules", registries, (), bool, command="EXISTS", subject=queue)
 
 

@@ -6,8 +6,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from echomq.protocol.call import Call
-from echomq.protocol.cluster_slots import slot_of
-from echomq.protocol.keys import VERSION
+from echomq.protocol.keys import VERSION, slot_of
 from echomq.wire.call_kinds import writes
 
 HOME_SLOT: Final = slot_of(VERSION)

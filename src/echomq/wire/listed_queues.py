@@ -11,8 +11,8 @@ from typing import Final
 
 from echomq.protocol import queue_index
 from echomq.protocol.call import Call
-from echomq.protocol.discovery import queue_of
 from echomq.protocol.errors import Refusal
+from echomq.protocol.keys import ANY_QUEUE, queue_of
 
 MAY_CREATE_QUEUE: Final = frozenset(
     {
@@ -49,7 +49,7 @@ class ListedQueues:
             self.until.clear()
         self.until[queue] = now + queue_index.RENEW_MS / 1_000
         if call.verb == "flow add":
-            key = f"job:{call.subject}:dependencies"
+            key = ANY_QUEUE.name_of(ANY_QUEUE.subkey(call.subject, "dependencies"))
         return None if queue_index.is_temporary(queue) else queue_index.add([(queue, key)])
 
     def on_error(self, refusal: Refusal) -> None:

@@ -22,6 +22,7 @@ from msgspec.structs import astuple, replace
 
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import DENIED, UNKNOWN, ReplicationError
+from echomq.protocol.keys import replicated_beside
 from echomq.protocol.replies import Claims, claims_of
 from echomq.protocol.scripts import Script
 from echomq.wire.connector_options import ConnectorOptions
@@ -135,7 +136,7 @@ class ReplicatedPipeline(Pipeline[S]):
             return data
         entry = next(reversed(self._held)) if self._held else new[-1]
         if new or self._failed_writes:
-            key = entry.call.keys[0].partition("}")[0] + "}:replicated"
+            key = replicated_beside(entry.call.keys[0])
             self._write = self._append(raw("EVAL", _WRITE, 1, key), entry)
             data += self._write.packed
         claims = (each for each in (*self._held, *self.sent) if _name(each) == "claim")

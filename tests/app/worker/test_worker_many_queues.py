@@ -142,7 +142,7 @@ def test_the_check_names_only_the_queues_that_need_something(server: Server) -> 
         for key in (keys("q7").outbox, keys("q8").owed, keys("q9").schedule):
             raw.execute("RPUSH", key, "x")
         raw.execute("HSET", keys("q10").meta, "dead_max", 0)
-        needs = mq.run(check_queues([keys(queue).base for queue in QUEUES], "w", heartbeat=False, retention=True))
+        needs = mq.run(check_queues([keys(queue).pending for queue in QUEUES], "w", heartbeat=False, retention=True))
     assert needs == [(1, QueueNeed.CLAIM), *((n, QueueNeed.BEAT) for n in range(4, 10)), (10, QueueNeed.RETENTION)]
 
 
@@ -160,7 +160,7 @@ async def is_served(url: str, per_call: int = len(QUEUES)) -> None:
     async with Shop(url).serving() as shop:
         await shop.runs_jobs_in_every_queue()
         await shop.idle()
-        check = check_queues([keys(q).base for q in QUEUES[:per_call]], "unknown", heartbeat=True, retention=True)
+        check = check_queues([keys(q).pending for q in QUEUES[:per_call]], "unknown", heartbeat=True, retention=True)
         assert await shop.mq.arun(check) == [(n, QueueNeed.HEARTBEAT) for n in range(per_call)]
 
 

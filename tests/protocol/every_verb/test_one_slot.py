@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from importlib.resources import files
 
-from echomq.protocol.cluster_slots import slot_of
+from echomq.protocol.keys import slot_of
 from support.call_runner import Runner, Scene
 from support.deployments.managed import NO_ADMIN
 from support.every_verb import ALONE, FLOWS

@@ -14,8 +14,7 @@ from echomq.identity.minter import minter
 from echomq.protocol.call import Call
 from echomq.protocol.cluster_nodes import primaries
 from echomq.protocol.errors import DisconnectedError, EchoMQError, ServerError
-from echomq.protocol.keys import NODE_PREFIX, VERSION, keys
-from echomq.protocol.queue_index import INDEX
+from echomq.protocol.keys import INDEX, NODE_PREFIX, VERSION, keys
 from echomq.protocol.replies import Admission, as_text
 from echomq.protocol.scanning import scan
 from echomq.wire import FENCE, aconnect, connect

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from echomq.protocol.call import Call, Plan, Reply, RoundTrip
 from echomq.protocol.composition import one
-from echomq.protocol.discovery import queue_of
+from echomq.protocol.keys import queue_of
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs.admin import BURIED
 from echomq.protocol.verbs.admission import Admitted

@@ -8,10 +8,9 @@ from typing import Final
 
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.cluster_nodes import IS_CLUSTER, SLOT_RANGES, SlotRange, primaries
-from echomq.protocol.cluster_slots import slot_of
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
-from echomq.protocol.keys import keys
+from echomq.protocol.keys import keys, slot_of
 from echomq.wire.server_warnings import parse_info
 
 _MARGIN_BYTES: Final = 1 << 20

@@ -200,11 +200,11 @@ def _info(store: ScheduleStore, name: str) -> Plan[ScheduleInfo | None]:
     return info_of(store.queue, entry, records.now_ms, name_in(template, len(template)))
 
 
-def schedules(queues: Iterable[str], ahead_ms: int, *, resting: bool = True) -> Plan[list[ScheduleInfo]]:
+def schedules(queues: Iterable[str], clock: ScheduleClock, *, resting: bool = True) -> Plan[list[ScheduleInfo]]:
     """List the schedules of the given queues, sorted by next run within each queue."""
     found: list[ScheduleInfo] = []
     for queue in queues:
-        own = [info_of_view(*each, lambda: ahead_ms) for each in (yield from listed_schedules(queue))]
+        own = [info_of_view(*each, clock) for each in (yield from listed_schedules(queue))]
         found += sorted((each for each in own if resting or not each.resting), key=by_next_run)
     return found
 

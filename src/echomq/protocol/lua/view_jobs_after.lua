@@ -1,5 +1,5 @@
 #!lua flags=no-writes
--- view jobs after: the jobs that follow a position in a place, even if the job at it has left (protocol §7, ours).
+-- view jobs after: the jobs that follow a position in a place, even if the job at it has left (protocol §7).
 -- KEYS[1] -> the place
 -- ARGV[1], ARGV[2] -> how many bytes of a long value, and of the error, to return   ARGV[3] -> the most jobs
 -- ARGV[4] -> `reverse` or ''   ARGV[5], ARGV[6] -> score and id of the position; '' for the beginning

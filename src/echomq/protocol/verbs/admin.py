@@ -184,7 +184,7 @@ def obliterate(queue: str, *, force: bool = False, budget: int = DELETE_STEP, un
         return Call("obliterate", (k.meta, k.pending), (use, most, hold), as_int, _OBLITERATE, subject=queue)
 
     def delete_unreachable() -> Plan[None]:
-        kept = (k.meta.encode(), f"{k.base}stream:".encode())
+        kept = (k.meta.encode(), k.stream("").encode())
         cursor = b"0"
         while True:
             cursor, found = yield scan(k, "*", cursor)
@@ -253,7 +253,7 @@ def add_log(queue: str, job_id: str, line: str, *, keep: int | None = None) -> C
 
     most = MAX_LOG_LINES if keep is None else min(integer("keep", keep, least=1), MAX_LOG_LINES)
     args = (_text("a log line", line, MAX_LOG_LINE), most)
-    return Call("add log", (row, row + ":logs"), args, decode, _ADD_LOG, subject=job_id)
+    return Call("add log", (row, keys(queue).subkey(job_id, "logs")), args, decode, _ADD_LOG, subject=job_id)
 
 
 def _lines(reply: Reply) -> tuple[str, ...]:
@@ -262,8 +262,8 @@ def _lines(reply: Reply) -> tuple[str, ...]:
 
 def logs(queue: str, job_id: str) -> Call[tuple[str, ...]]:
     """A job's log, oldest line first."""
-    row = keys(queue).job(check_job(job_id))
-    return Call("logs", (row + ":logs",), (0, -1), _lines, command="LRANGE", subject=job_id)
+    name = keys(queue).subkey(check_job(job_id), "logs")
+    return Call("logs", (name,), (0, -1), _lines, command="LRANGE", subject=job_id)
 
 
 def remove_job(queue: str, job_id: str, *, dedup: str = "") -> Call[bool]:
@@ -274,7 +274,7 @@ def remove_job(queue: str, job_id: str, *, dedup: str = "") -> Call[bool]:
     """
     k = keys(queue)
     key = "" if dedup == "" else name_of("deduplication key", dedup)
-    names = (k.job(check_job(job_id)), k.pending, k.active, k.schedule, k.dead, f"{k.base}de:{key}")
+    names = (k.job(check_job(job_id)), k.pending, k.active, k.schedule, k.dead, k.dedup(key))
     args = (job_id, key)
     return Call("remove job", names, args, as_flag, _REMOVE, subject=job_id)
 

@@ -10,9 +10,8 @@ from itertools import product
 
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import primaries, repeat_if_moved
-from echomq.protocol.discovery import queue_of
 from echomq.protocol.errors import InvalidInputError
-from echomq.protocol.keys import Keys, keys
+from echomq.protocol.keys import ANY_QUEUE, KEY_TYPES, Keys, keys, queue_of
 from echomq.protocol.replies import as_bytes, as_int, as_list
 from echomq.protocol.scanning import SHORT_SCAN, scan, scan_page
 from echomq.protocol.scripts import script
@@ -32,22 +31,9 @@ _MAX_WAKES = 64
 _PLACES = (b"pending", b"active", b"schedule", b"dead")
 _RING_NEEDS = frozenset((b"ring", b"ring:stale", b"ring:mended", b"paused", b"glimit", b"gactive"))
 
-_KEY_TYPES = {
-    **dict.fromkeys(("pending", "active", "schedule", "dead", "repeat", "cron", "plans", "workers"), "zset"),
-    **dict.fromkeys(("ring", "wake", "flow:outbox", "flow:rejected", "flow:adding", "owed"), "list"),
-    **dict.fromkeys(
-        ("glimit", "gactive", "gweight", "lanes", "lanes:jobs", "ring:stale", "meta", "workers:info"), "hash"
-    ),
-    **dict.fromkeys(("metrics:completed", "metrics:failed"), "hash"),
-    **dict.fromkeys(("metrics:completed:data", "metrics:failed:data"), "list"),
-    **dict.fromkeys(("limiter", "turn", "ring:mended"), "string"),
-    **dict.fromkeys(("flow:held", "flow:backup", "metrics:failing", "history"), "zset"),
-    **dict.fromkeys(("paused", "declared"), "set"),
-}
-"""The keys of a queue whose name is fixed, and the type of each (protocol §2)."""
-
-_ROWS = "emq:{*}:job:JOB" + 11 * "?"
-_OUTBOXES = "emq:{*}:flow:outbox"
+_ANY_ID = "JOB" + 11 * "?"
+_ROWS = ANY_QUEUE.job(_ANY_ID)
+_OUTBOXES = ANY_QUEUE.outbox
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +130,7 @@ def audit(queue: str, *, mend: bool = False) -> Plan[tuple[Breach, ...]]:
 
 
 def _audit(k: Keys, of_queue: list[str], *, mend: bool) -> Plan[tuple[Breach, ...]]:
-    wrong = yield from _wrong_types(k, ((name.encode(), kind) for name, kind in _KEY_TYPES.items()))
+    wrong = yield from _wrong_types(k, ((name.encode(), kind) for name, kind in KEY_TYPES.items()))
     odd: dict[bytes, tuple[bytes, ...]] = {}
 
     def note_odd(job_id: bytes, lane: bytes) -> None:
@@ -156,12 +142,12 @@ def _audit(k: Keys, of_queue: list[str], *, mend: bool) -> Plan[tuple[Breach, ..
     groups: list[bytes] = []
     base, cursor = k.base.encode(), b"0"
     while True:
-        cursor, page = yield scan(k, "g:*:pending", cursor)
+        cursor, page = yield scan(k, k.lane("*"), cursor)
         lanes: list[bytes] = [key.removeprefix(base) for key in page]
         wrong |= yield from _wrong_types(k, ((lane, "zset") for lane in lanes))
         lanes = [lane for lane in lanes if lane not in wrong]
         yield from each_member(k, lanes, "odd", note_odd)
-        groups += (lane[len("g:") : -len(":pending")] for lane in lanes if ring_readable)
+        groups += (lane.partition(b":")[2].rpartition(b":")[0] for lane in lanes if ring_readable)
         if cursor == b"0" or len(groups) >= IN_MEMORY:
             of_queue += yield from audit_lanes.missing_from_ring(k, sorted(groups), mend=mend)
             groups.clear()
@@ -198,7 +184,7 @@ def _job_breaches(k: Keys, odd: dict[bytes, tuple[bytes, ...]]) -> Plan[list[Bre
     yield from check(odd)
     prefix, cursor = k.job_prefix.encode(), b"0"
     while True:
-        cursor, rows = yield scan(k, "job:JOB" + 11 * "?", cursor)
+        cursor, rows = yield scan(k, k.job(_ANY_ID), cursor)
         ids: list[bytes] = [row.removeprefix(prefix) for row in rows]
         yield from check(each for each in ids if each not in odd and _is_job(each))
         if cursor == b"0":

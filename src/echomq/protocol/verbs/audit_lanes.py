@@ -76,7 +76,7 @@ def missing_from_ring(k: Keys, groups: Iterable[bytes], *, mend: bool) -> Plan[l
     found: list[str] = []
     suspects = yield from _states(k, "open", groups)
     while suspects:
-        mended: Arg = yield Call("audit ring", (k.base + "ring:mended",), (0, -1), as_bytes, command="GETRANGE")
+        mended: Arg = yield Call("audit ring", (k.ring_mended,), (0, -1), as_bytes, command="GETRANGE")
         for _ in range(_SEARCHES):
             if suspects:
                 yield from _each_entry(k, suspects.pop)

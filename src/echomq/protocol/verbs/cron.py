@@ -138,7 +138,7 @@ def _names(queue: str, name: str) -> tuple[str, str]:
     """Return a schedule's keys. Accepts any name, so that other clients' schedules can be read and cancelled."""
     any_name("schedule name", name)
     k = keys(queue)
-    return k.cron, f"{k.cron}:{name}"
+    return k.cron, k.cron_record(name)
 
 
 def look(queue: str, name: str) -> Call[ScheduleRecords]:

@@ -28,7 +28,7 @@ from echomq.protocol.errors import (
     decode_refusal,
     refusal_of,
 )
-from echomq.protocol.keys import check_queue, keys, keys_for_adding
+from echomq.protocol.keys import Subkey, check_queue, keys, keys_for_adding
 from echomq.protocol.large_flows import (
     REFUSALS,
     UPLOAD_TRIES,
@@ -220,9 +220,9 @@ def _needs(reply: Reply) -> tuple[Need, ...]:
 
 
 def _recorded(parent: Node, children: Sequence[str]) -> Call[tuple[Need, ...]]:
-    row = keys(parent.queue).job(parent.id)
-    subkeys = (":processed", ":failed", ":unsuccessful", ":dependencies", ":result")
-    names = (row, *(row + subkey for subkey in subkeys))
+    k = keys(parent.queue)
+    subkeys: tuple[Subkey, ...] = ("processed", "failed", "unsuccessful", "dependencies", "result")
+    names = (k.job(parent.id), *(k.subkey(parent.id, each) for each in subkeys))
     return Call("flow recorded", names, tuple(children), _needs, _RECORDED, subject=parent.id)
 
 
@@ -321,7 +321,7 @@ def _accept(levels: Sequence[Sequence[_NodeAndParent]], digest: str, parts: Sequ
         yield from flow_backups.store(root.queue, root.id, digest, parts)
         try:
             verdicts: tuple[Admission, ...] = yield _add_call(
-                _ADD, root.queue, levels[0], flow_backups.copy_key(root.queue, digest)
+                _ADD, root.queue, levels[0], keys(root.queue).flow_backup(digest)
             )
         except StateError as error:
             # The copy vanishes if this sender stalls, or if another one finishes the same flow.
@@ -387,7 +387,7 @@ def was_added(root: Node) -> Plan[bool]:
 
 def finish_interrupted(queue: str) -> Plan[None]:
     """Finish adding the queue's flows whose senders have died or given up. Costs one plain command if there is none."""
-    names = (keys(queue).base + "flow:adding", flow_backups.index_key(queue))
+    names = (keys(queue).flow_adding, keys(queue).flow_backups)
     if not (yield Call("flow adding", names, (), as_int, command="EXISTS", subject=queue)):
         return
     yield from finish_accepted(queue)
@@ -465,8 +465,8 @@ def _by_child(reply: Reply) -> dict[str, bytes]:
     return {as_text(items[i]): as_bytes(items[i + 1]) for i in range(0, len(items), 2)}
 
 
-def _record(queue: str, job_id: str, kind: str) -> Call[dict[str, bytes]]:
-    name = f"{keys(queue).job(check_job(job_id))}:{kind}"
+def _record(queue: str, job_id: str, kind: Subkey) -> Call[dict[str, bytes]]:
+    name = keys(queue).subkey(check_job(job_id), kind)
     return Call(f"flow {kind}", (name,), (), _by_child, command="HGETALL", subject=job_id)
 
 
@@ -479,7 +479,7 @@ def record_in_steps(
     queue: str, job_id: str, kind: Literal["processed", "expired", "unsuccessful"]
 ) -> Plan[dict[str, bytes]]:
     """Read one of a parent's records of its children in pages, which are shorter when the values are large."""
-    name = f"{keys(queue).job(check_job(job_id))}:{kind}"
+    name = keys(queue).subkey(check_job(job_id), kind)
     found: dict[str, bytes] = {}
     cursor, count = b"0", 20
     while True:
@@ -515,7 +515,7 @@ def outstanding(queue: str, job_id: str) -> Call[int]:
     def decode(reply: Reply) -> int:
         return 0 if reply is None else as_int(reply)
 
-    name = keys(queue).job(check_job(job_id)) + ":dependencies"
+    name = keys(queue).subkey(check_job(job_id), "dependencies")
     return Call("flow outstanding", (name,), (), decode, command="GET", subject=job_id)
 
 

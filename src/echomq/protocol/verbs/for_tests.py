@@ -1,4 +1,4 @@
-"""Verbs for tests only: make jobs and schedules due sooner, and delete whole queues (ours)."""
+"""Verbs for tests only: make jobs and schedules due sooner, and delete whole queues."""
 
 from __future__ import annotations
 
@@ -8,8 +8,7 @@ from typing import Final
 
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import primaries
-from echomq.protocol.discovery import queue_of
-from echomq.protocol.keys import VERSION, keys
+from echomq.protocol.keys import QUEUE_PREFIX, VERSION, keys, queue_of
 from echomq.protocol.long_calls import fitted
 from echomq.protocol.replies import as_int, as_list
 from echomq.protocol.scanning import escaped, scan, scan_page
@@ -39,9 +38,9 @@ def _moved_times(reply: Reply) -> MovedTimes:
 
 def dedup_keys(queue: str) -> Plan[set[bytes]]:
     """Return the full names of a queue's deduplication keys."""
-    names, cursor = set[bytes](), b"0"
+    k, names, cursor = keys(queue), set[bytes](), b"0"
     while True:
-        cursor, found = yield scan(keys(queue), "de:*", cursor)
+        cursor, found = yield scan(k, k.dedup("*"), cursor)
         names.update(found)
         if cursor == b"0":
             return names
@@ -66,7 +65,7 @@ def delete_queues(beginning: str = "") -> Plan[int]:
 
 def _delete_from_primary(home: str, beginning: str) -> Plan[int]:
     gone = 0
-    pattern = f"emq:{{{escaped(beginning)}*"
+    pattern = f"{QUEUE_PREFIX}{escaped(beginning)}*"
     cursor = b"0"
     while True:
         cursor, found = yield scan_page("wipe", cursor, pattern, home=home)

@@ -51,7 +51,7 @@ def combined(parts: Iterable[Totals]) -> Totals:
 def add(queue: str, by_name: Sequence[tuple[str, Totals]]) -> Call[int]:
     """Add totals to the current periods. Sending it again would count them twice."""
     args = tuple(word for name, totals in by_name for word in (name, *totals))
-    return Call("history_add", (_index(queue),), args, as_int, _ADD, subject=queue)
+    return Call("history_add", (keys(queue).history,), args, as_int, _ADD, subject=queue)
 
 
 def names(queue: str) -> Plan[list[str]]:
@@ -59,7 +59,7 @@ def names(queue: str) -> Plan[list[str]]:
     found: set[str] = set()
     cursor = b"0"
     while True:
-        cursor, items = yield Call("history", (_index(queue),), (cursor, "COUNT", 500), as_list, command="ZSCAN")
+        cursor, items = yield Call("history", (keys(queue).history,), (cursor, "COUNT", 500), as_list, command="ZSCAN")
         found.update(name.decode("utf-8", "replace") for name in items[::2])
         if cursor == b"0":
             return sorted(found)
@@ -74,11 +74,7 @@ def read(queue: str, name: str, ring: Ring, now_ms: int) -> Call[dict[int, Total
         return {n * ring.period_ms: _totals(stored, n) for n, stored in zip(periods, as_list(reply), strict=True)}
 
     fields = tuple(f"{ring.letter}{n % ring.size}" for n in periods)
-    return Call("history", (f"{_index(queue)}:{name}",), fields, decode, command="HMGET", subject=queue)
-
-
-def _index(queue: str) -> str:
-    return keys(queue).base + "history"
+    return Call("history", (keys(queue).job_history(name),), fields, decode, command="HMGET", subject=queue)
 
 
 def _totals(stored: Reply, period: int) -> Totals:

@@ -1,4 +1,4 @@
-"""Record on a job who runs it, its failed attempts, and what is kept after it completes (protocol §3, ours)."""
+"""Record on a job who runs it, its failed attempts, and what is kept after it completes (protocol §3)."""
 
 from __future__ import annotations
 

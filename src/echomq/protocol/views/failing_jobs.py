@@ -1,4 +1,4 @@
-"""Read which of a queue's jobs have failed and are still being retried (protocol §2, ours)."""
+"""Read which of a queue's jobs have failed and are still being retried (protocol §2)."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def _by_failures(reply: Reply) -> tuple[str, ...]:
 
 def ids(queue: str) -> Call[tuple[str, ...]]:
     """List up to `MOST` failing jobs, those with the most failures first."""
-    key = keys(queue).base + "metrics:failing"
+    key = keys(queue).metrics_failing
     return Call("survey failing", (key,), (MOST,), _by_failures, _VIEW_FAILING, subject=queue)
 
 

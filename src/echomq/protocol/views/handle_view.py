@@ -16,7 +16,7 @@ _STATE = script("state")
 def state(queue: str, job_id: str) -> Call[State]:
     """Like `metrics.state`, but `COMPLETED` while the job's result is kept."""
     row = keys(queue).job(check_job(job_id))
-    return Call("job state", (row, row + ":result"), (job_id,), _state, _STATE, subject=job_id)
+    return Call("job state", (row, keys(queue).subkey(job_id, "result")), (job_id,), _state, _STATE, subject=job_id)
 
 
 def progress(queue: str, job_id: str) -> Call[float | str | None]:

@@ -1,4 +1,4 @@
-"""Read everything about one job (protocol §3, §7, ours)."""
+"""Read everything about one job (protocol §3, §7)."""
 
 from __future__ import annotations
 
@@ -159,4 +159,4 @@ def details(queue: str, job_id: str, *, logs: int = 20, children: int = 100, who
 
 def failed_attempts(queue: str, job_id: str) -> Call[tuple[FailedAttempt, ...]]:
     """Read only a job's failed attempts."""
-    return Call("survey attempts", (keys(queue).job_prefix + job_id,), ("tries",), _attempts, command="HGET")
+    return Call("survey attempts", (keys(queue).job(job_id),), ("tries",), _attempts, command="HGET")

@@ -1,4 +1,4 @@
-"""Walk through jobs in bounded steps, from a mark that stays valid while jobs come and go (protocol §7, ours)."""
+"""Walk through jobs in bounded steps, from a mark that stays valid while jobs come and go (protocol §7)."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ Mark: TypeAlias = tuple[str, bytes]
 
 START: Final[Mark] = ("", b"")
 
-_KEYS: Final = {"lane": ("ring", "paused", "glimit"), "scheduled": ("schedule",), "failing": ("metrics:failing",)}
 _VIEW_JOBS_AFTER: Final = script("view_jobs_after")
 
 
@@ -35,8 +34,9 @@ class Batch:
 
 def may_have_jobs(queue: str, *places: str) -> Call[bool]:
     """Whether any of the places exists: `active`, `pending`, `lane`, `scheduled`, `dead` or `failing`."""
-    base = keys(queue).base
-    names = tuple(base + key for place in places for key in _KEYS.get(place, (place,)))
+    k = keys(queue)
+    others = {"lane": (k.ring, k.paused, k.glimit), "scheduled": (k.schedule,), "failing": (k.metrics_failing,)}
+    names = tuple(key for place in places for key in others.get(place) or (getattr(k, place),))
     return Call("survey jobs", names, (), bool, command="EXISTS", subject=queue)
 
 
@@ -88,7 +88,7 @@ def _failing(queue: str, after: Mark, count: int, cut: Cut, *, reverse: bool) ->
 def _parents(queue: str, after: Mark, count: int, cut: Cut) -> Plan[Batch]:
     """Read flow parents that wait. They are in no set, so this scans one page of the keyspace."""
     k, cursor = keys(queue), after[0] or "0"
-    pattern = escaped(k.job_prefix) + "*:dependencies"
+    pattern = escaped(k.base) + k.name_of(k.subkey("*", "dependencies"))
     following, names = yield scan_page("discover", cursor.encode(), pattern, kind="string", home=k.base)
     ids = sorted(each for name in names if (each := name.rsplit(b":", 2)[1]) > after[1])
     found: list[JobView] = yield job_view.jobs(queue, [each.decode("utf-8", "replace") for each in ids[:count]], cut)

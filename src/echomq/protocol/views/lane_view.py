@@ -1,4 +1,4 @@
-"""List a queue's lanes and read their counts and settings (protocol §6, §7, ours)."""
+"""List a queue's lanes and read their counts and settings (protocol §6, §7)."""
 
 from __future__ import annotations
 

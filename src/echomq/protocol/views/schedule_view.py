@@ -1,4 +1,4 @@
-"""List a queue's schedules, from `repeat` or from `cron` and `plans` together (protocol §9, ours)."""
+"""List a queue's schedules, from `repeat` or from `cron` and `plans` together (protocol §9)."""
 
 from __future__ import annotations
 
@@ -121,5 +121,5 @@ def template(name: str, schedule_name: str, *, cron: bool = False) -> Call[bytes
     def decode(reply: Reply) -> bytes | None:
         return None if reply is None else as_bytes(reply)
 
-    record = f"{_registry_key(name, cron)}:{schedule_name}"
+    record = (keys(name).cron_record if cron else keys(name).repeat_record)(schedule_name)
     return Call("survey template", (record,), ("template",), decode, command="HGET", subject=schedule_name)

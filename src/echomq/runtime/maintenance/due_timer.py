@@ -24,8 +24,6 @@ DRIFT: Final = 0.001
 PROMOTE_BATCH: Final = 100
 """How many due jobs one call makes pending."""
 
-_HEADS: Final = ("schedule", "repeat", "cron", "plans")
-
 
 class DueTimer:
     """An estimate of the server's clock, the next due time, and whether this consumer runs the timer for it.
@@ -96,9 +94,10 @@ class DueTimer:
 
 def next_due_calls(queue: str) -> list[Call[int | None]]:
     """Return calls that read the earliest due times of scheduled jobs and schedules, without claiming."""
-    base = keys(queue).base
+    k = keys(queue)
     return [
-        Call("head", (base + name,), (0, 0, "WITHSCORES"), _head, command="ZRANGE", subject=queue) for name in _HEADS
+        Call("head", (key,), (0, 0, "WITHSCORES"), _head, command="ZRANGE", subject=queue)
+        for key in (k.schedule, k.repeat, k.cron, k.plans)
     ]
 
 

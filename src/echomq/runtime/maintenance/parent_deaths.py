@@ -16,9 +16,8 @@ from typing import Final, TypeAlias
 from echomq.identity.errors import EchoMQError
 from echomq.identity.text import first_line
 from echomq.protocol.call import Call, Reply
-from echomq.protocol.discovery import queue_of
 from echomq.protocol.errors import reason_of_child
-from echomq.protocol.keys import keys
+from echomq.protocol.keys import keys, queue_of
 from echomq.protocol.replies import as_bytes, as_list
 from echomq.protocol.validation import check_job
 from echomq.protocol.verbs import flows

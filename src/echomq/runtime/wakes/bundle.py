@@ -125,7 +125,7 @@ class QueueBundle:
         self._name = f"{queues[0]}+{len(queues) - 1}"
         self._worker = worker
         self._is_contended = is_contended
-        self._bases = {queue: keys(queue).base for queue in queues}
+        self._pending_keys = {queue: keys(queue).pending for queue in queues}
         self.threads = threads
         self.sleepers: dict[str, Sleeper] = {}
         self._wake_lists = {keys(queue).wake: queue for queue in queues}
@@ -154,7 +154,7 @@ class QueueBundle:
         stack.push_async_callback(conn.close)
         parked = await self._connections.aconnect(f"{self._name}:park")
         stack.push_async_callback(parked.close)
-        tasks = await subscribe_to_events(parked, self._name, self._bases, self._on_event)
+        tasks = await subscribe_to_events(parked, self._name, self._pending_keys, self._on_event)
         stack.push_async_callback(cancel_all, tasks)
         work = [*await self._open_wait(conn, parked, stack), self._run_beats(conn)]
         tasks += [asyncio.create_task(each, name=f"echomq {self._name}") for each in work]
@@ -228,7 +228,7 @@ class QueueBundle:
 
     def _check(self, queues: Sequence[str], *, heartbeat: bool, retention: bool) -> Call[list[tuple[int, QueueNeed]]]:
         return check_queues(
-            map(self._bases.__getitem__, queues), self._worker, heartbeat=heartbeat, retention=retention
+            map(self._pending_keys.__getitem__, queues), self._worker, heartbeat=heartbeat, retention=retention
         )
 
     def _on_checked(self, queues: Sequence[str], needs: list[tuple[int, QueueNeed]] | None) -> None:

@@ -11,7 +11,6 @@ from echomq import EchoMQ, State
 from echomq.identity.minter import mint
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.errors import EchoMQError, ServerFullError
-from echomq.protocol.flow_backups import index_key
 from echomq.protocol.verbs import admin, flows, jobs, metrics
 from echomq.protocol.verbs.flows import Node
 from support.call_runner import Runner, Scene
@@ -99,7 +98,7 @@ def test_the_copy_of_an_earlier_version_goes_at_once_if_it_has_no_root(scene: Sc
     while stored:
         stored -= call.verb == "flow backup"
         call = plan.send(scene.run(call))
-    (copy,) = scene.execute("KEYS", f"{index_key(scene.queue)}:*")
+    (copy,) = scene.execute("KEYS", f"{scene.keys.flow_backups}:*")
     assert scene.execute("PERSIST", copy) == 1, "only earlier versions store it without a TTL"
     limit(scene, 1)
     finish_later(scene)

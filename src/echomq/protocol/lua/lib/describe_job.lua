@@ -1,4 +1,4 @@
--- Read the fields of a job that a listing shows (protocol §7, ours).
+-- Read the fields of a job that a listing shows (protocol §7).
 -- @include job_place
 local function state_of(id, group, stored)
   local at = redis.call('ZSCORE', base .. 'active', id)
