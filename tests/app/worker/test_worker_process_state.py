@@ -132,7 +132,7 @@ def test_nothing_of_it_harms_the_worker_or_a_later_job(
 
 RAISING_HANDLER = """
 import asyncio, selectors, signal
-from echomq.app.worker.event_loop import run_until
+from echomq.app.worker.own_process import run_until
 
 class Interrupted(selectors.DefaultSelector):
     def select(self, timeout):

@@ -102,7 +102,6 @@ class Connections:
         patience: float | timedelta = PATIENCE_S,
     ) -> None:
         self.server = server
-        self.replicas = server.replicas
         self._wire: Wire | None = wire
         if server.target is not None and server.target.service is None:
             router_factory()  # as in `ServerChoice`, nothing is left to import at the first send

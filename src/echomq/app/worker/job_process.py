@@ -24,25 +24,24 @@ from echomq.app.execution.unknown_jobs import UnknownJobs
 from echomq.app.processes.app_loader import Address
 from echomq.app.processes.process_link import LinkClosedError, ProcessLink, current_folder
 from echomq.app.processes.process_pool import encode_outcome
-from echomq.app.worker.event_loop import new_runner
-from echomq.app.worker.fork_signals import default_signals_in_forks
 from echomq.app.worker.main_thread import MainThread
+from echomq.app.worker.own_process import STOP_SIGNALS, new_runner
 from echomq.app.worker.recycling import rss_bytes
+from echomq.app.worker.signals import default_signals_in_forks
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.replies import Claimed
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer.handler_runner import Router, Runner
 from echomq.runtime.error_text import one_line
 
-_STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
-_RESTORED_SIGNALS: Final = (*_STOP_SIGNALS, signal.SIGCHLD, signal.SIGPIPE)
+_RESTORED_SIGNALS: Final = (*STOP_SIGNALS, signal.SIGCHLD, signal.SIGPIPE)
 _TIMERS: Final = (signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF)
 
 
 def run_job_process(address: Address, link: ProcessLink) -> int:
     """The main function of a job process (a `ChildMain`)."""
     _raise_oom_score()
-    for number in _STOP_SIGNALS:
+    for number in STOP_SIGNALS:
         # A signal sent to all our processes reaches the worker too, which decides what happens to the job.
         signal.signal(number, _ignore_signal)
     try:

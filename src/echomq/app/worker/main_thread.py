@@ -14,7 +14,7 @@ from contextlib import suppress
 from queue import SimpleQueue
 from typing import Any
 
-from echomq.app.worker.event_loop import run_until
+from echomq.app.worker.own_process import run_until
 from echomq.runtime import fork_guard
 
 Done = Callable[[object, BaseException | None], None]

@@ -1,29 +1,27 @@
 """Handles SIGTERM, SIGINT and SIGHUP for a worker and for a supervisor.
 
 The first signal starts a graceful shutdown, and a second hands running jobs back at once. A supervisor without a
-terminal takes SIGHUP as a request to replace its workers.
+terminal takes SIGHUP as a request to replace its workers. A process that a job forks gets the default handlers.
 """
 
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import signal
 import socket
 import sys
 import threading
 import time
-from collections.abc import Callable, Collection, Generator
+from collections.abc import Callable, Collection, Generator, Iterable
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, Final
 
 from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
-from echomq.app.worker.hard_exit import end_process
+from echomq.app.worker.own_process import STOP_SIGNALS, end_process, log
 from echomq.runtime import fork_guard
-
-log: Final = logging.getLogger("echomq.worker")
+from echomq.runtime.cancellation import current
 
 _ACKNOWLEDGED: Final = 0
 _CLOSED: Final = 255
@@ -220,3 +218,52 @@ class SecondSignal:
             with suppress(OSError):  # the loop is closed, or its buffer is full
                 os.write(self._loop_fd, byte)
         return byte[0]
+
+
+# Forks
+
+_NOT_IN_FORKS: Final = (*STOP_SIGNALS, signal.SIGALRM)
+
+_workers: Final[list[tuple[bool, dict[signal.Signals, object]]]] = []
+"""For each worker in this process: whether it owns the process, and the handlers it started with."""
+_masks: Final[dict[int, Iterable[int]]] = {}
+"""The signal mask to restore, for each thread that is forking."""
+
+
+@contextmanager
+def default_signals_in_forks(*, owns_process: bool) -> Generator[None, None, None]:
+    """Keep the current handlers from forked children. In someone else's process, only from those that jobs fork.
+
+    With the worker's handlers a child would ignore `terminate()`, and pass the signal on to the worker through the
+    loop's wakeup descriptor. Signals are blocked during the fork, so that an early one waits for the default handlers.
+    """
+    handlers: dict[signal.Signals, object] = {number: signal.getsignal(number) for number in _NOT_IN_FORKS}
+    _workers.append((owns_process, handlers))
+    try:
+        yield
+    finally:
+        _workers.remove((owns_process, handlers))
+
+
+def _before_fork() -> None:
+    if any(owns_process or current.get(None) is not None for owns_process, _ in _workers):
+        _masks[threading.get_ident()] = signal.pthread_sigmask(signal.SIG_BLOCK, _NOT_IN_FORKS)
+
+
+def _unblock() -> None:
+    if (mask := _masks.pop(threading.get_ident(), None)) is not None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def _after_fork_in_child() -> None:
+    if threading.get_ident() not in _masks:
+        return
+    signal.set_wakeup_fd(-1)
+    for _, handlers in _workers:
+        for number, handler in handlers.items():
+            if callable(handler) and signal.getsignal(number) == handler:  # a handler that the job has set stays
+                signal.signal(number, signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL)
+    _unblock()
+
+
+os.register_at_fork(before=_before_fork, after_in_parent=_unblock, after_in_child=_after_fork_in_child)

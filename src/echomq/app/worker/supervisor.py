@@ -26,8 +26,8 @@ from echomq.app.did_you_mean import check_keywords
 from echomq.app.processes.app_loader import Address, address_of
 from echomq.app.processes.process_link import LinkClosedError, ProcessLink, exit_text, start
 from echomq.app.times import Seconds, first_ms
-from echomq.app.worker.container_init import leave_pid_1
 from echomq.app.worker.main_guard import line_imported_by_child, missing_guard, unguarded_line
+from echomq.app.worker.own_process import leave_pid_1
 from echomq.app.worker.reload import watch
 from echomq.app.worker.signals import supervisor_signals
 from echomq.app.worker.worker import CONCURRENCY, GRACE, Worker, WorkerOptionsDict

@@ -23,21 +23,16 @@ from echomq.app.jobs.registry import check_callbacks
 from echomq.app.processes.app_loader import Address, address_of
 from echomq.app.processes.process_pool import JobProcess, ProcessPool
 from echomq.app.times import Seconds, first_ms, span_ms
-from echomq.app.worker import host_program
-from echomq.app.worker.container_init import leave_pid_1
-from echomq.app.worker.event_loop import new_runner, run_to_completion
-from echomq.app.worker.fork_signals import default_signals_in_forks
-from echomq.app.worker.hard_exit import end_process
+from echomq.app.worker import own_process
 from echomq.app.worker.job_process import run_job_process
 from echomq.app.worker.main_guard import line_imported_by_child, missing_guard, unguarded_line
 from echomq.app.worker.queue_scan import scanning_for_queues
 from echomq.app.worker.queue_weights import Order, Queues, reserved_slots, weights_of
-from echomq.app.worker.recycling import check_max_rss, limit_reached
-from echomq.app.worker.restart import Restart, call_after
+from echomq.app.worker.recycling import Restart, call_after, check_max_rss, limit_reached
 from echomq.app.worker.schedule_sync import ScheduleSync
 from echomq.app.worker.schedule_watch import syncing
 from echomq.app.worker.server_wait import ServerWait
-from echomq.app.worker.signals import StopSignals
+from echomq.app.worker.signals import StopSignals, default_signals_in_forks
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import cut
 from echomq.protocol.validation import flag, integer
@@ -284,19 +279,19 @@ class Worker:
 
         Raises `RuntimeError` where an event loop is running, and `InvalidInputError` under gevent.
         """
-        host_program.check_can_run_loop()
+        own_process.check_can_run_loop()
         standalone = self.standalone or self.supervised
-        self._owns_process, self._signalled = standalone or host_program.is_main_program(), False
+        self._owns_process, self._signalled = standalone or own_process.is_main_program(), False
         if self._owns_process:
-            leave_pid_1()
-        with nullcontext() if standalone else host_program.keeping_signal_handlers():
+            own_process.leave_pid_1()
+        with nullcontext() if standalone else own_process.keeping_signal_handlers():
             self._run_loop(standalone=standalone)
 
     def _run_loop(self, *, standalone: bool) -> None:
         # No `with` block, because leaving one waits for every thread.
-        runner = new_runner()
+        runner = own_process.new_runner()
         try:
-            run_to_completion(runner, self._serve_with_signals(), lambda: self._stopping is not None)
+            own_process.run_to_completion(runner, self._serve_with_signals(), lambda: self._stopping is not None)
         except BaseException:
             runner.close()
             raise
@@ -306,11 +301,11 @@ class Worker:
         if not (unfinished or handed_back or self._cut_short or self._lifespan.stuck):
             runner.close()
         elif standalone or (self._owns_process and self._signalled):
-            end_process()
+            own_process.end_process()
         else:
             if self._dispatcher.in_threads:
                 log.warning("it has stopped, but jobs still run in threads; their results will be ignored")
-            host_program.close_without_waiting(runner.get_loop())
+            own_process.close_without_waiting(runner.get_loop())
 
     async def _open_unless_stopped(
         self, stack: AsyncExitStack, stopping: asyncio.Event, address: Address | None
@@ -496,7 +491,7 @@ class Worker:
         """Exit without handing jobs back, if only a job can have cancelled the worker's tasks."""
         if self._owns_process and self._stopping is not None and not self._stopping.is_set():
             log.error("a job has cancelled the worker's own tasks, or stopped its loop: it ends, and its leases lapse")
-            end_process(1)
+            own_process.end_process(1)
 
     async def _until_limit_reached(self) -> None:
         self.worn = await limit_reached(

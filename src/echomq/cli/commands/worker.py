@@ -131,8 +131,8 @@ def worker(
       echomq worker tasks:mq --burst --url valkey://localhost:6379/0
     """
     from echomq.app.processes.app_loader import Address
-    from echomq.app.worker.container_init import leave_pid_1
-    from echomq.app.worker.restart import Restart
+    from echomq.app.worker.own_process import leave_pid_1
+    from echomq.app.worker.recycling import Restart
     from echomq.app.worker.supervisor import Supervisor
     from echomq.app.worker.worker import Worker, WorkerOptionsDict, run_standalone
     from echomq.cli.log_format import configure

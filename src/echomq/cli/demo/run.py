@@ -255,7 +255,7 @@ class WorkerProcess:
 
 def main(queue: str, home: str, scratch: str, demo_pid: str) -> None:
     """Serve the demo's queues until standard input ends."""
-    from echomq.app.worker.event_loop import new_runner
+    from echomq.app.worker.own_process import new_runner
     from echomq.app.worker.worker import Worker
 
     mq = demo_jobs(queue, Path(home), Path(scratch) / RECORDS).mq

@@ -18,7 +18,7 @@ from support.subprocesses import NOTING, noted, python
 def test_run_returns_when_stopped_with_a_job_running(
     mq: EchoMQ, monkeypatch: pytest.MonkeyPatch, in_thread: bool
 ) -> None:
-    monkeypatch.setattr("echomq.app.worker.worker.end_process", lambda *_: pytest.fail("it ended its host"))
+    monkeypatch.setattr("echomq.app.worker.own_process.end_process", lambda *_: pytest.fail("it ended its host"))
     release, handler = threading.Event(), signal.getsignal(signal.SIGTERM)
 
     @mq.job

@@ -1,0 +1,216 @@
+"""A worker's process, from start to exit: whether it is the worker's own, its event loop, and how it ends."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import sys
+import threading
+from collections.abc import Callable, Coroutine, Generator
+from contextlib import contextmanager, suppress
+from importlib.util import find_spec
+from pathlib import Path
+from traceback import walk_tb
+from typing import Any, Final, NoReturn
+
+from echomq.app.client.blocking_wait import threads_are_greenlets
+from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
+from echomq.identity.errors import InvalidInputError
+from echomq.runtime import fork_guard
+
+log: Final = logging.getLogger("echomq.worker")
+
+STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+_AWAITED: Final = (*STOP_SIGNALS, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGCHLD)
+"""What PID 1 waits for. It forwards all but SIGCHLD."""
+
+
+# Inside another program
+
+
+def check_can_run_loop() -> None:
+    """Raise if a worker cannot run its own event loop here."""
+    if threads_are_greenlets():
+        raise InvalidInputError(
+            "a worker needs real threads, and gevent has patched them: call monkey.patch_all() in your web server's "
+            "entry point, not in a module that the jobs import, and run `echomq worker` as a separate process"
+        )
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return
+    raise RuntimeError(
+        "run() cannot be used where an event loop is running, as in a notebook: write "
+        "`await Worker(mq, burst=True).serve()` to run the jobs that wait, `await Worker(mq).serve()` to serve until "
+        "stopped, or `task = asyncio.create_task(Worker(mq).serve())` to serve in the background"
+    )
+
+
+def is_main_program() -> bool:
+    """Return whether this is the main thread, and no interactive prompt waits for it."""
+    return threading.current_thread() is threading.main_thread() and not (hasattr(sys, "ps1") or sys.flags.interactive)
+
+
+@contextmanager
+def keeping_signal_handlers() -> Generator[None, None, None]:
+    """Put the program's own handlers back afterwards."""
+    before = {number: signal.getsignal(number) for number in STOP_SIGNALS}
+    try:
+        yield
+    finally:
+        if threading.current_thread() is threading.main_thread():
+            for number, handler in before.items():
+                if handler is not None:
+                    signal.signal(number, handler)
+
+
+# As the first process of a container
+
+
+def leave_pid_1(*, app_loaded: bool = True) -> None:
+    """As PID 1, fork and return in the child, unless the app has already started threads or processes.
+
+    Orphaned processes become children of PID 1 and stay zombies until it waits for them. The worker cannot do that
+    itself: waiting for any child would take exit codes away from its jobs. So the parent only reaps and forwards.
+    """
+    if os.getpid() != 1 or (app_loaded and not _is_safe_to_fork()):
+        return
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, (*_AWAITED, signal.SIGTTOU))
+    try:
+        if worker := os.fork():
+            _reap_until_exit(worker)
+        # In a shared process group, Ctrl-C would reach the worker twice and skip its grace period.
+        group = os.getpgrp()
+        os.setpgid(0, 0)
+        with suppress(OSError), Path("/dev/tty").open("rb", buffering=0) as terminal:
+            if os.tcgetpgrp(terminal.fileno()) == group:
+                os.tcsetpgrp(terminal.fileno(), os.getpid())
+                signal.signal(signal.SIGTSTP, signal.SIG_IGN)  # there is no shell to resume it after Ctrl-Z
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def _is_safe_to_fork() -> bool:
+    """Return whether this process has no other threads and no children. A fork would lose both."""
+    try:
+        threads = len(list(Path("/proc/self/task").iterdir()))
+    except OSError:
+        return False
+    try:
+        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    except ChildProcessError:
+        return threads == 1
+    return False
+
+
+def _reap_until_exit(worker: int) -> NoReturn:
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if it were ignored, there would be no exit codes
+    while True:
+        pid, status = os.waitpid(-1, os.WNOHANG)
+        if pid == worker:
+            code = os.waitstatus_to_exitcode(status)
+            os._exit(code if code >= 0 else 128 - code)
+        if not pid and (number := signal.sigwait(_AWAITED)) != signal.SIGCHLD:
+            os.kill(worker, number)
+
+
+# The event loop
+
+
+def new_runner(fallback: Callable[[], asyncio.AbstractEventLoop] | None = None) -> asyncio.Runner:
+    """Return a runner that uses uvloop if it is installed, or else the loop factory `fallback`."""
+    return asyncio.Runner(loop_factory=_loop_factory() or fallback)
+
+
+def run_to_completion(runner: asyncio.Runner, work: Coroutine[Any, Any, None], started: Callable[[], bool]) -> None:
+    """Run `work` to completion, as `run_until` does."""
+    loop = runner.get_loop()
+    asyncio.set_event_loop(loop)
+    task = loop.create_task(work)
+    try:
+        run_until(loop, task, started)
+    finally:
+        if not task.done():
+            task.cancel()
+            with suppress(asyncio.CancelledError):
+                loop.run_until_complete(task)
+
+
+def run_until(
+    loop: asyncio.AbstractEventLoop, end: asyncio.Future[None], started: Callable[[], bool] = lambda: True
+) -> None:
+    """Run `loop` until `end` is done, even if a job's task exits or a job's signal handler raises.
+
+    asyncio stops the whole loop for those, but `SystemExit` and `KeyboardInterrupt` should fail only the job that
+    awaits the task. Until `started()` is true, they end the process as usual.
+    """
+    forks = fork_guard.forks
+    while True:
+        try:
+            loop.run_until_complete(end)
+        except (SystemExit, KeyboardInterrupt) as error:
+            fork_guard.end_if_forked(forks)
+            if end.done() or not started():
+                raise
+            log.error("a task that a job has started raised %s; the worker goes on", type(error).__name__)
+        except Exception as error:
+            if end.done() or not started() or not _is_from_signal_handler(error):
+                raise
+            log.exception("a signal handler raised outside its job; the worker goes on (use process=True for alarms)")
+        else:
+            return
+
+
+def _is_from_signal_handler(error: Exception) -> bool:
+    """The loop catches the errors of its callbacks, so only a signal handler gets foreign code into the traceback."""
+    packages = {frame.f_globals.get("__name__", "").partition(".")[0] for frame, _ in walk_tb(error.__traceback__)}
+    return not packages <= {"echomq", "asyncio", "selectors", "uvloop"}
+
+
+def _loop_factory() -> Callable[[], asyncio.AbstractEventLoop] | None:
+    if find_spec("uvloop") is None:
+        return None
+    import uvloop
+
+    return uvloop.new_event_loop
+
+
+# The end
+
+
+def close_without_waiting(loop: asyncio.AbstractEventLoop) -> None:
+    """Close a loop whose tasks or threads may never end."""
+    tasks = asyncio.all_tasks(loop)
+    for task in tasks:
+        task.cancel()
+    if tasks:
+        loop.run_until_complete(asyncio.wait(tasks, timeout=CLEANUP_TIMEOUT_S))
+    loop.run_until_complete(asyncio.wait([loop.create_task(loop.shutdown_asyncgens())], timeout=CLEANUP_TIMEOUT_S))
+    loop.close()
+
+
+def end_process(code: int = 0) -> NoReturn:
+    """Flush the output and exit with `code` at once, without waiting for threads.
+
+    It does so even if the streams are closed, broken, full or locked.
+    """
+    try:
+        flush_output()
+    finally:
+        os._exit(code)
+
+
+def flush_output() -> None:
+    """Close the logs and flush the standard streams, for a limited time."""
+    with suppress(RuntimeError):  # no thread can be started
+        flusher = threading.Thread(target=_flush, daemon=True)
+        flusher.start()
+        flusher.join(CLEANUP_TIMEOUT_S)
+
+
+def _flush() -> None:
+    for flush in (logging.shutdown, *(stream.flush for stream in (sys.stdout, sys.stderr) if stream is not None)):
+        with suppress(Exception):
+            flush()
