@@ -127,7 +127,7 @@ def _nodes(call: Call[Any], reply: Reply, verdicts: tuple[Admission, ...]) -> It
     from echomq.runtime.events.observers import Added
 
     del reply
-    for job_id, verdict in zip(call.args[::5], verdicts, strict=True):
+    for job_id, verdict in zip(call.args[::5], verdicts, strict=False):  # options may follow the nodes
         yield Added(_queue(call), str(job_id), verdict)
 
 

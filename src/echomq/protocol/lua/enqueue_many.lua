@@ -8,6 +8,7 @@ local wrong = check_list_shape('EMQ.ENQUEUEMANY', 0, 2, 1)
 if wrong then return wrong end
 -- @include check_job_id
 -- @include id_is_taken
+-- @include make_pending
 -- @include new_job
 -- @include check_types
 -- @include wake

@@ -2,6 +2,7 @@
 -- `accepted` they are one part of a large flow, which can no longer be refused: leaves wait in `flow:held`, and a node
 -- whose id another job has taken since the check counts as dead.
 -- @include id_is_taken
+-- @include make_pending
 -- @include new_job
 -- @include check_types
 -- @include tell_parent

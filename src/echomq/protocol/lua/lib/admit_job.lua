@@ -2,9 +2,9 @@
 -- schedule's record, which has the same names; an empty one is unset. `due` is a run-at time or nil.
 -- Returns 1 and the job's time, or the id of the job that holds the deduplication key and nil; then what key_sharer
 -- found. The caller has checked the id.
+-- @include make_pending
 -- @include new_job
--- @include dedup_follower_time
--- @include job_place
+-- @include now
 -- @include lane_names
 -- @include check_types
 -- @include wake
@@ -13,10 +13,10 @@ local function admit_job(id, payload, options, due)
     if value == '' then options[name] = nil end
   end
   local group, key, way = options.group, options.dedup, options.dedup_way or 'keep'
-  check_types('pending', 'schedule')
   check_lane_types(group)
   local wait_behind, sharer
   if key then
+    check_types('pending', 'schedule')
     -- Included here so that a send without a key does not create these functions.
     -- @include dedup_debounce_throttle key_sharer
     sharer = way ~= 'keep' and way ~= 'replace' and key_sharer(key, payload)
@@ -26,8 +26,8 @@ local function admit_job(id, payload, options, due)
     if holder then return holder, nil, sharer end
     wait_behind = before and function() follow(id, before, key, due) end
   end
-  if group then count_lane_job(group, options.lane) end
   wake(new_job(id, payload, options, due))
+  if group then count_lane_job(group, options.lane) end
   if wait_behind then
     wait_behind()
   elseif due then

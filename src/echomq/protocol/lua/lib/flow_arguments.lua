@@ -7,5 +7,5 @@ local function flow_arguments(first)
     options[ARGV[i]] = options[ARGV[i]] or {}
     options[ARGV[i]][ARGV[i + 1]] = ARGV[i + 2]
   end
-  return { unpack(ARGV, first, last) }, options
+  return last - first + 1 == #ARGV and ARGV or { unpack(ARGV, first, last) }, options
 end

@@ -1,7 +1,6 @@
 -- The one place that creates a job's row (protocol §3, §5). `options` has values by name, or is nil. The row keeps those
 -- in ROW_OPTIONS. The caller has checked the id, and pushes the wakes.
 -- @include read_row
--- @include make_pending
 local ROW_OPTIONS = { 'group' }
 -- For a job that is in no set, or that the caller adds to one.
 local function new_row(id, payload, state, options)
@@ -18,6 +17,8 @@ local function new_job(id, payload, options, due)
   if due then
     redis.call('ZADD', base .. 'schedule', due, id)
   else
+    -- Included here so that scheduling a job does not create the functions of lanes.
+    -- @include make_pending
     claimable = add_pending(id, options and options.group)
   end
   new_row(id, payload, due and 'scheduled' or 'pending', options)
