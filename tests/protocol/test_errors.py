@@ -136,4 +136,4 @@ def test_one_file_reads_the_wording_of_errors() -> None:
         for code in wording_read_in(source)
     }
     # Python's own TimeoutError tells a TLS handshake from a connect by its text alone.
-    assert found == {("wire/sentinels.py", "'handshake' in str(error)")}
+    assert found == {("wire/sockets.py", "'handshake' in str(error)")}
