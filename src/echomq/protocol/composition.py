@@ -8,7 +8,7 @@ from typing import Any, Final, TypeVar, cast
 
 from msgspec.structs import replace
 
-from echomq.protocol.call import Call, Plan, RoundTrip
+from echomq.protocol.call import Call, Plan, Reply, RoundTrip
 from echomq.protocol.errors import EchoMQError, ServerError
 
 T = TypeVar("T")
@@ -25,7 +25,11 @@ def one(call: Call[T]) -> Plan[T]:
 
 def mapped(call: Call[T], convert: Callable[[T], U]) -> Call[U]:
     """Return a call whose result is converted."""
-    return replace(cast("Call[U]", call), decode=lambda reply: convert(call.decode(reply)))
+
+    def decode(reply: Reply) -> U:
+        return convert(call.decode(reply))
+
+    return replace(cast("Call[U]", call), decode=decode)
 
 
 def in_turn(plans: Iterable[Plan[T]]) -> Plan[list[T]]:

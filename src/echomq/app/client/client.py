@@ -236,15 +236,11 @@ class Client:
 
         Raises like `run`. If the reply is lost and a repeat cannot help, a note on the error gives the id.
         """
-        return send(self, self._send_of(name, queue, options), options.without_expiry(payload))
+        return send(self, Send(name, queue, options, self._result_ttl_ms(name)), options.without_expiry(payload))
 
     async def aadmit(self, name: str, queue: str, payload: bytes, options: SendOptions) -> Admitted:
         """Async version of `admit`."""
-        return await asend(self, self._send_of(name, queue, options), options.without_expiry(payload))
-
-    def _send_of(self, name: str, queue: str, options: SendOptions) -> Send:
-        ttl_ms = options.result_ttl_ms
-        return Send(name, queue, options, self._result_ttl_ms(name) if ttl_ms is None else ttl_ms)
+        return await asend(self, Send(name, queue, options, self._result_ttl_ms(name)), options.without_expiry(payload))
 
     def cancel(self, job_id: str, *, queue: str | None = None, reason: str = "cancelled") -> Cancellation:
         """Cancel a job by id, in `queue` or wherever it is. See `Job.cancel` (protocol §7).

@@ -177,6 +177,7 @@ OPTIONS: Final = (
 BY_KEYWORD: Final = {each.keyword: each for each in OPTIONS if each.keyword}
 
 _KEYWORDS: Final = tuple(BY_KEYWORD)
+_NOT_ALLOWED: Final = {use: [each for each in OPTIONS if use not in each.uses] for use in Use}
 _IN_ENVELOPE: Final = tuple(each.name for each in OPTIONS if each.place is Place.ENVELOPE)
 _row_values: Final = attrgetter(*(each.name for each in OPTIONS if each.place is Place.ROW and each.name != "when"))
 """Leaves out the time, for which there are simpler verbs."""
@@ -240,10 +241,9 @@ class SendOptions(Record, frozen=True):
 
     def refusal(self, use: Use, where: str) -> str | None:
         """Say which option is not allowed in this use, if any: "a lane, which {where}: leave out ..."."""
-        if self is not NO_OPTIONS:
-            for each in OPTIONS:
-                if use not in each.uses and getattr(self, each.name) != getattr(NO_OPTIONS, each.name):
-                    return f"{each.noun or each.keyword}, which {where}: leave out {each.how_given}"
+        for each in _NOT_ALLOWED[use]:
+            if (value := getattr(self, each.name)) is not None and value != getattr(NO_OPTIONS, each.name):
+                return f"{each.noun or each.keyword}, which {where}: leave out {each.how_given}"
         return None
 
     def with_on_dead(self, on_dead: str | None) -> SendOptions:

@@ -46,8 +46,14 @@ class Send(msgspec.Struct, frozen=True, eq=False, gc=False):
     name: str
     queue: str
     options: SendOptions
-    result_ttl_ms: int
-    """The send's own, or else the job's."""
+    default_ttl_ms: int
+    """The `result_ttl` of the job's function."""
+
+    @property
+    def result_ttl_ms(self) -> int:
+        """How long the job's result is kept."""
+        own_ms = self.options.result_ttl_ms
+        return self.default_ttl_ms if own_ms is None else own_ms
 
 
 Chunk: TypeAlias = tuple[list[Send], list[bytes]]

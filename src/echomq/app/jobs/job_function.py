@@ -93,8 +93,7 @@ class Bound(msgspec.Struct, Generic[R_co], frozen=True):
 
 def send_of(job: JobFunction[..., Any], options: SendOptions, queue: str) -> Send:
     """Return what sending needs to know of a call."""
-    ttl_ms = options.result_ttl_ms
-    return Send(job.name, queue, options, job.defaults.result_ttl_ms if ttl_ms is None else ttl_ms)
+    return Send(job.name, queue, options, job.defaults.result_ttl_ms)
 
 
 def handle_of(mq: Client, job: Send, admitted: Admitted) -> Job[Any]:
