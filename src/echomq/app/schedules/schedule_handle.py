@@ -91,7 +91,8 @@ class Schedule:
         return self.mq.full_queue_name(self._queue)
 
     def _store(self) -> ScheduleStore:
-        return ScheduleStore(self.mq.checked_queue(self.queue), self.mq.ahead_ms)
+        """Call this directly from a public method, so that a warning points at its caller."""
+        return ScheduleStore(self.mq.checked_queue(self.queue, above=1), self.mq.ahead_ms)
 
     def __repr__(self) -> str:
         return f"<schedule {self.name} in {self.queue}>"
