@@ -43,14 +43,14 @@ def is_observed() -> bool:
     return _RUNTIME in sys.modules and bool(_hub().observers)
 
 
-def announce_added(queue: str, admitted: Admitted, *, events: bool) -> list[Call[Any]]:
-    """Notify observers of a new job. With `events`, return the calls that publish it (protocol §10)."""
+def announce_added(queue: str, admitted: Admitted, *, events: bool) -> Call[None] | None:
+    """Notify observers of a new job. With `events`, return the call that publishes it (protocol §10)."""
     from echomq.runtime.events.observers import Added, hub
     from echomq.runtime.events.publisher import publication
 
     step = Added(queue, admitted.id, admitted.verdict)
     hub.emit(step)
-    return [call] if events and (call := publication(step)) is not None else []
+    return publication(step) if events else None
 
 
 def observed(work: Call[T] | Plan[T], *, events: bool) -> Call[T] | Plan[T]:

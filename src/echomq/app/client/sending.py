@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeAlias, cast
 
@@ -84,8 +85,9 @@ def send(mq: Connected, job: Send, payload: bytes) -> Admitted:
         if admitted is None:
             tries = tries or _Tries(mq, job, job_id)
             admitted, job_id = tries.outcome_or_raise(answer), tries.id
-    if (mq.events or is_observed()) and (publications := announce_added(queue, admitted, events=mq.events)):
-        conn.run_many(publications)  # the job is enqueued even if publishing fails
+    if (mq.events or is_observed()) and (publication := announce_added(queue, admitted, events=mq.events)):
+        with suppress(EchoMQError):  # the job is enqueued even if publishing fails
+            conn.run(publication)
     return admitted
 
 
@@ -112,8 +114,9 @@ async def asend(mq: Connected, job: Send, payload: bytes) -> Admitted:
         if admitted is None:
             tries = tries or _Tries(mq, job, job_id)
             admitted, job_id = tries.outcome_or_raise(answer), tries.id
-    if (mq.events or is_observed()) and (publications := announce_added(queue, admitted, events=mq.events)):
-        await sends.flushed().run_many(publications)
+    if (mq.events or is_observed()) and (publication := announce_added(queue, admitted, events=mq.events)):
+        with suppress(EchoMQError):
+            await sends.flushed().submit(publication)
     return admitted
 
 
@@ -261,8 +264,7 @@ class _Batch:
         return [
             call
             for job, job_id, answer in zip(self._sends, self._ids, self._answers, strict=True)
-            if (admitted := accepted(answer, job_id))
-            for call in announce_added(job.queue, admitted, events=events)
+            if (admitted := accepted(answer, job_id)) and (call := announce_added(job.queue, admitted, events=events))
         ]
 
 

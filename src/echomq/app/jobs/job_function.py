@@ -63,6 +63,8 @@ class Bound(msgspec.Struct, Generic[R_co], frozen=True):
     @property
     def payload(self) -> bytes:
         """The envelope (protocol §13), with `expires` counted as if it were sent now."""
+        if self.options.expires_ms is None:
+            return self.encoded
         return self.options.with_expiry(self.encoded, self.job.mq.backend.server_clock.now_ms())
 
     def enqueue(self) -> Job[R_co]:
