@@ -98,3 +98,14 @@ async def test_a_pile_is_logged_when_it_has_doubled_unless_it_is_bounded(
             await chores.run(conn)
     assert [line.split()[2] for line in caplog.messages if "--keep-dead" in line] == ["3", "6"]
     assert scene.size("dead") == 12
+
+
+async def test_a_pump_warns_of_a_pile_too(
+    scene: ConsumerScene, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("echomq.protocol.views.queue_view.MANY_DEAD", 3)
+    bury(scene, 3)
+    pump = Pump(scene.dial, scene.queue)
+    await pump.beat()
+    await pump.stop()
+    assert sum("--keep-dead" in line for line in caplog.messages) == 1

@@ -199,28 +199,28 @@ async def test_one_of_many_parked_consumers_keeps_the_time(scene: ConsumerScene)
     assert spent < timers * parked, f"{spent} script calls for {timers} timers"
 
 
-async def test_a_keeper_whose_slots_are_full_hands_the_time_on(scene: ConsumerScene) -> None:
+async def test_the_one_on_duty_whose_slots_are_full_hands_the_time_on(scene: ConsumerScene) -> None:
     hold = Hold()
-    async with scene.consuming(hold, beat_ms=MINUTE) as keeper:
-        await keeper.parked.reach(1)
+    async with scene.consuming(hold, beat_ms=MINUTE) as first:
+        await first.parked.reach(1)
         timed = scene.schedule(scene.raw.now_ms() + 1_500)
-        await until(lambda: keeper.next_run_ms is not None)
+        await until(lambda: first.next_run_ms is not None)
         async with scene.consuming(beat_ms=MINUTE) as other:
             await until(lambda: other.next_run_ms is not None)
             other._fetcher.timer.on_duty = False
             # Without a wake, so that only the hand-over can wake the other one.
             scene.enqueue(token=False)
-            await keeper.beat()
+            await first.beat()
             await until(lambda: hold.busy and other._fetcher.timer.on_duty)
             await until(lambda: scene.seen)
             hold.go.set()
     assert [job.id for job in scene.seen] == [timed]
 
 
-async def test_a_keeper_that_dies_costs_one_beat_once(scene: ConsumerScene) -> None:
+async def test_the_death_of_the_one_on_duty_costs_one_beat_once(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=MINUTE) as other:
         await other.parked.reach(1)
-        # As after the death of the keeper: nobody keeps the time, and nobody tells of what is scheduled.
+        # As after the death of the one on duty: nobody keeps the time, and nobody tells of what is scheduled.
         other._fetcher.timer.on_duty = False
         base = scene.raw.now_ms()
         for number in range(8):
@@ -231,7 +231,7 @@ async def test_a_keeper_that_dies_costs_one_beat_once(scene: ConsumerScene) -> N
         assert other.beats.count == beats
 
 
-async def test_a_full_consumer_whose_beat_finds_the_keeper_gone_takes_the_time_over(scene: ConsumerScene) -> None:
+async def test_a_full_consumer_whose_beat_finds_nobody_on_duty_takes_the_time_over(scene: ConsumerScene) -> None:
     hold = Hold()
     async with scene.consuming(hold, beat_ms=MINUTE) as full:
         scene.enqueue()
