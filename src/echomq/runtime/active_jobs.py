@@ -194,7 +194,7 @@ class ActiveJobs:
         if active.check():
             return
         active.cancel(reason)  # set it from here, so that a handler that blocks the loop sees it too
-        self._call_on_loop(self._cancelled, active)
+        self._call_on_loop(self._on_cancel, active)
 
     def _lose(self, active: ActiveJob) -> None:
         if active.lost:
@@ -217,10 +217,6 @@ class ActiveJobs:
                 self.cancel(active, reason)
                 return True
         return False
-
-    def _cancelled(self, active: ActiveJob) -> None:
-        if self._on_cancel is not None:
-            self._on_cancel(active)
 
     def _on_ping(self) -> None:
         self._pinged = False

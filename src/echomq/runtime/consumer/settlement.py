@@ -12,11 +12,10 @@ from typing import Any, Final, Protocol, cast
 from echomq.identity.errors import EchoMQError
 from echomq.identity.text import first_line
 from echomq.protocol.backoff import Policy, check_policy, delay_ms
-from echomq.protocol.call import Call, Reply
+from echomq.protocol.call import Call
 from echomq.protocol.errors import FINAL, Refusal, ServerError, StaleTokenError, UnexpectedReplyError, refusal_of
 from echomq.protocol.fast_values import Record
-from echomq.protocol.keys import keys
-from echomq.protocol.replies import Claimed, Completion, RetryReply, as_bytes, as_list
+from echomq.protocol.replies import Claimed, Completion, RetryReply
 from echomq.protocol.validation import MAX_SPAN_MS, check_job, integer
 from echomq.protocol.verbs import admin, jobs, lapses
 from echomq.protocol.verbs.callbacks import Callback
@@ -26,7 +25,7 @@ from echomq.runtime.consumer.recording import Recording
 from echomq.runtime.error_text import LINE, one_line, shortened
 from echomq.runtime.events.observers import Cancelled, Completed, Dead, Delayed, Failed, Telemetry, hub
 from echomq.runtime.events.observers import Retried as RetriedStep
-from echomq.runtime.maintenance.parent_deaths import ParentDeaths
+from echomq.runtime.maintenance.parent_deaths import ParentDeaths, read_fields
 from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Outcome, Released, Retry
 from echomq.runtime.periodic_loop import log
 from echomq.wire import AsyncConnector
@@ -200,7 +199,8 @@ class Settler:
             active for active in self.waiting if active.unanswered and isinstance(active.outcome, Retry | Bury)
         ]:
             try:
-                self._confirm_if_counted(active, await conn.run(_read_counters(self._queue, active.job.id)))
+                look = read_fields(self._queue, check_job(active.job.id), ("attempts", "failures", "state"))
+                self._confirm_if_counted(active, await conn.run(look))
             except ServerError as error:
                 if error.passes or refusal_of(error) in _ELSEWHERE:
                     raise
@@ -390,16 +390,6 @@ def _log_lapse(queue: str, active: ActiveJob, lapsed: Lapsed) -> Call[int | None
     """Write to the job's log how its process died, since the row only says that it stalled."""
     line = f"lapse {active.job.stalled + 1}: {lapsed.error}"
     return admin.add_log(queue, active.job.id, shortened(line), keep=admin.KEEP_LINES)
-
-
-def _read_counters(queue: str, job_id: str) -> Call[tuple[bytes | None, ...]]:
-    """Read only the fields that show whether a failure was counted."""
-    fields = ("attempts", "failures", "state")
-    return Call("look", (keys(queue).job(check_job(job_id)),), fields, _fields, command="HMGET", subject=job_id)
-
-
-def _fields(reply: Reply) -> tuple[bytes | None, ...]:
-    return tuple(None if item is None else as_bytes(item) for item in as_list(reply))
 
 
 def _finished(job: Claimed, outcome: Outcome | None) -> Finished:

@@ -42,30 +42,26 @@ class Shutdown:
         self._active_jobs = active_jobs
         self._runner = runner
         self._ended = ended
-        self._until = now + grace_s
+        self.ends_at = now + grace_s
+        """The deadline of the current phase."""
         self._cleanup_s = CANCEL_S
         self._over_at = float("inf")
         self.phase = ShutdownPhase.GRACE
 
-    @property
-    def ends_at(self) -> float:
-        """The deadline of the current phase."""
-        return self._until
-
     def shorten(self, now: float, grace_s: float) -> None:
         """Apply a second stop: the shorter grace period wins, and 0 also skips the wait for cleanup."""
         if self.phase is ShutdownPhase.GRACE:
-            self._until = min(self._until, now + grace_s)
+            self.ends_at = min(self.ends_at, now + grace_s)
         if grace_s == 0:
             self._cleanup_s = 0.0
             if self.phase is ShutdownPhase.CANCELLED:
-                self._until = now
+                self.ends_at = now
 
     def step(self, now: float, *, under_way: bool, degraded: bool) -> None:
         """Do what is due at `now`. `under_way`: a round trip is outstanding. `degraded`: the last one failed."""
         if not self._active_jobs.active and not under_way:
             self.phase = ShutdownPhase.OVER
-        if self.phase is ShutdownPhase.GRACE and now >= self._until:
+        if self.phase is ShutdownPhase.GRACE and now >= self.ends_at:
             running = self._running()
             if running or self._runner.threaded:
                 log.info(
@@ -74,16 +70,16 @@ class Shutdown:
                     len(running) + len(self._runner.threaded),
                 )
             self._runner.cancel(running)
-            self.phase, self._until = ShutdownPhase.CANCELLED, now + self._cleanup_s
-        if self.phase is ShutdownPhase.CANCELLED and (now >= self._until or not self._running()):
+            self.phase, self.ends_at = ShutdownPhase.CANCELLED, now + self._cleanup_s
+        if self.phase is ShutdownPhase.CANCELLED and (now >= self.ends_at or not self._running()):
             self._release(self._running())
-            self.phase, self._until, self._over_at = ShutdownPhase.THREADS, now + SIGN_OFF_S / 2, now + SIGN_OFF_S
+            self.phase, self.ends_at, self._over_at = ShutdownPhase.THREADS, now + SIGN_OFF_S / 2, now + SIGN_OFF_S
         if self.phase is ShutdownPhase.THREADS and (
-            now >= self._until or degraded or len(self._active_jobs.active) == len(self._runner.threaded)
+            now >= self.ends_at or degraded or len(self._active_jobs.active) == len(self._runner.threaded)
         ):
             self._release(list(self._runner.threaded))
-            self.phase, self._until = ShutdownPhase.SIGN_OFF, self._over_at
-        if self.phase is ShutdownPhase.SIGN_OFF and now >= self._until:
+            self.phase, self.ends_at = ShutdownPhase.SIGN_OFF, self._over_at
+        if self.phase is ShutdownPhase.SIGN_OFF and now >= self.ends_at:
             log.warning(
                 "queue %s: %d jobs could not be settled; their leases will lapse",
                 self._active_jobs.queue,

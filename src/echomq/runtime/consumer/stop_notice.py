@@ -8,6 +8,7 @@ from contextlib import closing
 from typing import Final
 
 from echomq.identity.errors import EchoMQError
+from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs.lapses import mark_lapse_cause
 from echomq.runtime.active_jobs import ActiveJobs
 from echomq.runtime.connection_factory import ConnectionFactory
@@ -52,24 +53,13 @@ class StopNotice:
             self._closed.wait(_AGAIN_S)
 
     def _write(self) -> None:
-        unwritten = [
-            (each.queue, jobs)
-            for each in self._held()
-            if (
-                jobs := [
-                    active.job
-                    for active in list(each.active)
-                    if (each.queue, active.job.id, active.job.attempts) not in self._written
-                ]
-            )
-        ]
-        if not unwritten:
+        batches: list[tuple[str, list[Claimed]]] = []
+        for each in self._held():
+            held = [active.job for active in list(each.active)]
+            jobs = [job for job in held if (each.queue, job.id, job.attempts) not in self._written]
+            batches += [(each.queue, jobs[first : first + _PER_CALL]) for first in range(0, len(jobs), _PER_CALL)]
+        if not batches:
             return
-        batches = [
-            (queue, jobs[first : first + _PER_CALL])
-            for queue, jobs in unwritten
-            for first in range(0, len(jobs), _PER_CALL)
-        ]
         with closing(self._connections.connect("stopping")) as conn:
             # Together, so that a primary that is away does not keep the notice from the others.
             answers = conn.run_many(mark_lapse_cause(queue, jobs, "stopping") for queue, jobs in batches)

@@ -67,9 +67,6 @@ class _Lookup:
     notice: tuple[str, str, bytes] | None = None
     """The queue, parent and error of the notice that was delivered."""
 
-    def call(self) -> Call[_Row]:
-        return Call("look", (keys(self.queue).job(self.job),), _FIELDS, _row, command="HMGET", subject=self.job)
-
 
 class ParentDeaths:
     """Finds and reports the dead parents of jobs that died in `queue`.
@@ -105,7 +102,7 @@ class ParentDeaths:
     def calls(self) -> list[Call[_Row]]:
         """Return the next calls, at most `BATCH`. Their replies must be passed to `answered`."""
         self._asked = [self._waiting.popleft() for _ in range(min(BATCH, len(self._waiting)))]
-        return [lookup.call() for lookup in self._asked]
+        return [read_fields(lookup.queue, lookup.job, _FIELDS) for lookup in self._asked]
 
     def answered(self, answers: Iterable[_Row | EchoMQError]) -> None:
         """Process one reply per call, in order. Unreadable rows are logged and skipped."""
@@ -146,6 +143,11 @@ class ParentDeaths:
             "job %s of %s: cannot report whether a parent died with it, because its row is unreadable: %s",
             *(lookup.job, lookup.queue, error_line(error)),
         )
+
+
+def read_fields(queue: str, job_id: str, fields: tuple[str, ...]) -> Call[_Row]:
+    """Read some fields of a job's row, and so not its payload."""
+    return Call("look", (keys(queue).job(job_id),), fields, _row, command="HMGET", subject=job_id)
 
 
 def _row(reply: Reply) -> _Row:

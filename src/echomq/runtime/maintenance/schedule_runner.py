@@ -15,8 +15,8 @@ from echomq.protocol.keys import check_queue
 from echomq.protocol.replies import Admission
 from echomq.protocol.schedule_store import ScheduleClock, ScheduleStore, server_clock
 from echomq.protocol.verbs import cron
-from echomq.protocol.verbs.cron import CronDue, CronFired
-from echomq.protocol.verbs.repeat import Due, Fired, Firing
+from echomq.protocol.verbs.cron import CronDue
+from echomq.protocol.verbs.repeat import Due, Firing
 from echomq.runtime.error_text import one_line
 from echomq.runtime.events.observers import Added, Telemetry, hub
 from echomq.runtime.maintenance.calendar_warning import CalendarWarning
@@ -116,12 +116,19 @@ class ScheduleRunner:
                     self._log_refusal(_name(due), answer)
                 elif isinstance(answer, EchoMQError):
                     raise answer
-                elif isinstance(answer, (Fired, CronFired)) and answer.verdict is Firing.DUPLICATE:
-                    pending.append(due)  # an id was already in use: retry with new ones
-                elif self._moved(due, answer):
+                elif isinstance(answer, bool) or answer.verdict is Firing.UNREADABLE:
                     moved += 1
-                    if isinstance(answer, (Fired, CronFired)) and answer.verdict is Firing.FIRED:
-                        self._announce(answer.ids)
+                    log.error(
+                        "queue %s: schedule %r has a record that cannot be read and no longer runs; register it again",
+                        *(self._queue, one_line(_name(due))),
+                    )
+                elif answer.verdict is Firing.DUPLICATE:
+                    pending.append(due)  # an id was already in use: retry with new ones
+                elif answer.verdict is Firing.FIRED:
+                    moved += 1
+                    self._announce(answer.ids)
+                elif answer.verdict is Firing.LOST:
+                    moved += 1
         return moved
 
     def _announce(self, ids: tuple[str, ...]) -> None:
@@ -145,15 +152,6 @@ class ScheduleRunner:
         except InvalidInputError as error:  # such as a time zone that only other hosts know
             self._log_refusal(_name(due), error)
             return None
-
-    def _moved(self, due: Due | CronDue, answer: object) -> bool:
-        unreadable = isinstance(answer, bool) or (isinstance(answer, Fired) and answer.verdict is Firing.UNREADABLE)
-        if unreadable:
-            log.error(
-                "queue %s: schedule %r has a record that cannot be read and no longer runs; register it again",
-                *(self._queue, one_line(_name(due))),
-            )
-        return unreadable or (isinstance(answer, (Fired, CronFired)) and answer.verdict in (Firing.FIRED, Firing.LOST))
 
     def _log_refusal(self, name: str, error: EchoMQError) -> None:
         if name not in self._refused:
