@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
+from asyncio import Future
 from collections.abc import Callable
-from typing import Any
+from contextlib import suppress
 
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.call import Call
@@ -23,6 +24,7 @@ from echomq.runtime.events.observers import (
     Step,
     Telemetry,
 )
+from echomq.wire.connectors.async_connection import ignore_outcome
 
 _ADDED = {Admission.ADMITTED: "enqueued", Admission.SCHEDULED: "scheduled"}
 
@@ -60,26 +62,12 @@ def publication(step: Step) -> Call[None] | None:
     return Call("publish", (keys(step.queue).events,), (text,), ignored, command="PUBLISH", subject=step.queue)
 
 
-def published(watch: Telemetry, submit: Callable[[Call[None]], Any]) -> Telemetry:
-    """Return a `Telemetry` that forwards steps to `watch` and also publishes them through `submit`."""
-    return Telemetry(watch.emit, Publisher(submit))
+def published(watch: Telemetry, submit: Callable[[Call[None]], Future[None]]) -> Telemetry:
+    """Return a `Telemetry` that forwards steps to `watch`, and publishes each through `submit` at most once."""
 
+    def publish(step: Step) -> None:
+        if (call := publication(step)) is not None:
+            with suppress(EchoMQError):
+                submit(call).add_done_callback(ignore_outcome)
 
-class Publisher:
-    """Publishes each step with the next round trip, at most once. Failures are counted in `dropped`."""
-
-    def __init__(self, submit: Callable[[Call[None]], Any]) -> None:
-        self._submit = submit
-        self.dropped = 0
-
-    def __call__(self, step: Step) -> None:
-        call = publication(step)
-        if call is not None:
-            try:
-                self._submit(call).add_done_callback(self._answered)
-            except EchoMQError:
-                self.dropped += 1
-
-    def _answered(self, future: Any) -> None:
-        if future.cancelled() or future.exception() is not None:
-            self.dropped += 1
+    return Telemetry(watch.emit, publish)

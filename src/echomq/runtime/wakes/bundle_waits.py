@@ -18,8 +18,9 @@ from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.runtime.error_text import one_line
 from echomq.runtime.periodic_loop import BEAT_MS, log
 from echomq.runtime.wakes.bundle_calls import BundleCalls
-from echomq.runtime.wakes.listener import BLOCK_S, WakeListener, ignore_outcome
+from echomq.runtime.wakes.listener import BLOCK_S, WakeListener
 from echomq.wire import AsyncConnector
+from echomq.wire.connectors.async_connection import ignore_outcome
 from echomq.wire.subscriptions import AsyncSubscription
 
 POLL_S: Final = 0.02

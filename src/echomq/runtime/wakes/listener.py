@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.call import Call, Reply
@@ -16,6 +16,7 @@ from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.runtime.error_text import one_line
 from echomq.runtime.periodic_loop import log, pause_after, pauses_after_failures
 from echomq.wire import AsyncConnector
+from echomq.wire.connectors.async_connection import ignore_outcome
 from echomq.wire.subscriptions import AsyncSubscription
 
 BLOCK_S: Final = 5
@@ -72,12 +73,6 @@ async def cancel_all(tasks: list[asyncio.Task[None]]) -> None:
         task.cancel()
     if tasks:
         await asyncio.wait(tasks)
-
-
-def ignore_outcome(future: asyncio.Future[Any]) -> None:
-    """Retrieve the exception of a call that nobody awaits, so that asyncio does not warn about it."""
-    if not future.cancelled():
-        future.exception()
 
 
 class WakeListener:

@@ -261,6 +261,12 @@ class AsyncConnection(asyncio.Protocol):
         self._owner.on_lost(self)
 
 
+def ignore_outcome(future: asyncio.Future[Any]) -> None:
+    """Retrieve the exception of a future that nobody awaits, so that asyncio does not warn about it."""
+    if not future.cancelled():
+        future.exception()
+
+
 async def call_in_thread(loop: asyncio.AbstractEventLoop, function: Callable[[], T]) -> T:
     """Call `function` in a thread, or directly if the interpreter is shutting down and cannot start one."""
     try:

@@ -33,7 +33,7 @@ from echomq.wire import fork
 from echomq.wire.call_kinds import IDLE_S
 from echomq.wire.cluster.known_clusters import raise_if_cluster
 from echomq.wire.connector_options import RECONNECT, ConnectorOptions
-from echomq.wire.connectors.async_connection import AsyncCall, AsyncConnection, call_in_thread
+from echomq.wire.connectors.async_connection import AsyncCall, AsyncConnection, call_in_thread, ignore_outcome
 from echomq.wire.connectors.blocking_connection import ask_once
 from echomq.wire.handshake import PERMANENT_ERRORS, ClusterFoundError, handshake
 from echomq.wire.outage import Outage, Reachability
@@ -434,8 +434,7 @@ class Reconnector:
             return self._source.prepare()
         if self._preparing is None:
             self._preparing = _prepare_in_thread(self._loop, self._source)
-            # Read its error, which asyncio would log if the connector is closed meanwhile.
-            self._preparing.add_done_callback(lambda done: done.cancelled() or done.exception())
+            self._preparing.add_done_callback(ignore_outcome)  # the connector may be closed meanwhile
         try:
             return await asyncio.shield(self._preparing)
         finally:
@@ -506,8 +505,7 @@ class Reconnector:
             return
         timeout = self._options.call_timeout
         if self.connection is not None and not self._calls() and self.connection.silent_s() > timeout / 2:
-            ping = self.submit(self.connection.pipeline.keepalive, timeout)
-            ping.add_done_callback(lambda done: done.cancelled() or done.exception())
+            self.submit(self.connection.pipeline.keepalive, timeout).add_done_callback(ignore_outcome)
         self._keepalive = self._loop.call_later(timeout, self._keep_alive)
 
     async def detach(self, inbox: MessageBuffer) -> None:
