@@ -14,8 +14,8 @@ from echomq.protocol.backoff import Fixed
 from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import admin, jobs
 from echomq.runtime import CancelToken, InThread, JobCancelledError, Later, Router, current_token
-from echomq.runtime.cancellation import cancel_request_in
 from echomq.runtime.events.observers import Cancelled, Dead, Delayed, Retried, Step, Telemetry
+from echomq.runtime.events.subscriber import cancel_request_in
 from echomq.wire import aconnect
 from support.consumer_scene import ConsumerScene, until
 
@@ -342,6 +342,7 @@ def test_only_a_cancel_request_about_an_active_job_is_one() -> None:
         b"\xff\x00",
         b'"cancelled"',
         b'{"cancelled"',
+        b'["cancelled",' + b"[" * 1_000_000,
         json.dumps(good | {"state": "dead"}).encode(),
         json.dumps(good | {"job": 7}).encode(),
         json.dumps(good | {"error": ["cancelled"]}).encode(),

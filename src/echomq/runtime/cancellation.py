@@ -1,4 +1,4 @@
-"""Cancelling an active job: its `CancelToken`, and cancel requests that arrive as events.
+"""Cancelling an active job: its `CancelToken`.
 
 The cancel token is set when the lease is lost, or by a cancel request (`admin.cancel_job`) that arrives as an event or
 through the lease keeper. Once set, it stays set. A coroutine can also be interrupted; a plain function must check it.
@@ -6,7 +6,6 @@ through the lease keeper. Once set, it stays set. A coroutine can also be interr
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Final
@@ -66,23 +65,3 @@ def current_token() -> CancelToken:
     if token is None:
         raise InvalidInputError("no job runs here: a cancel token exists only inside a handler")
     return token
-
-
-def cancel_request_in(data: bytes) -> tuple[str, str] | None:
-    """Return the job id and reason if the event is a cancel request for an active job, else None."""
-    if b'"cancelled"' not in data:  # a hot path when every job publishes events
-        return None
-    try:
-        event: object = json.loads(data)
-    except ValueError:
-        return None
-    match event:
-        case {"event": "cancelled", "state": "active", "job": str(job_id), "error": str(reason)}:
-            return job_id, reason or "cancelled"
-        case _:
-            return None
-
-
-def is_death(data: bytes) -> bool:
-    """Return whether the event reports that a job was cancelled and is now dead."""
-    return b'"cancelled"' in data and b'"state":"dead"' in data

@@ -55,6 +55,22 @@ def read(data: bytes) -> Event | None:
     return Event(event, job, texts) if event and job and len(texts) + 2 == len(members) else None
 
 
+def cancel_request_in(data: bytes) -> tuple[str, str] | None:
+    """Return the job id and reason if the event is a cancel request for an active job, else None."""
+    if b'"cancelled"' not in data:  # a hot path when every job publishes events
+        return None
+    match read(data):
+        case Event("cancelled", job_id, {"state": "active", "error": reason}):
+            return job_id, reason or "cancelled"
+        case _:
+            return None
+
+
+def is_death(data: bytes) -> bool:
+    """Return whether the event reports that a job was cancelled and is now dead."""
+    return b'"cancelled"' in data and b'"state":"dead"' in data
+
+
 class _Reader:
     """The base of the async and blocking readers."""
 
