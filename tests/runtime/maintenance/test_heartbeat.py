@@ -141,7 +141,7 @@ async def test_what_keeps_failing_is_tried_ever_more_slowly_whatever_else_succee
 
 
 def test_a_heartbeat_is_sent_about_every_five_seconds() -> None:
-    heartbeat = Heartbeat("q", identity(("q",)), set(), lambda: 1)
+    heartbeat = Heartbeat("q", identity(("q",)), set, lambda: 1)
     chores = Chores(ParentDeaths("q", hub), heartbeat=heartbeat, beat_ms=1_000)
     messages = []
     for second in range(1, 31):

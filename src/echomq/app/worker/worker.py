@@ -369,7 +369,7 @@ class Worker:
     async def _sync_schedules(self, stack: AsyncExitStack, schedules: ScheduleSync, who: WorkerIdentity) -> None:
         if self._mq.fires_schedules:
             beats = [
-                Heartbeat(queue, who, (), lambda: self._concurrency, lambda: self._lease_ms).beat()
+                Heartbeat(queue, who, lambda: (), lambda: self._concurrency, lambda: self._lease_ms).beat()
                 for queue in self._queues
                 if queue in (who.schedules or ())
             ]

@@ -76,7 +76,7 @@ class Heartbeat:
         self,
         queue: str,
         who: WorkerIdentity,
-        active: Collection[ActiveJob],
+        active: Callable[[], Collection[ActiveJob]],
         concurrency: Callable[[], int],
         lease_ms: Callable[[], int] = lambda: LEASE_MS,
         server_ms: Callable[[], int] = wall_clock_ms,
@@ -111,15 +111,15 @@ class Heartbeat:
         return now < said or (now > said and self._timed_out.hold_every_slot)
 
     def beat(self) -> Call[int]:
-        who = self._identity
-        self._lists_jobs = bool(self._active)
+        who, active = self._identity, self._active()
+        self._lists_jobs = bool(active)
         ahead_ms = self._server_ms() - wall_clock_ms()
         info: dict[str, object] = {
             "host": who.host,
             "pid": who.pid,
             "queues": who.queues if len(who.queues) <= _MAX_QUEUES else (self._queue,),
-            "in_hand": len(self._active),
-            "ids": sorted(active.job.id for active in self._active)[:_MAX_IDS],
+            "in_hand": len(active),
+            "ids": sorted(each.job.id for each in active)[:_MAX_IDS],
             "concurrency": self._concurrency(),
             "lease_ms": self._lease_ms(),
             "version": __version__,

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Collection, Iterator
 
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.protocol.discovery import clock
@@ -70,23 +69,6 @@ class PoolMember(WakeSource):
         self._pool.leave(self)
 
 
-class _PoolJobs(Collection[ActiveJob]):
-    """The active jobs of all consumers in a pool."""
-
-    def __init__(self, members: list[PoolMember]) -> None:
-        self._members = members
-
-    def __len__(self) -> int:
-        return sum(len(member.sleeper.active) for member in self._members)
-
-    def __iter__(self) -> Iterator[ActiveJob]:
-        for member in self._members:
-            yield from member.sleeper.active
-
-    def __contains__(self, active: object) -> bool:
-        return any(active in member.sleeper.active for member in self._members)
-
-
 class Metronome(Loop):
     """Listens, sweeps and runs the timer for consumers created with `Consumer(..., metronome=metronome)`.
 
@@ -125,7 +107,7 @@ class Metronome(Loop):
         self._chores = Chores(
             parent_deaths,
             beat_ms=beat_ms,
-            heartbeat=Heartbeat(queue, who, _PoolJobs(self._members), self._concurrency, self._longest_lease_ms),
+            heartbeat=Heartbeat(queue, who, self._active, self._concurrency, self._longest_lease_ms),
             schedules=self._schedules,
             timer=self._timer,
             on_moved=self._nudge.set,
@@ -205,6 +187,9 @@ class Metronome(Loop):
         self._chores.plan(Chore.SEND_HEARTBEAT)
         if self._connector is not None:
             self._chores.start(self._connector, asyncio.get_running_loop().time())
+
+    def _active(self) -> list[ActiveJob]:
+        return [active for member in self._members for active in member.sleeper.active]
 
     def _concurrency(self) -> int:
         return sum(member.sleeper.concurrency for member in self._members)
