@@ -19,7 +19,7 @@ from echomq.protocol.verbs import callbacks, jobs
 from echomq.protocol.verbs.callbacks import Callback, OwedCallback
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer.settlement import Settler
-from echomq.runtime.maintenance.owed_callbacks import OwedCallbacks
+from echomq.runtime.maintenance.owed_callbacks import admit_owed
 from echomq.runtime.outcomes import Bury, Done, Outcome, Retry
 from echomq.wire import aconnect
 from support.servers import Server, wait_until
@@ -89,8 +89,7 @@ async def test_two_who_pay_pay_once(server: Server, queue: str) -> None:
             reported.setdefault(owed.id, set()).add(follows.id)
             return follows
 
-        payers = [OwedCallbacks(queue, callback, batch=7) for _ in range(2)]
-        paid = await asyncio.gather(*(payer.admit(conn) for payer, conn in zip(payers, (one, two), strict=True)))
+        paid = await asyncio.gather(*(admit_owed(queue, callback, conn, batch=7) for conn in (one, two)))
         admitted = set(await one.run(jobs.browse(queue, limit=1_000)))
         assert sum(paid) == len(admitted) == 250
         assert [len(ids & admitted) for ids in reported.values()] == [1] * 250

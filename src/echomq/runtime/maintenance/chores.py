@@ -21,7 +21,7 @@ from echomq.runtime.maintenance.dead_retention import RETAIN_BEATS, Retention
 from echomq.runtime.maintenance.due_timer import DueTimer
 from echomq.runtime.maintenance.flow_outbox import Outbox
 from echomq.runtime.maintenance.heartbeat import Heartbeat
-from echomq.runtime.maintenance.owed_callbacks import CallbackMaker, OwedCallbacks
+from echomq.runtime.maintenance.owed_callbacks import CallbackMaker, admit_owed
 from echomq.runtime.maintenance.parent_deaths import ParentDeaths
 from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
 from echomq.runtime.periodic_loop import log, pause_after, pauses_after_failures
@@ -100,7 +100,7 @@ class Chores:
         table[Chore.DELIVER_OUTBOX] = _Row(OUTBOX_BEATS, self.outbox.deliver)
         table[Chore.FINISH_FLOWS] = _Row(CALLBACK_BEATS, lambda conn: conn.run(finish_interrupted(queue)))
         if make_callback is not None:
-            table[Chore.ADMIT_CALLBACKS] = _Row(CALLBACK_BEATS, OwedCallbacks(queue, make_callback).admit)
+            table[Chore.ADMIT_CALLBACKS] = _Row(CALLBACK_BEATS, partial(admit_owed, queue, make_callback))
         table[Chore.PURGE_DEAD] = _Row(RETAIN_BEATS, self._retention.apply)
         table[Chore.WARN_OF_DEAD] = _Row(RETAIN_BEATS, self._retention.warn_of_pile)
         if heartbeat is not None:
