@@ -6,17 +6,19 @@ import asyncio
 import json
 import re
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 import pytest
 
 from echomq.events import events
 from echomq.identity.errors import InvalidInputError
+from echomq.protocol.errors import OverloadedError
 from echomq.protocol.replies import Admission, Claimed
 from echomq.protocol.verbs import admin, jobs, repeat
 from echomq.runtime import Consumer, Metronome, current_token, identity
-from echomq.runtime.events.observers import Added, Dead, Stalled, Step, Telemetry
+from echomq.runtime.events.observers import Added, Completed, Dead, Stalled, Step, Telemetry
 from echomq.wire import aconnect
+from echomq.wire.resp import raw
 from support.consumer_scene import ConsumerScene, until
 
 MINUTE = 60_000
@@ -106,6 +108,26 @@ async def test_no_wake_is_lost_while_a_consumer_registers(scene: ConsumerScene) 
             async with scene.consuming(metronome=metronome) as consumer:
                 await until(lambda consumer=consumer: consumer.tally.completed == 1)
             assert len(scene.seen) == number
+
+
+async def test_a_waiting_wake_whose_claim_cannot_be_sent_is_not_slept_through(scene: ConsumerScene) -> None:
+    """After a wake that found a job, the pool has the next one waiting, and reports it while the consumer parks."""
+
+    def overload(step: Step) -> None:
+        if isinstance(step, Completed) and len(scene.seen) == 1:
+            scene.enqueue(token=False)
+            with suppress(OverloadedError):
+                while True:
+                    consumer.submit(raw("PING"))
+
+    async with (
+        Metronome(scene.dial, scene.queue, beat_ms=MINUTE) as metronome,
+        scene.consuming(metronome=metronome, watch=Telemetry(overload), beat_ms=10) as consumer,
+    ):
+        await all_idle([consumer])
+        scene.enqueue()
+        await until(lambda: consumer.tally.completed == 2)
+        assert consumer.degraded.count, "the claim was refused, and made again"
 
 
 async def test_a_consumer_that_ends_is_forgotten_and_its_wake_goes_on(scene: ConsumerScene) -> None:
