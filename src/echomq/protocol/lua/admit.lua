@@ -7,14 +7,17 @@
 -- returns 1; 2 if it was sent for now and its key makes it wait; 0 if the id has a row or a stored result; the id of
 --   the job that holds the deduplication key; {one of those, the name in JSON} if another function's job held the key
 --   of a debounce or throttle; ERR due, EMQKIND
--- @include parse_due
+-- @include now
 -- @include check_job_id
 -- @include id_is_taken
 -- @include admit_job
 local options, due, refused = {}, nil, nil
 for i = 3, #ARGV, 2 do options[ARGV[i]] = ARGV[i + 1] end
 local mode = options.at and 'at' or options['in'] and 'in'
-if mode then due, refused = parse_due('EMQ.SCHEDULE', mode, options[mode]) end
+if mode then
+  -- @include parse_due
+  due, refused = parse_due('EMQ.SCHEDULE', mode, options[mode])
+end
 refused = refused or check_job_id(ARGV[1])
 if refused then return refused end
 if id_is_taken(ARGV[1]) then return 0 end

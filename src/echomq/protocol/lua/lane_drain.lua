@@ -9,8 +9,7 @@
 -- @include delete_waiting
 -- @include check_types
 collect_garbage(12)
-check_lane_types(ARGV[1])
-local before = lane_claimable(ARGV[1])
+local before = check_lane_types(ARGV[1])
 local drained = delete_waiting(lane_of(ARGV[1]), tonumber(ARGV[2]))
 update_ring(ARGV[1], before)
 if drained > 0 then forget_lane_if_unused(ARGV[1]) end

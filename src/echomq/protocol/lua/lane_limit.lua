@@ -9,9 +9,8 @@
 -- @include wake
 local limit = parse_number(ARGV[3])
 if not limit then return redis.error_reply('ERR limit must be a non-negative integer') end
-check_lane_types(ARGV[2])
+local before = check_lane_types(ARGV[2])
 redis.call('HGET', base .. 'gactive', ARGV[2])
-local before = lane_claimable(ARGV[2])
 if limit == 0 then
   if redis.call('HDEL', base .. 'glimit', ARGV[2]) == 1 then forget_lane_if_unused(ARGV[2]) end
 else

@@ -5,8 +5,7 @@
 -- returns 1
 -- @include lane_names
 -- @include check_types
-check_lane_types(ARGV[1])
-local before = lane_claimable(ARGV[1])
+local before = check_lane_types(ARGV[1])
 redis.call('SADD', base .. 'paused', ARGV[1])
 name_lane(ARGV[1], ARGV[2])
 update_ring(ARGV[1], before)

@@ -15,9 +15,8 @@ if not row or not row[1] then return -1 end
 if not redis.call('ZSCORE', lane_of(row[1]), id) then return -2 end
 if row[1] == dst then return 0 end
 check_types('pending')
-check_lane_types(row[1])
+local before = check_lane_types(row[1])
 check_lane_types(dst)
-local before = lane_claimable(row[1])
 leave_place(id, row[1], 'pending')
 redis.call('HSET', row_of(id), 'group', dst)
 uncount_lane_job(row[1])

@@ -5,7 +5,6 @@
 -- @include make_pending
 -- @include new_job
 -- @include now
--- @include lane_names
 -- @include check_types
 -- @include wake
 local function admit_job(id, payload, options, due)
@@ -13,7 +12,7 @@ local function admit_job(id, payload, options, due)
     if value == '' then options[name] = nil end
   end
   local group, key, way = options.group, options.dedup, options.dedup_way or 'keep'
-  check_lane_types(group)
+  local claimable = check_lane_types(group)
   local wait_behind, sharer
   if key then
     check_types('pending', 'schedule')
@@ -26,8 +25,11 @@ local function admit_job(id, payload, options, due)
     if holder then return holder, nil, sharer end
     wait_behind = before and function() follow(id, before, key, due) end
   end
-  wake(new_job(id, payload, options, due))
-  if group then count_lane_job(group, options.lane) end
+  wake(new_job(id, payload, options, due, claimable))
+  if group then
+    -- @include lane_names
+    count_lane_job(group, options.lane)
+  end
   if wait_behind then
     wait_behind()
   elseif due then

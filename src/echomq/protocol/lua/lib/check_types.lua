@@ -5,12 +5,15 @@
 local function check_types(...)
   for _, name in ipairs({ ... }) do redis.call('ZCARD', base .. name) end
 end
+-- Returns lane_claimable, which it has to read anyway.
 local function check_lane_types(group)
   if not group then return end
   redis.call('LLEN', base .. 'ring')
-  if lane_claimable(group) > 0 then return end
+  local claimable = lane_claimable(group)
+  if claimable > 0 then return claimable end
   -- lane_claimable may have returned before reading these, but will read them once the lane has another job.
   redis.call('SISMEMBER', base .. 'paused', group)
   redis.call('HGET', base .. 'glimit', group)
   redis.call('HGET', base .. 'gactive', group)
+  return 0
 end

@@ -2,7 +2,6 @@
 -- window; debounce, with the longest wait; or throttle or throttle_replace, with the window. A span of '0' is none.
 -- @include dedup_key_holder
 -- @include dedup_follower
--- @include job_place
 -- @include make_pending
 -- @include check_types
 local function ms_text(ms) return string.format('%.0f', ms) end
@@ -33,6 +32,7 @@ local function update_waiting(id, payload, due, max_wait, throttled)
     if hold_follower(id) then return end
   end
   if due > now then
+    -- @include job_place
     if pending then leave_place(id, group, 'pending') end
     redis.call('HSET', row_of(id), 'state', 'scheduled', 'due_ms', ms_text(due))
     redis.call('ZADD', base .. 'schedule', due, id)

@@ -3,10 +3,11 @@
 -- @include read_row
 -- @include lane_counts
 local SCORE = '0'
--- Add an id to its lane, or else to `pending`. Returns how many jobs became claimable.
-local function add_pending(id, group)
+-- Add an id to its lane, or else to `pending`. Returns how many jobs became claimable. `before` is the lane's
+-- lane_claimable, if the caller has it.
+local function add_pending(id, group, before)
   if not group then return redis.call('ZADD', base .. 'pending', SCORE, id) end
-  local before = lane_claimable(group)
+  before = before or lane_claimable(group)
   redis.call('ZADD', lane_of(group), SCORE, id)
   return update_ring(group, before)
 end

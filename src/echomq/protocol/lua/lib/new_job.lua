@@ -1,25 +1,24 @@
 -- The one place that creates a job's row (protocol §3, §5). `options` has values by name, or is nil. The row keeps those
--- in ROW_OPTIONS. The caller has checked the id, and pushes the wakes.
+-- that new_row lists. The caller has checked the id, and pushes the wakes.
 -- @include read_row
-local ROW_OPTIONS = { 'group' }
 -- For a job that is in no set, or that the caller adds to one.
 local function new_row(id, payload, state, options)
   redis.call('HSET', row_of(id), 'state', state, 'attempts', '0', 'payload', payload)
   if not options then return end
-  for _, name in ipairs(ROW_OPTIONS) do
+  for _, name in ipairs({ 'group' }) do
     if options[name] then redis.call('HSET', row_of(id), name, options[name]) end
   end
 end
 -- A pending job, or one scheduled for `due`. Returns how many jobs became claimable. The set comes first, so that one
--- of the wrong type leaves no row.
-local function new_job(id, payload, options, due)
+-- of the wrong type leaves no row. For `before`, see add_pending.
+local function new_job(id, payload, options, due, before)
   local claimable = 0
   if due then
     redis.call('ZADD', base .. 'schedule', due, id)
   else
     -- Included here so that scheduling a job does not create the functions of lanes.
     -- @include make_pending
-    claimable = add_pending(id, options and options.group)
+    claimable = add_pending(id, options and options.group, before)
   end
   new_row(id, payload, due and 'scheduled' or 'pending', options)
   return claimable

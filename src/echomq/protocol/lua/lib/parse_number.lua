@@ -2,8 +2,7 @@
 local MAX_INTEGER = 9007199254740991
 local function parse_number(text)
   if text == '0' then return 0 end
-  if not text or #text > 16 or not string.match(text, '^%d+$') then return nil end
-  if string.sub(text, 1, 1) == '0' then return nil end
+  if not text or #text > 16 or not string.match(text, '^[1-9]%d*$') then return nil end
   local value = tonumber(text)
   if value > MAX_INTEGER then return nil end
   return value
