@@ -17,37 +17,39 @@ import echomq
 from echomq.cli.usage_errors import fail, sentence
 
 COMMANDS: Final = {
-    "worker": "worker",
-    "send": "send",
-    "server": "server",
-    "demo": "demo",
-    "dash": "dash",
-    "conformance": "conformance",
-    "queues": "queues",
-    "stats": "queues",
-    "running": "running",
-    "failures": "failures",
-    "history": "history",
-    "jobs": "jobs",
-    "dead": "jobs",
-    "job": "job",
-    "lanes": "lanes",
-    "schedules": "schedules",
-    "cron": "cron",
-    "workers": "workers",
-    "health": "health",
-    "audit": "audit",
-    "pause": "queue_control",
-    "resume": "queue_control",
-    "drain": "queue_control",
-    "obliterate": "queue_control",
-    "set": "queue_control",
-    "module": "module",
+    "worker": "worker.worker",
+    "send": "send.send",
+    "server": "server.server",
+    "demo": "demo.demo",
+    "dash": "dash.dash",
+    "conformance": "conformance.conformance",
+    "queues": "queues.queues",
+    "stats": "queues.stats",
+    "running": "running.running",
+    "failures": "failures.failures",
+    "history": "history.history",
+    "jobs": "jobs.jobs",
+    "dead": "jobs.dead",
+    "job": "job.job",
+    "lanes": "lanes.lanes",
+    "schedules": "schedules.schedules",
+    "cron": "cron.cron",
+    "workers": "workers.workers",
+    "health": "health.health",
+    "audit": "audit.audit",
+    "pause": "queue_control.pause",
+    "resume": "queue_control.resume",
+    "drain": "queue_control.drain",
+    "obliterate": "queue_control.obliterate",
+    "set": "queue_control.set_",
+    "module": "module.module",
 }
-"""Maps each command to the module in `commands` whose `register(app)` adds it.
+"""Maps each command to its function in `commands`, or to its `Typer` if it has commands of its own.
 
 `echomq --help` loads all of these modules, so they import anything heavy inside their functions.
 """
+
+_HIDDEN: Final = {"repeats": "schedules.schedules"}
 
 _HELP: Final = """Jobs that run on time, on Valkey or Redis.
 
@@ -86,11 +88,14 @@ def build(only: str | None = None) -> typer.Typer:
     ) -> None:
         pass
 
-    if only == "repeats":  # a hidden alias
-        only = "schedules"
-    modules = [COMMANDS[only]] if only in COMMANDS else dict.fromkeys(COMMANDS.values())
-    for name in modules:
-        import_module(f"echomq.cli.commands.{name}").register(app)
+    known = COMMANDS | _HIDDEN
+    for name in [only] if only in known else known:
+        module, _, attribute = known[name].partition(".")
+        command = getattr(import_module(f"echomq.cli.commands.{module}"), attribute)
+        if isinstance(command, typer.Typer):
+            app.add_typer(command, name=name)
+        else:
+            app.command(name, hidden=name in _HIDDEN)(command)
     return app
 
 

@@ -9,10 +9,6 @@ import typer
 from echomq.cli.shared import Fence, Json, Queue, Url, WireText, connected, known_queue
 
 
-def register(app: typer.Typer) -> None:
-    app.command("audit")(audit)
-
-
 def audit(
     queue: Queue,
     mend: Annotated[bool, typer.Option("--mend", help="Repair the lane counts.")] = False,

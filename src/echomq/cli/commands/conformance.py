@@ -21,10 +21,6 @@ if TYPE_CHECKING:
 _DETAIL_LABELS: Final = {"FAIL": "Seen instead", "skip": "Skipped"}
 
 
-def register(app: typer.Typer) -> None:
-    app.command("conformance")(conformance)
-
-
 def conformance(
     url: Annotated[
         str | None,

@@ -12,10 +12,6 @@ from echomq.cli.shared import Json
 from echomq.identity.errors import InvalidInputError
 
 
-def register(app: typer.Typer) -> None:
-    app.command("cron")(cron)
-
-
 def cron(
     lines: Annotated[list[str], typer.Argument(metavar="LINE", help="A cron line or RRULE, in quotes.")],
     tz: Zone = None,

@@ -25,10 +25,6 @@ _ENCODINGS: Final = (
 )
 
 
-def register(app: typer.Typer) -> None:
-    app.command("dash")(dash)
-
-
 def dash(
     target: Annotated[
         str | None,

@@ -15,10 +15,6 @@ if TYPE_CHECKING:
 INTERRUPTED = 130
 
 
-def register(app: typer.Typer) -> None:
-    app.command("demo")(demo)
-
-
 def demo(
     folder: Annotated[
         str | None,

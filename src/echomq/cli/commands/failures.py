@@ -16,10 +16,6 @@ if TYPE_CHECKING:
 HEADINGS: Final = ("queue", "name", ">dead", ">retrying", "last death", "example", "error")
 
 
-def register(app: typer.Typer) -> None:
-    app.command("failures")(failures)
-
-
 def failures(
     queue: AnyQueue = None,
     since: Annotated[str, typer.Option("--since", metavar="SPAN", help="How far back deaths count.")] = "1h",

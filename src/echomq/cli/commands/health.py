@@ -27,10 +27,6 @@ _CODES: Final = {"no_worker": UNSERVED, "workers_stuck": UNSERVED, "late": LATE,
 """The exit code of each `QueueProblem` that the counts show."""
 
 
-def register(app: typer.Typer) -> None:
-    app.command("health")(health)
-
-
 def health(
     queues: Annotated[
         list[str] | None, typer.Argument(metavar="QUEUE", help="Default: all.", show_default=False, callback=queue_name)

@@ -15,10 +15,6 @@ if TYPE_CHECKING:
 _NUMBERS: Final = (">completed", ">failed", ">dead", ">per min", ">wait", ">max wait", ">run", ">max run")
 
 
-def register(app: typer.Typer) -> None:
-    app.command("history")(history)
-
-
 def history(
     queue: AnyQueue = None,
     name: Annotated[str | None, typer.Option("--name", metavar="NAME", help="Show this job name over time.")] = None,

@@ -48,10 +48,6 @@ _WORDS: Final = {
 """Each action's outcome, what is said of the job then, and what the job is if it cannot be done."""
 
 
-def register(app: typer.Typer) -> None:
-    app.command("job")(job)
-
-
 def job(
     job_id: Annotated[str, typer.Argument(metavar="ID", help="The job's id.", show_default=False)],
     queue: Annotated[

@@ -56,11 +56,6 @@ _WORDS: Final = {
 }
 
 
-def register(app: typer.Typer) -> None:
-    app.command("jobs")(jobs)
-    app.command("dead")(dead)
-
-
 def jobs(
     queue: AnyQueue = None,
     state: Annotated[

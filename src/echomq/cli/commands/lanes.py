@@ -36,10 +36,6 @@ if TYPE_CHECKING:
 HEADINGS: Final = ("lane", "id", ">depth", ">oldest", ">active", ">limit", ">weight", "paused")
 
 
-def register(app: typer.Typer) -> None:
-    app.command("lanes")(lanes)
-
-
 def _weight(text: str) -> int:
     """Parse a weight; 0 stands for none."""
     return 0 if text == "none" else integer(1)(text)

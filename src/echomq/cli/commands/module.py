@@ -13,18 +13,10 @@ Examples:
 """
 
 
-def register(app: typer.Typer) -> None:
-    module = typer.Typer(no_args_is_help=True, help=_HELP)
-    # Without a callback, typer would collapse a group that has only one command.
-    module.callback()(_module)
-    module.command("path")(path)
-    app.add_typer(module, name="module")
+module = typer.Typer(no_args_is_help=True, help=_HELP)
 
 
-def _module() -> None:
-    pass
-
-
+@module.command()
 def path() -> None:
     """Print the path to pass to --loadmodule.
 

@@ -31,12 +31,6 @@ if TYPE_CHECKING:
     from echomq.app.inspect.overview import QueueOverview
 
 
-def register(app: typer.Typer) -> None:
-    for command in (pause, resume, drain, obliterate):
-        app.command(command.__name__)(command)
-    app.command("set")(set_)
-
-
 def pause(
     queue: Queue, new: New = False, url: Url = None, fence: Fence = None, wire: WireText = None, json: Json = False
 ) -> None:

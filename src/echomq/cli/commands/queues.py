@@ -10,11 +10,6 @@ from echomq.cli.shared import Exact, Fence, Json, Url, WireText, connected, inte
 from echomq.identity.errors import EchoMQError, InvalidInputError
 
 
-def register(app: typer.Typer) -> None:
-    app.command("queues")(queues)
-    app.command("stats")(stats)
-
-
 def queues(
     exact: Exact = False, url: Url = None, fence: Fence = None, wire: WireText = None, json: Json = False
 ) -> None:

@@ -16,10 +16,6 @@ if TYPE_CHECKING:
 HEADINGS: Final = ("id", "name", "queue", "worker", ">running for", ">attempts", "lane", "progress", "notes")
 
 
-def register(app: typer.Typer) -> None:
-    app.command("running")(running)
-
-
 def running(
     queue: AnyQueue = None,
     payload: Annotated[bool, typer.Option("--payload", help="Show the arguments, which may be private.")] = False,

@@ -34,11 +34,6 @@ if TYPE_CHECKING:
 HEADINGS: Final = ("name", "every", "next run", ">in", ">late", "last run", "job", "in words")
 
 
-def register(app: typer.Typer) -> None:
-    app.command("schedules")(schedules)
-    app.command("repeats", hidden=True)(schedules)
-
-
 def schedules(
     queue: Queue,
     name: Annotated[

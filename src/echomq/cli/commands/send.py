@@ -23,10 +23,6 @@ if TYPE_CHECKING:
     from echomq.app.schedules.schedule_options import CatchUpOption
 
 
-def register(app: typer.Typer) -> None:
-    app.command("send")(send)
-
-
 def _span(text: str, *flags: str) -> Any:
     return typer.Option(*flags, metavar="SPAN", parser=seconds(0), help=text)
 

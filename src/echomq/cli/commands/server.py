@@ -8,10 +8,6 @@ from typing import Annotated
 import typer
 
 
-def register(app: typer.Typer) -> None:
-    app.command("server")(server)
-
-
 def server(
     home: Annotated[
         Path | None,

@@ -16,10 +16,6 @@ from echomq.identity.errors import EchoMQError, InvalidInputError
 log: Final = logging.getLogger("echomq.worker")
 
 
-def register(app: typer.Typer) -> None:
-    app.command("worker")(worker)
-
-
 def worker(
     target: Annotated[str, typer.Argument(metavar="MODULE:OBJECT", help="The app, an EchoMQ, as in tasks:mq.")],
     concurrency: Annotated[

@@ -16,10 +16,6 @@ if TYPE_CHECKING:
 HEADINGS: Final = ("worker", "host", ">pid", "queues", ">active", ">up for", ">silent for", "version", "state")
 
 
-def register(app: typer.Typer) -> None:
-    app.command("workers")(workers)
-
-
 def workers(
     queue: Annotated[
         str | None, typer.Argument(metavar="QUEUE", help="One queue.", show_default=False, callback=queue_name)
