@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     from echomq.app.inspect.jobs import JobInfo
     from echomq.protocol.views.job_details import Children, FailedAttempt, JobDetails
 
-__all__ = ["details_json", "show_details"]
-
 _SHOWN_OPTIONS: Final = [
     each for each in BY_KEYWORD.values() if each.place in (Place.ENVELOPE, Place.ENVELOPE_END) and each.name != "meta"
 ]

@@ -15,8 +15,6 @@ from echomq.identity.text import cut_to, printable
 from echomq.identity.url_passwords import without_passwords
 from echomq.protocol.limits import MAX_TEXT, listed
 
-__all__ = ["clear", "document", "fields", "fits", "line", "on_terminal", "prepare", "table", "warn"]
-
 RIGHT: Final = ">"
 """A heading with this prefix marks a right-aligned column."""
 

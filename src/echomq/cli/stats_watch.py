@@ -17,8 +17,6 @@ if TYPE_CHECKING:
     from echomq.app.inspect.overview import QueueOverview
     from echomq.wire import Connector
 
-__all__ = ["Watch"]
-
 _RESCAN_S: Final = 30.0
 """How often to scan the server for new queues."""
 

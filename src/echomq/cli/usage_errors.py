@@ -15,8 +15,6 @@ from echomq.app.did_you_mean import nearest
 from echomq.identity.text import escaped
 from echomq.identity.url_passwords import without_passwords
 
-__all__ = ["fail", "sentence"]
-
 _CHOICES: Final = re.compile(r"(['\"].*['\"]) is not one of ('[^']*'(?:, '[^']*')*)\.?", re.DOTALL)
 _NO_COMMAND: Final = re.compile(r"No such command '(.*?)'\.", re.DOTALL)
 _PASSWORD_OPTION: Final = re.compile(r"(?<=[?&_])password=[^&]+")

@@ -8,8 +8,6 @@ from contextlib import contextmanager
 from echomq.conformance.errors import NotSupportedError
 from echomq.protocol.errors import DENIED, Refusal, ServerError, refusal_of
 
-__all__ = ["is_denied", "skip_if_denied", "skip_reason"]
-
 
 def is_denied(error: ServerError) -> bool:
     """Return whether an ACL denied the command, a key, a channel, or a command inside a script."""

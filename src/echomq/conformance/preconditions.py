@@ -15,8 +15,6 @@ from echomq.protocol.errors import EchoMQError, Refusal, ServerError, ServerFull
 from echomq.protocol.verbs import admin, jobs
 from echomq.wire.handshake import ServerRefusedError
 
-__all__ = ["check"]
-
 
 def check(scene: ScenarioQueue) -> None:
     """Try the kinds of call that scenarios make, then clear the queue.

@@ -13,8 +13,6 @@ from echomq.identity.errors import InvalidInputError
 if TYPE_CHECKING:
     from echomq.conformance.scenario_queue import ScenarioQueue
 
-__all__ = ["Scenario", "choose", "every", "scenario"]
-
 FAMILIES: Final = (
     "identity",
     "admission",

@@ -9,8 +9,6 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-__all__ = ["SKIPPED_FOLDERS", "ListedFile", "Listing", "default_folder", "list_files", "printable_path"]
-
 SKIPPED_FOLDERS = frozenset({"site-packages", "__pycache__"})
 """Folders skipped in the standard library: they hold third-party code, or change as Python runs."""
 

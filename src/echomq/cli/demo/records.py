@@ -15,8 +15,6 @@ from pathlib import Path
 
 import msgspec
 
-__all__ = ["RecordKind", "RecordReader", "RecordWriter", "RunRecord", "hash_once", "path_as_text", "path_of"]
-
 
 class RecordKind(Enum):
     """The outcome of a run. The first four are final: each file should get exactly one of them."""

@@ -11,8 +11,6 @@ import msgspec
 from echomq.cli.demo.files import ListedFile, Listing, printable_path
 from echomq.cli.demo.records import RecordKind, RunRecord, hash_once, path_as_text, path_of
 
-__all__ = ["DeadJob", "DemoReport", "Ended", "JobTotals", "LatenessTotals", "sum_up"]
-
 FEW = 10
 """How many names of each kind the text report lists. JSON has them all."""
 

@@ -32,8 +32,6 @@ from echomq.protocol.verbs.for_tests import delete_queues
 if TYPE_CHECKING:
     from echomq.app.worker.worker import Worker
 
-__all__ = ["run_demo"]
-
 T = TypeVar("T")
 
 BATCH: Final = 500

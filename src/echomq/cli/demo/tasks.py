@@ -12,8 +12,6 @@ from echomq.app.times import instant_ms
 from echomq.cli.demo.records import RecordKind, RecordWriter, RunRecord, hash_once
 from echomq.identity.minter import wall_clock_ms
 
-__all__ = ["DEAD_FAILURES", "FLAKY_FAILURES", "SNOOZE_MS", "DemoJobs", "demo_jobs"]
-
 FLAKY_FAILURES = 2
 DEAD_FAILURES = 2
 SNOOZE_MS = 1_000

@@ -15,8 +15,6 @@ from echomq.cli.demo.report import Lateness
 if TYPE_CHECKING:
     from rich.table import Table
 
-__all__ = ["Speed", "View", "ViewState", "silent", "view_for"]
-
 LINE_S = 1.0
 """How often a plain line is printed."""
 

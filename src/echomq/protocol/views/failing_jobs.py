@@ -13,8 +13,6 @@ from echomq.protocol.views import job_view
 from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.queue_view import number, text_of
 
-__all__ = ["MOST", "FailingJobs", "ids", "summary"]
-
 MOST: Final = 200
 """How many failing jobs a queue keeps track of. `lua/lib/record_failing.lua` has the same number."""
 

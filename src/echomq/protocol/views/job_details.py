@@ -15,8 +15,6 @@ from echomq.protocol.validation import MAX_PAYLOAD, check_job, integer
 from echomq.protocol.views.job_view import JobView, from_row, run_of
 from echomq.protocol.views.queue_view import number, text_of, text_or_none
 
-__all__ = ["LONG", "Children", "FailedAttempt", "Field", "JobDetails", "details", "failed_attempts"]
-
 LONG = 65_536
 """How many bytes of a long value are read by default."""
 

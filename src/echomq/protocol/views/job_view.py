@@ -15,8 +15,6 @@ from echomq.protocol.validation import MAX_PAYLOAD
 from echomq.protocol.views.handle_view import progress_value
 from echomq.protocol.views.queue_view import minted_ms, number, score_ms, text_of, text_or_none
 
-__all__ = ["LONG", "SHORT", "WHOLE", "WHOLE_ERROR", "Cut", "JobView", "from_row", "jobs", "listed_job", "run_of"]
-
 LONG: Final = 4_096
 """How many bytes of a payload or an error are read for a listing."""
 

@@ -14,8 +14,6 @@ from echomq.protocol.scripts import script
 from echomq.protocol.views import failing_jobs, job_view
 from echomq.protocol.views.job_view import SHORT, Cut, JobView, listed_job
 
-__all__ = ["START", "Batch", "Mark", "due_by", "may_have_jobs", "read"]
-
 Mark: TypeAlias = tuple[str, bytes]
 """Where a walk goes on: a number (a score, rank or cursor) and an id."""
 

@@ -14,8 +14,6 @@ from echomq.protocol.scripts import Script, script
 from echomq.protocol.validation import group_of
 from echomq.protocol.views.queue_view import earliest_due_ms, number, text_of, text_or_none
 
-__all__ = ["LaneSample", "LaneView", "any_in_use", "depths", "lane_ids", "lanes", "samples"]
-
 _VIEW_LANES = script("view_lanes")
 _VIEW_LANE_DEPTHS = script("view_lane_depths")
 

@@ -16,23 +16,6 @@ from echomq.protocol.scripts import script
 from echomq.protocol.validation import integer
 from echomq.protocol.verbs.jobs import LEASE_MS
 
-__all__ = [
-    "LIVE_MS",
-    "MANY_DEAD",
-    "QUIET_MS",
-    "QueueSettings",
-    "QueueView",
-    "dead_warning",
-    "earliest_due_ms",
-    "minted_ms",
-    "number",
-    "pairs",
-    "queue",
-    "score_ms",
-    "text_of",
-    "text_or_none",
-]
-
 LIVE_MS = 15_000
 """A worker counts as alive for this long after its last heartbeat: until it has missed three."""
 

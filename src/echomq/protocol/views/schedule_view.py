@@ -14,8 +14,6 @@ from echomq.protocol.validation import integer
 from echomq.protocol.views.job_view import LONG
 from echomq.protocol.views.queue_view import pairs, score_ms, text_of
 
-__all__ = ["SchedulePage", "ScheduleView", "first_schedules", "one_schedule", "schedule_page", "template", "total"]
-
 PER_PAGE: Final = 50
 """Schedules per call, so that the server is never busy for 5 ms."""
 
