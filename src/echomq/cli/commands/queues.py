@@ -84,14 +84,14 @@ def stats(
     """
     from echomq.app.inspect.queues import overviews
     from echomq.cli import output, queue_rows
-    from echomq.cli.stats_watch import Watch
+    from echomq.cli.stats_watch import watch_queues
 
     if times is not None and watch is None:
         raise InvalidInputError("--times counts the readings of --watch: give --watch SECONDS, too")
     with connected(url, fence, wire) as conn:
         named = known_queues(conn, [queue] if queue else [], exact=exact)
         if watch is not None:
-            Watch(conn, queue, named, watch, times, exact=exact).run(json=json)
+            watch_queues(conn, named, watch, times, all_=queue is None, exact=exact, json=json)
             return
         found, broken = conn.run(overviews(named, exact=exact))
     if queue and broken:
