@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Sequence
+from typing import Any, Final
 
 from echomq.app.client.send_options import BY_KEYWORD, Option, Place
+from echomq.app.inspect.jobs import JobInfo
 from echomq.app.inspect.overview import envelope_of
 from echomq.app.payload.encoding import Envelope
 from echomq.cli import output
@@ -12,12 +14,7 @@ from echomq.cli.job_rows import as_json, payload_json, payload_text, relative_ti
 from echomq.identity.text import counted, first_line, printable
 from echomq.identity.times import format_duration, local_and_utc, utc_text
 from echomq.protocol.replies import State
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from echomq.app.inspect.jobs import JobInfo
-    from echomq.protocol.views.job_details import Children, FailedAttempt, JobDetails
+from echomq.protocol.views.job_details import Children, FailedAttempt, JobDetails
 
 _SHOWN_OPTIONS: Final = [
     each for each in BY_KEYWORD.values() if each.place in (Place.ENVELOPE, Place.ENVELOPE_END) and each.name != "meta"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from base64 import b64encode
-from typing import TYPE_CHECKING
+from collections.abc import Mapping, Sequence
 
 from echomq.app.inspect import values
 from echomq.app.inspect.jobs import JobInfo, described
@@ -12,12 +12,8 @@ from echomq.identity.text import first_line
 from echomq.identity.times import format_duration, utc_text
 from echomq.protocol import discovery
 from echomq.protocol.replies import State
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from echomq.protocol.views.job_view import JobView
-    from echomq.wire import Connector
+from echomq.protocol.views.job_view import JobView
+from echomq.wire import Connector
 
 
 def show(

@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 
 from echomq.cli.shared import Fence, Json, Queue, Url, WireText, connected, known_queue
+from echomq.identity.text import counted
 
 
 def audit(
@@ -29,6 +30,7 @@ def audit(
       echomq audit mail
       echomq audit mail --mend
     """
+    from echomq.app.inspect.values import as_json
     from echomq.cli import output
     from echomq.protocol.verbs.audit import audit as audit_
 
@@ -36,16 +38,11 @@ def audit(
         found = conn.run(audit_(known_queue(conn, queue), mend=mend))
         left = conn.run(audit_(queue)) if mend and found else found
     if json:
-        document: dict[str, object] = {
-            "queue": queue,
-            "breaches": [{"subject": b.subject, "what": b.what} for b in found],
-        }
-        if mend:
-            document["left"] = [{"subject": b.subject, "what": b.what} for b in left]
-        output.document(document)
+        lists = {"breaches": found, "left": left} if mend else {"breaches": found}
+        output.document({"queue": queue} | {name: list(map(as_json, some)) for name, some in lists.items()})
     else:
         for breach in found:
             output.line(f"{breach.subject}: {breach.what}")
-        text = f"{len(found):,} problem{'s' if len(found) > 1 else ''}" if found else "no problems"
+        text = counted(len(found), "problem") if found else "no problems"
         output.line(f"queue {queue}: {text}" + (f", {len(left):,} left after mending" if mend and found else ""))
     raise typer.Exit(1 if left else 0)

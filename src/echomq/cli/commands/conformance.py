@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json as json_
 import os
 import signal
-import threading
 from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -54,6 +52,7 @@ def conformance(
       echomq conformance valkey://localhost:6379 --wire 6
       echomq conformance --only claim --only stale --json
     """
+    from echomq.cli import output
     from echomq.cli.usage_errors import fail
     from echomq.conformance import ScenarioStatus, choose, run
     from echomq.conformance.server_under_test import ServerUnderTest
@@ -82,20 +81,16 @@ def conformance(
     counts = {status: sum(result.status is status for result in results) for status in ScenarioStatus}
     seconds = sum(result.seconds for result in results)
     if json:
-        print(
-            json_.dumps(
-                {
-                    "server": server,
-                    "wire": wire_used,
-                    "total": len(results),
-                    **{status.value.lower(): count for status, count in counts.items()},
-                    "seconds": round(seconds, 3),
-                    "error": None if ended is None else str(ended),
-                    "scenarios": [_as_json(result) for result in results],
-                },
-                indent=2,
-            )
-        )
+        document = {
+            "server": server,
+            "wire": wire_used,
+            "total": len(results),
+            **{status.value.lower(): count for status, count in counts.items()},
+            "seconds": round(seconds, 3),
+            "error": None if ended is None else str(ended),
+            "scenarios": [_as_json(result) for result in results],
+        }
+        output.document(document, whole=True)
     else:
         print(
             f"{len(results)} scenarios on {server}, wire {wire_used}: "
@@ -110,9 +105,6 @@ def conformance(
 @contextmanager
 def _unwind_on_sigterm() -> Generator[None, None, None]:
     """Make SIGTERM unwind the stack like Ctrl-C, so that the scenarios delete their keys."""
-    if threading.current_thread() is not threading.main_thread():
-        yield
-        return
     before = signal.signal(signal.SIGTERM, _exit)
     try:
         yield

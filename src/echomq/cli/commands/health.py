@@ -76,20 +76,18 @@ def health(
     from echomq.app.inspect.queues import overviews
     from echomq.app.inspect.why import SERVER_FULL
     from echomq.cli import output, queue_rows
+    from echomq.cli.local_health import local_workers
 
-    if here:
-        from echomq.cli.local_health import local_workers
-
-        with connected(url, fence, wire) as conn:
-            names = known_queues(conn, queues or [])
-            workers = local_workers(conn, names, live_ms=round(silence * 1_000), late_ms=round(late * 1_000))
-        raise typer.Exit(_report_workers(workers, json=json))
+    live_ms, late_ms = round(silence * 1_000), round(late * 1_000)
     with connected(url, fence, wire) as conn:
-        found, broken = conn.run(overviews(known_queues(conn, queues or []), live_ms=round(silence * 1_000)))
+        names = known_queues(conn, queues or [])
+        if here:
+            raise typer.Exit(_report_workers(local_workers(conn, names, live_ms=live_ms, late_ms=late_ms), json=json))
+        found, broken = conn.run(overviews(names, live_ms=live_ms))
         full_and_unused = not (found or broken) and conn.run(server_memory.any_is_full())
-    verdicts = [_verdict(each, round(late * 1_000)) for each in found]
+    verdicts = [_verdict(each, late_ms) for each in found]
     verdicts += [Verdict(name, BROKEN, f"cannot be read: {why}") for name, why in broken]
-    code = min((each.code for each in verdicts if each.code != HEALTHY), default=FULL if full_and_unused else HEALTHY)
+    code = _worst(verdicts, FULL if full_and_unused else HEALTHY)
     if json:
         failing = {each.queue: queue_rows.failing_json(each) | {"dead_warning": each.dead_warning} for each in found}
         output.document(
@@ -98,24 +96,35 @@ def health(
                 "exit_code": code,
                 "server_full": full_and_unused or any(each.server_full for each in found),
                 "lanes_estimated": any(each.estimated for each in found),
-                "queues": [
-                    {
-                        "queue": verdict.queue,
-                        "healthy": verdict.code == HEALTHY,
-                        "code": verdict.code,
-                        "says": verdict.message,
-                        **failing.get(verdict.queue, {}),
-                    }
-                    for verdict in verdicts
-                ],
+                "queues": [each.as_json("queue") | failing.get(each.name, {}) for each in verdicts],
             }
         )
     elif not verdicts:
         output.line(f"UNHEALTHY: {SERVER_FULL}" if full_and_unused else "healthy: there are no queues on this server")
     else:
         for verdict in verdicts:
-            output.line(f"{verdict.queue}: {'healthy' if verdict.code == HEALTHY else 'UNHEALTHY'}, {verdict.message}")
+            output.line(verdict.line)
     raise typer.Exit(code)
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """The health of one queue or worker."""
+
+    name: str
+    code: int
+    says: str
+
+    @property
+    def line(self) -> str:
+        return f"{self.name}: {'healthy' if self.code == HEALTHY else 'UNHEALTHY'}, {self.says}"
+
+    def as_json(self, name_key: str) -> dict[str, object]:
+        return {name_key: self.name, "healthy": self.code == HEALTHY, "code": self.code, "says": self.says}
+
+
+def _worst(verdicts: list[Verdict], otherwise: int) -> int:
+    return min((each.code for each in verdicts if each.code != HEALTHY), default=otherwise)
 
 
 def _report_workers(workers: list[LocalWorker], *, json: bool) -> int:
@@ -123,15 +132,15 @@ def _report_workers(workers: list[LocalWorker], *, json: bool) -> int:
     from echomq.cli import output
 
     host = socket.gethostname()
-    verdicts = [(each.info.name, *_worker_verdict(each)) for each in workers]
-    worst = min((code for _, code, _ in verdicts if code != HEALTHY), default=HEALTHY if workers else UNSERVED)
+    verdicts = [Verdict(each.info.name, *_worker_verdict(each)) for each in workers]
+    code = _worst(verdicts, HEALTHY if workers else UNSERVED)
     if json:
-        rows = [{"name": name, "healthy": code == HEALTHY, "code": code, "says": says} for name, code, says in verdicts]
-        output.document({"healthy": worst == HEALTHY, "exit_code": worst, "host": host, "workers": rows})
+        rows = [each.as_json("name") for each in verdicts]
+        output.document({"healthy": code == HEALTHY, "exit_code": code, "host": host, "workers": rows})
     else:
-        for name, code, says in verdicts or [(host, UNSERVED, "no live worker on this machine")]:
-            output.line(f"{name}: {'healthy' if code == HEALTHY else 'UNHEALTHY'}, {says}")
-    return worst
+        for verdict in verdicts or [Verdict(host, UNSERVED, "no live worker on this machine")]:
+            output.line(verdict.line)
+    return code
 
 
 def _worker_verdict(worker: LocalWorker) -> tuple[int, str]:
@@ -142,15 +151,6 @@ def _worker_verdict(worker: LocalWorker) -> tuple[int, str]:
     if worker.neglects is not None:
         return LATE, f"it is idle and does not claim the jobs that wait in {worker.neglects}"
     return HEALTHY, counted(worker.info.in_hand or 0, "active job")
-
-
-@dataclass(frozen=True, slots=True)
-class Verdict:
-    """The health of one queue."""
-
-    queue: str
-    code: int
-    message: str
 
 
 def _verdict(each: QueueOverview, late_ms: int) -> Verdict:

@@ -94,13 +94,11 @@ def lanes(
     ceiling = None if limit is None else number_or_none("--limit", limit, least=1)
     with connected(url, fence, wire, creates=new) as conn:
         known_queue(conn, queue, new=new)
-        if lane is None:
-            _list(queue, conn.run(reading.lanes(queue)), conn.run(discovery.clock(queue)), most, json=json)
-            return
-        one = find_lane(conn, queue, lane, new=new)
+        found = conn.run(reading.lanes(queue)) if lane is None else [find_lane(conn, queue, lane, new=new)]
         if not action:
-            _list(queue, [one], conn.run(discovery.clock(queue)), most, json=json)
+            _list(queue, found, conn.run(discovery.clock(queue)), most, json=json)
             return
+        (one,) = found
         name = one.name if lane == one.id else lane
         outcome, sentence, more = _act(conn, queue, replace(one, name=name), action, ceiling, weight or None, yes=yes)
         about: dict[str, object] = {"queue": queue, "lane": one.id, "action": action[2:], "outcome": outcome}
