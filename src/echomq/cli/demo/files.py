@@ -9,6 +9,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from echomq.identity.text import printable
+
 SKIPPED_FOLDERS = frozenset({"site-packages", "__pycache__"})
 """Folders skipped in the standard library: they hold third-party code, or change as Python runs."""
 
@@ -48,8 +50,7 @@ def default_folder() -> Path:
 
 def printable_path(path: str) -> str:
     """Escape a path so that it fits on one line and is safe for terminals and JSON."""
-    text = os.fsencode(path).decode("utf-8", "backslashreplace")
-    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)
+    return printable(os.fsencode(path).decode("utf-8", "backslashreplace"))
 
 
 def list_files(

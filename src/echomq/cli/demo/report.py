@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 import msgspec
@@ -43,14 +43,13 @@ def assign_roles(files: Sequence[ListedFile]) -> Roles:
     return Roles(flaky, snoozed, timed, tuple(targets[TIMED:]))
 
 
-@dataclass(frozen=True, slots=True)
-class Lateness:
+class Lateness(msgspec.Struct, frozen=True):
     """How late the scheduled jobs started, in milliseconds on this host's clock."""
 
     jobs: int
-    median_ms: int
-    worst_ms: int
-    earliest_ms: int
+    median: int
+    worst: int
+    earliest: int
 
 
 @dataclass(slots=True)
@@ -66,9 +65,8 @@ class DemoCheck:
     """The number of runs, excluding the schedule's, which continue even if everything else is stuck."""
 
     @classmethod
-    def of(cls, files: Iterable[ListedFile]) -> DemoCheck:
-        listed = list(files)
-        return cls(assign_roles(listed), {path_as_text(found.path): found for found in listed})
+    def of(cls, files: Sequence[ListedFile]) -> DemoCheck:
+        return cls(assign_roles(files), {path_as_text(found.path): found for found in files})
 
     def add(self, record: RunRecord) -> None:
         self.runs[record.kind] += 1
@@ -118,12 +116,12 @@ class DemoCheck:
             if record.kind is RecordKind.HASHED and (record.size, record.mtime_ns) != (found.size, found.mtime_ns)
         ]
 
-    def compare(self, limit: int = CHECK_BYTES) -> tuple[int, list[str]]:
-        """Rehash up to `limit` bytes of files. Return how many were compared, and those that differ.
+    def compare(self) -> tuple[int, list[str]]:
+        """Rehash up to `CHECK_BYTES` of files. Return how many were compared, and those that differ.
 
         Files that changed after their job ran are skipped.
         """
-        compared, differing = 0, list[str]()
+        limit, compared, differing = CHECK_BYTES, 0, list[str]()
         for target, found in self.files.items():
             theirs = self.ends.get(target, [None])[0]
             if theirs is None or theirs.kind is not RecordKind.HASHED:
@@ -160,15 +158,6 @@ class JobTotals(msgspec.Struct, frozen=True):
     failures: int
     snoozes: int
     occurrences: int
-
-
-class LatenessTotals(msgspec.Struct, frozen=True):
-    """How late the timed jobs began, in milliseconds of this host's clock."""
-
-    jobs: int
-    median: int
-    worst: int
-    earliest: int
 
 
 class Ended(msgspec.Struct, frozen=True):
@@ -209,7 +198,7 @@ class DemoReport(msgspec.Struct, frozen=True):
     left_out: tuple[str, ...]
     jobs: JobTotals
     morgue: tuple[DeadJob, ...]
-    lateness_ms: LatenessTotals | None
+    lateness_ms: Lateness | None
 
     def json(self) -> str:
         return msgspec.json.encode(self).decode()
@@ -239,21 +228,16 @@ class DemoReport(msgspec.Struct, frozen=True):
             ("HASHED MORE THAN ONCE", self.repeated),
             ("HASHED WRONG", self.differing),
         ):
-            yield from _few(heading, names)
+            if names:
+                yield f"  {heading}: {len(names):,}"
+            yield from (f"    {name}" for name in names[:FEW])
+            if len(names) > FEW:
+                yield f"    ... and {len(names) - FEW:,} more"
         if self.ok:
             what = "every file that could be read was" if self.unreadable or self.vanished else "every file was"
             yield f"ok: {what} hashed exactly once, in {self.seconds:.1f} s"
         else:
             yield f"failed: {'; '.join(self.problems)}"
-
-
-def _few(heading: str, names: Sequence[str]) -> Iterator[str]:
-    if names:
-        yield f"  {heading}: {len(names):,}"
-        for name in names[:FEW]:
-            yield f"    {name}"
-        if len(names) > FEW:
-            yield f"    ... and {len(names) - FEW:,} more"
 
 
 def sum_up(listing: Listing, check: DemoCheck, ended: Ended) -> DemoReport:
@@ -274,7 +258,6 @@ def sum_up(listing: Listing, check: DemoCheck, ended: Ended) -> DemoReport:
         *_if(check.runs[RecordKind.SNOOZED] != 1, f"{check.runs[RecordKind.SNOOZED]} snoozes instead of 1"),
         *_if(not check.runs[RecordKind.TICK], "the schedule never fired"),
     ]
-    late = check.lateness
     return DemoReport(
         ok=not problems,
         problems=tuple(problems),
@@ -304,7 +287,7 @@ def sum_up(listing: Listing, check: DemoCheck, ended: Ended) -> DemoReport:
             check.runs[RecordKind.TICK],
         ),
         morgue=ended.dead_jobs,
-        lateness_ms=LatenessTotals(late.jobs, late.median_ms, late.worst_ms, late.earliest_ms) if late else None,
+        lateness_ms=check.lateness,
     )
 
 

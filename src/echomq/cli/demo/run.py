@@ -9,13 +9,12 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack, suppress
-from dataclasses import astuple
+from collections.abc import Callable, Generator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import astuple, dataclass, field
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from types import TracebackType
-from typing import TYPE_CHECKING, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from echomq.cli.demo.files import Listing
 from echomq.cli.demo.records import RecordKind, RecordReader
@@ -68,77 +67,69 @@ def run_demo(listing: Listing, home: Path, view: View) -> DemoReport:
         stack.callback(demo.mq.close)
         demo.mq.connection()  # the server starts here, before anything else does
         stack.callback(lambda: demo.mq.run(delete_queues(queue)))
-        worker = stack.enter_context(WorkerProcess(queue, home, scratch))
-        reader = RecordReader(records)
-        stack.callback(reader.close)
-        run = _Run(demo, queue, DemoCheck.of(listing.files), reader, worker, view)
-        ended = run.run_to_end()
-    return sum_up(listing, run.check, ended)
+        worker = stack.enter_context(_worker_process(queue, home, scratch))
+        reader = stack.enter_context(closing(RecordReader(records)))
+        check = DemoCheck.of(listing.files)
+        ended = _Run(demo, queue, check, reader, worker, scratch / LOG, view).run_to_end()
+    return sum_up(listing, check, ended)
 
 
+@dataclass(slots=True)
 class _Run:
     """The producer: enqueues the jobs and monitors their progress."""
 
-    def __init__(
-        self, demo: DemoJobs, queue: str, check: DemoCheck, reader: RecordReader, worker: WorkerProcess, view: View
-    ) -> None:
-        self.check = check
-        self._demo = demo
-        self._queue = queue
-        self._reader = reader
-        self._worker = worker
-        self._view = view
-        self._began_s = time.monotonic()
-        self._polled_s = 0.0
-        self._progress_s = self._began_s
-        self._last_progress: int = 0
-        self._idle = False
-        self._speed = Speed()
-        # Delay the first run, so that the worker's startup time does not count as lateness.
-        self._schedule = demo.tick.every(PERIOD, name="tick", first_in=PERIOD)
+    demo: DemoJobs
+    queue: str
+    check: DemoCheck
+    reader: RecordReader
+    worker: subprocess.Popen[bytes]
+    worker_log: Path
+    view: View
+    _began_s: float = field(default_factory=time.monotonic)
+    _polled_s: float = 0.0
+    _speed: Speed = field(default_factory=Speed)
 
     def run_to_end(self) -> Ended:
         """Enqueue all jobs, wait for them, cancel the schedule, and wait until the queue is empty."""
-        trouble: list[str] = []
+        trouble: tuple[str, ...] = ()
+        # Delay the first run, so that the worker's startup time does not count as lateness.
+        schedule = self.demo.tick.every(PERIOD, name="tick", first_in=PERIOD)
         try:
+            schedule.register()
             self._begin()
             self._enqueue(self.check.roles.plain)
             self._await(self._all_finished)
+            schedule.cancel()
+            self._await(lambda counts: not _left(counts))
         except _GivenUp as error:
-            trouble.append(str(error))
-        self._schedule.cancel()
-        if not trouble:
-            try:
-                self._await(lambda counts: not _left(counts))
-            except _GivenUp as error:
-                trouble.append(str(error))
+            schedule.cancel()
+            trouble = (str(error),)
         counts = self._poll()
         return Ended(
-            queue=self._queue,
+            queue=self.queue,
             seconds=time.monotonic() - self._began_s,
             done=counts.completed,
             dead=counts.dead,
             left=_left(counts),
             dead_jobs=tuple(self._dead_jobs()),
-            trouble=tuple(trouble),
+            trouble=trouble,
         )
 
     def _begin(self) -> None:
-        """Enqueue the failing, snoozing and scheduled jobs, and register the schedule."""
-        demo, roles = self._demo, self.check.roles
+        """Enqueue the failing, snoozing and scheduled jobs."""
+        demo, roles = self.demo, self.check.roles
         demo.never_works.enqueue()
         demo.hash_flaky.enqueue(roles.flaky)
         demo.hash_snoozed.enqueue(roles.snoozed)
-        self._schedule.register()
         for target in roles.timed:
             due_ms = wall_clock_ms() + AHEAD_MS
             demo.hash_file.at(datetime.fromtimestamp(due_ms / 1_000, UTC)).enqueue(target, due_ms)
 
     def _enqueue(self, targets: Sequence[str]) -> None:
-        payload = self._demo.hash_file.payload
+        payload = self.demo.hash_file.payload
         for start in range(0, len(targets), BATCH):
             batch = [(mint(), payload((target, 0), {})) for target in targets[start : start + BATCH]]
-            self._demo.mq.run(jobs.enqueue_many(self._queue, batch))
+            self.demo.mq.run(jobs.enqueue_many(self.queue, batch))
             if time.monotonic() - self._polled_s >= POLL_S:
                 self._poll()
 
@@ -147,27 +138,25 @@ class _Run:
 
     def _await(self, reached: Callable[[Counts], bool]) -> None:
         """Poll until `reached`. Raise `_GivenUp` if the worker exits or the queue stalls."""
-        self._progress_s = time.monotonic()
-        while True:
-            counts = self._poll()
-            if reached(counts):
-                return
-            if (output := self._worker.ended()) is not None:
-                raise _GivenUp(f"the worker exited unexpectedly: {output}")
-            if self._idle and time.monotonic() - self._progress_s > STALL_S:
+        moved, moved_s, idle = self.check.moved, time.monotonic(), False
+        while not reached(counts := self._poll()):
+            if (code := self.worker.poll()) is not None:
+                how = f"killed by signal {-code}" if code < 0 else f"exit status {code}"
+                last_line = self.worker_log.read_text(errors="replace").strip().splitlines()[-1:]
+                raise _GivenUp("; ".join([f"the worker exited unexpectedly: {how}", *last_line]))
+            if self.check.moved != moved:
+                moved, moved_s, idle = self.check.moved, time.monotonic(), False
+            idle = idle or not counts.active
+            if idle and time.monotonic() - moved_s > STALL_S:
                 raise _GivenUp(f"nothing has moved for {STALL_S:.0f} seconds")
             time.sleep(POLL_S)  # the worker is another process, so poll
 
     def _poll(self) -> Counts:
         """Read the counts and the new records, and show them."""
         counts = self._counts()
-        for record in self._reader.new():
+        for record in self.reader.new():
             self.check.add(record)
         now_s = self._polled_s = time.monotonic()
-        progress = self.check.moved
-        if progress != self._last_progress:
-            self._last_progress, self._progress_s, self._idle = progress, now_s, False
-        self._idle = self._idle or not counts.active
         state = ViewState(
             elapsed_s=now_s - self._began_s,
             pending=counts.pending,
@@ -178,18 +167,18 @@ class _Run:
             per_second=self._speed.at(now_s, counts.completed),
             lateness=self.check.lateness,
         )
-        self._view(state)
+        self.view(state)
         return counts
 
     def _counts(self) -> Counts:
         """Sum the counts of the demo's queues."""
-        each = [astuple(self._run(metrics.counts(queue))) for queue in self._demo.mq.queues]
+        each = [astuple(self._run(metrics.counts(queue))) for queue in self.demo.mq.queues]
         return Counts(*map(sum, zip(*each, strict=True)))
 
     def _dead_jobs(self) -> list[DeadJob]:
         dead: list[DeadJob] = []
-        for job_id in self._run(jobs.browse_dead(self._queue, limit=MAX_DEAD_LISTED, newest_first=False)):
-            row = self._run(metrics.row(self._queue, job_id))
+        for job_id in self._run(jobs.browse_dead(self.queue, limit=MAX_DEAD_LISTED, newest_first=False)):
+            row = self._run(metrics.row(self.queue, job_id))
             error = row.get("last_error", b"").decode("utf-8", "replace").partition("\n")[0]
             dead.append(DeadJob(job_id, int(row.get("failures", b"0")), error))
         return dead
@@ -197,58 +186,35 @@ class _Run:
     def _run(self, call: Call[T]) -> T:
         """Run a read-only call, retrying once if the connection was lost."""
         try:
-            return self._demo.mq.run(call)
+            return self.demo.mq.run(call)
         except DisconnectedError:
-            return self._demo.mq.run(call)
+            return self.demo.mq.run(call)
 
 
 def _left(counts: Counts) -> int:
     return counts.pending + counts.schedule + counts.active
 
 
-class WorkerProcess:
-    """A context manager that runs the demo's worker in a subprocess."""
-
-    def __init__(self, queue: str, home: Path, scratch: Path) -> None:
-        self._log = scratch / LOG
-        # -P keeps the working directory off the path: a json.py in it would shadow the real one.
-        self._command = [sys.executable, "-P", "-m", __name__, queue, str(home), str(scratch), str(os.getpid())]
-        self._process: subprocess.Popen[bytes] | None = None
-
-    def __enter__(self) -> Self:
-        with self._log.open("ab") as log:
-            self._process = subprocess.Popen(
-                self._command,
-                stdin=subprocess.PIPE,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,  # Ctrl-C reaches only the demo, which then stops the worker
-            )
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        process = self._process
-        if process is None:
-            return
-        if process.stdin is not None:
-            with suppress(OSError):
-                process.stdin.close()
+@contextmanager
+def _worker_process(queue: str, home: Path, scratch: Path) -> Generator[subprocess.Popen[bytes], None, None]:
+    """Run the demo's worker in a subprocess."""
+    with (scratch / LOG).open("ab") as log:
+        process = subprocess.Popen(
+            # -P keeps the working directory off the path: a json.py in it would shadow the real one.
+            [sys.executable, "-P", "-m", __name__, queue, str(home), str(scratch), str(os.getpid())],
+            stdin=subprocess.PIPE,
+            stdout=log,
+            stderr=log,
+            start_new_session=True,  # Ctrl-C reaches only the demo, which then stops the worker
+        )
+    try:
+        yield process
+    finally:
         try:
-            process.wait(STOP_S)
+            process.communicate(timeout=STOP_S)  # this ends its standard input
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()
-
-    def ended(self) -> str | None:
-        """Return the worker's exit status and last log line, or None if it is still running."""
-        code = None if self._process is None else self._process.poll()
-        if code is None:
-            return None
-        output = self._log.read_text(errors="replace").strip().splitlines()
-        how = f"killed by signal {-code}" if code < 0 else f"exit status {code}"
-        return f"{how}; {output[-1]}" if output else how
 
 
 def main(queue: str, home: str, scratch: str, demo_pid: str) -> None:

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from collections import deque
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, TypeAlias
 
+from echomq.cli import output
 from echomq.cli.demo.report import Lateness
 
 if TYPE_CHECKING:
@@ -42,32 +42,26 @@ class ViewState:
             ("done", f"{self.done:,}"),
             ("dead", f"{self.dead:,}"),
             ("jobs/s", f"{self.per_second:,.0f}"),
-            ("late (worst)", f"{late.median_ms} ms ({late.worst_ms} ms)" if late else "-"),
+            ("late (worst)", f"{late.median} ms ({late.worst} ms)" if late else "-"),
         ]
 
 
 class Speed:
     """Jobs per second over the last second or so."""
 
-    def __init__(self, window_s: float = 1.0) -> None:
-        self._window_s = window_s
+    def __init__(self) -> None:
         self._seen: deque[tuple[float, int]] = deque()
 
     def at(self, now_s: float, done: int) -> float:
         """Record the number of completed jobs and return the current speed."""
         self._seen.append((now_s, done))
-        while len(self._seen) > 2 and now_s - self._seen[1][0] >= self._window_s:
+        while len(self._seen) > 2 and now_s - self._seen[1][0] >= 1:
             self._seen.popleft()
         since_s, before = self._seen[0]
         return (done - before) / (now_s - since_s) if now_s > since_s else 0.0
 
 
-class View(Protocol):
-    """A progress display."""
-
-    def __call__(self, state: ViewState, /) -> None:
-        """Show this state."""
-        ...
+View: TypeAlias = Callable[[ViewState], None]
 
 
 def silent(_: ViewState, /) -> None:
@@ -94,24 +88,13 @@ def view_for(*, machine: bool) -> Generator[View, None, None]:
     """Choose the display that suits stdout, or none if `machine` is set."""
     if machine:
         yield silent
-        return
-    if not sys.stdout.isatty():
+    elif not output.on_terminal():
         yield _Lines()
-        return
-    from rich.console import Console
+    else:
+        from rich.live import Live
 
-    console = Console()
-    if console.is_dumb_terminal:
-        yield _Lines()
-        return
-    from rich.live import Live
-
-    with Live(console=console, auto_refresh=False) as live:
-
-        def show(state: ViewState, /) -> None:
-            live.update(_table(state), refresh=True)
-
-        yield show
+        with Live(auto_refresh=False) as live:
+            yield lambda state: live.update(_table(state), refresh=True)
 
 
 def _table(state: ViewState) -> Table:
