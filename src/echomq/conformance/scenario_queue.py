@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Generator, Iterable
+from contextlib import contextmanager
 from typing import Any, TypeVar, Unpack
 
 from echomq.conformance.errors import ContractBrokenError, NotSupportedError
@@ -69,10 +70,10 @@ class ScenarioQueue(QueueReader):
             raise TypeError("the plan makes several calls at once")
         return call
 
-    def outcome(self, call: Call[T]) -> T | ServerError:
+    def outcome(self, work: Call[T] | Plan[T]) -> T | ServerError:
         """Like `run`, but return a refusal instead of raising it."""
         try:
-            return self._one(call)
+            return self.run(work)
         except ServerError as error:
             return error
 
@@ -172,28 +173,20 @@ class ScenarioQueue(QueueReader):
         if seen is None or not least <= seen <= most:
             raise ContractBrokenError(f"{what}: {seen} instead of {least} to {most}")
 
-    def expect_refused(self, call: Call[Any], wanted: str) -> None:
-        """Check that the server refuses the call with this message and writes nothing."""
-        before = self.dump()
-        outcome = self.outcome(call)
-        if not isinstance(outcome, ServerError):
-            raise ContractBrokenError(f"{call.verb} answered {_short_repr(outcome)} instead of {wanted!r}")
-        self.expect(f"the refusal of {call.verb}", outcome.reply, wanted)
-        self.expect_unchanged(f"{call.verb}, refused", before)
+    def expect_refused(self, work: Call[Any] | Plan[Any], wanted: str) -> None:
+        """Check that the server refuses the call or plan with this message and writes nothing to this queue."""
+        verb = work.verb if isinstance(work, Call) else "a plan"
+        with self.expect_unchanged(f"{verb}, refused"):
+            outcome = self.outcome(work)
+            if not isinstance(outcome, ServerError):
+                raise ContractBrokenError(f"{verb} answered {_short_repr(outcome)} instead of {wanted!r}")
+            self.expect(f"the refusal of {verb}", outcome.reply, wanted)
 
-    def expect_plan_refused(self, plan: Plan[Any], wanted: str) -> None:
-        """Check that the server refuses the plan with this message and writes nothing to this queue."""
+    @contextmanager
+    def expect_unchanged(self, what: str) -> Generator[None, None, None]:
+        """Check that the block changes no key of the queue."""
         before = self.dump()
-        try:
-            answer = self.run(plan)
-        except ServerError as error:
-            self.expect("the refusal", error.reply, wanted)
-        else:
-            raise ContractBrokenError(f"a plan answered {_short_repr(answer)} instead of {wanted!r}")
-        self.expect_unchanged("a plan, refused", before)
-
-    def expect_unchanged(self, what: str, before: dict[str, bytes]) -> None:
-        """Check that no key of the queue has changed since the dump `before`."""
+        yield
         after = self.dump()
         if changed := sorted(key for key in {*before, *after} if before.get(key) != after.get(key)):
             raise ContractBrokenError(f"{what}: it wrote {', '.join(changed)} but must write nothing")

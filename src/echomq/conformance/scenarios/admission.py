@@ -39,13 +39,11 @@ def _duplicate(scene: ScenarioQueue) -> None:
             lanes.enqueue(scene.queue, job_id, b"second", group),
         )
         for call in calls:
-            before = scene.dump()
-            scene.expect(f"the verdict of {call.verb}", scene.run(call), Admission.DUPLICATE)
-            scene.expect_unchanged(f"a duplicate {call.verb}", before)
-        before = scene.dump()
-        admitted = scene.run(admission.admit(scene.queue, job_id, b"second", group=group))
-        scene.expect("the verdict of admit", admitted.verdict, Admission.DUPLICATE)
-        scene.expect_unchanged("a duplicate admit", before)
+            with scene.expect_unchanged(f"a duplicate {call.verb}"):
+                scene.expect(f"the verdict of {call.verb}", scene.run(call), Admission.DUPLICATE)
+        with scene.expect_unchanged("a duplicate admit"):
+            admitted = scene.run(admission.admit(scene.queue, job_id, b"second", group=group))
+            scene.expect("the verdict of admit", admitted.verdict, Admission.DUPLICATE)
 
 
 @scenario(
@@ -150,17 +148,16 @@ def _receipt(scene: ScenarioQueue) -> None:
     result = scene.row_key(job.id, ":result")
     scene.expect("the kept result", scene.raw("GET", result), b"the result")
     scene.expect_between("its PTTL", scene.raw("PTTL", result), 1, RESULT_MS)
-    before = scene.dump()
     group = scene.lane("receipt")
-    verdicts = [
-        scene.run(jobs.enqueue(scene.queue, job.id, b"p")),
-        *scene.run(jobs.enqueue_many(scene.queue, [(job.id, b"p")])),
-        scene.run(jobs.enqueue_in(scene.queue, job.id, b"p", delay_ms=1)),
-        scene.run(lanes.enqueue(scene.queue, job.id, b"p", group)),
-        scene.run(admission.admit(scene.queue, job.id, b"p")).verdict,
-    ]
-    scene.expect("the verdicts", verdicts, [Admission.DUPLICATE] * 5)
-    scene.expect_unchanged("an admission of a finished job", before)
+    with scene.expect_unchanged("an admission of a finished job"):
+        verdicts = [
+            scene.run(jobs.enqueue(scene.queue, job.id, b"p")),
+            *scene.run(jobs.enqueue_many(scene.queue, [(job.id, b"p")])),
+            scene.run(jobs.enqueue_in(scene.queue, job.id, b"p", delay_ms=1)),
+            scene.run(lanes.enqueue(scene.queue, job.id, b"p", group)),
+            scene.run(admission.admit(scene.queue, job.id, b"p")).verdict,
+        ]
+        scene.expect("the verdicts", verdicts, [Admission.DUPLICATE] * 5)
     silent = scene.active_job()
     scene.run(jobs.complete(scene.queue, silent.id, silent.token, result_ttl_ms=RESULT_MS))
     scene.expect("what a job without a result leaves", scene.raw("GET", scene.row_key(silent.id, ":result")), b"")

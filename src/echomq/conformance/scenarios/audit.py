@@ -65,9 +65,8 @@ def _audit(scene: ScenarioQueue) -> None:
     scene.raw("HSET", scene.keys.gactive, group, "7")
     scene.raw("RPUSH", scene.keys.ring, idle)
     scene.raw("LPUSH", scene.keys.wake, *(["1"] * 65))
-    before = scene.dump()
-    found = scene.run(audit(scene.queue))
-    scene.expect_unchanged("an audit that was not asked to mend", before)
+    with scene.expect_unchanged("an audit that was not asked to mend"):
+        found = scene.run(audit(scene.queue))
     scene.expect("wake is named", any("wake" in breach.what for breach in found), True)
     scene.clear_wakes()
     subjects = {breach.subject for breach in found}
@@ -137,16 +136,15 @@ def _own_keys(scene: ScenarioQueue) -> None:
     call = jobs.enqueue(scene.queue, job_id, b"p")
     for base in ("emq:", "emq:{}:", f"other:{{{scene.queue}}}:"):
         names = tuple(key.replace(scene.keys.base, base) for key in call.keys)
-        before = scene.dump()
-        try:
-            answer = scene.target.conn.run(replace(call, keys=names))
-        except ServerError as error:
-            # A server that itself refuses such keys, to everyone or to this user, also keeps the rule.
-            if not (is_denied(error) or refusal_of(error) is Refusal.CROSS_SLOT):
-                wanted = "ERR EMQ.ENQUEUE first key must begin with emq:{queue}:"
-                scene.expect(f"the refusal under {base}", error.reply, wanted)
-        else:
-            raise ContractBrokenError(f"keys under {base}: it answered {answer!r} instead of a refusal")
-        scene.expect_unchanged(f"keys under {base}, refused", before)
+        with scene.expect_unchanged(f"keys under {base}, refused"):
+            try:
+                answer = scene.target.conn.run(replace(call, keys=names))
+            except ServerError as error:
+                # A server that itself refuses such keys, to everyone or to this user, also keeps the rule.
+                if not (is_denied(error) or refusal_of(error) is Refusal.CROSS_SLOT):
+                    wanted = "ERR EMQ.ENQUEUE first key must begin with emq:{queue}:"
+                    scene.expect(f"the refusal under {base}", error.reply, wanted)
+            else:
+                raise ContractBrokenError(f"keys under {base}: it answered {answer!r} instead of a refusal")
         with suppress(NotSupportedError):  # a user who cannot read these keys has not written them
             scene.expect(f"keys under {base}", [name for name in names if scene.raw("EXISTS", name)], [])

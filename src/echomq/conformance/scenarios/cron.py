@@ -93,13 +93,11 @@ def _once(scene: ScenarioQueue) -> None:
 def _server_clock(scene: ScenarioQueue) -> None:
     first = scene.now_ms() + FAR_MS
     _put(scene, first)
-    before = scene.dump()
-    scene.expect("the verdict", _fire(scene, scene.now_ms() - 5).verdict, Firing.EARLY)
-    scene.expect_unchanged("a firing before its time", before)
+    with scene.expect_unchanged("a firing before its time"):
+        scene.expect("the verdict", _fire(scene, scene.now_ms() - 5).verdict, Firing.EARLY)
     _put(scene, scene.now_ms() - 10)
-    before = scene.dump()
-    scene.expect("with a slot to come", _fire(scene, scene.now_ms() - 5, first).verdict, Firing.EARLY)
-    scene.expect_unchanged("a firing with a slot to come", before)
+    with scene.expect_unchanged("a firing with a slot to come"):
+        scene.expect("with a slot to come", _fire(scene, scene.now_ms() - 5, first).verdict, Firing.EARLY)
 
 
 @scenario("cron_as_read", "Fire, put and run write nothing if the schedule has changed since it was read.")
@@ -109,13 +107,14 @@ def _as_read(scene: ScenarioQueue) -> None:
     _put(scene, slot)
     read = _entry(scene)
     scene.raw("HSET", scene.key("cron:tick"), "template", "tock")
-    before = scene.dump()
-    scene.expect("the firing", _fire(scene, slot, entry=read).verdict, Firing.LOST)
-    put = cron.put(scene.queue, "tick", _HOURLY, nothing, slot_ms=5, due_ms=5)
-    scene.expect("the put", scene.run(put), False)
-    if read is not None:
-        scene.expect("the run", scene.run(cron.run(scene.queue, read, scene.mint(), b"x"))[0], cron.ManualRun.CHANGED)
-    scene.expect_unchanged("verbs on what has changed", before)
+    with scene.expect_unchanged("verbs on what has changed"):
+        scene.expect("the firing", _fire(scene, slot, entry=read).verdict, Firing.LOST)
+        put = cron.put(scene.queue, "tick", _HOURLY, nothing, slot_ms=5, due_ms=5)
+        scene.expect("the put", scene.run(put), False)
+        if read is not None:
+            scene.expect(
+                "the run", scene.run(cron.run(scene.queue, read, scene.mint(), b"x"))[0], cron.ManualRun.CHANGED
+            )
 
 
 @scenario(

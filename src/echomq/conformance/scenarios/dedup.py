@@ -25,10 +25,9 @@ def _dedup(scene: ScenarioQueue) -> None:
     scene.expect("the first verdict", admitted, Admitted(Admission.ADMITTED, first))
     scene.expect("the key", scene.raw("GET", scene.key("de:k")), first.encode())
     scene.expect("the row's own note", scene.field(first, "dedup"), b"k")
-    before = scene.dump()
-    second, admitted = _admit(scene, Dedup("k"), b"second")
-    scene.expect("the second verdict", admitted, Admitted(Admission.DUPLICATE, first))
-    scene.expect_unchanged("an admission under a key that is held", before)
+    with scene.expect_unchanged("an admission under a key that is held"):
+        second, admitted = _admit(scene, Dedup("k"), b"second")
+        scene.expect("the second verdict", admitted, Admitted(Admission.DUPLICATE, first))
     scene.claim()
     _third, admitted = _admit(scene, Dedup("k"), b"third", delay_ms=FAR_MS)
     scene.expect("while active", admitted, Admitted(Admission.DUPLICATE, first))

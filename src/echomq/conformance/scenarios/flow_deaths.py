@@ -58,13 +58,12 @@ def _flow_first(scene: ScenarioQueue) -> None:
         policy = OnDeath.IGNORE if record is None else OnDeath.FAIL_PARENT
         parent, (a, b) = add_family(scene, 2, on_death=policy)
         (record or fail_for_good)(scene, a)
-        before = scene.dump()
         signals = [f"\0fail\0{scene.queue}\0{parent}\0{a}\0{word}\0again" for word in ("fp", "id")]
         if record is not fail_for_good:
             signals.append(f"{scene.queue}\0{parent}\0{a}\0again")
         for signal in signals:
-            scene.run(flows.deliver(signal.encode()))
-            scene.expect_unchanged(f"a second signal {signal!r}", before)
+            with scene.expect_unchanged(f"a second signal {signal!r}"):
+                scene.run(flows.deliver(signal.encode()))
         scene.run(admin.remove_job(scene.queue, b))
         scene.clear_wakes()
 

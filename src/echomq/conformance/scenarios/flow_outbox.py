@@ -46,9 +46,8 @@ def _flow_cross_queue(scene: ScenarioQueue) -> None:
     scene.expect("delivered", _pump(other), 1)
     scene.expect_state(parent, "pending", "pending")
     scene.expect(":processed", scene.hash(scene.row_key(parent, ":processed")), {child: b"a\0b\xff"})
-    before = scene.dump()
-    scene.run(flows.deliver(entry))
-    scene.expect_unchanged("a second delivery", before)
+    with scene.expect_unchanged("a second delivery"):
+        scene.run(flows.deliver(entry))
     scene.expect("the outbox then", other.items(other.keys.outbox), [])
 
 
@@ -111,9 +110,8 @@ def _flow_cross_stranger(scene: ScenarioQueue) -> None:
     other = scene.neighbour()
     taken, free = other.job(), other.mint()
     root = Node(scene.queue, scene.mint(), b"p", (Node(other.queue, free, b"c"), Node(other.queue, taken, b"c")))
-    before = other.dump()
-    scene.expect_plan_refused(flows.add(root), f"EMQSTATE flow add {taken} not of this flow")
-    other.expect_unchanged("a flow that names another's job", before)
+    with other.expect_unchanged("a flow that names another's job"):
+        scene.expect_refused(flows.add(root), f"EMQSTATE flow add {taken} not of this flow")
 
 
 @scenario(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from echomq.conformance.errors import ContractBrokenError
 from echomq.conformance.scenario import scenario
 from echomq.conformance.scenario_queue import FAR_MS, ScenarioQueue
@@ -59,11 +61,9 @@ def _flow_bad(scene: ScenarioQueue) -> None:
         chain = Node(scene.queue, job_id, b"p", (chain,))
     twice = Node(scene.queue, ids[1], b"p", (Node(scene.queue, ids[0], b"p"),))
     for root in (Node(scene.queue, ids[0], b"p"), Node(scene.queue, ids[0], b"p", (twice,)), chain):
-        try:
+        with suppress(InvalidInputError):
             scene.run(flows.add(root))
-        except InvalidInputError:
-            continue
-        raise ContractBrokenError("an invalid flow was accepted")
+            raise ContractBrokenError("an invalid flow was accepted")
     scene.expect("the keys", scene.existing_keys(), [])
 
 
@@ -146,15 +146,13 @@ def _flow_readd(scene: ScenarioQueue) -> None:
     verdicts = scene.run(flows.add(flow))
     scene.expect("the first verdicts", set(verdicts.values()), {Admission.ADMITTED})
     finish(scene, a, b"done")
-    before = scene.dump()
-    again = scene.run(flows.add(flow))
-    scene.expect("the second verdicts", again, dict.fromkeys((parent, a, b), Admission.DUPLICATE))
-    scene.expect_unchanged("adding a flow again", before)
+    with scene.expect_unchanged("adding a flow again"):
+        again = scene.run(flows.add(flow))
+        scene.expect("the second verdicts", again, dict.fromkeys((parent, a, b), Admission.DUPLICATE))
     finish(scene, b)
     finish(scene, parent)
-    before = scene.dump()
-    scene.expect("once finished", set(scene.run(flows.add(flow)).values()), {Admission.DUPLICATE})
-    scene.expect_unchanged("adding a finished flow again", before)
+    with scene.expect_unchanged("adding a finished flow again"):
+        scene.expect("once finished", set(scene.run(flows.add(flow)).values()), {Admission.DUPLICATE})
 
 
 @scenario(
@@ -167,11 +165,11 @@ def _flow_stranger(scene: ScenarioQueue) -> None:
     for taken in (alone, foreign, other):
         leaves = (Node(scene.queue, scene.mint(), b"c"), Node(scene.queue, taken, b"c"))
         low = Node(scene.queue, scene.mint(), b"m", leaves)
-        scene.expect_plan_refused(
+        scene.expect_refused(
             flows.add(Node(scene.queue, scene.mint(), b"p", (low,))), f"EMQSTATE flow add {taken} not of this flow"
         )
     root = Node(scene.queue, middle, b"p", (Node(scene.queue, scene.mint(), b"c"),))
-    scene.expect_plan_refused(flows.add(root), f"EMQSTATE flow add {middle} not a parent")
+    scene.expect_refused(flows.add(root), f"EMQSTATE flow add {middle} not a parent")
 
 
 @scenario(
@@ -184,10 +182,10 @@ def _flow_other_children(scene: ScenarioQueue) -> None:
     there = [Node(scene.queue, job_id, b"c") for job_id in ids]
     for children in (fresh, fresh[:1], [*there, *fresh[:1]]):
         root = Node(scene.queue, parent, b"p", tuple(children))
-        scene.expect_plan_refused(flows.add(root), f"EMQSTATE flow add {parent} has other children")
+        scene.expect_refused(flows.add(root), f"EMQSTATE flow add {parent} has other children")
     other = scene.neighbour()
     far = Node(scene.queue, parent, b"p", (Node(other.queue, other.mint(), b"c"),))
-    scene.expect_plan_refused(flows.add(far), f"EMQSTATE flow add {parent} has other children")
+    scene.expect_refused(flows.add(far), f"EMQSTATE flow add {parent} has other children")
     scene.expect("the neighbour's keys", other.existing_keys(), [])
 
 
@@ -198,9 +196,8 @@ def _flow_readd_taken(scene: ScenarioQueue) -> None:
     scene.run(flows.add(flow))
     finish(scene, a)
     scene.run(jobs.enqueue(scene.queue, a, b"another"))
-    before = scene.dump()
-    scene.expect("the verdicts", set(scene.run(flows.add(flow)).values()), {Admission.DUPLICATE})
-    scene.expect_unchanged("adding a flow again", before)
+    with scene.expect_unchanged("adding a flow again"):
+        scene.expect("the verdicts", set(scene.run(flows.add(flow)).values()), {Admission.DUPLICATE})
 
 
 @scenario("flow_guard", "A finished parent's subkeys stay one day by TTL, as guards against redelivery.")
@@ -212,9 +209,8 @@ def _flow_guard(scene: ScenarioQueue) -> None:
     for subkey in (":processed", ":dependencies"):
         left = scene.raw("PTTL", scene.row_key(parent, subkey))
         scene.expect_between(f"the PTTL of {subkey}", left, _DAY_MS - 60_000, _DAY_MS)
-    before = scene.dump()
-    scene.run(flows.deliver(f"{scene.queue}\0{parent}\0{child}\0again".encode()))
-    scene.expect_unchanged("a redelivery to a finished parent", before)
+    with scene.expect_unchanged("a redelivery to a finished parent"):
+        scene.run(flows.deliver(f"{scene.queue}\0{parent}\0{child}\0again".encode()))
 
 
 @scenario("flow_unleased", "A completed child counts with or without a lease, and only a waiting parent is released.")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from threading import Thread
 
@@ -41,11 +42,9 @@ def _vectors(scene: ScenarioQueue) -> None:
     parsed = id_format.parse("USR0NgWEfAEJfs")
     scene.expect("the parsed id", (parsed.namespace, parsed.snowflake), ("USR", 320636799581945856))
     for text in ("USRzzzzzzzzzzz", "USRAzL8n0Y58m8", "US00000000000", "usr00000000000"):
-        try:
+        with suppress(IdError):
             id_format.parse(text)
-        except IdError:
-            continue
-        raise ContractBrokenError(f"{text} was taken for an id")
+            raise ContractBrokenError(f"{text} was taken for an id")
 
 
 @scenario("mint_order", "Ids rise strictly: over threads, beyond 4,096 a millisecond, and when the clock steps back.")
@@ -87,11 +86,9 @@ def _node_lease(scene: ScenarioQueue) -> None:
 @scenario("kind", "An id outside the JOB namespace is refused by the client, and by the server before any write.")
 def _kind(scene: ScenarioQueue) -> None:
     for wrong in _REFUSED_IDS:
-        try:
+        with suppress(IdError):
             jobs.enqueue(scene.queue, wrong, b"p")
-        except IdError:
-            continue
-        raise ContractBrokenError(f"{wrong!r} was taken for a job id")
+            raise ContractBrokenError(f"{wrong!r} was taken for a job id")
     job_id, order = scene.mint(), "ORD0KHTOWnGLuC"
     group = scene.lane("kind")
     calls = [

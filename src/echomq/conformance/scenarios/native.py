@@ -78,12 +78,11 @@ def _simple(scene: ScenarioQueue, name: str) -> Call[Any]:
 
 def _refusal(scene: ScenarioQueue, *words: Arg) -> str:
     """Return the error for a raw command, and check that it wrote nothing."""
-    before = scene.dump()
-    try:
-        reply = str(scene.raw(*words))
-    except ServerError as error:
-        reply = error.reply
-    scene.expect_unchanged(f"{words[0]!r}, refused", before)
+    with scene.expect_unchanged(f"{words[0]!r}, refused"):
+        try:
+            reply = str(scene.raw(*words))
+        except ServerError as error:
+            reply = error.reply
     return reply
 
 

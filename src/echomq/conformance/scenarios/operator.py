@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import astuple
 from typing import Any
 
@@ -72,11 +73,9 @@ def _unknown_state(scene: ScenarioQueue) -> None:
     states = [scene.run(metrics.state(scene.queue, job_id)) for job_id in (stray, scene.mint())]
     scene.expect("the states", states, [State.UNKNOWN, State.ABSENT])
     scene.expect("a count by its name", scene.run(metrics.count(scene.queue, "pending")), 0)
-    try:
+    with suppress(InvalidInputError):
         metrics.count(scene.queue, "sleeping")
-    except InvalidInputError:
-        return
-    raise ContractBrokenError("a state named sleeping was counted")
+        raise ContractBrokenError("a state named sleeping was counted")
 
 
 @scenario("metrics", "Refused calls and missing, retried or released jobs count as neither completed nor failed.")

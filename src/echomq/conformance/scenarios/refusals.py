@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, cast
 
@@ -120,11 +121,10 @@ def _whole_numbers(scene: ScenarioQueue) -> None:
     ]
     for at, call in places:
         for value in _BAD_TIMES:
-            before = scene.dump()
-            outcome = scene.outcome(_with(call, at, value))
-            if not isinstance(outcome, ServerError) or not outcome.reply.startswith("ERR"):
-                raise ContractBrokenError(f"{call.verb} took {value!r} for argument {at + 1}: {outcome!r}")
-            scene.expect_unchanged(f"{call.verb} with {value!r}", before)
+            with scene.expect_unchanged(f"{call.verb} with {value!r}"):
+                outcome = scene.outcome(_with(call, at, value))
+                if not isinstance(outcome, ServerError) or not outcome.reply.startswith("ERR"):
+                    raise ContractBrokenError(f"{call.verb} took {value!r} for argument {at + 1}: {outcome!r}")
 
 
 @scenario("promote_batch", "A promote is refused unless its batch is a positive integer.")
@@ -170,11 +170,9 @@ def _host_checks(scene: ScenarioQueue) -> None:
         lambda: admin.add_log(scene.queue, job_id, cast("str", b"no text")),
     ]
     for i, build in enumerate(wrong):
-        try:
+        with suppress(InvalidInputError):
             call = build()
-        except InvalidInputError:
-            continue
-        raise ContractBrokenError(f"wrong input {i + 1} was taken: {call!r}")
+            raise ContractBrokenError(f"wrong input {i + 1} was taken: {call!r}")
     scene.expect("the keys", scene.existing_keys(), [])
 
 

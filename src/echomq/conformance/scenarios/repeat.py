@@ -47,9 +47,8 @@ def _register_scenario(scene: ScenarioQueue) -> None:
     scene.expect("registered", _register(scene, "tick", first), True)
     scene.expect("the record", scene.hash(scene.key("repeat:tick")), {"every_ms": b"60000", "template": b"tick"})
     scene.expect("repeat", scene.zset(scene.keys.repeat), {"tick": first})
-    before = scene.dump()
-    scene.expect("once more", _register(scene, "tick", 5), False)
-    scene.expect_unchanged("a second register", before)
+    with scene.expect_unchanged("a second register"):
+        scene.expect("once more", _register(scene, "tick", 5), False)
     scene.expect("count", scene.run(repeat.count(scene.queue)), 1)
     scene.expect("cancelled", [scene.run(repeat.cancel(scene.queue, "tick")) for _ in range(2)], [True, False])
     scene.expect("the keys", [name for name in scene.existing_keys() if name != "wake"], [])
@@ -127,10 +126,9 @@ def _fire_server_clock(scene: ScenarioQueue) -> None:
     first = scene.now_ms() + FAR_MS
     _register(scene, "tick", first)
     (due,) = scene.run(repeat.due(scene.queue, now_ms=first + 5_000))
-    before = scene.dump()
-    _job, fired = _fire(scene, "tick", due.score)
-    scene.expect("the verdict", fired, Fired(Firing.EARLY, first))
-    scene.expect_unchanged("a fire before its time", before)
+    with scene.expect_unchanged("a fire before its time"):
+        _job, fired = _fire(scene, "tick", due.score)
+        scene.expect("the verdict", fired, Fired(Firing.EARLY, first))
 
 
 @scenario("fire_grid", "A late tick fires once and keeps the grid: the next run is the first slot after now.")

@@ -43,10 +43,9 @@ def _stale(scene: ScenarioQueue) -> None:
 def _gone(scene: ScenarioQueue) -> None:
     job = scene.active_job()
     scene.run(jobs.complete(scene.queue, job.id, job.token))
-    before = scene.dump()
-    scene.expect("complete", scene.run(jobs.complete(scene.queue, job.id, job.token)), Completion.GONE)
-    scene.expect("extend", scene.run(jobs.extend(scene.queue, job.id, job.token)), Extension.GONE)
-    scene.expect_unchanged("complete and extend of a job that is gone", before)
+    with scene.expect_unchanged("complete and extend of a job that is gone"):
+        scene.expect("complete", scene.run(jobs.complete(scene.queue, job.id, job.token)), Completion.GONE)
+        scene.expect("extend", scene.run(jobs.extend(scene.queue, job.id, job.token)), Extension.GONE)
     for verb in ("retry", "delay", "release"):
         scene.expect_refused(_by_holder(scene, job.id, 1)[verb], "EMQSTALE job gone")
 
