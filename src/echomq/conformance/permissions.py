@@ -14,10 +14,6 @@ def is_denied(error: ServerError) -> bool:
     return refusal_of(error) in {Refusal.DENIED_IN_SCRIPT, *DENIED}
 
 
-def skip_reason(error: ServerError) -> str:
-    return f"this user may not do it ({error.reply})"
-
-
 @contextmanager
 def skip_if_denied() -> Generator[None, None, None]:
     """Turn an ACL error into `NotSupportedError`, so that no scenario mistakes it for an expected refusal."""
@@ -25,5 +21,5 @@ def skip_if_denied() -> Generator[None, None, None]:
         yield
     except ServerError as error:
         if is_denied(error):
-            raise NotSupportedError(skip_reason(error)) from error
+            raise NotSupportedError(f"this user may not do it ({error.reply})") from error
         raise

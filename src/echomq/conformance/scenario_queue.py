@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import contextmanager
+from threading import Barrier, Thread
 from typing import Any, TypeVar, Unpack
 
 from echomq.conformance.errors import ContractBrokenError, NotSupportedError
@@ -12,10 +13,9 @@ from echomq.conformance.permissions import skip_if_denied
 from echomq.conformance.queue_reader import QueueReader
 from echomq.conformance.server_under_test import ServerUnderTest
 from echomq.protocol.call import Call, Plan
-from echomq.protocol.errors import ServerError
-from echomq.protocol.replies import Claimed
+from echomq.protocol.errors import EchoMQError, ServerError
+from echomq.protocol.replies import Claimed, Sweep
 from echomq.protocol.verbs import jobs, lanes
-from echomq.protocol.verbs.jobs import LEASE_MS
 from echomq.wire import Connector
 from echomq.wire.calls import run_plan_blocking
 from echomq.wire.connector_options import ConnectorOptionsDict
@@ -77,6 +77,24 @@ class ScenarioQueue(QueueReader):
         except ServerError as error:
             return error
 
+    def race(self, connectors: Sequence[Connector], calls: Sequence[Call[Any]]) -> list[str]:
+        """Run one call on each connector at the same moment. Return their verdicts or errors, sorted."""
+        start, verdicts = Barrier(len(calls)), list[str]()
+
+        def run(connector: Connector, call: Call[Any]) -> None:
+            start.wait(WAIT_S)
+            try:
+                verdicts.append(connector.run(call).verdict.value)
+            except EchoMQError as error:
+                verdicts.append(str(error))
+
+        racers = [Thread(target=run, args=each) for each in zip(connectors, calls, strict=True)]
+        for racer in racers:
+            racer.start()
+        for racer in racers:
+            racer.join()
+        return sorted(verdicts)
+
     def _one(self, call: Call[T]) -> T:
         with skip_if_denied():
             return self.target.conn.run(call)
@@ -132,9 +150,9 @@ class ScenarioQueue(QueueReader):
         self.run(jobs.enqueue_in(self.queue, job_id, b"p", delay_ms=delay_ms))
         return job_id
 
-    def claim(self, *, lease_ms: int = LEASE_MS) -> Claimed:
+    def claim(self) -> Claimed:
         """Claim the next job. Fail if there is none."""
-        claimed = self.run(jobs.claim(self.queue, lease_ms=lease_ms))
+        claimed = self.run(jobs.claim(self.queue))
         if claimed is None:
             raise ContractBrokenError("a claim returned nothing although a job was waiting")
         return claimed
@@ -153,6 +171,11 @@ class ScenarioQueue(QueueReader):
     def make_due(self, *job_ids: str) -> None:
         """Make these scheduled jobs due, in this order."""
         self._rescore(self.keys.schedule, job_ids)
+
+    def stall(self, *job_ids: str, max_stalled: int = 9) -> Sweep:
+        """Make these jobs' leases expire, and sweep."""
+        self.expire_leases(*job_ids)
+        return self.run(jobs.sweep(self.queue, max_stalled=max_stalled))
 
     def _rescore(self, key: str, job_ids: Iterable[str]) -> None:
         for i, job_id in enumerate(job_ids):

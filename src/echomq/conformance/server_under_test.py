@@ -5,7 +5,6 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
-from types import TracebackType
 from typing import Any, Self, TypeVar, Unpack
 
 from echomq.conformance.counting_relay import CountingRelay
@@ -80,16 +79,8 @@ class ServerUnderTest:
         """The wire version in use."""
         return self.conn.wire or 4
 
-    def open(self, **options: Unpack[ConnectorOptionsDict]) -> Connector:
-        """Open another connection. The caller closes it."""
-        return self._connect(self._where, **options)
-
-    def relayed(self) -> tuple[CountingRelay, Connector]:
-        """Open a connection through a relay that counts round trips. The caller closes it."""
-        relay = CountingRelay(self._where, self._options.get("tls"))
-        return relay, self._connect(relay, tls=None)
-
-    def _connect(self, where: str | Source | None, **options: Unpack[ConnectorOptionsDict]) -> Connector:
+    def open(self, through: Source | None = None, **options: Unpack[ConnectorOptionsDict]) -> Connector:
+        """Open another connection, directly or `through` a relay. The caller closes it."""
         settings: ConnectorOptionsDict = {
             "name": self.prefix,
             "lease_node": False,
@@ -98,7 +89,12 @@ class ServerUnderTest:
             **self._options,
             **options,
         }
-        return connect(where, **settings)
+        return connect(through or self._where, **settings)
+
+    def relayed(self) -> tuple[CountingRelay, Connector]:
+        """Open a connection through a relay that counts round trips. The caller closes it."""
+        relay = CountingRelay(self._where, self._options.get("tls"))
+        return relay, self.open(relay, tls=None)
 
     def connection_factory(self) -> ConnectionFactory:
         """Return a factory that connects a consumer to this server."""
@@ -183,7 +179,5 @@ class ServerUnderTest:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._conn.close()

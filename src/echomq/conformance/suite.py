@@ -9,12 +9,12 @@ from enum import Enum
 
 from echomq.conformance import invariants, preconditions
 from echomq.conformance.errors import ContractBrokenError, NotSupportedError
-from echomq.conformance.permissions import is_denied, skip_reason
+from echomq.conformance.permissions import skip_if_denied
 from echomq.conformance.scenario import Scenario
 from echomq.conformance.scenario_queue import ScenarioQueue
 from echomq.conformance.server_under_test import ServerUnderTest
 from echomq.conformance.time_limit import SCENARIO_S
-from echomq.protocol.errors import EchoMQError, ServerError, WireError
+from echomq.protocol.errors import EchoMQError, WireError
 
 
 class ScenarioStatus(Enum):
@@ -80,19 +80,16 @@ def _run_scenario(target: ServerUnderTest, scenario: Scenario) -> ScenarioResult
                 raise ContractBrokenError("afterwards " + "; ".join(found[:3]))
 
     try:
-        target.run_with_time_limit(SCENARIO_S, act)
+        with skip_if_denied():
+            target.run_with_time_limit(SCENARIO_S, act)
     except ContractBrokenError as breach:
         status, seen = ScenarioStatus.FAIL, str(breach)
     except NotSupportedError as reason:
         status, seen = ScenarioStatus.SKIP, str(reason)
-    except WireError as error:
-        if not target.alive():
+    except EchoMQError as error:
+        if isinstance(error, WireError) and not target.alive():
             raise
         status, seen = ScenarioStatus.FAIL, f"{type(error).__name__}: {error}"
-    except EchoMQError as error:
-        denied = isinstance(error, ServerError) and is_denied(error)
-        status = ScenarioStatus.SKIP if denied else ScenarioStatus.FAIL
-        seen = skip_reason(error) if isinstance(error, ServerError) and denied else f"{type(error).__name__}: {error}"
     except Exception as error:  # noqa: BLE001  (a broken server's reply can raise anything)
         status, seen = ScenarioStatus.FAIL, f"the reply cannot be read: {type(error).__name__}: {error}"
     finally:

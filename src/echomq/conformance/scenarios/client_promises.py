@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
+from contextlib import asynccontextmanager
 from typing import Any
 
 from echomq.conformance.errors import ContractBrokenError
@@ -16,7 +16,6 @@ from echomq.identity.minter import minter
 from echomq.protocol.backoff import Fixed
 from echomq.protocol.keys import NODE_PREFIX
 from echomq.protocol.replies import Claimed
-from echomq.protocol.verbs import jobs
 from echomq.runtime import Consumer, Later, Outcome, Retry
 from echomq.runtime.events.observers import Telemetry
 from echomq.wire.calls import run_plan_blocking
@@ -52,14 +51,13 @@ def _node_replaced(scene: ScenarioQueue) -> None:
         minter.node = before
 
 
-@contextmanager
-def _silent() -> Generator[None, None, None]:
-    """Silence the log while a scenario causes failures on purpose."""
+def _run_silently(scene: ScenarioQueue, work: Coroutine[Any, Any, None]) -> None:
+    """Run a consumer with the log silenced, because the scenario causes failures on purpose."""
     logger = logging.getLogger("echomq")
     level = logger.level
     logger.setLevel(logging.CRITICAL + 1)
     try:
-        yield
+        scene.target.run_async(work)
     finally:
         logger.setLevel(level)
 
@@ -107,8 +105,7 @@ def _parked_wakes(scene: ScenarioQueue) -> None:
             later = scene.scheduled_job(delay_ms=_SHORT_MS)
             await _until("a job is started at its run-at", lambda: seen == [at_once, later])
 
-    with _silent():
-        scene.target.run_async(go())
+    _run_silently(scene, go())
 
 
 @scenario("parked_beats", "A job enqueued without a wake, as the original client does, starts by the next poll.")
@@ -123,8 +120,7 @@ def _parked_beats(scene: ScenarioQueue) -> None:
             scene.raw("ZADD", scene.keys.pending, 0, job_id)
             await _until("a job without a wake is started", lambda: seen == [job_id])
 
-    with _silent():
-        scene.target.run_async(go())
+    _run_silently(scene, go())
 
 
 @scenario(
@@ -141,12 +137,11 @@ def _loops_sweep(scene: ScenarioQueue) -> None:
         ):
             await _until(f"a lapse under a cap of {cap} is recovered", ended)
 
-    with _silent():
-        scene.target.run_async(go(2, lambda: seen))
-        scene.expect("the claim after one lapse", seen, [(first, 1)])
-        second = scene.active_job().id
-        scene.expire_leases(second)
-        scene.target.run_async(go(1, lambda: scene.score("dead", second) is not None))
+    _run_silently(scene, go(2, lambda: seen))
+    scene.expect("the claim after one lapse", seen, [(first, 1)])
+    second = scene.active_job().id
+    scene.expire_leases(second)
+    _run_silently(scene, go(1, lambda: scene.score("dead", second) is not None))
     scene.expect_state(second, "dead", "dead")
     scene.expect("its error", scene.field(second, "last_error"), b"stalled")
 
@@ -155,8 +150,7 @@ def _loops_sweep(scene: ScenarioQueue) -> None:
 def _budget(scene: ScenarioQueue) -> None:
     seen: list[tuple[int, int]] = []
     job = scene.active_job()
-    scene.expire_leases(job.id)
-    scene.run(jobs.sweep(scene.queue, max_stalled=9))
+    scene.stall(job.id)
 
     def handler(job: Claimed) -> Outcome:
         seen.append((job.attempts, job.failures))
@@ -167,8 +161,7 @@ def _budget(scene: ScenarioQueue) -> None:
         async with _consuming(scene, handler, **options):
             await _until("it is dead", lambda: scene.score("dead", job.id) is not None)
 
-    with _silent():
-        scene.target.run_async(go())
+    _run_silently(scene, go())
     scene.expect("attempts and failures at each claim", seen, [(2, 0), (3, 0), (4, 0), (5, 1)])
     scene.expect_state(job.id, "dead", "dead")
     scene.expect("failures in the row", scene.field(job.id, "failures"), b"2")

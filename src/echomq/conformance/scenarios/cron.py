@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from threading import Barrier, Thread
 
 from echomq.conformance.scenario import scenario
 from echomq.conformance.scenario_queue import FAR_MS, ScenarioQueue
-from echomq.protocol.errors import EchoMQError
 from echomq.protocol.verbs import admin, cron, jobs, repeat
 from echomq.protocol.verbs.cron import CronFired, Occurrence, ScheduleDefinition, ScheduleKind, ScheduleRecord
 from echomq.protocol.verbs.repeat import Firing
@@ -59,33 +57,14 @@ def _turn(scene: ScenarioQueue) -> None:
 @scenario("cron_fire_once", "A cron slot fires once however many pumps race for it; the others learn that they lost.")
 def _once(scene: ScenarioQueue) -> None:
     pumps = [scene.connector() for _ in range(4)]
-    ids = iter(scene.mint_many(40))
     for period in range(5):
         slot = scene.now_ms() - 10 + period
         _put(scene, slot)
         read = _entry(scene)
-        verdicts: list[str] = []
-        start = Barrier(len(pumps))
-
-        def race(
-            pump: int, read: ScheduleRecord | None, job_id: str, slot: int, start: Barrier, verdicts: list[str]
-        ) -> None:
-            start.wait(5)
-            try:
-                assert read is not None
-                call = cron.fire(
-                    scene.queue, read, (Occurrence(job_id, slot, slot, b"x"),), next_slot_ms=None, next_due_ms=None
-                )
-                verdicts.append(pumps[pump].run(call).verdict.value)
-            except EchoMQError as error:
-                verdicts.append(str(error))
-
-        racers = [Thread(target=race, args=(n, read, next(ids), slot, start, verdicts)) for n in range(len(pumps))]
-        for racer in racers:
-            racer.start()
-        for racer in racers:
-            racer.join()
-        scene.expect("the verdicts", sorted(verdicts), ["fired", "lost", "lost", "lost"])
+        assert read is not None
+        occurrences = (Occurrence(scene.mint(), slot, slot, b"x") for _ in pumps)
+        calls = [cron.fire(scene.queue, read, (each,), next_slot_ms=None, next_due_ms=None) for each in occurrences]
+        scene.expect("the verdicts", scene.race(pumps, calls), ["fired", "lost", "lost", "lost"])
         scene.expect("the occurrences", scene.raw("ZCARD", scene.keys.pending), period + 1)
 
 

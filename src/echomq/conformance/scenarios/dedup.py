@@ -55,9 +55,6 @@ def _dedup_replace(scene: ScenarioQueue) -> None:
 
 @scenario("dedup_freed", "The key is freed when its job completes, is dead, or is cancelled, drained or removed.")
 def _dedup_freed(scene: ScenarioQueue) -> None:
-    def lapsing(job_id: str) -> None:
-        scene.expire_leases(job_id)
-        scene.run(jobs.sweep(scene.queue, max_stalled=1))
 
     endings: dict[str, Callable[[str], object]] = {
         "complete": lambda i: scene.run(jobs.complete(scene.queue, i, scene.claim().token)),
@@ -65,7 +62,7 @@ def _dedup_freed(scene: ScenarioQueue) -> None:
         "final failure": lambda i: scene.run(
             jobs.retry(scene.queue, i, scene.claim().token, delay_ms=0, max_attempts=1, error="e")
         ),
-        "sweep": lambda _: lapsing(scene.claim().id),
+        "sweep": lambda _: scene.stall(scene.claim().id, max_stalled=1),
         "cancel": lambda i: scene.run(admin.cancel_job(scene.queue, i)),
         "drain": lambda _: scene.run(admin.drain(scene.queue)),
         "remove": lambda i: scene.run(admin.remove_job(scene.queue, i)),
@@ -86,8 +83,7 @@ def _dedup_kept(scene: ScenarioQueue) -> None:
     scene.make_due(job_id)
     scene.run(jobs.promote(scene.queue))
     scene.claim()
-    scene.expire_leases(job_id)
-    scene.run(jobs.sweep(scene.queue, max_stalled=9))
+    scene.stall(job_id)
     _second, admitted = _admit(scene, Dedup("k"))
     scene.expect("the verdict", admitted, Admitted(Admission.DUPLICATE, job_id))
 

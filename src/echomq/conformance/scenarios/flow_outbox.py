@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from echomq.conformance.errors import ContractBrokenError
 from echomq.conformance.scenario import scenario
 from echomq.conformance.scenario_queue import ScenarioQueue
-from echomq.conformance.scenarios.flows import fail_for_good, finish
+from echomq.conformance.scenarios.flows import add_family, fail_for_good, finish
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.replies import Admission, Completion
 from echomq.protocol.verbs import admin, flows, jobs
@@ -149,10 +148,7 @@ def _outbox_by_value(scene: ScenarioQueue) -> None:
     for child in ids[2:]:
         finish(other, child)
     removed: list[int] = []
-    for entry in first:
-        scene.run(flows.deliver(entry))
-        removed.append(other.run(flows.settle(other.queue, entry)))
-    for entry in second:
+    for entry in first + second:
         scene.run(flows.deliver(entry))
         removed.append(other.run(flows.settle(other.queue, entry)))
     scene.expect("entries removed by each", removed, [1, 1, 0, 0])
@@ -165,8 +161,7 @@ def _outbox_by_value(scene: ScenarioQueue) -> None:
 
 @scenario("outbox_own_queue", "A child's parent_queue may be its own queue.")
 def _outbox_own_queue(scene: ScenarioQueue) -> None:
-    parent, child = scene.mint_many(2)
-    scene.run(flows.add(Node(scene.queue, parent, b"p", (Node(scene.queue, child, b"c"),))))
+    parent, (child,) = add_family(scene)
     scene.raw("HSET", scene.row_key(child), "parent_queue", scene.queue)
     finish(scene, child)
     scene.expect("delivered", _pump(scene), 1)
@@ -193,8 +188,7 @@ def _outbox_rejected(scene: ScenarioQueue) -> None:
     scene.expect_state(parent, "pending", "pending")
     scene.expect("the outbox", other.items(other.keys.outbox), [])
     scene.expect("set aside", other.raw("LRANGE", other.keys.rejected, 0, -1), junk[::-1])
-    if other.run(flows.reject(other.queue, b"junk")) != 0:
-        raise ContractBrokenError("an entry was set aside that another pump had already taken")
+    scene.expect("set aside, though another pump has taken it", other.run(flows.reject(other.queue, b"junk")), 0)
     other.raw("RPUSH", other.keys.rejected, *(["old"] * 1_200))
     other.raw("RPUSH", other.keys.outbox, "one more")
     other.run(flows.reject(other.queue, b"one more"))

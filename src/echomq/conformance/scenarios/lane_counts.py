@@ -68,7 +68,7 @@ def _back_to_lane(scene: ScenarioQueue) -> None:
     scene.claim()
     back("sweep", _after_expiry(scene, job_id, jobs.sweep(scene.queue, max_stalled=9)))
     scene.claim()
-    scene.run(_after_expiry(scene, job_id, jobs.sweep(scene.queue, max_stalled=1)))
+    scene.stall(job_id, max_stalled=1)
     back("reprocessing", admin.reprocess_job(scene.queue, job_id))
 
 

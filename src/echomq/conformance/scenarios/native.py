@@ -8,6 +8,7 @@ from itertools import zip_longest
 from typing import Any
 
 from echomq.conformance.errors import NotSupportedError
+from echomq.conformance.queue_reader import text_of
 from echomq.conformance.scenario import scenario
 from echomq.conformance.scenario_queue import FAR_MS, PAST, ScenarioQueue
 from echomq.protocol.call import Arg, Call, Reply
@@ -53,27 +54,19 @@ def _wire_spoken(scene: ScenarioQueue) -> None:
 def _simple(scene: ScenarioQueue, name: str) -> Call[Any]:
     """Return a well-formed call of the named script."""
     job_id = scene.mint()
-    match name:
-        case "schedule":
-            return jobs.enqueue_in(scene.queue, job_id, b"p", delay_ms=FAR_MS)
-        case "reschedule":
-            return jobs.reschedule(scene.queue, job_id, at_ms=5)
-        case "promote":
-            return jobs.promote(scene.queue)
-        case "delay":
-            return jobs.delay(scene.queue, job_id, 1, at_ms=5)
-        case "enqueue":
-            return jobs.enqueue(scene.queue, job_id, b"p")
-        case "enqueue_many":
-            return jobs.enqueue_many(scene.queue, [(job_id, b"p")])
-        case "claim":
-            return jobs.claim(scene.queue)
-        case "complete":
-            return jobs.complete(scene.queue, job_id, 1)
-        case "complete_and_claim":
-            return complete_and_claim(scene.queue, [(job_id, 1)])
-        case _:
-            return jobs.complete_many(scene.queue, [(job_id, 1)])
+    calls: dict[str, Call[Any]] = {
+        "schedule": jobs.enqueue_in(scene.queue, job_id, b"p", delay_ms=FAR_MS),
+        "reschedule": jobs.reschedule(scene.queue, job_id, at_ms=5),
+        "promote": jobs.promote(scene.queue),
+        "delay": jobs.delay(scene.queue, job_id, 1, at_ms=5),
+        "enqueue": jobs.enqueue(scene.queue, job_id, b"p"),
+        "enqueue_many": jobs.enqueue_many(scene.queue, [(job_id, b"p")]),
+        "claim": jobs.claim(scene.queue),
+        "complete": jobs.complete(scene.queue, job_id, 1),
+        "complete_and_claim": complete_and_claim(scene.queue, [(job_id, 1)]),
+        "complete_many": jobs.complete_many(scene.queue, [(job_id, 1)]),
+    }
+    return calls[name]
 
 
 def _refusal(scene: ScenarioQueue, *words: Arg) -> str:
@@ -181,10 +174,8 @@ def _run_calls(
         content: dict[str, object] = {}
         for name in scene.existing_keys():
             key = scene.keys.base + name
-            kind = scene.raw("TYPE", key)
-            text = kind.decode() if isinstance(kind, bytes) else str(kind)
             look: Callable[[str], object] = scene.members if name == "active" else scene.zset
-            content[name] = readers.get(text, look)(key)
+            content[name] = readers.get(text_of(scene.raw("TYPE", key)), look)(key)
         yield call.verb, (answer, content)
 
 

@@ -172,8 +172,7 @@ def _cancel(scene: ScenarioQueue) -> None:
 def _cancel_survives(scene: ScenarioQueue) -> None:
     running = scene.active_job()
     scene.run(admin.cancel_job(scene.queue, running.id))
-    scene.expire_leases(running.id)
-    scene.run(jobs.sweep(scene.queue, max_stalled=9))
+    scene.stall(running.id)
     scene.expect("a claim", scene.run(jobs.claim(scene.queue)), None)
     scene.expect_state(running.id, "dead", "dead")
     scene.expect("the error", scene.field(running.id, "last_error"), b"cancelled")

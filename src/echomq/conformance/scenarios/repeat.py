@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from threading import Barrier, Thread
-
 from echomq.conformance.scenario import scenario
 from echomq.conformance.scenario_queue import FAR_MS, ScenarioQueue
-from echomq.protocol.errors import EchoMQError
 from echomq.protocol.verbs import jobs, repeat
 from echomq.protocol.verbs.repeat import Due, Fired, Firing, Registration
 
@@ -97,27 +94,11 @@ def _advance(scene: ScenarioQueue) -> None:
 @scenario("fire_once", "A period fires once however many pumps race for it; the others learn that they lost.")
 def _fire_once(scene: ScenarioQueue) -> None:
     pumps = [scene.connector() for _ in range(4)]
-    ids = iter(scene.mint_many(40))
     for period in range(5):
         _register(scene, f"tick{period}", scene.now_ms() - 10)
         (due,) = scene.run(repeat.due(scene.queue, now_ms=scene.now_ms()))
-        verdicts: list[object] = []
-        start = Barrier(len(pumps))
-
-        def race(pump: int, due: Due, job_id: str, start: Barrier, verdicts: list[object]) -> None:
-            start.wait(5)
-            try:
-                fired = pumps[pump].run(repeat.fire(scene.queue, due.name, score=due.score, job_id=job_id))
-                verdicts.append(fired.verdict.value)
-            except EchoMQError as error:
-                verdicts.append(str(error))
-
-        racers = [Thread(target=race, args=(pump, due, next(ids), start, verdicts)) for pump in range(len(pumps))]
-        for racer in racers:
-            racer.start()
-        for racer in racers:
-            racer.join()
-        scene.expect("the verdicts", sorted(map(str, verdicts)), ["fired", "lost", "lost", "lost"])
+        calls = [repeat.fire(scene.queue, due.name, score=due.score, job_id=scene.mint()) for _ in pumps]
+        scene.expect("the verdicts", scene.race(pumps, calls), ["fired", "lost", "lost", "lost"])
         scene.expect("the occurrences", scene.raw("ZCARD", scene.keys.pending), period + 1)
 
 

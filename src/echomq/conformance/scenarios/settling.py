@@ -15,26 +15,26 @@ from echomq.protocol.verbs import admin, jobs, workers
 from echomq.protocol.verbs.jobs import complete_and_claim
 
 
-def _by_holder(scene: ScenarioQueue, job_id: str, token: int) -> dict[str, Call[Any]]:
+def by_holder(scene: ScenarioQueue, job_id: str) -> dict[str, Call[Any]]:
+    """Return each verb of the worker that claimed the job first."""
     return {
-        "complete": jobs.complete(scene.queue, job_id, token),
-        "retry": jobs.retry(scene.queue, job_id, token, delay_ms=0, max_attempts=9, error="e"),
-        "extend": jobs.extend(scene.queue, job_id, token),
-        "delay": jobs.delay(scene.queue, job_id, token, delay_ms=0),
-        "release": jobs.release(scene.queue, job_id, token),
+        "complete": jobs.complete(scene.queue, job_id, 1),
+        "retry": jobs.retry(scene.queue, job_id, 1, delay_ms=FAR_MS, max_attempts=9, error="e"),
+        "extend": jobs.extend(scene.queue, job_id, 1),
+        "delay": jobs.delay(scene.queue, job_id, 1, delay_ms=0),
+        "release": jobs.release(scene.queue, job_id, 1),
     }
 
 
 @scenario("stale", "A stale token is refused, also right after the script cache was flushed; the live token settles.")
 def _stale(scene: ScenarioQueue) -> None:
     job = scene.active_job()
-    scene.expire_leases(job.id)
-    scene.run(jobs.sweep(scene.queue, max_stalled=9))
+    scene.stall(job.id)
     scene.expect("the second token", scene.claim().attempts, 2)
-    for verb, call in _by_holder(scene, job.id, 1).items():
+    for verb, call in by_holder(scene, job.id).items():
         scene.expect_refused(call, f"EMQSTALE {verb} token mismatch")
     scene.target.administer(scene.keys.base, "SCRIPT", "FLUSH")
-    for verb, call in _by_holder(scene, job.id, 1).items():
+    for verb, call in by_holder(scene, job.id).items():
         scene.expect_refused(call, f"EMQSTALE {verb} token mismatch")
     scene.expect("the live token", scene.run(jobs.complete(scene.queue, job.id, 2)), Completion.RETIRED)
 
@@ -47,7 +47,7 @@ def _gone(scene: ScenarioQueue) -> None:
         scene.expect("complete", scene.run(jobs.complete(scene.queue, job.id, job.token)), Completion.GONE)
         scene.expect("extend", scene.run(jobs.extend(scene.queue, job.id, job.token)), Extension.GONE)
     for verb in ("retry", "delay", "release"):
-        scene.expect_refused(_by_holder(scene, job.id, 1)[verb], "EMQSTALE job gone")
+        scene.expect_refused(by_holder(scene, job.id)[verb], "EMQSTALE job gone")
 
 
 @scenario("complete", "Completing deletes the row, logs, lock and lease, and increments completed.")
@@ -163,8 +163,7 @@ def _failures(scene: ScenarioQueue) -> None:
     scene.run(jobs.promote(scene.queue))
     scene.run(jobs.release(scene.queue, job.id, scene.claim().token))
     scene.claim()
-    scene.expire_leases(job.id)
-    scene.run(jobs.sweep(scene.queue, max_stalled=9))
+    scene.stall(job.id)
     running = scene.claim()
     scene.expect("attempts, failures, stalled", (running.attempts, running.failures, running.stalled), (4, 0, 1))
     scene.run(jobs.retry(scene.queue, job.id, running.token, delay_ms=0, max_attempts=9, error="e"))

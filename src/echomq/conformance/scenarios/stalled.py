@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from echomq.conformance.scenario import scenario
 from echomq.conformance.scenario_queue import ScenarioQueue
-from echomq.protocol.verbs import flows, jobs, lanes
+from echomq.conformance.scenarios.flows import add_family
+from echomq.protocol.verbs import jobs, lanes
 
 
 @scenario("reap", "Reap makes a job with an expired lease pending without counting a stall; live leases stay.")
@@ -30,15 +31,13 @@ def _reap_bounded(scene: ScenarioQueue) -> None:
 def _stalled(scene: ScenarioQueue) -> None:
     job_id = scene.active_job().id
     live = scene.active_job().id
-    scene.expire_leases(job_id)
-    swept = scene.run(jobs.sweep(scene.queue, max_stalled=2))
+    swept = scene.stall(job_id, max_stalled=2)
     scene.expect("recovered and dead", (swept.recovered, swept.dead), ((job_id,), ()))
     scene.expect_state(job_id, "pending", "pending")
     scene.expect("stalled", scene.field(job_id, "stalled"), b"1")
     running = scene.claim()
     scene.expect("what the claim tells", (running.id, running.stalled), (job_id, 1))
-    scene.expire_leases(job_id)
-    swept = scene.run(jobs.sweep(scene.queue, max_stalled=2))
+    swept = scene.stall(job_id, max_stalled=2)
     scene.expect("recovered and dead", (swept.recovered, swept.dead), ((), (job_id,)))
     scene.expect_state(job_id, "dead", "dead")
     scene.expect("the error", scene.field(job_id, "last_error"), b"stalled")
@@ -66,8 +65,7 @@ def _stalled_group(scene: ScenarioQueue) -> None:
     for cap, state, place, served in ((9, "pending", "lane", job_id), (1, "dead", "dead", other)):
         scene.expect("the claimed job", scene.claim().id, job_id)
         scene.expect("the ring at the limit", scene.ring(), [])
-        scene.expire_leases(job_id)
-        scene.run(jobs.sweep(scene.queue, max_stalled=cap))
+        scene.stall(job_id, max_stalled=cap)
         scene.expect_state(job_id, state, place)
         scene.expect("gactive and ring", (scene.hash(scene.keys.gactive), scene.ring()), ({}, [group]))
         scene.expect("the lane's head", scene.members(scene.keys.lane(group))[0], served)
@@ -75,11 +73,9 @@ def _stalled_group(scene: ScenarioQueue) -> None:
 
 @scenario("stalled_flow", "A child that stalls for good fails its parent.")
 def _stalled_flow(scene: ScenarioQueue) -> None:
-    parent, child = scene.mint_many(2)
-    scene.run(flows.add(flows.Node(scene.queue, parent, b"p", (flows.Node(scene.queue, child, b"c"),))))
+    parent, (child,) = add_family(scene)
     scene.claim()
-    scene.expire_leases(child)
-    scene.run(jobs.sweep(scene.queue, max_stalled=1))
+    scene.stall(child, max_stalled=1)
     scene.expect_state(child, "dead", "dead")
     scene.expect_state(parent, "dead", "dead")
     scene.expect("failed children", scene.hash(scene.row_key(parent, ":failed")), {child: b"stalled"})
