@@ -7,7 +7,7 @@ import os
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from typing import cast
+from typing import TypeVar, cast
 
 from echomq.identity.times import MS, instant, span
 from echomq.protocol import discovery
@@ -17,6 +17,8 @@ from echomq.protocol.verbs import workers as registry
 from echomq.protocol.verbs.jobs import LEASE_MS
 from echomq.protocol.verbs.workers import LiveWorker
 from echomq.protocol.views.queue_view import LIVE_MS, QUIET_MS
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,24 +83,25 @@ def _merged(records: list[tuple[str, LiveWorker]], now_ms: int) -> WorkerInfo:
     latest = min((seen for _, seen in records), key=lambda seen: seen.silent_ms)
     info = _info(latest.info)
     infos = [_info(seen.info) for _, seen in records]
-    active, started_ms = _sum(infos, "in_hand"), _number(info, "started_ms")
-    lease_ms = _number(info, "lease_ms") or LEASE_MS
+    in_hand = [count for one in infos if (count := _field(one, "in_hand", int)) is not None]
+    active, started_ms = sum(in_hand) if in_hand else None, _field(info, "started_ms", int)
+    lease_ms = _field(info, "lease_ms", int) or LEASE_MS
     return WorkerInfo(
         name=latest.name,
-        host=_text(info, "host") or None,
-        pid=_number(info, "pid"),
+        host=_field(info, "host", str) or None,
+        pid=_field(info, "pid", int),
         queues=tuple(sorted({queue for queue, _ in records} | set(_texts(info, "queues")))),
         in_hand=active,
-        concurrency=_number(info, "concurrency"),  # its queues share it
+        concurrency=_field(info, "concurrency", int),  # its queues share it
         lease=span(lease_ms),
         ids=tuple(each for one in infos for each in _texts(one, "ids")),
         jobs=tuple(_texts(info, "jobs")) if isinstance(info.get("jobs"), list) else None,
-        version=_text(info, "version") or None,
+        version=_field(info, "version", str) or None,
         started=instant(started_ms),
         uptime=None if started_ms is None else span(now_ms - started_ms),
         silent=max(0, latest.silent_ms) * MS,
         alive=latest.silent_ms <= (min(LIVE_MS, max(lease_ms, QUIET_MS)) if active else LIVE_MS),
-        timed_out=max(_number(one, "timed_out") or 0 for one in infos),
+        timed_out=max(_field(one, "timed_out", int) or 0 for one in infos),
         stuck=info.get("stuck") is True,
     )
 
@@ -112,23 +115,10 @@ def _info(raw: bytes) -> dict[str, object]:
     return cast("dict[str, object]", value) if isinstance(value, dict) else {}
 
 
-def _number(info: dict[str, object], name: str) -> int | None:
+def _field(info: dict[str, object], name: str, kind: type[T]) -> T | None:
     value = info.get(name)
-    return value if isinstance(value, int) and not isinstance(value, bool) else None
-
-
-def _text(info: dict[str, object], name: str) -> str:
-    value = info.get(name)
-    return value if isinstance(value, str) else ""
+    return value if type(value) is kind else None
 
 
 def _texts(info: dict[str, object], name: str) -> list[str]:
-    value = info.get(name)
-    if not isinstance(value, list):
-        return []
-    return [each for each in cast("list[object]", value) if isinstance(each, str)]
-
-
-def _sum(infos: list[dict[str, object]], name: str) -> int | None:
-    known = [number for info in infos if (number := _number(info, name)) is not None]
-    return sum(known) if known else None
+    return [each for each in cast("list[object]", _field(info, name, list) or []) if isinstance(each, str)]

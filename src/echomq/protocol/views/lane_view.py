@@ -9,7 +9,7 @@ from echomq.identity.id_format import check
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import as_bytes, as_int, as_list
+from echomq.protocol.replies import as_int, as_list
 from echomq.protocol.scripts import Script, script
 from echomq.protocol.validation import group_of
 from echomq.protocol.views.queue_view import earliest_due_ms, number, text_of, text_or_none
@@ -124,16 +124,12 @@ def samples(name: str, size: int) -> Plan[tuple[LaneSample, ...]]:
 def _search(name: str, key: str, scan: str, fits: Callable[[LaneView], bool]) -> Plan[LaneSample]:
     """Find all lanes listed in `key` that have pending jobs and fit."""
     found: dict[str, LaneView] = {}
-    cursor = b"0"
-    while True:
-        cursor, items = yield _scan(key, scan, cursor)
-        ids = _valid(items)
-        for start in range(0, len(ids), _LANES_PER_CALL):
-            some = ids[start : start + _LANES_PER_CALL]
-            if (yield Call("survey lanes", tuple(map(keys(name).lane, some)), (), as_int, command="EXISTS")):
-                found |= {lane.id: lane for lane in (yield from depths(name, some)) if fits(lane)}
-        if cursor == b"0":
-            return LaneSample(tuple(found.values()), len(found))
+    ids = yield from _scan(key, scan)
+    for start in range(0, len(ids), _LANES_PER_CALL):
+        some = ids[start : start + _LANES_PER_CALL]
+        if (yield Call("survey lanes", tuple(map(keys(name).lane, some)), (), as_int, command="EXISTS")):
+            found |= {lane.id: lane for lane in (yield from depths(name, some)) if fits(lane)}
+    return LaneSample(tuple(found.values()), len(found))
 
 
 def _is_paused(lane: LaneView) -> bool:
@@ -155,17 +151,15 @@ def _valid(items: list[Reply]) -> list[str]:
     return out
 
 
-def _slice(key: str, start: int) -> Call[list[Reply]]:
-    return Call("survey ring", (key,), (start, start + _STEP - 1), as_list, command="LRANGE")
-
-
-def _scan(key: str, command: str, cursor: bytes) -> Call[tuple[bytes, list[Reply]]]:
-    def decode(reply: Reply) -> tuple[bytes, list[Reply]]:
-        next_cursor, items = as_list(reply)
-        found = as_list(items)
-        return as_bytes(next_cursor), found if command == "SSCAN" else found[::2]
-
-    return Call("survey books", (key,), (cursor, "COUNT", _STEP), decode, command=command)
+def _scan(key: str, command: str) -> Plan[list[str]]:
+    """Read the lane ids in a set or a hash, in steps."""
+    found: list[str] = []
+    cursor = b"0"
+    while True:
+        cursor, items = yield Call("survey books", (key,), (cursor, "COUNT", _STEP), as_list, command=command)
+        found += _valid(as_list(items)[:: 1 if command == "SSCAN" else 2])
+        if cursor == b"0":
+            return found
 
 
 def lane_ids(name: str, *, waiting: bool = False) -> Plan[tuple[str, ...]]:
@@ -176,17 +170,12 @@ def lane_ids(name: str, *, waiting: bool = False) -> Plan[tuple[str, ...]]:
     k = keys(name)
     found: dict[str, None] = {}
     start = 0
-    while part := (yield _slice(k.ring, start)):
+    while part := (yield Call("survey ring", (k.ring,), (start, start + _STEP - 1), as_list, command="LRANGE")):
         found.update(dict.fromkeys(_valid(part)))
         start += _STEP
     lane_keys = [(k.paused, "SSCAN"), (k.glimit, "HSCAN")]
     if not waiting:
         lane_keys += [(k.gactive, "HSCAN"), (k.gweight, "HSCAN"), (k.lanes, "HSCAN")]
     for key, command in lane_keys:
-        cursor = b"0"
-        while True:
-            cursor, items = yield _scan(key, command, cursor)
-            found.update(dict.fromkeys(_valid(items)))
-            if cursor == b"0":
-                break
+        found.update(dict.fromkeys((yield from _scan(key, command))))
     return tuple(found)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from echomq.protocol.call import Call, Plan, Reply
+from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import as_bytes, as_int, as_list
 from echomq.protocol.schedule_records import ScheduleKind, ScheduleRecord, definition_of, history_of
@@ -57,26 +57,20 @@ def _page(reply: Reply) -> SchedulePage:
     return SchedulePage(as_int(now_ms), as_int(total), tuple(map(_schedule, found)))
 
 
-def _registry_key(name: str, cron: bool) -> str:
-    return keys(name).cron if cron else keys(name).repeat
+def _view(name: str, cron: bool, subject: str, *which: Arg) -> Call[SchedulePage]:
+    registry = keys(name).cron if cron else keys(name).repeat
+    return Call("survey repeats", (registry,), (LONG, *which), _page, _VIEW_SCHEDULES, subject=subject)
 
 
 def schedule_page(
-    name: str, *, cron: bool = False, first: int = 0, count: int = 100, cut: int = LONG, brief: bool = False
+    name: str, *, cron: bool = False, first: int = 0, count: int = 100, brief: bool = False
 ) -> Call[SchedulePage]:
     """Read a page of schedules, soonest first, from `repeat` or the other registries. Any page may be short.
 
     With `brief`, each `record` is left empty.
     """
     span = (integer("first", first, least=0), integer("count", count, least=1, most=1_000))
-    return Call(
-        "survey repeats",
-        (_registry_key(name, cron),),
-        (cut, "rank", *span, int(brief)),
-        _page,
-        _VIEW_SCHEDULES,
-        subject=name,
-    )
+    return _view(name, cron, name, "rank", *span, int(brief))
 
 
 def first_schedules(name: str, most: int, *, cron: bool, brief: bool = False) -> Plan[SchedulePage]:
@@ -101,16 +95,9 @@ def total(name: str) -> Plan[int]:
     return plain.total + others.total
 
 
-def one_schedule(name: str, schedule_name: str, *, cron: bool = False, cut: int = LONG) -> Call[SchedulePage]:
+def one_schedule(name: str, schedule_name: str, *, cron: bool = False) -> Call[SchedulePage]:
     """Read a page with only the named schedule; it is empty if there is none."""
-    return Call(
-        "survey repeats",
-        (_registry_key(name, cron),),
-        (cut, "name", schedule_name),
-        _page,
-        _VIEW_SCHEDULES,
-        subject=schedule_name,
-    )
+    return _view(name, cron, schedule_name, "name", schedule_name)
 
 
 def template(name: str, schedule_name: str, *, cron: bool = False) -> Call[bytes | None]:
