@@ -30,18 +30,15 @@ _log: Final = logging.getLogger("echomq.dashboard")
 
 
 class _Question(NamedTuple):
-    action: Action
     yes: str
     no: str
     effect: str
 
 
-_ON_JOBS: Final = {
-    "retry": _Question("retry", "Run {} again", "Leave {} dead", "Each starts with fresh attempts."),
-    "remove": _Question("remove", "Delete {}", "Keep {}", "Arguments, errors and logs are deleted for good."),
-    "cancel": _Question(
-        "cancel", "Cancel {}", "Let {} run", "Active jobs are asked to stop. Cancelled jobs are kept as dead."
-    ),
+_ON_JOBS: Final[dict[Action, _Question]] = {
+    "retry": _Question("Run {} again", "Leave {} dead", "Each starts with fresh attempts."),
+    "remove": _Question("Delete {}", "Keep {}", "Arguments, errors and logs are deleted for good."),
+    "cancel": _Question("Cancel {}", "Let {} run", "Active jobs are asked to stop. Cancelled jobs are kept as dead."),
 }
 _DONE: Final = {
     "retry": "{} will run again.",
@@ -78,8 +75,8 @@ def ask(visit: Visit) -> Page:
         return _question(visit, f"Limit {name}", text, "Set the limit", "Leave it")
     if do not in _ON_JOBS:
         raise InvalidInputError(f"there is no question for {do!r:.60}: use a button on one of the pages")
-    action, yes, no, effect = _ON_JOBS[do]
-    chosen = _targets(visit, action)
+    yes, no, effect = _ON_JOBS[do]
+    chosen = _targets(visit, do)
     if not chosen:
         return Page("No job matches", html("<p>Nothing to do. {}</p>", link(_back(visit), "Go back")), live=False)
     clocks = (one(discovery.clock(queue)) for queue in {each.queue for each in chosen})
@@ -135,10 +132,10 @@ def _check_filter(visit: Visit) -> None:
 def _change(visit: Visit, do: str) -> int:
     mq = visit.mq
     if do in _ON_JOBS:
-        action, count = _ON_JOBS[do].action, visit.number("count")
+        count = visit.number("count")
         if count is None and not visit.param("job"):
             raise InvalidInputError("a change to all matching jobs needs their count: use the button below the list")
-        return mq.run(actions.apply(action, _targets(visit, action)[:count]))
+        return mq.run(actions.apply(do, _targets(visit, do)[:count]))
     if do == "promote":
         return sum(mq.run(actions.promote(each.queue, each.id)) for each in _picked(visit))
     queue = mq.queue_name(visit.param("queue"))
