@@ -3,16 +3,31 @@
 from __future__ import annotations
 
 from abc import ABCMeta
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import Field
 from functools import cache
 from types import SimpleNamespace
-from typing import Any, ClassVar, Self, cast
+from typing import Any, ClassVar, Generic, Self, TypeVar, cast
 
 import msgspec
 from msgspec.structs import asdict, astuple, replace
 
-__all__ = ["Record", "TupleRecord"]
+__all__ = ["Cached", "Record", "TupleRecord"]
+
+T = TypeVar("T")
+
+
+class Cached(Generic[T]):
+    """`cached_property` without the lock that it has in Python 3.11, which a forked child could find held for ever."""
+
+    def __init__(self, compute: Callable[[Any], T]) -> None:
+        self._compute = compute
+
+    def __get__(self, instance: object, kind: type | None = None) -> T:
+        if instance is None:
+            return cast("T", self)
+        value = vars(instance)[self._compute.__name__] = self._compute(instance)
+        return value
 
 
 class _DataclassFields:

@@ -39,3 +39,10 @@ def test_the_fields_of_an_envelope_keep_their_order() -> None:
     assert call.encoded.endswith(
         b'"max_attempts":3,"timeout_ms":2000,"result_ttl_ms":1000,"meta":{},"at_ms":false,"on_dead":"b"}'
     )
+
+
+def test_what_is_worked_out_once_does_not_pass_to_changed_options() -> None:
+    first = SendOptions().updated({"timeout": 1})
+    assert (first.is_bulk, first.envelope_fields) == (True, {"timeout_ms": 1_000})
+    second = first.updated({"timeout": 2, "lane": "a"})
+    assert (second.is_bulk, second.envelope_fields) == (False, {"timeout_ms": 2_000})

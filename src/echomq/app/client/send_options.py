@@ -10,7 +10,6 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import Enum, Flag, auto
 from functools import lru_cache, partial
-from operator import attrgetter
 from typing import Any, Final, TypedDict
 
 import msgspec
@@ -24,7 +23,7 @@ from echomq.app.payload.value_errors import full_reason
 from echomq.app.times import Seconds, first_ms, limit_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.call import Call
-from echomq.protocol.fast_values import Record
+from echomq.protocol.fast_values import Cached, Record
 from echomq.protocol.keys import check_queue
 from echomq.protocol.limits import MAX_KEY, within
 from echomq.protocol.replies import Admission
@@ -179,8 +178,7 @@ BY_KEYWORD: Final = {each.keyword: each for each in OPTIONS if each.keyword}
 _KEYWORDS: Final = tuple(BY_KEYWORD)
 _NOT_ALLOWED: Final = {use: [each for each in OPTIONS if use not in each.uses] for use in Use}
 _IN_ENVELOPE: Final = tuple(each.name for each in OPTIONS if each.place is Place.ENVELOPE)
-_row_values: Final = attrgetter(*(each.name for each in OPTIONS if each.place is Place.ROW and each.name != "when"))
-"""Leaves out the time, for which there are simpler verbs."""
+_IN_ROW: Final = tuple(each.name for each in OPTIONS if each.place is Place.ROW and each.name != "when")
 _EXPIRY: Final = re.compile(rb',"expires_ms":\d+}$')
 
 
@@ -206,8 +204,11 @@ class RunAt:
         return self.at_ms if self.at_ms is not None else now_ms + (self.delay_ms or 0)
 
 
-class SendOptions(Record, frozen=True):
-    """The validated options of one send. None means the job's default."""
+class SendOptions(Record, frozen=True, dict=True):
+    """The validated options of one send. None means the job's default.
+
+    Many sends may share them, so what follows from them is worked out once.
+    """
 
     when: RunAt = RunAt()
     queue: str | None = None
@@ -241,7 +242,7 @@ class SendOptions(Record, frozen=True):
 
     def refusal(self, use: Use, where: str) -> str | None:
         """Say which option is not allowed in this use, if any: "a lane, which {where}: leave out ..."."""
-        for each in _NOT_ALLOWED[use]:
+        for each in () if self is NO_OPTIONS else _NOT_ALLOWED[use]:
             if (value := getattr(self, each.name)) is not None and value != getattr(NO_OPTIONS, each.name):
                 return f"{each.noun or each.keyword}, which {where}: leave out {each.how_given}"
         return None
@@ -271,8 +272,9 @@ class SendOptions(Record, frozen=True):
         """The deduplication, debounce or throttle key, as the verbs take it."""
         return None if self.dedup is None else self.debounce_or_throttle or self.dedup.verb()
 
-    def envelope_fields(self) -> dict[str, object]:
-        """Return the options stored in the envelope (protocol §13), except `expires_ms`, which is set on sending."""
+    @Cached
+    def envelope_fields(self) -> Mapping[str, object]:
+        """The options stored in the envelope (protocol §13), except `expires_ms`, which is set on sending."""
         out: dict[str, object] = {}
         for name in _IN_ENVELOPE:
             if (value := getattr(self, name)) is not None:
@@ -299,15 +301,20 @@ class SendOptions(Record, frozen=True):
         """Undo `with_expiry`."""
         return payload if self.expires_ms is None else _EXPIRY.sub(b"}", payload)
 
+    @Cached
+    def _has_row_options(self) -> bool:
+        """Leaves out the time, for which there are simpler verbs."""
+        return any(getattr(self, name) is not None for name in _IN_ROW)
+
     @property
     def is_bulk(self) -> bool:
         """Whether the job can go in a bulk call: it has no option for its row."""
-        return self is NO_OPTIONS or (_row_values(self) == _NO_ROW_VALUES and not self.when.is_given)
+        return self is NO_OPTIONS or not (self._has_row_options or self.when.is_given)
 
     def admit(self, queue: str, job_id: str, payload: bytes) -> Call[Admission] | Call[Admitted]:
         """Return the call that enqueues the job, using the simplest verb that supports these options."""
         when = self.when
-        if _row_values(self) == _NO_ROW_VALUES:
+        if not self._has_row_options:
             if when.at_ms is not None:
                 return jobs.enqueue_at(queue, job_id, payload, at_ms=when.at_ms)
             if when.delay_ms is not None:
@@ -346,7 +353,6 @@ class SendOptions(Record, frozen=True):
 _lane_id: Final = lru_cache(maxsize=4_096)(lane_id)
 
 NO_OPTIONS: Final = SendOptions()
-_NO_ROW_VALUES: Final = _row_values(NO_OPTIONS)
 
 KEYED_SENDS: Final[dict[object, dict[str, SendOptions]]] = {}
 """For each running test, the sends with a key, by job id: the server does not keep all that an assertion compares."""

@@ -385,7 +385,7 @@ class JobFunction(BoundJob[P, R]):
 
     def encoded(self, args: tuple[object, ...], kwargs: dict[str, object], options: SendOptions) -> bytes:
         """Encode any call, without the fields that depend on the time of sending."""
-        mq, more = self.mq, NOTHING if options is NO_OPTIONS else options.envelope_fields()
+        mq, more = self.mq, NOTHING if options is NO_OPTIONS else options.envelope_fields
         return encoding.encode(self.arguments, args, kwargs, more, codec=mq.codecs.first, max_bytes=mq.max_payload)
 
     def encode_with_placeholders(
@@ -394,7 +394,7 @@ class JobFunction(BoundJob[P, R]):
         """Encode a call that has placeholders. Return the envelope and the placeholders."""
         mq = self.mq
         sent_args, sent_kwargs, found = placeholders_in(args, kwargs)
-        more = {**options.envelope_fields(), "takes": found}
+        more = {**options.envelope_fields, "takes": found}
         codec, max_bytes = mq.codecs.first, mq.max_payload
         return encoding.encode(self.arguments, sent_args, sent_kwargs, more, codec=codec, max_bytes=max_bytes), found
 
