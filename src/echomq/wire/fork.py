@@ -1,24 +1,9 @@
-"""Notifies connectors in a forked child that their sockets and threads belong to the parent."""
+"""Lets a forked child leave its parent's event loop and sockets alone."""
 
 from __future__ import annotations
 
 import os
-from typing import Final, Protocol
-
-from echomq.identity import forks
-
-
-class ForkListener(Protocol):
-    """An object that needs to know about forks."""
-
-    def after_fork(self) -> None:
-        """Called in the child before it uses any connector."""
-        ...
-
-
-def on_fork(listener: ForkListener) -> None:
-    """Call the object's `after_fork` after every fork, for as long as the object lives."""
-    forks.on_fork(listener, type(listener).after_fork)
+from typing import Final
 
 
 def detach_socket(fd: int) -> None:

@@ -20,9 +20,9 @@ from itertools import cycle
 from typing import Final, Protocol
 from weakref import WeakSet
 
+from echomq.identity.forks import on_fork
 from echomq.protocol.call import Arg, Reply
 from echomq.protocol.errors import DENIED, ConnectError, EchoMQError, Refusal, without_arguments
-from echomq.wire import fork
 from echomq.wire.handshake import NotReadyError, ServerRefusedError, hello_words, not_trusted
 from echomq.wire.resp import NOT_YET, Answer, ErrorReply, HiredisError, Push, pack_words, reader
 from echomq.wire.sockets import CONNECT_TIMEOUT_S, is_tls_timeout, open_socket, shut_down
@@ -188,7 +188,7 @@ class PrimaryFinder:
         self._known: PrimaryReport | None = None
         self._has_warned = False
         self._start_afresh()
-        fork.on_fork(self)
+        on_fork(self, type(self).after_fork)
 
     def _start_afresh(self) -> None:
         self._lock = threading.RLock()  # a signal handler may connect while this thread does

@@ -13,7 +13,7 @@ from datetime import timedelta
 from echomq.app.client.concurrent_sends import ConcurrentSends
 from echomq.app.client.loop_thread import LoopThread
 from echomq.app.client.result_waiter import ResultWaiter
-from echomq.identity.forks import notice_fork
+from echomq.identity.forks import notice_fork, on_fork
 from echomq.protocol.validation import name_of
 from echomq.wire import FENCE, AsyncConnector, Connector, ConnectorOptions, Wire, fork
 from echomq.wire.connector_options import check_patience
@@ -119,7 +119,7 @@ class Connections:
         self._last_sends: ConcurrentSends | None = None
         self.loop_thread = LoopThread()
         """Runs coroutines for blocking callers."""
-        fork.on_fork(self)
+        on_fork(self, type(self).after_fork)
 
     def for_tests(self, url: str) -> Connections:
         """Return new connections to a test's server, which has neither the app's replicas nor its password."""

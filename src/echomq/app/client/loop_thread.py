@@ -11,7 +11,7 @@ from concurrent.futures import CancelledError
 from typing import Any, Final, TypeVar
 
 from echomq.identity.errors import EchoMQError
-from echomq.identity.forks import notice_fork
+from echomq.identity.forks import notice_fork, on_fork
 from echomq.protocol.errors import DisconnectedError
 from echomq.wire import fork
 
@@ -70,7 +70,7 @@ class LoopThread:
         self._lock = threading.Lock()
         self._running: _Loop | None = None
         self._at_exit: weakref.finalize[[], LoopThread] | None = None
-        fork.on_fork(self)
+        on_fork(self, type(self).after_fork)
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run `work` and return its result. It is cancelled if the calling thread is interrupted.

@@ -14,10 +14,10 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Final, TypeAlias, cast
 
+from echomq.identity.forks import on_fork
 from echomq.protocol.call import Call
 from echomq.protocol.cluster_nodes import IS_CLUSTER, SLOT_RANGES, AnnouncedNode, SlotRange
 from echomq.protocol.errors import DENIED, ConnectError, EchoMQError, ServerError, decode_refusal, refusal_of
-from echomq.wire import fork
 from echomq.wire.call_hash_slots import HOME_SLOT
 from echomq.wire.cluster.node_state import NodeState
 from echomq.wire.connector_options import ConnectorOptions
@@ -65,7 +65,7 @@ class SlotMap:
         self.last_answered: NodeState | None = None
         self.refreshed_at = float("-inf")
         """When the last refresh that has ended began, whether or not a node answered."""
-        fork.on_fork(self)
+        on_fork(self, type(self).after_fork)
 
     @property
     def home(self) -> NodeState:

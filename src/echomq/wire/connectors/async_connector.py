@@ -8,7 +8,7 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Literal, TypeVar, Unpack
 
-from echomq.identity.forks import notice_fork
+from echomq.identity.forks import notice_fork, on_fork
 from echomq.identity.minter import minter
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.errors import DisconnectedError, EchoMQError, WireError
@@ -63,7 +63,7 @@ class AsyncConnector:
         self._lease_task: asyncio.Task[None] | None = None
         self._leased: asyncio.Future[None] | None = None
         self._closed = False
-        fork.on_fork(self)
+        on_fork(self, type(self).after_fork)
 
     def __repr__(self) -> str:
         connected = self.wire is not None

@@ -22,7 +22,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias, TypeVar, Unpack, cast
 from weakref import WeakSet
 
-from echomq.identity.forks import notice_fork
+from echomq.identity.forks import notice_fork, on_fork
 from echomq.identity.minter import minter
 from echomq.protocol.backoff import delay_ms
 from echomq.protocol.call import Arg, Call, Plan, Reply
@@ -37,7 +37,7 @@ from echomq.protocol.keys import keys
 from echomq.protocol.replies import Admission
 from echomq.protocol.scripts import script
 from echomq.protocol.verbs import jobs
-from echomq.wire import fork, id_node_lease
+from echomq.wire import id_node_lease
 from echomq.wire.call_kinds import only_reads
 from echomq.wire.calls import check_calls, check_command, not_a_call, run_plan_blocking
 from echomq.wire.cluster.known_clusters import raise_if_cluster
@@ -116,7 +116,7 @@ class Connector:
         self._spare: Connector | None = None
         """Takes the calls of a signal handler or finalizer that has interrupted a call."""
         self._new_locks()
-        fork.on_fork(self)
+        on_fork(self, type(self).after_fork)
 
     def _new_locks(self) -> None:
         # All are reentrant, because a signal handler may make a call in the middle of another.

@@ -9,11 +9,10 @@ import time
 from collections.abc import Callable, Iterator
 from types import TracebackType
 
-from echomq.identity.forks import notice_fork
+from echomq.identity.forks import notice_fork, on_fork
 from echomq.protocol.backoff import delay_ms
 from echomq.protocol.call import Reply
 from echomq.protocol.errors import ConnectError, EchoMQError
-from echomq.wire import fork
 from echomq.wire.connector_options import RECONNECT
 from echomq.wire.connectors.blocking_connection import AwaitedReply, BlockingConnection, TurnedAwayError
 from echomq.wire.handshake import PERMANENT_ERRORS
@@ -40,7 +39,7 @@ class Subscription:
         self._failures = 0
         self._ping_at = 0.0
         self._was_connected = False
-        fork.on_fork(self)
+        on_fork(self, type(self).after_fork)
 
     @property
     def dropped(self) -> int:
