@@ -24,8 +24,8 @@ from echomq.identity.forks import on_fork
 from echomq.protocol.call import Arg, Reply
 from echomq.protocol.errors import DENIED, ConnectError, EchoMQError, Refusal, without_arguments
 from echomq.wire.handshake import NotReadyError, ServerRefusedError, hello_words, not_trusted
-from echomq.wire.resp import NOT_YET, Answer, ErrorReply, HiredisError, Push, pack_words, reader
-from echomq.wire.sockets import CONNECT_TIMEOUT_S, is_tls_timeout, open_socket, shut_down
+from echomq.wire.resp import Answer, ErrorReply, Push, pack_words, reader
+from echomq.wire.sockets import CONNECT_TIMEOUT_S, is_tls_timeout, open_socket, receive, shut_down
 from echomq.wire.url import Service, Target
 
 _log: Final = logging.getLogger("echomq")
@@ -149,14 +149,7 @@ class SentinelConnection:
 
     def _read(self, seconds: float) -> Answer:
         self.socket.settimeout(seconds)
-        try:
-            while (answer := self._reader.gets()) is NOT_YET:
-                if not (data := self.socket.recv(1 << 16)):
-                    raise ConnectionError("it closed the connection")
-                self._reader.feed(data)
-        except HiredisError as error:
-            raise ConnectionError(f"its reply cannot be read ({error})") from error
-        return answer
+        return receive(self.socket, self._reader)
 
 
 def _text(answer: Answer, name: Reply) -> str:

@@ -90,7 +90,7 @@ def acl_advice(target: Target) -> str:
     return f": ACL SETUSER {target.user} {rules}"
 
 
-def parse_info(answer: Outcome) -> dict[str, str]:
+def parse_info(answer: object) -> dict[str, str]:
     """Parse an INFO section. The result is empty if the server refused."""
     if not isinstance(answer, bytes):
         return {}

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, Protocol
 
+from echomq.wire.resp import NOT_YET, Answer, HiredisError, Reader
 from echomq.wire.url import Target
 
 CONNECT_TIMEOUT_S: Final = 2.0
@@ -88,6 +89,18 @@ def _open_tcp(target: Target, context: ssl.SSLContext | None, name: str, timeout
         sock.close()
         raise
     return sock
+
+
+def receive(sock: socket.socket, replies: Reader) -> Answer:
+    """Return the next reply, within the socket's timeout. Raises `OSError`."""
+    try:
+        while (answer := replies.gets()) is NOT_YET:
+            if not (data := sock.recv(1 << 16)):
+                raise ConnectionError("it closed the connection")
+            replies.feed(data)
+    except HiredisError as error:
+        raise ConnectionError(f"its reply cannot be read ({error})") from error
+    return answer
 
 
 def is_tls_timeout(error: Exception) -> bool:

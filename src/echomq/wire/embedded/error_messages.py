@@ -6,12 +6,14 @@ import os
 import re
 import shlex
 import signal
+from contextlib import suppress
 from pathlib import Path
 
 from echomq.wire.embedded import probe, server_supervisor
 from echomq.wire.embedded.folder import Folder
 from echomq.wire.embedded.server_program import BINARY_VARIABLE, repair_command
 from echomq.wire.embedded.server_supervisor import Failure
+from echomq.wire.server_warnings import parse_info
 
 __all__ = ["blames_module", "not_started", "progress", "start_timed_out", "without_module"]
 
@@ -59,8 +61,11 @@ def without_module(binary: str, module: Path, failure: Failure) -> str:
 
 def progress(folder: Folder) -> str:
     """Describe how far the server has got with loading its data."""
-    state = probe.loading(folder.socket)
-    return f"reading the files in {folder.data}: {state.percent:.0f} %, about {state.eta_s} s left"
+    percent, eta_s = 0.0, 0
+    with suppress(OSError, ValueError):
+        info = parse_info(probe.ask(folder.socket, "INFO", "persistence"))
+        percent, eta_s = float(info.get("loading_loaded_perc", 0)), int(float(info.get("loading_eta_seconds", 0)))
+    return f"reading the files in {folder.data}: {percent:.0f} %, about {eta_s} s left"
 
 
 def start_timed_out(folder: Folder, found: probe.ServerAnswer, *, ours: bool) -> str:

@@ -253,12 +253,10 @@ def _python() -> str:
 
 def _make_durable(folder: Folder) -> None:
     """Switch to an fsync per write, since another user may have started the server with one per second."""
+    answer: object
     try:
         answer = probe.ask(folder.socket, "CONFIG", "SET", "appendfsync", "always", timeout_s=10.0)
     except OSError as error:
-        reason = str(error)
-    else:
-        if answer.startswith(b"+OK"):
-            return
-        reason = answer.decode("utf-8", "replace").strip()
-    raise EmbeddedServerError(f"embedded server: {folder.socket} did not take appendfsync=always: {reason}")
+        answer = error
+    if answer != b"OK":
+        raise EmbeddedServerError(f"embedded server: {folder.socket} did not take appendfsync=always: {answer!s}")
