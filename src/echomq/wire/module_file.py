@@ -9,8 +9,6 @@ from pathlib import Path
 
 from echomq.protocol.errors import EchoMQError
 
-__all__ = ["ModuleMissingError", "find_module", "module_path"]
-
 BUILD_VARIABLE = "ECHOMQ_BUILD_NATIVE"
 """Read by `hatch_build.py` at build time: 1 requires the module, 0 skips it."""
 

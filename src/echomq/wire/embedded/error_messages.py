@@ -15,8 +15,6 @@ from echomq.wire.embedded.server_program import BINARY_VARIABLE, repair_command
 from echomq.wire.embedded.server_supervisor import Failure
 from echomq.wire.server_warnings import parse_info
 
-__all__ = ["blames_module", "not_started", "progress", "start_timed_out", "without_module"]
-
 _DAMAGED_LOG = re.compile(r"the append only file ([^\s:]+)")
 _DAMAGED_DUMP = re.compile(r"loading the DB|\brdb\b|\bRDB\b")
 _MODULE = re.compile(r"load ?module")

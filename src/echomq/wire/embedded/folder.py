@@ -14,8 +14,6 @@ from pathlib import Path
 from echomq.protocol.errors import EmbeddedServerError
 from echomq.wire.embedded import server_supervisor
 
-__all__ = ["FOLDER_NAME", "HOME_VARIABLE", "Folder", "find_home", "is_borrowed", "locate", "open_folder"]
-
 HOME_VARIABLE = "ECHOMQ_HOME"
 FOLDER_NAME = ".echomq"
 SOCKET_NAME = "server.sock"

@@ -5,16 +5,15 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
 from echomq.protocol.errors import EmbeddedServerError
 from echomq.wire.embedded import error_messages, locks, probe, server_supervisor
-from echomq.wire.embedded.folder import Folder, find_home, locate, open_folder
+from echomq.wire.embedded.folder import find_home, locate, open_folder
 from echomq.wire.embedded.server_program import find_binary
 from echomq.wire.module_file import find_module
-
-__all__ = ["ServerStatus", "serve", "status"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,29 +74,24 @@ def serve(
         say(f"server in {folder.home}")
         say(f"connect to {_url(folder.socket)}, or to nothing at all with ECHOMQ_HOME={folder.home}")
         module = find_module()
-        failure = _run(folder, binary, start_fd, durable=durable, module=module)
+        supervisor = partial(
+            server_supervisor.ServerSupervisor,
+            home=str(folder.home),
+            socket=folder.socket,
+            binary=binary,
+            start_fd=start_fd,
+            idle_s=None,
+            durable=durable,
+        )
+        failure = supervisor(module=str(module or "")).run()
         if module is not None and failure and error_messages.blames_module(failure):
             say(error_messages.without_module(binary, module, failure))
-            failure = _run(folder, binary, start_fd, durable=durable, module=None)
+            failure = supervisor().run()
     finally:
         locks.close(start_fd)
     if failure:
         raise EmbeddedServerError(error_messages.not_started(folder, binary, failure))
     say("server stopped")
-
-
-def _run(
-    folder: Folder, binary: str, start_fd: int, *, durable: bool, module: Path | None
-) -> server_supervisor.Failure | None:
-    return server_supervisor.ServerSupervisor(
-        home=str(folder.home),
-        socket=folder.socket,
-        binary=binary,
-        start_fd=start_fd,
-        idle_s=None,
-        durable=durable,
-        module=str(module or ""),
-    ).run()
 
 
 def _url(socket: str) -> str:

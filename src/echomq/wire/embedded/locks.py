@@ -19,6 +19,7 @@ from pathlib import Path
 from echomq.identity.forks import notice_fork, on_fork
 from echomq.protocol.errors import EmbeddedServerError
 from echomq.wire.embedded.folder import Folder, unusable
+from echomq.wire.embedded.server_supervisor import same_file
 
 
 @dataclass(slots=True)
@@ -43,13 +44,13 @@ def hold(folder: Folder, holder: object, *, deadline: float) -> None:
     while True:
         with _guard:
             current = _holds.get(folder.home)
-            if current is not None and _is_path(current.fd, folder.users_lock):
+            if current is not None and same_file(current.fd, folder.users_lock):
                 current.holders.add(holder)
                 return
             taken = _try_lock(folder, folder.users_lock, fcntl.LOCK_SH)
             if taken is not None:
                 if current is not None:  # the folder was replaced under us
-                    _close(current.fd)
+                    close(current.fd)
                 holders = current.holders if current is not None else set[object]()
                 holders.add(holder)
                 _holds[folder.home] = _Hold(taken, holders)
@@ -73,7 +74,7 @@ def drop(folder: Folder, holder: object) -> None:
         current.holders.discard(holder)
         if not current.holders:
             del _holds[folder.home]
-            _close(current.fd)
+            close(current.fd)
 
 
 def try_start_lock(folder: Folder) -> int | None:
@@ -90,7 +91,7 @@ def share_start_lock(folder: Folder) -> int | None:
     """
     with _guard:
         for fd, thread in _opened_by.copy().items():
-            if thread == threading.get_ident() and _is_path(fd, folder.start_lock):
+            if thread == threading.get_ident() and same_file(fd, folder.start_lock):
                 try:
                     fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 except BlockingIOError:
@@ -104,13 +105,16 @@ def share_start_lock(folder: Folder) -> int | None:
 def close(fd: int) -> None:
     """Close our descriptor of a lock. A process that inherited it keeps the lock."""
     with _guard:
-        _close(fd)
+        _open.discard(fd)
+        _opened_by.pop(fd, None)
+        os.close(fd)
 
 
 def tracked_pipe() -> tuple[int, int]:
     """Create a pipe whose write end is closed in forked children, so that they cannot delay its EOF."""
     with _guard:
-        reader, writer = _pipe_above_stdio()
+        # Create both first, or the second could reuse the number that the first one freed.
+        reader, writer = map(_above_stdio, os.pipe())
         _open.add(writer)
         return reader, writer
 
@@ -152,29 +156,16 @@ def _try_lock(folder: Folder, path: Path, kind: int) -> int | None:
     try:
         fcntl.flock(fd, kind | fcntl.LOCK_NB)
     except BlockingIOError:
-        _close(fd)
+        close(fd)
         return None
     except OSError as error:
-        _close(fd)
+        close(fd)
         raise unusable(folder.home, error) from None
-    if not _is_path(fd, path):  # removed between the two steps
-        _close(fd)
+    if not same_file(fd, path):  # removed between the two steps
+        close(fd)
         return None
     _open.add(fd)
     return fd
-
-
-def _is_path(fd: int, path: Path) -> bool:
-    try:
-        return os.path.samestat(os.fstat(fd), path.stat())
-    except OSError:
-        return False
-
-
-def _close(fd: int) -> None:
-    _open.discard(fd)
-    _opened_by.pop(fd, None)
-    os.close(fd)
 
 
 def _in_child(_: object) -> None:
@@ -215,8 +206,3 @@ def _above_stdio(fd: int) -> int:
 
 def open_above_stdio(path: str, flags: int) -> int:
     return _above_stdio(os.open(path, flags, 0o600))
-
-
-def _pipe_above_stdio() -> tuple[int, int]:
-    reader, writer = os.pipe()  # create both first, or the second could reuse the number the first one freed
-    return _above_stdio(reader), _above_stdio(writer)

@@ -182,7 +182,7 @@ def _try_exclusive(fd: int) -> bool:
     return True
 
 
-def _same_file(fd: int, path: str) -> bool:
+def same_file(fd: int, path: str | os.PathLike[str]) -> bool:
     try:
         return os.path.samestat(os.fstat(fd), os.stat(path))
     except OSError:
@@ -379,7 +379,7 @@ class ServerSupervisor:
             return
         if self._stop_requested:
             self._stop("told to stop")
-        elif not _same_file(self._start_fd, self._path(START_LOCK)):
+        elif not same_file(self._start_fd, self._path(START_LOCK)):
             self._stop("the folder was removed or replaced")
         elif not self._check_socket():
             self._stop("the socket was removed, nobody can reach the server")
