@@ -330,11 +330,3 @@ class PrimaryFinder:
         known = self._known
         if known is not None and (changed or report.epoch > known.epoch or report.place == known.place):
             self._adopt(report)
-
-
-_finders: Final[dict[Service, PrimaryFinder]] = {}
-
-
-def finder_of(service: Service) -> PrimaryFinder:
-    """Return the process's finder for `service`."""
-    return _finders.get(service) or _finders.setdefault(service, PrimaryFinder(service))

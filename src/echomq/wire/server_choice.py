@@ -25,6 +25,7 @@ ENV_EMBEDDED: Final = "ECHOMQ_EMBEDDED"
 
 _log: Final = logging.getLogger("echomq")
 _announced: Final[set[str]] = set()
+_finders: Final[dict[Service, PrimaryFinder]] = {}
 
 
 class Source(Protocol):
@@ -67,12 +68,13 @@ class FixedSource:
             primary_finder(self.target.service).release(self)
 
 
-@cache
 def primary_finder(service: Service) -> PrimaryFinder:
     """Return the process's finder for `service`. Only the first call imports anything."""
-    from echomq.wire.sentinels import finder_of
+    if service not in _finders:
+        from echomq.wire.sentinels import PrimaryFinder
 
-    return finder_of(service)
+        _finders.setdefault(service, PrimaryFinder(service))  # another thread may have been first
+    return _finders[service]
 
 
 def may_block(source: Source) -> bool:

@@ -6,13 +6,11 @@ If a managed server does not answer CONFIG or INFO, the checks that need them ar
 from __future__ import annotations
 
 import logging
-from typing import Final, TypeAlias
+from typing import Final
 
 from echomq.protocol.call import Arg, Reply
 from echomq.protocol.errors import DENIED, ServerError, refusal_of
 from echomq.wire.url import Target
-
-Outcome: TypeAlias = "Reply | ServerError"
 
 _log: Final = logging.getLogger("echomq")
 
@@ -35,8 +33,8 @@ def should_ask(target: Target) -> bool:
     return (target.address, target.user) not in _checked
 
 
-def warn(target: Target, role: Reply, answers: list[Outcome]) -> list[str]:
-    """Log and return the problems found in the `answers` to `QUESTIONS`."""
+def warn(target: Target, role: Reply, answers: list[Reply | ServerError]) -> None:
+    """Log the problems found in the `answers` to `QUESTIONS`."""
     _checked.add((target.address, target.user))
     memory, persistence, config, probe = answers
     found: list[str] = []
@@ -54,7 +52,6 @@ def warn(target: Target, role: Reply, answers: list[Outcome]) -> list[str]:
         found.append(f"{probe.reply}{acl_advice(target)}")
     for text in found:
         _log.warning("%s: %s", target.address, text)
-    return found
 
 
 def risks_of_loss(info: dict[str, str], config: dict[Reply, Reply]) -> dict[str, str]:

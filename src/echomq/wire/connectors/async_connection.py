@@ -11,7 +11,7 @@ from time import monotonic
 from typing import Any, Final, Protocol, TypeAlias, TypeVar, cast
 
 from echomq.protocol.call import Call, Reply
-from echomq.protocol.errors import ConnectError, DisconnectedError, ServerError
+from echomq.protocol.errors import ConnectError, DisconnectedError, EchoMQError, ServerError
 from echomq.wire.call_kinds import only_reads
 from echomq.wire.connector_options import ConnectorOptions
 from echomq.wire.handshake import AskPassword, Handshake, Outcome, SendCommands, not_trusted, tls_advice
@@ -164,8 +164,7 @@ class AsyncConnection(asyncio.Protocol):
         if pipeline.refused:
             refused, pipeline.refused = pipeline.refused, []
             for entry, error in refused:
-                if entry.waiter is not None and not entry.waiter.done():
-                    entry.waiter.set_exception(error)
+                fail(entry, error)
             if not data:
                 self._owner.flush()
 
@@ -261,19 +260,28 @@ class AsyncConnection(asyncio.Protocol):
         self._owner.on_lost(self)
 
 
+def fail(entry: AsyncCall, error: EchoMQError) -> None:
+    """Give the call its error, unless nobody waits for it."""
+    if entry.waiter is not None and not entry.waiter.done():
+        entry.waiter.set_exception(error)
+
+
 def ignore_outcome(future: asyncio.Future[Any]) -> None:
     """Retrieve the exception of a future that nobody awaits, so that asyncio does not warn about it."""
     if not future.cancelled():
         future.exception()
 
 
-async def call_in_thread(loop: asyncio.AbstractEventLoop, function: Callable[[], T]) -> T:
-    """Call `function` in a thread, or directly if the interpreter is shutting down and cannot start one."""
-    try:
-        called = loop.run_in_executor(None, function)
-    except RuntimeError:
+def call_in_thread(loop: asyncio.AbstractEventLoop, function: Callable[[], T]) -> asyncio.Future[T]:
+    """Call `function` in a thread, or on the loop in an `atexit` hook, where executors take no more work."""
+
+    async def on_the_loop() -> T:
         return function()
-    return await called
+
+    try:
+        return loop.run_in_executor(None, function)
+    except RuntimeError:
+        return loop.create_task(on_the_loop())
 
 
 async def _wait_or_cancel(futures: Sequence[asyncio.Future[Any]], seconds: float) -> None:

@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from echomq.protocol.backoff import delay_ms
@@ -33,7 +34,7 @@ from echomq.wire import fork
 from echomq.wire.call_kinds import IDLE_S
 from echomq.wire.cluster.known_clusters import raise_if_cluster
 from echomq.wire.connector_options import RECONNECT, ConnectorOptions
-from echomq.wire.connectors.async_connection import AsyncCall, AsyncConnection, call_in_thread, ignore_outcome
+from echomq.wire.connectors.async_connection import AsyncCall, AsyncConnection, call_in_thread, fail, ignore_outcome
 from echomq.wire.connectors.blocking_connection import ask_once
 from echomq.wire.handshake import PERMANENT_ERRORS, ClusterFoundError, handshake
 from echomq.wire.outage import Outage, Reachability
@@ -52,18 +53,6 @@ _log: Final = logging.getLogger("echomq")
 
 _FOREVER: Final = float("inf")
 _SECOND_LOOK_S: Final = 0.1
-
-
-def _prepare_in_thread(loop: asyncio.AbstractEventLoop, source: Source) -> asyncio.Future[Target]:
-    """Prepare `source` in a thread, or on the loop in an `atexit` hook, where executors take no more work."""
-
-    async def on_the_loop() -> Target:
-        return prepared(source)
-
-    try:
-        return loop.run_in_executor(None, prepared, source)
-    except RuntimeError:
-        return loop.create_task(on_the_loop())
 
 
 class Reconnector:
@@ -259,11 +248,11 @@ class Reconnector:
         entry.deadline = _FOREVER
         what = f"{entry.call.verb} {entry.call.subject}".strip()
         if self.connection is None:
-            self._fail(entry, self._no_connection(entry))
+            fail(entry, self._no_connection(entry))
         elif (answer := self.connection.pipeline.turned_away.get(entry)) is not None:
-            self._fail(entry, refusal(entry.call, answer))
+            fail(entry, refusal(entry.call, answer))
         else:
-            self._fail(entry, DisconnectedError(f"{what}: not sent, {self._address} takes no more data", sent=False))
+            fail(entry, DisconnectedError(f"{what}: not sent, {self._address} takes no more data", sent=False))
 
     def _no_connection(self, entry: AsyncCall) -> EchoMQError:
         what, cause = f"{entry.call.verb} {entry.call.subject}".strip(), self._last_error
@@ -273,15 +262,10 @@ class Reconnector:
     def _forget_finished(self) -> None:
         self._unsent = deque(entry for entry in self._unsent if entry.waiter is None or not entry.waiter.done())
 
-    @staticmethod
-    def _fail(entry: AsyncCall, error: EchoMQError) -> None:
-        if entry.waiter is not None and not entry.waiter.done():
-            entry.waiter.set_exception(error)
-
     def _fail_unsent(self, error: EchoMQError) -> None:
         unsent, self._unsent = self._unsent, deque()
         for entry in unsent:
-            self._fail(entry, copy_of(error))
+            fail(entry, copy_of(error))
 
     # Calls that were turned away
 
@@ -433,7 +417,7 @@ class Reconnector:
         if not may_block(self._source):
             return self._source.prepare()
         if self._preparing is None:
-            self._preparing = _prepare_in_thread(self._loop, self._source)
+            self._preparing = call_in_thread(self._loop, partial(prepared, self._source))
             self._preparing.add_done_callback(ignore_outcome)  # the connector may be closed meanwhile
         try:
             return await asyncio.shield(self._preparing)

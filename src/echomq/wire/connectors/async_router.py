@@ -18,7 +18,7 @@ from echomq.wire.cluster.node_state import NodeState, node_options
 from echomq.wire.cluster.routing_rules import HOME_WAIT_S, RoutedCall, RoutingRules
 from echomq.wire.cluster.slot_map import SlotMap
 from echomq.wire.connector_options import ConnectorOptions
-from echomq.wire.connectors.async_connection import AsyncCall, AsyncConnection
+from echomq.wire.connectors.async_connection import AsyncCall, AsyncConnection, fail
 from echomq.wire.connectors.async_reconnect import Reconnector
 from echomq.wire.handshake import PERMANENT_ERRORS
 from echomq.wire.listed_queues import MAY_CREATE_QUEUE, ListedQueues
@@ -46,7 +46,7 @@ class _NodeReconnector(Reconnector):
 
     def add(self, entry: _Routed) -> None:
         if self.closed:
-            self._fail(entry, DisconnectedError("not sent: its event loop ended", sent=False))
+            fail(entry, DisconnectedError("not sent: its event loop ended", sent=False))
             return
         if not self._scheduled:
             self._scheduled, self._now = True, self._loop.time()
@@ -245,8 +245,7 @@ class AsyncRouter:
             slot, held = self._held.popitem()
             self._retries.pop(slot).cancel()
             for entry in held:
-                if entry.waiter is not None and not entry.waiter.done():
-                    entry.waiter.set_exception(DisconnectedError(f"not sent: {reason}", sent=False))
+                fail(entry, DisconnectedError(f"not sent: {reason}", sent=False))
 
     def drop_after_fork(self) -> None:
         for each in self._all():

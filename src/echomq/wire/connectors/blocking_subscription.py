@@ -14,10 +14,9 @@ from echomq.protocol.backoff import delay_ms
 from echomq.protocol.call import Reply
 from echomq.protocol.errors import ConnectError, EchoMQError
 from echomq.wire.connector_options import RECONNECT
-from echomq.wire.connectors.blocking_connection import AwaitedReply, BlockingConnection, TurnedAwayError
+from echomq.wire.connectors.blocking_connection import BlockingConnection, TurnedAwayError
 from echomq.wire.handshake import PERMANENT_ERRORS
-from echomq.wire.pipeline import PendingCall
-from echomq.wire.resp import pack, raw
+from echomq.wire.resp import raw
 from echomq.wire.subscriptions import ChannelMap, Message, MessageBuffer
 
 _FOREVER = float("inf")
@@ -94,19 +93,15 @@ class Subscription:
 
     def _subscribe(self) -> BlockingConnection:
         connection = self._connect()
-        entries = [
-            PendingCall(call, AwaitedReply(), pack(call))
-            for call in (raw("SUBSCRIBE", name) for name in self._channels.names())
-        ]
         try:
-            connection.exchange(entries, self._timeout)
+            answers = connection.ask([raw("SUBSCRIBE", name) for name in self._channels.names()], self._timeout)
         except (TimeoutError, TurnedAwayError) as error:
             connection.close()
             raise ConnectError(f"{connection.target.address} does not answer SUBSCRIBE") from error
-        for entry in entries:
-            if entry.waiter is not None and isinstance(entry.waiter.value, EchoMQError):
+        for answer in answers:
+            if isinstance(answer, EchoMQError):
                 connection.close()
-                raise entry.waiter.value
+                raise answer
         if self._was_connected:
             self._inbox.restored += 1
         self._was_connected = True
