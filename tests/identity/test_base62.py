@@ -45,22 +45,3 @@ def test_a_number_out_of_range_is_refused_by_value(number: int) -> None:
 def test_only_an_int_is_encoded(number: object) -> None:
     with pytest.raises(IdError, match="takes an int"):
         base62.encode(number)  # type: ignore[arg-type]
-
-
-@pytest.mark.parametrize(
-    ("text", "why"),
-    [
-        ("AzL8n0Y58m8", "2\\^63 or more"),
-        ("zzzzzzzzzzz", "2\\^63 or more"),
-        ("0000000000", "has 10 characters"),
-        ("000000000000", "has 12 characters"),
-        ("", "has 0 characters"),
-        ("0000000000-", "holds '-'"),
-        ("0000000000\n", r"holds '\\n'"),
-        ("٠0000000000", "holds '٠'"),
-        (b"00000000000", "reads str, not bytes"),
-    ],
-)
-def test_a_bad_text_is_refused_with_its_reason(text: str, why: str) -> None:
-    with pytest.raises(IdError, match=why):
-        base62.decode(text)

@@ -38,7 +38,7 @@ def test_the_order_theorem(namespace: str, numbers: list[int]) -> None:
 
 
 def test_an_id_carries_the_instant_of_its_mint() -> None:
-    text = id_format.encode("JOB", snowflake.pack(1_750_000_000_123, 5, 6))
+    text = id_format.encode("JOB", (1_750_000_000_123 - snowflake.EPOCH_MS) << 22 | 5 << 12 | 6)
     assert id_format.unix_ms(text) == 1_750_000_000_123
     assert id_format.parse(text).unix_ms == 1_750_000_000_123
 

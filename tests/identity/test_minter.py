@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from echomq.identity import IdError, Minter, Snowflake, base62, mint, parse, unix_ms
 from echomq.identity.minter import minter as default
-from echomq.identity.snowflake import EPOCH_MS, MAX_UNIX_MS, unpack
+from echomq.identity.snowflake import EPOCH_MS, unpack
 
 NOW_MS = 1_750_000_000_000
 
@@ -119,7 +119,7 @@ def test_a_clock_before_the_epoch_still_gives_rising_ids() -> None:
 
 
 def test_the_last_millisecond_is_the_end() -> None:
-    minter = Minter(node=1023, clock_ms=lambda: MAX_UNIX_MS)
+    minter = Minter(node=1023, clock_ms=lambda: EPOCH_MS + 2**41 - 1)
     assert len(minter.mint_many(4096)) == 4096
     with pytest.raises(IdError, match="2093"):
         minter.mint()

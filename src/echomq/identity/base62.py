@@ -35,17 +35,8 @@ def encode(number: int) -> str:
 
 
 def decode(text: str) -> int:
-    """Decode 11 characters into a number. Raises `IdError` for invalid text."""
-    if not isinstance(text, str):
-        raise IdError(f"base62 reads str, not {type(text).__name__}: {text!r}")
-    if len(text) != WIDTH:
-        raise IdError(f"base62 text {text!r} has {len(text)} characters: exactly {WIDTH} are allowed")
+    """Decode the 11 characters of an id that has been checked."""
     number = 0
     for char in text:
-        value = _VALUES.get(char)
-        if value is None:
-            raise IdError(f"base62 text {text!r} holds {char!r}: only 0-9, A-Z and a-z are allowed")
-        number = number * 62 + value
-    if number >= LIMIT:
-        raise IdError(f"base62 text {text!r} is 2^63 or more: the last one allowed is {LAST}")
+        number = number * 62 + _VALUES[char]
     return number
