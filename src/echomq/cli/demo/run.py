@@ -157,17 +157,8 @@ class _Run:
         for record in self.reader.new():
             self.check.add(record)
         now_s = self._polled_s = time.monotonic()
-        state = ViewState(
-            elapsed_s=now_s - self._began_s,
-            pending=counts.pending,
-            scheduled=counts.schedule,
-            active=counts.active,
-            done=counts.completed,
-            dead=counts.dead,
-            per_second=self._speed.at(now_s, counts.completed),
-            lateness=self.check.lateness,
-        )
-        self.view(state)
+        per_second = self._speed.at(now_s, counts.completed)
+        self.view(ViewState(now_s - self._began_s, counts, per_second, self.check.lateness))
         return counts
 
     def _counts(self) -> Counts:

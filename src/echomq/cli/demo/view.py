@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from echomq.cli import output
 from echomq.cli.demo.report import Lateness
+from echomq.protocol.replies import Counts
 
 if TYPE_CHECKING:
     from rich.table import Table
@@ -24,23 +25,19 @@ class ViewState:
     """A snapshot of the demo's progress."""
 
     elapsed_s: float
-    pending: int
-    scheduled: int
-    active: int
-    done: int
-    dead: int
+    counts: Counts
     per_second: float
     lateness: Lateness | None
 
     def cells(self) -> list[tuple[str, str]]:
         """Return (heading, value) for each column."""
-        late = self.lateness
+        counts, late = self.counts, self.lateness
         return [
-            ("pending", f"{self.pending:,}"),
-            ("scheduled", f"{self.scheduled:,}"),
-            ("active", f"{self.active:,}"),
-            ("done", f"{self.done:,}"),
-            ("dead", f"{self.dead:,}"),
+            ("pending", f"{counts.pending:,}"),
+            ("scheduled", f"{counts.schedule:,}"),
+            ("active", f"{counts.active:,}"),
+            ("done", f"{counts.completed:,}"),
+            ("dead", f"{counts.dead:,}"),
             ("jobs/s", f"{self.per_second:,.0f}"),
             ("late (worst)", f"{late.median} ms ({late.worst} ms)" if late else "-"),
         ]
