@@ -18,7 +18,6 @@ from echomq.protocol.fast_values import Record
 from echomq.protocol.replies import Claimed, Completion, RetryReply
 from echomq.protocol.validation import MAX_SPAN_MS, check_job, integer
 from echomq.protocol.verbs import admin, jobs, lapses
-from echomq.protocol.verbs.callbacks import Callback
 from echomq.protocol.verbs.jobs import Finished
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer.recording import Recording
@@ -219,13 +218,13 @@ class Settler:
 
     def _call(self, active: ActiveJob) -> Call[Any]:
         job, outcome = active.job, active.outcome
+        if isinstance(outcome, Bury):
+            outcome = Retry(outcome.error, max_attempts=1, at_death=outcome.at_death)  # this attempt was the last
         match outcome:
             case Later(delay):
                 return jobs.delay(self._queue, job.id, job.attempts, delay_ms=delay)
             case Released():
                 return jobs.release(self._queue, job.id, job.attempts)
-            case Bury(error, at_death):
-                return self._retry(active, 0, job.attempts, error, at_death=at_death)
             case Lapsed():
                 return lapses.mark_lapse_cause(self._queue, [job], "crashed")
             case Retry(error, delay, max_attempts, then, at_death):
@@ -233,33 +232,20 @@ class Settler:
                 last = self._is_last(job, max_attempts)
                 if delay is None:
                     delay = 0 if last else self._retry_delay_ms(failures)
-                bound = job.attempts if last else job.attempts + 1
-                return self._retry(active, delay, bound, error, then, at_death if last else None)
+                return jobs.retry(
+                    self._queue,
+                    job.id,
+                    job.attempts,
+                    delay_ms=delay,
+                    max_attempts=job.attempts if last else job.attempts + 1,
+                    error=shortened(error),
+                    then=then,
+                    at_death=at_death if last else None,
+                )
             case Done(result, ttl, then):
                 return jobs.complete(self._queue, job.id, job.attempts, result=result, result_ttl_ms=ttl, then=then)
             case _:
                 return jobs.complete(self._queue, job.id, job.attempts)
-
-    def _retry(
-        self,
-        active: ActiveJob,
-        delay: int,
-        max_attempts: int,
-        error: str,
-        then: Callback | None = None,
-        at_death: Callback | None = None,
-    ) -> Call[RetryReply]:
-        job = active.job
-        return jobs.retry(
-            self._queue,
-            job.id,
-            job.attempts,
-            delay_ms=delay,
-            max_attempts=max_attempts,
-            error=shortened(error),
-            then=then,
-            at_death=at_death,
-        )
 
     def _is_last(self, job: Claimed, max_attempts: int | None) -> bool:
         return job.failures + 1 >= (self._max_attempts if max_attempts is None else max_attempts)
