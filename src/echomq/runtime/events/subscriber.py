@@ -6,7 +6,7 @@ import json
 from collections.abc import AsyncIterator, Iterator, Mapping
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Self, cast, overload
+from typing import Generic, Self, TypeVar, cast, overload
 
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.keys import keys
@@ -14,6 +14,8 @@ from echomq.protocol.views.handle_view import progress_value
 from echomq.wire import AsyncConnector, Connector
 from echomq.wire.connectors.blocking_subscription import Subscription
 from echomq.wire.subscriptions import AsyncSubscription, Message
+
+S = TypeVar("S", bound=AsyncSubscription | Subscription)
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,23 +73,23 @@ def is_death(data: bytes) -> bool:
     return b'"cancelled"' in data and b'"state":"dead"' in data
 
 
-class _Reader:
+class _Reader(Generic[S]):
     """The base of the async and blocking readers."""
 
-    def __init__(self, subscription: AsyncSubscription | Subscription) -> None:
-        self._messages = subscription
+    def __init__(self, subscription: S) -> None:
+        self._subscription: S = subscription
         self.malformed = 0
         """The number of messages skipped because they were not valid events."""
 
     @property
     def dropped(self) -> int:
         """The number of messages lost because this reader was too slow."""
-        return self._messages.dropped
+        return self._subscription.dropped
 
     @property
     def restored(self) -> int:
         """The number of reconnects. Events may have been missed during each."""
-        return self._messages.restored
+        return self._subscription.restored
 
     def _read(self, message: Message) -> Event | None:
         event = read(message.data)
@@ -95,12 +97,8 @@ class _Reader:
         return event
 
 
-class AsyncEvents(_Reader):
+class AsyncEvents(_Reader[AsyncSubscription]):
     """A stream of a queue's events. Use it with `async with` and `async for`."""
-
-    def __init__(self, subscription: AsyncSubscription) -> None:
-        super().__init__(subscription)
-        self._subscription = subscription
 
     async def get(self) -> Event | None:
         """Wait for the next event. Return None once the subscription has ended."""
@@ -124,12 +122,8 @@ class AsyncEvents(_Reader):
                 yield event
 
 
-class Events(_Reader):
+class Events(_Reader[Subscription]):
     """A stream of a queue's events. Use it with `with` and `for`, from one thread at a time."""
-
-    def __init__(self, subscription: Subscription) -> None:
-        super().__init__(subscription)
-        self._subscription = subscription
 
     def get(self, timeout: float | None = None) -> Event | None:
         """Wait for the next event. Return None once closed, or after `timeout` seconds without a message."""

@@ -240,9 +240,7 @@ class Connector:
             try:
                 self._send(round_trip, timeout)
             except EchoMQError as error:
-                for entry in round_trip:
-                    if entry.waiter is not None:
-                        entry.waiter.value = error
+                _fail_each(dict.fromkeys(round_trip, error))
         return [cast("T | EchoMQError", reply.value) for reply in replies]
 
     def execute(self, *words: Arg, timeout: Timeout = DEFAULT) -> Reply:

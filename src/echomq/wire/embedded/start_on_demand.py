@@ -37,29 +37,24 @@ class EmbeddedSource:
     def __init__(
         self, home: str | os.PathLike[str] | None = None, *, durable: bool = False, start_s: float = START_S
     ) -> None:
-        self._home = find_home(home)
-        self.borrowed = home is None and is_borrowed(self._home)
+        self.home = find_home(home)
+        self.borrowed = home is None and is_borrowed(self.home)
         """Whether the folder was found further up, and may be another project's."""
         self._durable = durable
         self._start_s = start_s
         self._holder = object()
 
     def __repr__(self) -> str:
-        return f"EmbeddedSource({str(self._home)!r}, durable={self._durable})"
-
-    @property
-    def home(self) -> Path:
-        """The folder."""
-        return self._home
+        return f"EmbeddedSource({str(self.home)!r}, durable={self._durable})"
 
     @property
     def is_missing(self) -> bool:
         """Whether `prepare` would have to create the folder."""
-        return not os.path.lexists(self._home)
+        return not os.path.lexists(self.home)
 
     def prepare(self) -> Target:
         """Start the server if needed and return its address. Holds the users' lock until `release`."""
-        folder = open_folder(self._home)
+        folder = open_folder(self.home)
         deadline = time.monotonic() + self._start_s
         locks.hold(folder, self._holder, deadline=deadline)
         _ensure_running(folder, durable=self._durable, deadline=deadline)
@@ -67,7 +62,7 @@ class EmbeddedSource:
 
     def release(self) -> None:
         """Stop using the server. It shuts down by itself once it has no users."""
-        locks.drop(locate(self._home), self._holder)
+        locks.drop(locate(self.home), self._holder)
 
 
 def idle_s() -> float:
