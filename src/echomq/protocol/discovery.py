@@ -11,8 +11,6 @@ from echomq.protocol.replies import as_int, as_list
 from echomq.protocol.scanning import scan_page
 from echomq.protocol.validation import check_job
 
-__all__ = ["clock", "exists", "has_job", "queues"]
-
 # Most keys are job rows, so skip them. Every queue has other keys too, unless it holds only waiting flow parents.
 _NON_ROW_KEYS = (ANY_QUEUE.base + "[^j]*", "")
 _PARENT_KEYS = (ANY_QUEUE.subkey("*", "dependencies"), "string")
@@ -26,17 +24,11 @@ def queues() -> Plan[tuple[str, ...]]:
     """
     found: set[str] = set()
     for home, (pattern, kind) in product((yield from primaries()), (_NON_ROW_KEYS, _PARENT_KEYS)):
-        cursor = b"0"
-        while True:
+        cursor = None
+        while cursor != b"0":
             cursor, names = yield scan_page("discover", cursor, pattern, kind=kind, home=home)
             found.update(name for name in map(queue_of, names) if name is not None)
-            if cursor == b"0":
-                break
     return tuple(sorted(found))
-
-
-def _any(reply: Reply) -> bool:
-    return as_int(reply) > 0
 
 
 def exists(queue: str, key: str = "") -> Call[bool]:
@@ -47,14 +39,14 @@ def exists(queue: str, key: str = "") -> Call[bool]:
         *(k.wake, k.meta, k.metrics_completed, k.metrics_failed, k.repeat, k.cron, k.plans),
         *(k.outbox, k.rejected, k.workers, k.flow_adding, k.base + key),
     )
-    return Call("exists", names, (), _any, command="EXISTS", subject=queue)
+    return Call("exists", names, (), bool, command="EXISTS", subject=queue)
 
 
 def has_job(queue: str, job_id: str) -> Call[bool]:
     """Whether the queue has a row or a stored result for the job."""
     k = keys(queue)
     return Call(
-        "holds", (k.job(check_job(job_id)), k.subkey(job_id, "result")), (), _any, command="EXISTS", subject=job_id
+        "holds", (k.job(check_job(job_id)), k.subkey(job_id, "result")), (), bool, command="EXISTS", subject=job_id
     )
 
 

@@ -20,11 +20,9 @@ from echomq.protocol.cluster_nodes import primaries
 from echomq.protocol.discovery import clock
 from echomq.protocol.errors import ServerError
 from echomq.protocol.keys import INDEX, INDEX_SCAN, QUEUE_PREFIX, queue_of
-from echomq.protocol.replies import as_blobs, as_bytes, as_int, as_list
-from echomq.protocol.scanning import scan_page
+from echomq.protocol.replies import as_int, as_list, text_of
+from echomq.protocol.scanning import scan_page, scan_pairs
 from echomq.protocol.scripts import Script
-
-__all__ = ["RENEW_MS", "add", "candidates", "entries", "forget", "is_temporary", "scan_if_due"]
 
 RENEW_MS: Final = 600_000
 """A client that still writes to a queue lists it again after this long."""
@@ -121,13 +119,12 @@ def _progress(homes: Sequence[str]) -> Plan[_Progress]:
 def entries(prefix: str = "", enough: float = math.inf) -> Plan[dict[str, str]]:
     """Read the listed queues that have a prefix, page by page until there are `enough`."""
     listed: dict[str, str] = {}
-    cursor = b"0"
+    cursor = None
     while True:
-        page = yield Call("discover", (INDEX,), (cursor, "COUNT", 1_000), as_list, command="HSCAN")
-        cursor, items = as_bytes(page[0]), as_blobs(page[1])
-        for name, entry in zip(items[::2], items[1::2], strict=True):
+        cursor, items = yield scan_pairs("discover", "HSCAN", INDEX, cursor, 1_000)
+        for name, entry in items:
             if (queue := queue_of(b"%b%b}:" % (QUEUE_PREFIX.encode(), name))) and queue.startswith(prefix):
-                listed[queue] = entry.partition(b" ")[2].decode("utf-8", "replace")
+                listed[queue] = text_of(entry.partition(b" ")[2])
         if cursor == b"0" or len(listed) >= enough:
             return listed
 
@@ -148,7 +145,7 @@ def _scan(homes: Sequence[str], start: _Progress, pages: int | None) -> Plan[tup
             if primary == 0:
                 break
     named = ((queue_of(head + b"}:"), key) for head, key in found.items())
-    return _Progress(primary, cursor), {queue: key.decode("utf-8", "replace") for queue, key in named if queue}
+    return _Progress(primary, cursor), {queue: text_of(key) for queue, key in named if queue}
 
 
 def _save(found: dict[str, str], reached: _Progress, primary_count: int) -> Plan[None]:

@@ -13,7 +13,7 @@ from typing import Any, Final
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.id_format import check
 from echomq.protocol.call import Reply
-from echomq.protocol.replies import as_bytes, as_list, as_text
+from echomq.protocol.replies import as_list, as_pairs, as_text
 from echomq.protocol.validation import MAX_MS
 
 MAX_CATCH_UP: Final = 1_000
@@ -294,15 +294,11 @@ def history_of(fields: dict[bytes, bytes]) -> ScheduleHistory:
     )
 
 
-def _fields(items: list[Reply]) -> dict[bytes, bytes]:
-    return {as_bytes(items[i]): as_bytes(items[i + 1]) for i in range(0, len(items), 2)}
-
-
 def entry_of(kind: ScheduleKind, name: str, reply: Reply) -> ScheduleRecord | None:
     """Decode the reply of lua/lib/schedule_record.lua; None if there is no such schedule."""
     items = as_list(reply)
     if not items:
         return None
     score, stamp, *rest = items
-    fields = _fields(rest)
+    fields = dict(as_pairs(rest))
     return ScheduleRecord(kind, name, as_text(score) or None, as_text(stamp), definition_of(fields), history_of(fields))

@@ -14,7 +14,7 @@ import msgspec
 
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import as_blobs, as_bytes, as_flag, as_int, as_list, as_text
+from echomq.protocol.replies import as_bytes, as_flag, as_int, as_list, as_pairs, as_text, text_of
 from echomq.protocol.schedule_records import ScheduleKind, ScheduleRecord, entry_of
 from echomq.protocol.scripts import script
 from echomq.protocol.verbs import cron
@@ -107,10 +107,10 @@ def linked(places: Iterable[SchedulePlace], stored: StoredSchedule | None = None
 
 
 def _stored(place: SchedulePlace, kind: ScheduleKind, reply: Reply, now_ms: Reply) -> StoredSchedule | None:
-    record, flat = entry_of(kind, place.name, reply), as_blobs(reply)[2:]
+    record = entry_of(kind, place.name, reply)
     if record is None:
         return None
-    return StoredSchedule(place, record, dict(zip(flat[::2], flat[1::2], strict=True)), as_int(now_ms))
+    return StoredSchedule(place, record, dict(as_pairs(as_list(reply)[2:])), as_int(now_ms))
 
 
 def read(place: SchedulePlace) -> Call[StoredSchedule | None]:
@@ -145,7 +145,7 @@ def declared_in(queue: str) -> Plan[dict[SchedulePlace, StoredSchedule]]:
             now_ms, following, *page = yield scan
             cursor = as_bytes(following)
             for name, reply in page:
-                found.append(_stored(SchedulePlace(queue, name.decode("utf-8", "replace")), kind, reply, now_ms))
+                found.append(_stored(SchedulePlace(queue, text_of(name)), kind, reply, now_ms))
     return {each.place: each for each in found if each and each.record.definition}
 
 

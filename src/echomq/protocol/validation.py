@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 
-from echomq.identity.id_format import check, check_job
+from echomq.identity.id_format import check
+from echomq.identity.id_format import check_job as check_job
 from echomq.identity.text import cut_to
-from echomq.identity.times import MAX_MS, MAX_PERIOD_MS
+from echomq.identity.times import MAX_MS as MAX_MS
+from echomq.identity.times import MAX_PERIOD_MS as MAX_PERIOD_MS
 from echomq.protocol.errors import IdError, InvalidInputError, PayloadTooLargeError
 from echomq.protocol.limits import MAX_NAME, MAX_TEXT, within
 
@@ -15,27 +17,6 @@ MAX_SPAN_MS = MAX_MS - 2**42
 
 MAX_PAYLOAD = 512 * 1024 * 1024
 """A server's default `proto-max-bulk-len`: the longest string it takes."""
-
-__all__ = [
-    "MAX_MS",
-    "MAX_PAYLOAD",
-    "MAX_PERIOD_MS",
-    "MAX_SPAN_MS",
-    "any_name",
-    "check_job",
-    "encoded",
-    "error_of",
-    "group_of",
-    "integer",
-    "is_switched_on",
-    "milliseconds",
-    "moment",
-    "name_of",
-    "new_name",
-    "payload_of",
-    "span",
-    "token_of",
-]
 
 
 def integer(name: str, value: int, *, least: int, most: int = MAX_MS) -> int:

@@ -15,7 +15,7 @@ from echomq.protocol.cluster_nodes import repeat_if_moved
 from echomq.protocol.errors import InvalidInputError, StateError, as_cancellation
 from echomq.protocol.keys import keys
 from echomq.protocol.limits import MAX_LOG_LINE, MAX_LOG_LINES, MAX_TEXT
-from echomq.protocol.replies import as_bytes, as_done, as_flag, as_int, as_list, as_text
+from echomq.protocol.replies import as_done, as_flag, as_int, as_list, as_text, text_of
 from echomq.protocol.scanning import DELETE_STEP, repeat_until_empty, scan
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import (
@@ -185,15 +185,13 @@ def obliterate(queue: str, *, force: bool = False, budget: int = DELETE_STEP, un
 
     def delete_unreachable() -> Plan[None]:
         kept = (k.meta.encode(), k.stream("").encode())
-        cursor = b"0"
-        while True:
+        cursor = None
+        while cursor != b"0":
             cursor, found = yield scan(k, "*", cursor)
             names = [key[len(k.base.encode()) :] for key in found if not key.startswith(kept)]
             for start in range(0, len(names), most):
                 args = (use, *names[start : start + most])
                 yield Call("obliterate", (k.meta,), args, as_int, _OBLITERATE_REST, subject=queue)
-            if cursor == b"0":
-                break
 
     def delete_reachable(hold: str) -> Plan[None]:
         while more := (yield step(hold)):
@@ -257,7 +255,7 @@ def add_log(queue: str, job_id: str, line: str, *, keep: int | None = None) -> C
 
 
 def _lines(reply: Reply) -> tuple[str, ...]:
-    return tuple(as_bytes(line).decode("utf-8", "replace") for line in as_list(reply))
+    return tuple(map(text_of, as_list(reply)))
 
 
 def logs(queue: str, job_id: str) -> Call[tuple[str, ...]]:

@@ -11,13 +11,13 @@ from itertools import product
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import primaries, repeat_if_moved
 from echomq.protocol.errors import InvalidInputError
-from echomq.protocol.keys import ANY_QUEUE, KEY_TYPES, Keys, keys, queue_of
-from echomq.protocol.replies import as_bytes, as_int, as_list
-from echomq.protocol.scanning import SHORT_SCAN, scan, scan_page
+from echomq.protocol.keys import ANY_QUEUE, KEY_TYPES, Keys, keys
+from echomq.protocol.replies import Pairs, as_bytes, as_int, as_list, as_pairs
+from echomq.protocol.scanning import SHORT_SCAN, by_queue, scan, scan_page
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import check_job
 from echomq.protocol.verbs import audit_lanes
-from echomq.protocol.verbs.audit_steps import IN_MEMORY, Pairs, as_pairs, as_text, batches, each_member
+from echomq.protocol.verbs.audit_steps import IN_MEMORY, as_text, batches, each_member
 
 __all__ = ["Breach", "audit"]
 
@@ -58,7 +58,7 @@ class _Findings:
 def _findings(reply: Reply) -> _Findings:
     found, waiting_parents, parents = (as_list(part) for part in as_list(reply))
     return _Findings(
-        tuple(Breach(as_text(found[i]), as_text(found[i + 1])) for i in range(0, len(found), 2)),
+        tuple(Breach(as_text(subject), as_text(what)) for subject, what in as_pairs(found)),
         {as_bytes(waiting_parents[i]): as_int(waiting_parents[i + 1]) for i in range(0, len(waiting_parents), 2)},
         tuple(as_bytes(parent) for parent in parents),
     )
@@ -140,8 +140,8 @@ def _audit(k: Keys, of_queue: list[str], *, mend: bool) -> Plan[tuple[Breach, ..
     ring_readable = _RING_NEEDS.isdisjoint(wrong)
     of_queue += (yield from audit_lanes.surplus_on_ring(k, mend=mend)) if ring_readable else []
     groups: list[bytes] = []
-    base, cursor = k.base.encode(), b"0"
-    while True:
+    base, cursor = k.base.encode(), None
+    while cursor != b"0":
         cursor, page = yield scan(k, k.lane("*"), cursor)
         lanes: list[bytes] = [key.removeprefix(base) for key in page]
         wrong |= yield from _wrong_types(k, ((lane, "zset") for lane in lanes))
@@ -151,8 +151,6 @@ def _audit(k: Keys, of_queue: list[str], *, mend: bool) -> Plan[tuple[Breach, ..
         if cursor == b"0" or len(groups) >= IN_MEMORY:
             of_queue += yield from audit_lanes.missing_from_ring(k, sorted(groups), mend=mend)
             groups.clear()
-        if cursor == b"0":
-            break
     if wrong.keys().isdisjoint((b"active", b"gactive")):
         of_queue += yield from audit_lanes.wrong_counts(k, mend=mend)
     if mend and wrong.keys().isdisjoint((b"lanes", b"lanes:jobs", b"schedule", b"dead")):
@@ -182,27 +180,16 @@ def _job_breaches(k: Keys, odd: dict[bytes, tuple[bytes, ...]]) -> Plan[list[Bre
                 balance.add(parent, -children)
 
     yield from check(odd)
-    prefix, cursor = k.job_prefix.encode(), b"0"
-    while True:
+    prefix, cursor = k.job_prefix.encode(), None
+    while cursor != b"0":
         cursor, rows = yield scan(k, k.job(_ANY_ID), cursor)
         ids: list[bytes] = [row.removeprefix(prefix) for row in rows]
         yield from check(each for each in ids if each not in odd and _is_job(each))
-        if cursor == b"0":
-            break
     for suspects in batches(balance.short_of_children(), IN_MEMORY):
         for parent, (waits, existing) in (yield from stuck_parents(k, suspects)).items():
             what = f"held for good: it waits for {waits} children, and {existing} of them exist"
             breaches.append(Breach(parent.decode(), what))
     return sorted(dict.fromkeys(breaches), key=lambda breach: breach.subject)
-
-
-def _by_queue(found: Iterable[bytes]) -> dict[str, list[bytes]]:
-    out: dict[str, list[bytes]] = {}
-    for key in found:
-        queue = queue_of(key)
-        if queue is not None:
-            out.setdefault(queue, []).append(key)
-    return out
 
 
 def _parent_links(k: Keys, queue: str, names: Collection[bytes]) -> Call[Pairs]:
@@ -238,10 +225,10 @@ def _children_of(k: Keys, suspects: Collection[bytes]) -> Plan[dict[bytes, bytea
                 children[parent] += child + b" "
 
     for pattern, home in product((_ROWS, _OUTBOXES), (yield from primaries())) if suspects else ():
-        cursor = b"0"
-        while True:
+        cursor = None
+        while cursor != b"0":
             cursor, found = yield scan_page("audit", cursor, pattern, home=home, count=SHORT_SCAN)
-            for queue, names in _by_queue(found).items():
+            for queue, names in by_queue(found).items():
                 if pattern is _ROWS:
                     for batch in batches(names):
                         note((yield _parent_links(k, queue, batch)))
@@ -250,8 +237,6 @@ def _children_of(k: Keys, suspects: Collection[bytes]) -> Plan[dict[bytes, bytea
                 while left:
                     left, links = yield _outbox_links(k, queue, left)
                     note(links)
-            if cursor == b"0":
-                break
     return children
 
 

@@ -13,9 +13,10 @@ from typing import Final, Literal
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import repeat_if_moved
 from echomq.protocol.keys import Keys
-from echomq.protocol.replies import as_blobs, as_bytes, as_done, as_int, as_list
+from echomq.protocol.replies import as_blobs, as_bytes, as_done, as_int, as_list, as_pairs
+from echomq.protocol.scanning import scan_pairs
 from echomq.protocol.scripts import Script, script
-from echomq.protocol.verbs.audit_steps import IN_MEMORY, Pairs, as_pairs, as_text, batches, each_member
+from echomq.protocol.verbs.audit_steps import IN_MEMORY, as_text, batches, each_member
 
 _STATES = script("audit_lane_states")
 _COUNTS = script("audit_lane_counts")
@@ -48,14 +49,6 @@ def _states(k: Keys, which: Literal["open", "active", "unused"], groups: Iterabl
     for batch in batches(groups):
         found.update((yield Call("audit lanes", (k.pending,), (which, *batch), as_pairs, _STATES, subject=k.queue)))
     return found
-
-
-def _fields(key: str, cursor: bytes) -> Call[tuple[bytes, Pairs]]:
-    def decode(reply: Reply) -> tuple[bytes, Pairs]:
-        next_cursor, items = as_list(reply)
-        return as_bytes(next_cursor), as_pairs(items)
-
-    return Call("audit lanes", (key,), (cursor, "COUNT", _PAGE), decode, command="HSCAN")
 
 
 def _ring_length(k: Keys) -> Call[int]:
@@ -125,12 +118,10 @@ def _count_active(k: Keys) -> Plan[Counter[bytes]]:
 def wrong_counts(k: Keys, *, mend: bool) -> Plan[list[str]]:
     """Find the lanes whose `gactive` is not the number of their active jobs."""
     counts = yield from _count_active(k)
-    groups, cursor = set(counts), b"0"
-    while True:
-        cursor, fields = yield _fields(k.gactive, cursor)
+    groups, cursor = set(counts), None
+    while cursor != b"0":
+        cursor, fields = yield scan_pairs("audit lanes", "HSCAN", k.gactive, cursor, _PAGE)
         groups.update(group for group, _ in fields)
-        if cursor == b"0":
-            break
     steady: dict[bytes, bytes] = {}
     if groups and (yield Call("audit lanes", (k.active,), (), as_int, command="ZCARD")) > _FEW_ACTIVE:
         states = yield from _states(k, "active", groups)
@@ -157,14 +148,12 @@ def forget_unused(k: Keys) -> Plan[None]:
     def keep_those_with_jobs() -> Plan[None]:
         return each_member(k, [b"schedule", b"dead"], "groups", lambda _, group: unused.pop(group, None))
 
-    cursor = b"0"
-    while True:
-        cursor, fields = yield _fields(k.lanes, cursor)
+    cursor = None
+    while cursor != b"0":
+        cursor, fields = yield scan_pairs("audit lanes", "HSCAN", k.lanes, cursor, _PAGE)
         unused.update((yield from _states(k, "unused", (group for group, _ in fields))))
         if unused and (cursor == b"0" or len(unused) >= IN_MEMORY):
             yield from repeat_if_moved(k.base, keep_those_with_jobs)
             for batch in batches(unused.items()):
                 yield Call("audit lanes", (k.pending,), tuple(chain(*batch)), as_done, _NAMES, subject=k.queue)
             unused.clear()
-        if cursor == b"0":
-            return

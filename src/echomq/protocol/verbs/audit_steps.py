@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
-from typing import Final, Literal, TypeAlias, TypeVar
+from typing import Final, Literal, TypeVar
 
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.keys import Keys
-from echomq.protocol.replies import as_blobs, as_bytes, as_int, as_list
+from echomq.protocol.replies import Pairs, as_bytes, as_int, as_list, as_pairs
 from echomq.protocol.scripts import script
 
 _MEMBERS = script("audit_members")
@@ -18,8 +18,6 @@ STEP: Final = 24
 
 IN_MEMORY: Final = 50_000
 """How many lanes or parents the caller keeps track of at once."""
-
-Pairs: TypeAlias = tuple[tuple[bytes, bytes], ...]
 
 _T = TypeVar("_T")
 
@@ -34,12 +32,6 @@ def batches(items: Iterable[_T], size: int = STEP) -> Iterator[list[_T]]:
 def as_text(reply: Reply) -> str:
     """Decode a reply that another client may have written."""
     return as_bytes(reply).decode("utf-8", "backslashreplace")
-
-
-def as_pairs(reply: Reply) -> Pairs:
-    """Decode a flat list of pairs."""
-    items = as_blobs(reply)
-    return tuple(zip(items[::2], items[1::2], strict=True))
 
 
 def _members_page(reply: Reply) -> tuple[int, bytes, Pairs]:

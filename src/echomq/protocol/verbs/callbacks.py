@@ -16,8 +16,6 @@ from echomq.protocol.replies import as_blobs, as_flag
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import check_job, integer, payload_of
 
-__all__ = ["Callback", "OwedCallback", "admit_callback", "callback_args", "owed_callbacks"]
-
 _ENQUEUE_OWED_CALLBACK = script("enqueue_owed_callback")
 
 

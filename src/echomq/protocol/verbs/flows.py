@@ -43,13 +43,14 @@ from echomq.protocol.replies import (
     Admission,
     admissions,
     as_blobs,
-    as_bytes,
     as_flag,
     as_int,
     as_list,
+    as_pairs,
     as_text,
     as_texts,
 )
+from echomq.protocol.scanning import scan_pairs
 from echomq.protocol.scripts import Script, script
 from echomq.protocol.validation import check_job, integer, payload_of
 
@@ -459,20 +460,12 @@ def add(root: Node) -> Plan[Mapping[str, Admission]]:
 
 
 def _by_child(reply: Reply) -> dict[str, bytes]:
-    if isinstance(reply, dict):
-        return {as_text(child): as_bytes(value) for child, value in reply.items()}
-    items = as_list(reply)
-    return {as_text(items[i]): as_bytes(items[i + 1]) for i in range(0, len(items), 2)}
+    return {as_text(child): value for child, value in as_pairs(reply)}
 
 
 def _record(queue: str, job_id: str, kind: Subkey) -> Call[dict[str, bytes]]:
     name = keys(queue).subkey(check_job(job_id), kind)
     return Call(f"flow {kind}", (name,), (), _by_child, command="HGETALL", subject=job_id)
-
-
-def _scanned(reply: Reply) -> tuple[bytes, dict[str, bytes]]:
-    cursor, items = as_list(reply)
-    return as_bytes(cursor), _by_child(items)
 
 
 def record_in_steps(
@@ -481,14 +474,12 @@ def record_in_steps(
     """Read one of a parent's records of its children in pages, which are shorter when the values are large."""
     name = keys(queue).subkey(check_job(job_id), kind)
     found: dict[str, bytes] = {}
-    cursor, count = b"0", 20
-    while True:
-        args = (cursor, "COUNT", count)
-        cursor, page = yield Call(f"flow {kind}", (name,), args, _scanned, command="HSCAN", subject=job_id)
-        found |= page
-        if cursor == b"0":
-            return found
-        count = min(1 + _STEP_BYTES * len(page) // (1 + sum(map(len, page.values()))), 500)
+    cursor, count = None, 20
+    while cursor != b"0":
+        cursor, page = yield scan_pairs(f"flow {kind}", "HSCAN", name, cursor, count, job_id)
+        found.update((as_text(child), value) for child, value in page)
+        count = min(1 + _STEP_BYTES * len(page) // (1 + sum(len(value) for _, value in page)), 500)
+    return found
 
 
 def children_values(queue: str, job_id: str) -> Call[dict[str, bytes]]:

@@ -8,14 +8,12 @@ from typing import Final
 
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import primaries
-from echomq.protocol.keys import QUEUE_PREFIX, VERSION, keys, queue_of
+from echomq.protocol.keys import QUEUE_PREFIX, VERSION, keys
 from echomq.protocol.long_calls import fitted
 from echomq.protocol.replies import as_int, as_list
-from echomq.protocol.scanning import escaped, scan, scan_page
+from echomq.protocol.scanning import by_queue, escaped, scan, scan_page
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import integer
-
-__all__ = ["MAX_SHIFT_MS", "MovedTimes", "dedup_keys", "delete_queues", "make_due", "unfence"]
 
 MAX_SHIFT_MS: Final = 20 * 366 * 86_400_000
 """Twenty years, which keeps the score of any waiting job well above zero."""
@@ -38,12 +36,11 @@ def _moved_times(reply: Reply) -> MovedTimes:
 
 def dedup_keys(queue: str) -> Plan[set[bytes]]:
     """Return the full names of a queue's deduplication keys."""
-    k, names, cursor = keys(queue), set[bytes](), b"0"
-    while True:
+    k, names, cursor = keys(queue), set[bytes](), None
+    while cursor != b"0":
         cursor, found = yield scan(k, k.dedup("*"), cursor)
         names.update(found)
-        if cursor == b"0":
-            return names
+    return names
 
 
 def make_due(queue: str, span_ms: int, held_keys: Iterable[bytes] = ()) -> Call[MovedTimes]:
@@ -57,26 +54,15 @@ def make_due(queue: str, span_ms: int, held_keys: Iterable[bytes] = ()) -> Call[
 
 def delete_queues(beginning: str = "") -> Plan[int]:
     """Delete all keys of the queues whose names start with `beginning`, and return how many."""
-    gone = 0
+    gone, pattern = 0, f"{QUEUE_PREFIX}{escaped(beginning)}*"
     for home in (yield from primaries()):
-        gone += yield from _delete_from_primary(home, beginning)
+        cursor = None
+        while cursor != b"0":
+            cursor, found = yield scan_page("wipe", cursor, pattern, home=home)
+            for queue, members in by_queue(found).items():
+                if queue.startswith(beginning):
+                    gone += yield Call("wipe", (), tuple(members), as_int, command="UNLINK", home=keys(queue).base)
     return gone
-
-
-def _delete_from_primary(home: str, beginning: str) -> Plan[int]:
-    gone = 0
-    pattern = f"{QUEUE_PREFIX}{escaped(beginning)}*"
-    cursor = b"0"
-    while True:
-        cursor, found = yield scan_page("wipe", cursor, pattern, home=home)
-        queues: dict[str, list[bytes]] = {}
-        for key in found:
-            if (queue := queue_of(key)) is not None and queue.startswith(beginning):
-                queues.setdefault(queue, []).append(key)
-        for queue, members in queues.items():
-            gone += yield Call("wipe", (), tuple(members), as_int, command="UNLINK", home=keys(queue).base)
-        if cursor == b"0":
-            return gone
 
 
 def unfence() -> Call[int]:

@@ -10,7 +10,8 @@ import msgspec
 
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import as_bytes, as_int, as_list
+from echomq.protocol.replies import as_bytes, as_int, as_list, text_of
+from echomq.protocol.scanning import scan_pairs
 from echomq.protocol.scripts import script
 
 _ADD = script("history_add")
@@ -57,12 +58,11 @@ def add(queue: str, by_name: Sequence[tuple[str, Totals]]) -> Call[int]:
 def names(queue: str) -> Plan[list[str]]:
     """List the job names that have a history, sorted."""
     found: set[str] = set()
-    cursor = b"0"
-    while True:
-        cursor, items = yield Call("history", (keys(queue).history,), (cursor, "COUNT", 500), as_list, command="ZSCAN")
-        found.update(name.decode("utf-8", "replace") for name in items[::2])
-        if cursor == b"0":
-            return sorted(found)
+    cursor = None
+    while cursor != b"0":
+        cursor, items = yield scan_pairs("history", "ZSCAN", keys(queue).history, cursor, 500)
+        found.update(text_of(name) for name, _ in items)
+    return sorted(found)
 
 
 def read(queue: str, name: str, ring: Ring, now_ms: int) -> Call[dict[int, Totals]]:

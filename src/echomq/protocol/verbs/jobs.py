@@ -25,15 +25,16 @@ from echomq.protocol.replies import (
     Sweep,
     admissions,
     admitted,
-    as_bytes,
     as_done,
     as_flag,
     as_int,
     as_list,
+    as_pairs,
     as_text,
     as_texts,
     claims_of,
     first_claim,
+    text_of,
     unexpected,
 )
 from echomq.protocol.scripts import script
@@ -371,8 +372,7 @@ def reap(queue: str) -> Call[int]:
 
 def _swept(reply: Reply) -> Sweep:
     recovered, dead, unknown, cancelled = as_list(reply)
-    words = [as_bytes(word).decode("utf-8", "replace") for word in as_list(cancelled)]
-    pairs = dict(zip(words[::2], words[1::2], strict=True))
+    pairs = {text_of(job_id): text_of(reason) for job_id, reason in as_pairs(cancelled)}
     return Sweep(as_texts(recovered), as_texts(dead), unknown=as_flag(unknown), cancelled=pairs)
 
 

@@ -7,7 +7,7 @@ from dataclasses import asdict, fields
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import Counts, State, as_bytes, as_int, as_list, as_text, unexpected
+from echomq.protocol.replies import Counts, State, as_int, as_list, as_pairs, as_text, text_of
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import check_job
 
@@ -49,9 +49,7 @@ def state(queue: str, job_id: str) -> Call[State]:
 
 
 def _row(reply: Reply) -> dict[str, bytes]:
-    if isinstance(reply, dict):
-        return {as_text(name): as_bytes(value) for name, value in reply.items()}
-    raise unexpected(reply, "a hash")
+    return {as_text(name): value for name, value in as_pairs(reply)}
 
 
 def row(queue: str, job_id: str) -> Call[dict[str, bytes]]:
@@ -60,7 +58,7 @@ def row(queue: str, job_id: str) -> Call[dict[str, bytes]]:
 
 
 def _progress(reply: Reply) -> str | None:
-    return None if reply is None else as_bytes(reply).decode("utf-8", "replace")
+    return None if reply is None else text_of(reply)
 
 
 def progress(queue: str, job_id: str) -> Call[str | None]:

@@ -11,11 +11,9 @@ from dataclasses import dataclass
 
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import State, as_bytes, as_list, unexpected
+from echomq.protocol.replies import State, as_bytes, as_list, text_of, unexpected
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import check_job, integer
-
-__all__ = ["MAX_IDS", "JobStatus", "ids_in", "statuses"]
 
 MAX_IDS = 1_000
 """The most jobs that one `statuses` call accepts."""
@@ -49,8 +47,7 @@ def _status(reply: Reply) -> JobStatus:
         case [b"completed", result]:
             return JobStatus(State.ABSENT, as_bytes(result))
         case [b"dead", error, failures, stalled]:
-            text = as_bytes(error).decode("utf-8", "replace")
-            return JobStatus(State.DEAD, error=text, failures=_count(failures), stalled=_count(stalled))
+            return JobStatus(State.DEAD, error=text_of(error), failures=_count(failures), stalled=_count(stalled))
         case [bytes(state)]:
             return JobStatus(_STATES.get(state, State.UNKNOWN))
         case _:

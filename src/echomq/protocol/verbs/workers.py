@@ -10,7 +10,7 @@ from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.keys import keys
 from echomq.protocol.limits import MAX_NAME, within
 from echomq.protocol.long_calls import fitted
-from echomq.protocol.replies import as_bytes, as_int, as_list, as_text, as_texts
+from echomq.protocol.replies import as_bytes, as_int, as_list, as_pairs, as_text, as_texts, text_of
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import check_job, integer, name_of, payload_of, span, token_of
 from echomq.protocol.verbs.jobs import LEASE_MS, Token
@@ -60,11 +60,7 @@ class LiveWorker:
 
 def _kept(reply: Reply) -> KeptLeases:
     lost, pairs = as_list(reply)
-    items = as_list(pairs)
-    return KeptLeases(
-        as_texts(lost),
-        {as_text(items[i]): as_bytes(items[i + 1]).decode("utf-8", "replace") for i in range(0, len(items), 2)},
-    )
+    return KeptLeases(as_texts(lost), {as_text(job_id): text_of(reason) for job_id, reason in as_pairs(pairs)})
 
 
 def keep_leases(
@@ -108,9 +104,7 @@ def _live_workers(reply: Reply) -> tuple[LiveWorker, ...]:
     for i in range(1, len(items), 3):
         score = float(as_bytes(items[i + 1]))
         if 0 <= score <= now + AHEAD_MS:
-            found.append(
-                LiveWorker(as_bytes(items[i]).decode("utf-8", "replace"), now - int(score), as_bytes(items[i + 2]))
-            )
+            found.append(LiveWorker(text_of(items[i]), now - int(score), as_bytes(items[i + 2])))
     return tuple(found)
 
 
