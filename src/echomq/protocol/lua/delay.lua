@@ -11,30 +11,14 @@ local wrong = check_shape('EMQ.DELAY', 3, 4)
 if wrong then return wrong end
 -- @include parse_due
 -- @include check_job_id
--- @include check_token
--- @include job_place
--- @include check_types
--- @include move_to_dead
--- @include ceiling
+-- @include hand_back
 local due, refused = parse_due('EMQ.DELAY', ARGV[3], ARGV[4])
 if not due then return refused end
 local id = ARGV[1]
 refused = check_job_id(id)
 if refused then return refused end
-local row, stale = check_token('delay', id, ARGV[2], 'group', 'cancel')
-if not row then return stale end
-if not redis.call('ZSCORE', base .. 'active', id) then return redis.error_reply('EMQSTATE delay not active') end
-check_types('schedule')
-check_lane_types(row[2])
-local cancel_reason = row[3]
-if cancel_reason then check_types('dead') end
-local has_parent = cancel_reason and check_parent_types(id)
-local opened = leave_place(id, row[2], 'active')
-if cancel_reason then
-  move_to_dead(id, cancel_reason, has_parent)
-  wake_freed(1, opened)
-  return 'dead'
-end
+local reply, _, opened = hand_back('delay', id, ARGV[2], 'schedule')
+if reply then return reply end
 redis.call('HSET', row_of(id), 'state', 'scheduled', 'due_ms', string.format('%.0f', math.max(due, now)))
 redis.call('ZADD', base .. 'schedule', due, id)
 wake_freed(1, opened)

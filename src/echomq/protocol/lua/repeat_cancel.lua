@@ -3,8 +3,6 @@
 -- KEYS[1] -> repeat   KEYS[2] -> record
 -- ARGV[1] -> name
 -- returns 1; 0 when there was none
--- @include key_prefix
+-- @include delete_schedule
 redis.call('ZCARD', KEYS[1])
-local record = redis.call('DEL', KEYS[1] .. ':' .. ARGV[1])
-local member = redis.call('ZREM', KEYS[1], ARGV[1])
-return math.max(record, member)
+return delete_schedule('repeat', ARGV[1]) and 1 or 0

@@ -1,0 +1,22 @@
+-- Take an active job from its worker, for the caller to put into `set` (protocol §5). Returns nil, its group and how
+-- many of its lane's jobs became claimable; or the call's reply: a refusal, or 'dead' if it was cancelled meanwhile.
+-- @include check_token
+-- @include job_place
+-- @include check_types
+-- @include move_to_dead
+-- @include ceiling
+local function hand_back(verb, id, token, set)
+  local row, stale = check_token(verb, id, token, 'group', 'cancel')
+  if not row then return stale end
+  if not redis.call('ZSCORE', base .. 'active', id) then return redis.error_reply('EMQSTATE ' .. verb .. ' not active') end
+  local group, cancel_reason = row[2], row[3]
+  check_types(set)
+  check_lane_types(group)
+  if cancel_reason then check_types('dead') end
+  local has_parent = cancel_reason and check_parent_types(id)
+  local opened = leave_place(id, group, 'active')
+  if not cancel_reason then return nil, group, opened end
+  move_to_dead(id, cancel_reason, has_parent)
+  wake_freed(1, opened)
+  return 'dead'
+end
