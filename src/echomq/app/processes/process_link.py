@@ -48,11 +48,9 @@ class ProcessLink:
         self.socket = end
 
     def send(self, *message: object) -> None:
-        """Send one message. Raises `LinkClosedError` if the other end is gone."""
-        try:
+        """Send one message, unless the other end is gone, which `receive` reports."""
+        with suppress(OSError):
             self.socket.sendall(encode_frame(message))
-        except OSError as error:
-            raise LinkClosedError(str(error)) from error
 
     def receive(self) -> list[Any]:
         """Wait for the next message. Raises `LinkClosedError` if the other end is gone."""
@@ -123,8 +121,7 @@ def start(
         theirs.close()
     try:
         # The child reads this before it writes anything. If it has died, the caller finds out by waiting for it.
-        with suppress(LinkClosedError):
-            ProcessLink(ours).send(sys.path, pickle.dumps(child_main))
+        ProcessLink(ours).send(sys.path, pickle.dumps(child_main))
     except BaseException:
         ours.close()
         process.kill()

@@ -84,8 +84,6 @@ class JobProcess:
 
     async def ready(self) -> None:
         """Wait until the app is imported. Raises `JobProcessUnavailableError` if that fails."""
-        if self._reader is not None:
-            return
         self._socket.setblocking(False)
         self._reader, self._writer = await asyncio.open_unix_connection(sock=self._socket)
         try:
@@ -145,7 +143,8 @@ class JobProcess:
             self.kill()
             raise JobProcessDiedError(f"its process gave up: {' '.join(map(str, rest))}")
         name, members, self.rss = rest
-        return decode_outcome(name, members)
+        outcome: Outcome = _KINDS[name](**members)
+        return outcome
 
     def _send(self, *message: object) -> None:
         assert self._writer is not None
@@ -183,11 +182,7 @@ class JobProcess:
                     process.wait()
         code = process.wait()
         with suppress(RuntimeError):  # the loop is closed: nobody waits
-            self._loop.call_soon_threadsafe(self._ended, code)
-
-    def _ended(self, code: int) -> None:
-        if not self._died.done():
-            self._died.set_result(code)
+            self._loop.call_soon_threadsafe(self._died.set_result, code)
 
 
 def _kill_group(pid: int) -> None:
@@ -307,8 +302,3 @@ class ProcessPool:
 def encode_outcome(outcome: Outcome) -> tuple[str, dict[str, object]]:
     name = type(outcome).__name__
     return name, {each.name: getattr(outcome, each.name) for each in fields(_KINDS[name])}
-
-
-def decode_outcome(name: str, members: dict[str, Any]) -> Outcome:
-    outcome: Outcome = _KINDS[name](**members)
-    return outcome

@@ -52,16 +52,12 @@ def run_job_process(address: Address, link: ProcessLink) -> int:
             main_thread = MainThread(runner.get_loop())
             main_thread.run(_JobLoop(mq, link, main_thread).serve())
         runner.close()
-    except LinkClosedError:
-        return 1
     except asyncio.CancelledError:
-        with suppress(LinkClosedError):
-            link.send("broken", "its job has cancelled the tasks that run it")
+        link.send("broken", "its job has cancelled the tasks that run it")
         return 1
     except (Exception, SystemExit) as error:  # noqa: BLE001  (the user's modules may raise anything)
         why = str(error) if isinstance(error, EchoMQError) else f"{type(error).__name__}: {one_line(error)}"
-        with suppress(LinkClosedError):
-            link.send("broken", why)
+        link.send("broken", why)
         return 2
     return 0
 
@@ -106,9 +102,8 @@ class _JobLoop:
         )
         router = Router(lambda claimed: dispatcher.route(self._queue, claimed))
         await lifespan.start(self._mq.lifespan_hooks)
-        self._mq.backend.connections.server.source(
-            quiet=True
-        )  # find the embedded server before a job can change the folder
+        # Find the embedded server before a job can change the folder.
+        self._mq.backend.connections.server.source(quiet=True)
         self._main_thread.after_call = _ProcessState().restore
         runner = Runner(
             router,
@@ -145,12 +140,8 @@ class _JobLoop:
     def _run(self, runner: Runner, queue: str, members: list[Any]) -> None:
         self._queue = queue
         self._active = ActiveJob(Claimed(*members))
-        self._active.on_grant = self._on_extend
+        self._active.on_grant = partial(self._link.send, "more")
         runner.start(self._active)
-
-    def _on_extend(self, more_ms: int) -> None:
-        with suppress(LinkClosedError):
-            self._link.send("more", more_ms)
 
     def _cancel(self, runner: Runner, reason: str) -> None:
         if self._active is not None:
@@ -163,8 +154,7 @@ class _JobLoop:
         for stream in (sys.stdout, sys.stderr):
             with suppress(Exception):
                 stream.flush()
-        with suppress(LinkClosedError):
-            self._link.send("done", *encode_outcome(active.outcome), rss_bytes())
+        self._link.send("done", *encode_outcome(active.outcome), rss_bytes())
 
 
 def _ignore_signal(*_: object) -> None:

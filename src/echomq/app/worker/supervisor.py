@@ -295,8 +295,7 @@ class Supervisor:
         if child is not None:
             child.stopping, child.stopping_at_once = True, kind == "now"
             place.due_at = time.monotonic() + within_s
-            with suppress(LinkClosedError):
-                child.link.send(kind)
+            child.link.send(kind)
 
     def _queue_reload(self, names: list[str]) -> None:
         self._events.put(partial(self._on_files_changed, names))
@@ -373,12 +372,12 @@ def run_supervised(address: Address, options: Mapping[str, Any], link: ProcessLi
     try:
         worker = Worker(address.load(), address=address, **options)
         worker.supervised = True
-        worker.tell = listener.tell
+        worker.tell = link.send
         listener.worker = worker
         worker.run()
     except EchoMQError as error:
         code = 2 if isinstance(error, InvalidInputError) else 1
-        listener.tell("refused", str(error), code)
+        link.send("refused", str(error), code)
         return code
     return 0
 
@@ -391,11 +390,6 @@ class _SupervisorListener(threading.Thread):
         self._link = link
         self._grace_s = min(first_ms("grace", grace) / 1_000, _MAX_GRACE_S)
         self.worker: Worker | None = None
-
-    def tell(self, *message: object) -> None:
-        """Send a message to the supervisor, unless it is gone."""
-        with suppress(LinkClosedError):
-            self._link.send(*message)
 
     def run(self) -> None:
         while True:

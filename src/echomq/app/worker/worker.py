@@ -161,7 +161,7 @@ class Worker:
         self._address = address
         self.supervised = False
         """Whether a supervisor controls it. If so, repeated signals do not shorten the grace period."""
-        self.tell: Callable[..., None] = _nothing
+        self.tell: Callable[..., None] = lambda *_: None
         """Sends the supervisor `serving`, or `worn` with the number of jobs claimed."""
         self.worn: str | None = None
         """Why it stopped to be replaced by a fresh process, or None."""
@@ -180,7 +180,7 @@ class Worker:
         self._may_exit = True
         """True while no consumer is claiming or has active jobs."""
         self._stopping: asyncio.Event | None = None
-        self._at_once: asyncio.Event | None = None
+        self._at_once = asyncio.Event()
 
     @property
     def queues(self) -> tuple[str, ...]:
@@ -460,7 +460,7 @@ class Worker:
         return (jobs is not None and process.jobs >= jobs) or (rss is not None and process.rss > rss)
 
     def _request_stop(self, at_once: bool) -> None:
-        if self._stopping is None or self._at_once is None:
+        if self._stopping is None:
             return
         if not self._stopping.is_set() and not self._may_exit:
             self._stop_claiming()
@@ -524,13 +524,12 @@ class Worker:
         return sum(consumer.tally.claimed for consumer in self._consumers)
 
     async def _shut_down(self) -> None:
-        stopping, at_once = self._stopping, self._at_once
+        stopping = self._stopping
         assert stopping is not None
-        assert at_once is not None
         # Not 0, which in a second stop leaves cancelled jobs no time to clean up.
         grace_ms = max(self._grace_ms, 1) if self.worn is None or stopping.is_set() else _FOREVER_MS
         ending = [asyncio.ensure_future(each.stop(grace_ms)) for each in self._consumers]
-        shortening = asyncio.ensure_future(self._shorten_grace(stopping, at_once))
+        shortening = asyncio.ensure_future(self._shorten_grace(stopping))
         await asyncio.wait(ending)
         shortening.cancel()
         await asyncio.wait([shortening])
@@ -541,11 +540,11 @@ class Worker:
             # A shutdown hook may wait for something that a stuck thread holds.
             call_after(max(self._grace_ms / 1_000, CLEANUP_TIMEOUT_S), self._restart_if_stuck)
 
-    async def _shorten_grace(self, stopping: asyncio.Event, at_once: asyncio.Event) -> None:
+    async def _shorten_grace(self, stopping: asyncio.Event) -> None:
         if self.worn is not None:
             await stopping.wait()
             self._ending = [asyncio.ensure_future(each.stop(self._grace_ms)) for each in self._consumers]
-        await at_once.wait()
+        await self._at_once.wait()
         if self._dispatcher.pool is not None:
             # Kill them before handing them back, so that no job overlaps with its next run.
             self._dispatcher.pool.kill()
@@ -556,7 +555,3 @@ def run_standalone(worker: Worker, restart: Restart) -> None:
     """Run a worker in a process that exists only for it. If it gets stuck, it shuts down and calls `restart`."""
     worker.standalone, worker._restart = True, restart  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (not for users)
     worker.run()
-
-
-def _nothing(*_: object) -> None:
-    pass
