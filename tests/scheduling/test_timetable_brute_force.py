@@ -20,7 +20,7 @@ from dateutil.rrule import rrulestr
 
 from echomq import Cron, InvalidInputError
 from echomq.app.schedules.preview import read_calendars
-from echomq.scheduling.timetable import Timetable
+from echomq.scheduling.timetable import Timetable, describe
 
 ZONES = [
     *("UTC", "Europe/Berlin", "Europe/Dublin", "Europe/Chisinau", "America/New_York", "America/Santiago"),
@@ -208,7 +208,8 @@ def compare_one(rng: Random, clock: ObservedClock) -> bool:
         ):
             return False
         raise
-    table = Timetable.of(read_calendars(timing, begin * 1_000).definition)
+    definition = read_calendars(timing, begin * 1_000).definition
+    table = Timetable.of(definition)
     found = [begin * 1_000]
     while (slot := table.after(found[-1])) is not None and slot < end * 1_000:
         found.append(slot)
@@ -216,7 +217,7 @@ def compare_one(rng: Random, clock: ObservedClock) -> bool:
     for before, slot in rng.sample(list(pairwise(found)), min(len(expected), 5)):
         between = rng.randrange(before + 1, slot)
         assert (table.after(between), table.is_slot(between), table.is_slot(slot)) == (slot, False, True), table
-    assert "*" not in table.text
+    assert "*" not in describe(definition)
     return bool(expected)
 
 

@@ -51,11 +51,6 @@ class Timetable:
         return zone(self.tz or "UTC")
 
     @property
-    def text(self) -> str:
-        """The timetable in words."""
-        return describe(ScheduleDefinition(b"", self.every_ms, self.line, self.tz, exclude=self.exclude))
-
-    @property
     def is_plainly_empty(self) -> bool:
         """Whether excluded lines cover all of its own, which `after` would search fifty years to find out."""
         return bool(self.exclude and self._lines) and all(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import datetime
 from typing import Generic, ParamSpec, Protocol, TypeVar, cast
 
@@ -124,7 +125,7 @@ def definition_for(
     within("the name of a job", job.name, MAX_NAME)
     template = job.encoded(args, kwargs, options)
     timing = read_calendars(timing, _now_ms(job))
-    return timing.of(template, owner=owner, **options.schedule_fields()), timing
+    return replace(timing.definition, template=template, owner=owner, **options.schedule_fields()), timing
 
 
 def check_options(timing: Timing, options: SendOptions) -> None:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Final
 
+from echomq.app.payload.encoding import name_in
 from echomq.app.schedules.schedule_options import Timing
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.identity.minter import mint
@@ -204,8 +205,8 @@ def resume(store: ScheduleStore, name: str) -> Plan[bool]:
     raise _kept_changing(name)
 
 
-def run_now(store: ScheduleStore, name: str) -> Plan[tuple[str, bytes, bool]]:
-    """Enqueue an extra occurrence. Return its id, the template, and whether an existing job held the dedup key."""
+def run_now(store: ScheduleStore, name: str) -> Plan[tuple[str, str, bool]]:
+    """Enqueue an extra occurrence. Return its id, its job's name, and whether an existing job held the dedup key."""
     from echomq.scheduling.occurrence_payload import payload_for_slot
 
     for _ in range(_TRIES):
@@ -214,7 +215,7 @@ def run_now(store: ScheduleStore, name: str) -> Plan[tuple[str, bytes, bool]]:
         payload = payload_for_slot(definition.template, records.now_ms, definition.expires_in_ms) or definition.template
         verdict, job_id = yield cron.run(store.queue, entry, mint(), payload)
         if verdict in (cron.ManualRun.ADMITTED, cron.ManualRun.HELD):
-            return job_id, definition.template, verdict is cron.ManualRun.HELD
+            return job_id, name_in(definition.template, len(definition.template)) or "", verdict is cron.ManualRun.HELD
     raise _kept_changing(name)
 
 

@@ -166,12 +166,12 @@ class Schedule:
         schedule does not exist.
         """
         self.mq.warn_on_a_loop("run_now")
-        job_id, job, duplicate = self.mq.run(_run(self._store(), self.name))
+        job_id, job, duplicate = self.mq.run(run_now(self._store(), self.name))
         return Job(job_id, job, self.queue, duplicate, self.mq)
 
     async def arun_now(self) -> Job[object]:
         """Async version of `run_now`."""
-        job_id, job, duplicate = await self.mq.arun(_run(self._store(), self.name))
+        job_id, job, duplicate = await self.mq.arun(run_now(self._store(), self.name))
         return Job(job_id, job, self.queue, duplicate, self.mq)
 
 
@@ -185,11 +185,6 @@ def preview(store: ScheduleStore, name: str, count: int) -> Plan[list[datetime]]
     entry, definition = registered(store.queue, name, records)
     runs = map(Timetable.of(definition).local_datetime, islice(coming_runs(entry, records.now_ms), count))
     return [run for run in runs if run.year < MAXYEAR]
-
-
-def _run(store: ScheduleStore, name: str) -> Plan[tuple[str, str, bool]]:
-    job_id, template, duplicate = yield from run_now(store, name)
-    return job_id, name_in(template, len(template)) or "", duplicate
 
 
 def _info(store: ScheduleStore, name: str) -> Plan[ScheduleInfo | None]:

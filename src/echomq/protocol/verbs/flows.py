@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum
+from itertools import chain
 from typing import Literal
 
 import msgspec
@@ -152,7 +153,7 @@ def _levels(root: Node, seen: set[str]) -> list[list[_NodeAndParent]]:
 def _repeated_id_error(
     root: Node, node: Node, parent: Node | None, levels: Sequence[Sequence[_NodeAndParent]]
 ) -> InvalidInputError:
-    parent_of = {each.id: its for level in levels for each, its in level}
+    parent_of = {each.id: its for each, its in chain(*levels)}
     path = [node.id]
     while parent is not None:
         path.insert(0, parent.id)
@@ -248,7 +249,7 @@ def _needed(placed: _NodeAndParent, parent_of: Mapping[str, Node | None]) -> Pla
 
 def _refuse_id_conflicts(levels: Iterable[Sequence[_NodeAndParent]]) -> Plan[None]:
     """Refuse a flow that uses another job's id, before the first of the calls that add it."""
-    whole = [placed for level in levels for placed in level]
+    whole = list(chain(*levels))
     parent_of = {node.id: parent for node, parent in whole}
     for queue in dict.fromkeys(node.queue for node, _ in whole):
         in_queue = [placed for placed in whole if placed[0].queue == queue]
@@ -316,7 +317,7 @@ def _add_levels(levels: Sequence[Sequence[_NodeAndParent]], outcomes: dict[str, 
 def _accept(levels: Sequence[Sequence[_NodeAndParent]], digest: str, parts: Sequence[bytes]) -> Plan[Admission]:
     """Store a flow's copy and add its root, if the servers of all its queues have room."""
     root, tries = levels[0][0][0], UPLOAD_TRIES
-    for queue in dict.fromkeys(node.queue for node, _ in _flat(levels) if node.queue != root.queue):
+    for queue in dict.fromkeys(node.queue for node, _ in chain(*levels) if node.queue != root.queue):
         yield Call("flow room", (keys(queue).pending,), (), as_int, _ROOM, subject=root.id)
     while True:
         yield from flow_backups.store(root.queue, root.id, digest, parts)
@@ -334,7 +335,7 @@ def _accept(levels: Sequence[Sequence[_NodeAndParent]], digest: str, parts: Sequ
 
 def _add_across_queues(levels: Sequence[Sequence[_NodeAndParent]]) -> Plan[Mapping[str, Admission]]:
     """Add a flow so that, once its root exists, the rest follows even if this process dies or a server fills up."""
-    root, parts = levels[0][0][0], [_packed(part) for part in _parts(_flat(levels))]
+    root, parts = levels[0][0][0], [_packed(part) for part in _parts(chain(*levels))]
     digest = flow_backups.digest_of(parts)
     try:
         outcomes = {root.id: (yield from _accept(levels, digest, parts))}
@@ -402,19 +403,14 @@ def finish_interrupted(queue: str) -> Plan[None]:
         yield flow_backups.drop(queue, backup.digest)
 
 
-def _flat(levels: Iterable[Iterable[_NodeAndParent]]) -> Iterator[_NodeAndParent]:
-    for level in levels:
-        yield from level
-
-
 def _add_flows(flows: Sequence[list[list[_NodeAndParent]]]) -> Plan[tuple[Mapping[str, Admission], ...]]:
     outcomes: dict[str, Admission] = {}
     whole: dict[str, list[_NodeAndParent]] = {}
     spread: list[list[list[_NodeAndParent]]] = []
     for levels in flows:
-        queues = {node.queue for node, _ in _flat(levels)}
+        queues = {node.queue for node, _ in chain(*levels)}
         if len(queues) == 1:
-            whole.setdefault(queues.pop(), []).extend(_flat(levels))
+            whole.setdefault(queues.pop(), []).extend(chain(*levels))
         else:
             spread.append(levels)
     if spread or len(whole) > 1:
@@ -429,7 +425,7 @@ def _add_flows(flows: Sequence[list[list[_NodeAndParent]]]) -> Plan[tuple[Mappin
             outcomes |= yield from add_in_steps(queue, [[_node_args(*placed) for placed in part] for part in parts])
     for levels in spread:
         outcomes |= yield from _add_across_queues(levels)
-    return tuple({node.id: outcomes[node.id] for node, _ in _flat(levels)} for levels in flows)
+    return tuple({node.id: outcomes[node.id] for node, _ in chain(*levels)} for levels in flows)
 
 
 def add_bulk(roots: Iterable[Node]) -> Plan[tuple[Mapping[str, Admission], ...]]:
@@ -439,7 +435,7 @@ def add_bulk(roots: Iterable[Node]) -> Plan[tuple[Mapping[str, Admission], ...]]
     """
     seen: set[str] = set()
     flows = [_levels(root, seen) for root in roots]
-    for queue in {node.queue for levels in flows for node, _ in _flat(levels)}:
+    for queue in {node.queue for levels in flows for node, _ in chain(*levels)}:
         keys_for_adding(queue)
     return _add_flows(flows)
 

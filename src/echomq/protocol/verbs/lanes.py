@@ -11,7 +11,7 @@ from hashlib import sha256
 from echomq.identity.id_format import encode
 from echomq.identity.text import cut_to
 from echomq.protocol.call import Call, Plan
-from echomq.protocol.keys import Keys, keys, keys_for_adding
+from echomq.protocol.keys import keys, keys_for_adding
 from echomq.protocol.limits import MAX_NAME
 from echomq.protocol.replies import Admission, Claimed, Claims, admitted, as_done, as_int, claims_of, first_claim
 from echomq.protocol.scanning import DELETE_STEP, repeat_until_empty
@@ -49,10 +49,6 @@ def lane_id(text: str) -> str:
     """The lane that a text names: `LAN` and the first 63 bits of the text's SHA-256."""
     digest = sha256(name_of("lane", text).encode()).digest()
     return encode("LAN", int.from_bytes(digest[:8], "big") >> 1)
-
-
-def _lane_keys(k: Keys) -> tuple[str, ...]:
-    return k.ring, k.paused, k.glimit, k.gactive, k.wake
 
 
 def _name(name: str | None) -> tuple[str, ...]:
@@ -112,14 +108,8 @@ def weight(queue: str, group: str, w: int | None, *, name: str | None = None) ->
 def reassign(queue: str, job_id: str, group: str) -> Call[int]:
     """Move a pending job to another lane. Return 1 moved, 0 same lane, -1 no row or no lane, -2 not pending."""
     k = keys(queue)
-    return Call(
-        "reassign",
-        (k.job(check_job(job_id)), k.lane(group_of(group)), *_lane_keys(k)),
-        (job_id, group, k.base),
-        as_int,
-        _REASSIGN,
-        subject=job_id,
-    )
+    names = (k.job(check_job(job_id)), k.lane(group_of(group)), k.ring, k.paused, k.glimit, k.gactive, k.wake)
+    return Call("reassign", names, (job_id, group, k.base), as_int, _REASSIGN, subject=job_id)
 
 
 def drain(queue: str, group: str, *, budget: int = DELETE_STEP) -> Plan[int]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, fields
+from dataclasses import fields
 
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import InvalidInputError
@@ -31,12 +31,7 @@ def count(queue: str, name: str) -> Call[int]:
     names = [field.name for field in fields(Counts)]
     if name not in names:
         raise InvalidInputError(f"there is no count of {name!r}: {', '.join(names)} are counted")
-
-    def decode(reply: Reply) -> int:
-        number: int = asdict(_counts(reply))[name]
-        return number
-
-    return Call("count", (keys(queue).pending,), (), decode, _COUNTS, subject=queue)
+    return Call("count", (keys(queue).pending,), (), lambda each: getattr(_counts(each), name), _COUNTS, subject=queue)
 
 
 def _state(reply: Reply) -> State:

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from enum import StrEnum
 from hashlib import sha1
 
@@ -135,18 +135,14 @@ def cancel(queue: str, name: str) -> Call[bool]:
 
 
 def dues_of(reply: Reply) -> tuple[Due, ...]:
-    """Decode what is due in `repeat`."""
+    """Decode what is due in `repeat`. The script has left out names that are not UTF-8."""
     items = as_list(reply)
     if len(items) % 4:
         raise unexpected(reply, "schedules")
-    found: list[Due] = []
-    for i in range(0, len(items), 4):
-        try:
-            name = as_bytes(items[i]).decode()
-        except UnicodeDecodeError:
-            continue  # another client's name, not UTF-8: skip it so that the rest still fire
-        found.append(Due(name, as_text(items[i + 1]), as_int(items[i + 2]), as_bytes(items[i + 3])))
-    return tuple(found)
+    return tuple(
+        Due(as_text(items[i]), as_text(items[i + 1]), as_int(items[i + 2]), as_bytes(items[i + 3]))
+        for i in range(0, len(items), 4)
+    )
 
 
 def due(queue: str, *, now_ms: int, limit: int = 100) -> Call[tuple[Due, ...]]:
@@ -159,12 +155,6 @@ def advance(queue: str, name: str, *, next_run_ms: int) -> Call[bool]:
     """Set the next run, as the original's pump does after its enqueue; False when the record is gone."""
     args = (name, milliseconds("next_run_ms", next_run_ms))
     return Call("advance", _record(queue, name), args, as_flag, _ADVANCE, subject=name)
-
-
-def _fired(reply: Reply) -> Fired:
-    verdict, score = as_list(reply)
-    at = as_int(score)
-    return Fired(Firing(as_text(verdict)), at if at >= 0 else None)
 
 
 def fire(
@@ -183,8 +173,9 @@ def fire(
         made = (payload_of(payload), sha1(template, usedforsecurity=False).hexdigest())
 
     def decode(reply: Reply) -> Fired:
-        fired = _fired(reply)
-        return replace(fired, ids=(job_id,)) if fired.verdict is Firing.FIRED else fired
+        word, next_run = as_list(reply)
+        verdict, at = Firing(as_text(word)), as_int(next_run)
+        return Fired(verdict, at if at >= 0 else None, (job_id,) if verdict is Firing.FIRED else ())
 
     return Call(
         "fire",
