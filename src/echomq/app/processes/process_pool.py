@@ -78,10 +78,6 @@ class JobProcess:
         self._writer: asyncio.StreamWriter | None = None
         self._reading: asyncio.Task[list[Any] | None] | None = None
 
-    @property
-    def pid(self) -> int:
-        return self._process.pid
-
     async def ready(self) -> None:
         """Wait until the app is imported. Raises `JobProcessUnavailableError` if that fails."""
         self._socket.setblocking(False)
