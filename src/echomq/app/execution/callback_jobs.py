@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
@@ -42,29 +43,19 @@ class CallbackFactory:
         if isinstance(outcome, Done):
             if callbacks.on_success is None:
                 return outcome
-            arguments = _CallbackArguments(claimed.id, job, job.name, queue, envelope)
-            success = Success(
-                claimed.id,
-                job.name,
-                queue,
-                attempt,
-                job.returns.plain(payload_of(outcome.result)),
-                *arguments.args_and_meta(),
-            )
+            result = job.returns.plain(payload_of(outcome.result))
+            success = Success(claimed.id, job.name, queue, attempt, result, *_args_and_meta(job, envelope))
             return replace(outcome, then=self._job(callbacks.on_success, success))
-        arguments = _CallbackArguments(claimed.id, job, job.name, queue, envelope)
+        if not isinstance(outcome, Retry | Bury):
+            return outcome
+        error, call = _escaped(outcome.error), _args_and_meta(job, envelope)
+        if isinstance(outcome, Retry) and attempt < (outcome.max_attempts or job.defaults.max_attempts):
+            failure = Failure(claimed.id, job.name, queue, attempt, error, False, outcome.delay_ms, *call)
+            return replace(outcome, then=self._job(callbacks.on_failure, failure))
+        failure = Failure(claimed.id, job.name, queue, attempt, error, True, None, *call)
         if isinstance(outcome, Retry):
-            dead = attempt >= (outcome.max_attempts or job.defaults.max_attempts)
-            failure = arguments.failure(attempt, outcome.error, None if dead else outcome.delay_ms, dead=dead)
-            return replace(
-                outcome,
-                then=self._job(callbacks.on_failure, failure),
-                at_death=self._job(callbacks.on_dead, failure) if dead else None,
-            )
-        if isinstance(outcome, Bury):
-            failure = arguments.failure(attempt, outcome.error, dead=True)
-            return replace(outcome, at_death=self._job(callbacks.on_dead, failure))
-        return outcome
+            outcome = replace(outcome, then=self._job(callbacks.on_failure, failure))
+        return replace(outcome, at_death=self._job(callbacks.on_dead, failure))
 
     def for_owed(self, queue: str, owed: OwedCallback) -> Callback | None:
         """Return the `on_dead` callback of a job that died outside a worker, or None if its envelope names none."""
@@ -75,10 +66,11 @@ class CallbackFactory:
         if not isinstance(envelope.on_dead, str):
             return None
         job = self._jobs.get(envelope.job)
-        arguments = _CallbackArguments(owed.id, job, envelope.job if job is None else job.name, queue, envelope)
+        name, call = envelope.job if job is None else job.name, _args_and_meta(job, envelope)
         # An attempt that ended with a lapsed lease is not counted in `failures`.
         attempt = last_attempt(owed.error, failures=owed.failures, stalled=owed.stalled)
-        return self._job(envelope.on_dead, arguments.failure(attempt, owed.error, dead=True))
+        failure = Failure(owed.id, name, queue, attempt, _escaped(owed.error), True, None, *call)
+        return self._job(envelope.on_dead, failure)
 
     def _job(self, name: str | None, record: Success | Failure) -> Callback | None:
         """Build a callback that takes `record`. If that is too large, leave out the arguments and the result."""
@@ -108,33 +100,19 @@ class CallbackFactory:
         return write_envelope(name, args, {}, codec=mq.codecs.first, max_bytes=mq.max_payload)
 
 
-class _CallbackArguments:
-    """The fields that `Success` and `Failure` share."""
-
-    __slots__ = ("_envelope", "_job", "id", "name", "queue")
-
-    def __init__(
-        self, job_id: str, job: JobFunction[..., Any] | None, name: str, queue: str, envelope: Envelope
-    ) -> None:
-        self.id = job_id
-        self.name = name
-        self.queue = queue
-        self._job = job
-        self._envelope = envelope
-
-    def args_and_meta(self) -> tuple[list[Any] | None, dict[str, Any] | None, dict[str, Any] | None]:
-        envelope = self._envelope
-        if envelope.codec is not None:
-            codec = None if self._job is None else self._job.mq.codecs.get(envelope.codec)
-            try:
-                envelope = envelope if codec is None else decode_body(envelope, codec)
-            except EnvelopeError:
-                codec = None
-            if codec is None:
-                return None, None, envelope.meta
+def _args_and_meta(
+    job: JobFunction[..., Any] | None, envelope: Envelope
+) -> tuple[list[Any] | None, dict[str, Any] | None, dict[str, Any] | None]:
+    """Return the fields that `Success` and `Failure` end with. Arguments that cannot be decoded here are None."""
+    if envelope.codec is None:
         return envelope.args, envelope.kwargs, envelope.meta
+    if job is not None and (codec := job.mq.codecs.get(envelope.codec)) is not None:
+        with suppress(EnvelopeError):
+            call = decode_body(envelope, codec)
+            return call.args, call.kwargs, envelope.meta
+    return None, None, envelope.meta
 
-    def failure(self, attempt: int, error: str, retry_in_ms: int | None = None, *, dead: bool) -> Failure:
-        # Escape it as the job's row does: an error may quote invalid Unicode, such as a file name.
-        error = error.encode("utf-8", "backslashreplace").decode()
-        return Failure(self.id, self.name, self.queue, attempt, error, dead, retry_in_ms, *self.args_and_meta())
+
+def _escaped(error: str) -> str:
+    """Escape an error as the job's row does: it may quote invalid Unicode, such as a file name."""
+    return error.encode("utf-8", "backslashreplace").decode()
