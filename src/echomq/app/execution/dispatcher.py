@@ -15,7 +15,7 @@ from echomq.app.execution import timeouts
 from echomq.app.execution.callback_jobs import CallbackFactory
 from echomq.app.execution.child_results import ChildResults
 from echomq.app.execution.job_log import LogEntry
-from echomq.app.execution.job_run import Run, RunWithCallbacks, WrappedRun
+from echomq.app.execution.job_run import Run, WrappedRun
 from echomq.app.execution.lapsed_jobs import ALONE_FROM, Isolation, check_before_process
 from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.middleware_runner import MiddlewareRunner
@@ -190,30 +190,18 @@ class Dispatcher:
     ) -> Run:
         """Create a run and attach it to the active job."""
         self.runs_started += 1
-        state, timeout_ms = self._lifespan.state, envelope.timeout_ms or job.defaults.timeout_ms
-        if job.defaults.callbacks is NO_CALLBACKS or self._in_job_process:  # the parent worker adds callbacks
-            run = Run(
-                claimed,
-                job,
-                envelope,
-                queue=queue,
-                args=args,
-                kwargs=kwargs,
-                lifespan_state=state,
-                timeout_ms=timeout_ms,
-            )
-        else:
-            run = RunWithCallbacks(
-                claimed,
-                job,
-                envelope,
-                queue=queue,
-                args=args,
-                kwargs=kwargs,
-                lifespan_state=state,
-                timeout_ms=timeout_ms,
-                callback_factory=self.callback_factory,
-            )
+        no_callbacks = job.defaults.callbacks is NO_CALLBACKS or self._in_job_process  # the parent worker adds them
+        run = Run(
+            claimed,
+            job,
+            envelope,
+            queue=queue,
+            args=args,
+            kwargs=kwargs,
+            lifespan_state=self._lifespan.state,
+            timeout_ms=envelope.timeout_ms or job.defaults.timeout_ms,
+            callback_factory=None if no_callbacks else self.callback_factory,
+        )
         if isinstance(token, ActiveJob) and token.job is claimed:
             token.run = run
         return run

@@ -53,6 +53,8 @@ class Run(LogEntry, ContextSource, InTask, eq=False, kw_only=True):
     lifespan_state: Mapping[str, object]
     timeout_ms: int | None
     """The timeout it was sent with, or else the job's default."""
+    callback_factory: CallbackFactory | None
+    """None if no callbacks are to be attached to its outcome."""
     state: dict[str, object] | None = None
     """`JobContext.state`, created on first use."""
 
@@ -76,7 +78,8 @@ class Run(LogEntry, ContextSource, InTask, eq=False, kw_only=True):
         ttl_ms = self._envelope.result_ttl_ms
         if ttl_ms is None:
             ttl_ms = self._job.defaults.result_ttl_ms
-        return _done_without_result(ttl_ms) if value is None else Done(self._job.returns.encoded(value), ttl_ms)
+        done = _done_without_result(ttl_ms) if value is None else Done(self._job.returns.encoded(value), ttl_ms)
+        return done if self.callback_factory is None else self.ended(done)
 
     async def raised(self, error: BaseException) -> Outcome:
         """See `InTask`."""
@@ -86,33 +89,18 @@ class Run(LogEntry, ContextSource, InTask, eq=False, kw_only=True):
         return self.failed(error)
 
     def ended(self, outcome: Outcome) -> Outcome:
-        """Finish a run whose outcome came from a job process."""
+        """Finish the run, and return its outcome with the job's callbacks attached."""
         self.stop_timer()
+        if self.callback_factory is not None:
+            try:
+                return self.callback_factory.attach(outcome, self._job, self.queue, self._claimed, self._envelope)
+            except Exception:
+                log.exception("%s: its callbacks could not be created", self._claimed.id)
         return outcome
 
     def failed(self, error: BaseException) -> Outcome:
         self.stop_timer()
-        return outcome_of_error(error, self._job, self._claimed, self._envelope)
-
-
-class RunWithCallbacks(Run, eq=False, kw_only=True):
-    """A run that attaches the job's callbacks to its outcome."""
-
-    callback_factory: CallbackFactory
-
-    def ended(self, outcome: Outcome) -> Outcome:
-        self.stop_timer()
-        try:
-            return self.callback_factory.attach(outcome, self._job, self.queue, self._claimed, self._envelope)
-        except Exception:
-            log.exception("%s: its callbacks could not be created", self._claimed.id)
-            return outcome
-
-    def returned(self, value: object) -> Outcome:
-        return self.ended(super().returned(value))
-
-    def failed(self, error: BaseException) -> Outcome:
-        return self.ended(super().failed(error))
+        return self.ended(outcome_of_error(error, self._job, self._claimed, self._envelope))
 
 
 class WrappedRun:
