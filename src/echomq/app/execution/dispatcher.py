@@ -169,7 +169,7 @@ class Dispatcher:
         except JobProcessDiedError as error:
             return Lapsed(str(error))
         except TimeoutError:
-            return wrapped.timed_out_and_killed()
+            return wrapped.timed_out("its process was killed")
         except JobProcessUnavailableError as error:
             wait_ms = self._unknown_jobs.wait_ms(claimed.id, claimed.attempts)
             if wait_ms is None:

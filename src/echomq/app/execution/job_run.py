@@ -113,14 +113,15 @@ class WrappedRun:
         self._context = context
         self._middleware = middleware
 
-    def timed_out_in_thread(self) -> Outcome:
-        return self._run.failed(timeouts.thread_error(self._context))
+    def timed_out(self, what_became_of_it: str) -> Outcome:
+        """Fail a run that has not ended by itself when its time was over."""
+        return self._run.failed(TimeoutError(f"not done after {self._context.limit_ms} ms; {what_became_of_it}"))
 
-    def timed_out_and_killed(self) -> Outcome:
-        return self._run.failed(timeouts.process_error(self._context))
+    def timed_out_in_thread(self) -> Outcome:
+        return self.timed_out("its function still runs in its thread, which nothing can stop (process=True can)")
 
     def _timed_out_and_abandoned(self) -> Outcome:
-        return self._run.failed(timeouts.abandoned_error(self._context))
+        return self.timed_out("its coroutine was cancelled and still runs")
 
     def run_async(self, args: tuple[object, ...], kwargs: dict[str, object]) -> Coroutine[Any, Any, Outcome]:
         """Call and await a coroutine function, within its timeout if it has one."""

@@ -76,21 +76,6 @@ def coroutine_error(context: JobContext, raised: BaseException) -> TimeoutError:
     return error
 
 
-def abandoned_error(context: JobContext) -> TimeoutError:
-    return TimeoutError(f"not done after {context.limit_ms} ms; its coroutine was cancelled and still runs")
-
-
-def process_error(context: JobContext) -> TimeoutError:
-    return TimeoutError(f"not done after {context.limit_ms} ms; its process was killed")
-
-
-def thread_error(context: JobContext) -> TimeoutError:
-    return TimeoutError(
-        f"not done after {context.limit_ms} ms; "
-        "its function still runs in its thread, which nothing can stop (process=True can)"
-    )
-
-
 def _extender(limit: asyncio.Timeout) -> Callable[[int], None]:
     """Return a function that extends a coroutine's timeout from any thread."""
     loop = asyncio.get_running_loop()
