@@ -40,7 +40,7 @@ async def resolve(
             case FactoryKind.ASYNC_MANAGER:
                 created[need.factory] = await stack.enter_async_context(make())
             case FactoryKind.MANAGER if side_threads is not None:
-                created[need.factory] = await stack.enter_async_context(_ThreadedManager(make(), side_threads))
+                created[need.factory] = await _enter_in_thread(make(), stack, side_threads)
             case FactoryKind.MANAGER:
                 created[need.factory] = stack.enter_context(make())
             case FactoryKind.COROUTINE:
@@ -84,20 +84,11 @@ def _missing(needs: Needs, values: Values, created: Created, arguments: dict[str
         arguments[name] = known[need.factory]
 
 
-class _ThreadedManager:
-    """Lets a task use a blocking context manager, by entering and leaving it in a thread."""
-
-    def __init__(self, manager: Any, side_threads: SideThreads) -> None:
-        self._manager = manager
-        self._side_threads = side_threads
-
-    async def __aenter__(self) -> object:
-        return await self._side_threads.run(self._manager.__enter__)
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> bool:
-        return bool(await self._side_threads.run(partial(self._manager.__exit__, kind, error, trace)))
+async def _enter_in_thread(manager: Any, stack: AsyncExitStack, side_threads: SideThreads) -> object:
+    """Let a task use a blocking context manager, by entering and leaving it in a thread."""
+    value = await side_threads.run(manager.__enter__)
+    stack.push_async_exit(lambda kind, error, trace: side_threads.run(partial(manager.__exit__, kind, error, trace)))
+    return value
 
 
 class LoopManager:

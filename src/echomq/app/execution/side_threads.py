@@ -18,28 +18,29 @@ T = TypeVar("T")
 MAX_THREADS: Final = 32
 """Threads for the plain hooks and dependencies of coroutine jobs."""
 
-_STOPPED: Final = "a plain hook raised StopIteration"
-
 
 class SideThreads:
     """Runs blocking functions in threads. Bound to the loop that first uses it."""
 
-    def __init__(self, size: int = MAX_THREADS) -> None:
-        self._size = size
+    def __init__(self) -> None:
         self._threads: ThreadPool | None = None
 
     async def run(self, function: Callable[[], T]) -> T:
         """Call `function` in a thread, and copy back the context variables it sets."""
-        if self._threads is None:
-            self._threads = ThreadPool(self._size, "echomq side")
         context = copy_context()
-        future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        self._threads.run(_resolve_future, future, lambda: context.run(lambda: call_with_connections(function)))
+        future = self._start(context, lambda: _without_stop_iteration(function))
         try:
             return await future
         finally:
             if future.done():
                 copy_context_back(context)
+
+    def _start(self, context: Context, function: Callable[[], T]) -> asyncio.Future[T]:
+        if self._threads is None:
+            self._threads = ThreadPool(MAX_THREADS, "echomq side")
+        future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+        self._threads.run(_resolve_future, future, lambda: context.run(call_with_connections, function))
+        return future
 
     def close(self) -> None:
         if self._threads is not None:
@@ -50,16 +51,8 @@ class SideThreads:
 class ExecutorThreads(SideThreads):
     """A `SideThreads` that works on any loop, using that loop's default executor."""
 
-    async def run(self, function: Callable[[], T]) -> T:
-        context = copy_context()
-        future = asyncio.get_running_loop().run_in_executor(
-            None, lambda: context.run(_without_stop_iteration, function)
-        )
-        try:
-            return await future
-        finally:
-            if future.done():
-                copy_context_back(context)
+    def _start(self, context: Context, function: Callable[[], T]) -> asyncio.Future[T]:
+        return asyncio.get_running_loop().run_in_executor(None, context.run, function)
 
 
 def await_on_loop(loop: asyncio.AbstractEventLoop, work: Awaitable[T]) -> T:
@@ -77,7 +70,7 @@ def _without_stop_iteration(function: Callable[[], T]) -> T:
     try:
         return function()
     except StopIteration:
-        raise RuntimeError(_STOPPED) from None
+        raise RuntimeError("a plain hook raised StopIteration") from None
 
 
 def _resolve_future(future: asyncio.Future[Any], value: object, error: BaseException | None) -> None:
@@ -85,8 +78,6 @@ def _resolve_future(future: asyncio.Future[Any], value: object, error: BaseExcep
         return  # the caller has stopped waiting
     if error is None:
         future.set_result(value)
-    elif isinstance(error, StopIteration):
-        future.set_exception(RuntimeError(_STOPPED))
     else:
         future.set_exception(error)
 
