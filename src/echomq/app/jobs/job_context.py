@@ -30,8 +30,6 @@ if TYPE_CHECKING:
 
 _log: Final = logging.getLogger("echomq.worker")
 
-_NO_STATE: Final[Mapping[str, object]] = MappingProxyType({})
-
 
 class ContextSource:
     """A run that can create its `JobContext` on demand."""
@@ -47,7 +45,6 @@ class JobContext:
     """A running job. It is safe to pass to threads that the job starts."""
 
     __slots__ = (
-        "_begun_with",
         "_claimed",
         "_envelope",
         "_has_dropped",
@@ -67,10 +64,9 @@ class JobContext:
         claimed: Claimed,
         envelope: Envelope,
         token: CancelToken | None,
-        begun_with: Mapping[str, object] = _NO_STATE,
-        state: dict[str, object] | None = None,
+        *,
+        state: dict[str, object],
     ) -> None:
-        self._begun_with = begun_with
         self._state = state
         self._mq = mq
         self.queue = queue
@@ -128,8 +124,6 @@ class JobContext:
     @property
     def state(self) -> dict[str, object]:
         """A dict shared by middleware and the job during this run. It starts with what the lifespans yielded."""
-        if self._state is None:
-            self._state = dict(self._begun_with)
         return self._state
 
     @property
