@@ -158,29 +158,16 @@ class Group(Generic[R_co]):
         """
         mq = self._mq()
         mq.warn_on_a_loop("enqueue")
-        handles: dict[int, Job[R_co]] = {place: each.enqueue().job for place, each in self._flows()}
-        handles.update(
-            zip(
-                self._single_calls(),
-                send_all(mq, [self.members[at].parent for at in self._single_calls()]),
-                strict=True,
-            )
-        )
-        return [handles[place] for place in range(len(self.members))]
+        of_flows = iter([each.enqueue().job for each in self.members if each.children])
+        of_calls = iter(send_all(mq, [each.parent for each in self.members if not each.children]))
+        return [next(of_flows if each.children else of_calls) for each in self.members]
 
     async def aenqueue(self) -> list[Job[R_co]]:
         """Async version of `enqueue`."""
         mq = self._mq()
-        handles: dict[int, Job[R_co]] = {place: (await each.aenqueue()).job for place, each in self._flows()}
-        alone = await asend_all(mq, [self.members[at].parent for at in self._single_calls()])
-        handles.update(zip(self._single_calls(), alone, strict=True))
-        return [handles[place] for place in range(len(self.members))]
-
-    def _flows(self) -> list[tuple[int, Flow[R_co]]]:
-        return [(place, each) for place, each in enumerate(self.members) if each.children]
-
-    def _single_calls(self) -> list[int]:
-        return [place for place, each in enumerate(self.members) if not each.children]
+        of_flows = iter([(await each.aenqueue()).job for each in self.members if each.children])
+        of_calls = iter(await asend_all(mq, [each.parent for each in self.members if not each.children]))
+        return [next(of_flows if each.children else of_calls) for each in self.members]
 
     def _mq(self) -> Client:
         if not self.members:
