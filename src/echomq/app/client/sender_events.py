@@ -6,7 +6,7 @@ The runtime is imported lazily: a program that has not imported it cannot have o
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import cache
 from itertools import chain, islice
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _RUNTIME: Final = "echomq.runtime.events.observers"
+_WATCHED: Final = frozenset({"flow_add", "flow_add_rest", "flow_build", "cron_run", "cancel_job"})
 
 
 @cache
@@ -107,62 +108,33 @@ class _CallObserver:
             self._publications.append(call)
 
     def _recorded(self, call: Call[T]) -> Call[T]:
-        steps = _STEPS.get(call.script.name) if call.script is not None else None
-        if steps is None:
+        if call.script is None or (script := call.script.name) not in _WATCHED:
             return call
 
         def decode(reply: Reply) -> T:
             value = call.decode(reply)
-            self._steps += steps(call, reply, value)
+            self._steps += _steps_of(script, call, reply, value)
             return value
 
         return replace(call, decode=decode)
 
 
-def _queue(call: Call[Any]) -> str:
-    return queue_of(call.keys[0].encode()) or ""
+def _steps_of(script: str, call: Call[Any], reply: Reply, value: Any) -> Iterator[Step]:
+    """Turn the raw and the decoded reply of a watched script into telemetry steps."""
+    from echomq.runtime.events.observers import Added, Cancelled
 
-
-def _nodes(call: Call[Any], reply: Reply, verdicts: tuple[Admission, ...]) -> Iterator[Step]:
-    from echomq.runtime.events.observers import Added
-
-    del reply
-    for job_id, verdict in zip(call.args[::5], verdicts, strict=False):  # options may follow the nodes
-        yield Added(_queue(call), str(job_id), verdict)
-
-
-def _built_nodes(call: Call[Any], reply: Reply, verdicts: Mapping[str, Admission] | None) -> Iterator[Step]:
-    from echomq.runtime.events.observers import Added
-
-    del reply
-    queue = _queue(call)
-    for job_id, verdict in (verdicts or {}).items():
-        yield Added(queue, job_id, verdict)
-
-
-def _occurrence(call: Call[Any], reply: Reply, ran: tuple[ManualRun, str]) -> Iterator[Step]:
-    from echomq.runtime.events.observers import Added
-
-    del reply
-    verdict, job_id = ran
-    if verdict in (ManualRun.ADMITTED, ManualRun.HELD):
-        yield Added(_queue(call), job_id, Admission.ADMITTED if verdict is ManualRun.ADMITTED else Admission.DUPLICATE)
-
-
-def _cancelled(call: Call[Any], reply: Reply, verdict: object) -> Iterator[Step]:
-    from echomq.runtime.events.observers import Cancelled
-
-    del verdict
-    job_id, reason = call.args
-    if reply == BURIED and isinstance(reason, bytes):
-        yield Cancelled(_queue(call), str(job_id), reason.decode("utf-8", "replace"))
-
-
-_STEPS: Final[dict[str, Callable[[Call[Any], Reply, Any], Iterator[Step]]]] = {
-    "flow_add": _nodes,
-    "flow_add_rest": _nodes,
-    "flow_build": _built_nodes,
-    "cron_run": _occurrence,
-    "cancel_job": _cancelled,
-}
-"""For each script, a function that turns its raw and decoded reply into telemetry steps."""
+    queue = queue_of(call.keys[0].encode()) or ""
+    if script == "cancel_job":
+        job_id, reason = call.args
+        if reply == BURIED and isinstance(reason, bytes):
+            yield Cancelled(queue, str(job_id), reason.decode("utf-8", "replace"))
+    elif script == "cron_run":
+        ran, occurrence = value
+        if ran in (ManualRun.ADMITTED, ManualRun.HELD):
+            yield Added(queue, occurrence, Admission.ADMITTED if ran is ManualRun.ADMITTED else Admission.DUPLICATE)
+    elif script == "flow_build":
+        for node, verdict in value.items() if value else ():
+            yield Added(queue, node, verdict)
+    else:
+        for node, verdict in zip(call.args[::5], value, strict=False):  # options may follow the nodes
+            yield Added(queue, str(node), verdict)
