@@ -8,6 +8,8 @@ from collections.abc import Awaitable, Mapping
 from contextvars import copy_context
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from echomq.app.client.server_clock import QueueClock, host_clock
 from echomq.app.did_you_mean import nearest
 from echomq.app.errors import EnvelopeError
@@ -24,7 +26,7 @@ from echomq.app.execution.unknown_jobs import UnknownJobs
 from echomq.app.jobs.decorator_options import NO_CALLBACKS
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.jobs.middleware import Layer
-from echomq.app.payload.encoding import Envelope, decode, decode_body, renamed
+from echomq.app.payload.encoding import Envelope, decode, decode_body
 from echomq.app.payload.signature import MismatchError
 from echomq.app.payload.user_codecs import missing
 from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUnavailableError, ProcessPool
@@ -80,7 +82,7 @@ class Dispatcher:
             if job is None:
                 return self._unknown(queue, claimed, envelope)
             if envelope.job != job.name:
-                envelope = renamed(envelope, job.name)
+                envelope = replace(envelope, job=job.name)  # it was sent under an alias
             token = current.get(None)
             if envelope.expires_ms is not None and (expired := self._expired(queue, envelope)) is not None:
                 if isinstance(token, ActiveJob):

@@ -130,11 +130,6 @@ def decode(payload: bytes) -> Envelope:
     return envelope
 
 
-def renamed(envelope: Envelope, name: str) -> Envelope:
-    """Replace an alias in an envelope with the job's current name."""
-    return msgspec.structs.replace(envelope, job=name)
-
-
 def decode_body(envelope: Envelope, codec: Codec) -> Envelope:
     """Return the envelope with `args` and `kwargs` decoded from its body."""
     body = decoded(codec, envelope.body or "")

@@ -49,16 +49,12 @@ def leaves_type_open(annotation: object) -> bool:
     return origin in _CONTAINERS and any(map(leaves_type_open, parts))
 
 
-def why_not_json(value: object, style: ErrorStyle = WITH_VALUES) -> str | None:
+def why_not_json(value: object, style: ErrorStyle = WITH_VALUES, path: str = "", depth: int = 0) -> str | None:
     """Explain where and why JSON would change an unannotated value, or return None if it would not.
 
     Tuples are accepted and arrive as lists; int and str enums arrive as their values. Types with no JSON equivalent
     (bytes, sets, dates, other enums) need an annotation.
     """
-    return _why_not_json(value, style, "", 0)
-
-
-def _why_not_json(value: object, style: ErrorStyle, path: str, depth: int) -> str | None:
     kind = type(value)
     if kind in _LEAVES or isinstance(value, (str, int)):
         return None
@@ -68,7 +64,7 @@ def _why_not_json(value: object, style: ErrorStyle, path: str, depth: int) -> st
         return with_path(path[:40] + "...", "it is nested too deeply, or holds itself")
     if isinstance(value, (list, tuple)):
         for index, item in enumerate(cast("list[object]", value)):
-            if why := _why_not_json(item, style, f"{path}[{index}]", depth + 1):
+            if why := why_not_json(item, style, f"{path}[{index}]", depth + 1):
                 return why
         return None
     if isinstance(value, dict):
@@ -77,7 +73,7 @@ def _why_not_json(value: object, style: ErrorStyle, path: str, depth: int) -> st
                 return with_path(
                     path, f"the key {style.value(key)} is {with_article(type(key))}: annotate it, as in dict[int, str]"
                 )
-            if why := _why_not_json(item, style, f"{path}[{style.value(key)}]", depth + 1):
+            if why := why_not_json(item, style, f"{path}[{style.value(key)}]", depth + 1):
                 return why
         return None
     return _why_not_plain(value, style, path)
@@ -85,7 +81,7 @@ def _why_not_json(value: object, style: ErrorStyle, path: str, depth: int) -> st
 
 def _why_not_plain(value: object, style: ErrorStyle, path: str) -> str | None:
     if (number := numpy_number(value)) is not None:
-        return _why_not_json(number, style, path, 0)
+        return why_not_json(number, style, path, 0)
     kind = type(value)
     try:
         encode_value(value)
@@ -129,11 +125,7 @@ def has_placeholder(values: Iterable[object]) -> bool:
     return False
 
 
-class _Empty:
-    __slots__ = ()
-
-
-EMPTY: Final = _Empty()
+EMPTY: Final = object()
 """Replaces a placeholder during encoding, and is written as null."""
 
 

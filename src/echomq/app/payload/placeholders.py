@@ -77,19 +77,15 @@ def placeholders_in(
 ) -> tuple[tuple[object, ...], dict[str, object], Placeholders]:
     """Return `args` and `kwargs` with `EMPTY` for each placeholder, and the list of placeholders."""
     found: Placeholders = []
-    positional: list[object] = []
-    for place, value in enumerate(args):
-        if isinstance(value, ResultPlaceholder):
-            found.append((place, value.takes.value))
-            value = EMPTY
-        positional.append(value)
-    keywords: dict[str, object] = {}
-    for name, value in kwargs.items():
-        if isinstance(value, ResultPlaceholder):
-            found.append((name, value.takes.value))
-            value = EMPTY
-        keywords[name] = value
-    return tuple(positional), keywords, found
+
+    def emptied(place: int | str, value: object) -> object:
+        if not isinstance(value, ResultPlaceholder):
+            return value
+        found.append((place, value.takes.value))
+        return EMPTY
+
+    positional = tuple(emptied(place, value) for place, value in enumerate(args))
+    return positional, {name: emptied(name, value) for name, value in kwargs.items()}, found
 
 
 @dataclass(frozen=True, slots=True)

@@ -131,13 +131,9 @@ def _kind(value: object) -> str:
 def _parameter(function: Callable[..., object]) -> Parameter:
     """Return the converter for the return annotation, or one for plain JSON if it is missing or unsupported."""
     try:
-        return Parameter(_annotation(function))
+        found = annotation_of(function, "return", default=Any)
+        if get_origin(found) in (Awaitable, Coroutine):
+            found = get_args(found)[-1]
+        return Parameter(Any if found in (Never, NoReturn) else found)
     except Exception:  # noqa: BLE001  (an unusable return annotation is no reason to reject the job)
         return _UNTYPED
-
-
-def _annotation(function: Callable[..., object]) -> Any:
-    found = annotation_of(function, "return", default=Any)
-    if get_origin(found) in (Awaitable, Coroutine):
-        found = get_args(found)[-1]
-    return Any if found in (Never, NoReturn) else found

@@ -227,11 +227,6 @@ class Arguments:
 
     def _each(self, args: tuple[object, ...], kwargs: dict[str, object]) -> Iterator[tuple[str, Parameter, object]]:
         """Yield each argument's display name, parameter and value."""
-        if self._is_positional(args, kwargs):
-            yield from (
-                (name, parameter, value) for (name, parameter), value in zip(self._positional, args, strict=False)
-            )
-            return
         for name, value in self._bind(args, kwargs).arguments.items():
             parameter = self._parameters[name]
             match self._variadic.get(name):
@@ -296,7 +291,10 @@ def _without(signature: inspect.Signature, names: Container[str]) -> inspect.Sig
 def _parameter(job: str, function: Callable[..., object], declared: inspect.Parameter) -> Parameter:
     """Return a parameter's converter. Raises `JobDefinitionError` if no call could be sent."""
     refusal = f"argument {declared.name!r} of job {job!r} has an annotation that JSON cannot serve"
-    hint = _hint(job, function, declared.name)
+    try:
+        hint = annotation_of(function, declared.name, default=_EMPTY)
+    except Exception as error:
+        raise _unresolved(job, error) from error
     try:
         found = Parameter(hint)
     except TypeError as error:
@@ -310,14 +308,6 @@ def _parameter(job: str, function: Callable[..., object], declared: inspect.Para
             "or let the worker make it with Depends(...)"
         )
     return found
-
-
-def _hint(job: str, function: Callable[..., object], name: str) -> Any:
-    """Resolve the annotation of one parameter."""
-    try:
-        return annotation_of(function, name, default=_EMPTY)
-    except Exception as error:
-        raise _unresolved(job, error) from error
 
 
 def _unresolved(job: str, error: Exception) -> UnresolvedError:
