@@ -123,7 +123,8 @@ class QueueWaiter:
             self._endless_waits -= timeout_s is None
             wait.futures.discard(future)
             if not wait.futures and self._waits.get(job_id) is wait:
-                self._forget(job_id)
+                del self._waits[job_id]
+                self._due.pop(job_id, None)
 
     async def _check_once(self, job_id: str, timeout_s: float | None) -> JobStatus:
         """Read the status of a job whose wait timed out before the first poll."""
@@ -257,10 +258,6 @@ class QueueWaiter:
             timer.cancel()
 
     # Cleanup
-
-    def _forget(self, job_id: str) -> None:
-        del self._waits[job_id]
-        self._due.pop(job_id, None)
 
     def _fail(self, ids: Iterable[str], error: BaseException) -> None:
         for job_id in ids:

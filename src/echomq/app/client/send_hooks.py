@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import TypeAlias
 
 
@@ -18,11 +18,3 @@ class Sending:
 
 
 SendHook: TypeAlias = Callable[[Sending], object]
-
-
-def run_send_hooks(hooks: Iterable[SendHook], name: str, queue: str, meta: dict[str, object]) -> dict[str, object]:
-    """Run the hooks and return the resulting `meta`. Their exceptions propagate."""
-    sending = Sending(name, queue, meta)
-    for hook in hooks:
-        hook(sending)
-    return sending.meta

@@ -15,7 +15,7 @@ from typing import Any, Final, TypedDict
 import msgspec
 from msgspec.structs import replace
 
-from echomq.app.client.send_hooks import SendHook, run_send_hooks
+from echomq.app.client.send_hooks import SendHook, Sending
 from echomq.app.client.shared_key_warning import warning_of_sharer
 from echomq.app.did_you_mean import check_keywords
 from echomq.app.payload.json_values import encode_value, why_not_json
@@ -252,12 +252,10 @@ class SendOptions(Record, frozen=True, dict=True):
 
     def with_hook_meta(self, hooks: list[SendHook], name: str, queue: str) -> SendOptions:
         """Run the `before_enqueue` hooks and return options with the resulting `meta`."""
-        meta: dict[str, object] = {} if self.meta is None else msgspec.json.decode(self.meta)
-        meta = run_send_hooks(hooks, name, queue, meta)
-        return replace(self, meta=_meta("meta", meta), before_hooks=self) if meta else self
-
-    def with_run_at(self, when: RunAt) -> SendOptions:
-        return replace(self, when=when)
+        sending = Sending(name, queue, {} if self.meta is None else msgspec.json.decode(self.meta))
+        for hook in hooks:
+            hook(sending)
+        return replace(self, meta=_meta("meta", sending.meta), before_hooks=self) if sending.meta else self
 
     def with_debounce_or_throttle(self, given: Debounce | Throttle) -> SendOptions:
         """Return debounced or throttled options. Raises `InvalidInputError` if they have a key already."""

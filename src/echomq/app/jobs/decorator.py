@@ -13,7 +13,6 @@ from echomq.app.errors import JobDefinitionError, SerializationError
 from echomq.app.jobs.decorator_options import (
     NO_CALLBACKS,
     Callbacks,
-    JobOptions,
     JobOptionsDict,
     JobOrName,
     checked_options,
@@ -63,7 +62,8 @@ class JobDecorator:
         for each in schedules:
             check_options(each.timing, each.sends)
         options = replace(self._options, name=name, callbacks=callbacks, sends=sends, schedules=schedules)
-        job = job_of(self._mq, function, options)
+        kind = CoroutineJob[..., Any] if inspect.iscoroutinefunction(function) else PlainJob[..., Any]
+        job = kind(self._mq, function, options)
         if self._options.process and job.is_coroutine:
             raise JobDefinitionError(f"job {job.name!r} is a coroutine: process=True is for plain functions")
         if read_signature(job):
@@ -106,12 +106,6 @@ def check_function(function: object) -> None:
     owner = getattr(function, "__qualname__", "").rpartition(".")[0]
     if parameters[:1] in (("self",), ("cls",)) and owner and not owner.endswith("<locals>"):
         raise JobDefinitionError(f"{function!r} looks like a method; a job is a function outside of a class")
-
-
-def job_of(mq: Client, function: Callable[..., Any], options: JobOptions) -> JobFunction[..., Any]:
-    """Wrap a function that has passed `check_function`."""
-    kind = CoroutineJob[..., Any] if inspect.iscoroutinefunction(function) else PlainJob[..., Any]
-    return kind(mq, function, options)
 
 
 def callbacks_of(name: str, on_success: JobOrName, on_failure: JobOrName, on_dead: JobOrName) -> Callbacks:

@@ -251,7 +251,7 @@ class BoundJob(TimedJob[P, R]):
         `when` is rounded up to whole milliseconds; a past time means now. Raises `InvalidInputError` for a naive
         datetime.
         """
-        return TimedJob(self._job, self._options.with_run_at(RunAt(at_ms=instant_ms("at", when))))
+        return TimedJob(self._job, replace(self._options, when=RunAt(at_ms=instant_ms("at", when))))
 
     def after(self, delay: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> TimedJob[P, R]:
         """Run the job after a delay, measured on the server's clock (protocol §5).
@@ -259,7 +259,7 @@ class BoundJob(TimedJob[P, R]):
         Pass seconds, a timedelta, or any of `weeks`, `days`, `hours`, `minutes`, `seconds` and `milliseconds`, which
         add up. The delay is rounded up to whole milliseconds; zero or less means now.
         """
-        return TimedJob(self._job, self._options.with_run_at(RunAt(delay_ms=wait_ms("after", delay, parts) or None)))
+        return TimedJob(self._job, replace(self._options, when=RunAt(delay_ms=wait_ms("after", delay, parts) or None)))
 
     def debounce(
         self, key: str, wait: Seconds | None = None, /, *, max_wait: Seconds | None = None, **parts: Unpack[SpanDict]
@@ -278,7 +278,7 @@ class BoundJob(TimedJob[P, R]):
                 "after each send: raise max_wait, or shorten the wait"
             )
         options = self._options.with_debounce_or_throttle(Debounce(key, max_wait_ms))
-        return TimedJob(self._job, options.with_run_at(RunAt(delay_ms=delay_ms)))
+        return TimedJob(self._job, replace(options, when=RunAt(delay_ms=delay_ms)))
 
     def throttle(
         self, key: str, wait: Seconds | None = None, /, *, replace: bool = False, **parts: Unpack[SpanDict]
