@@ -52,32 +52,29 @@ class Clock:
         Queues are moved one by one, each atomically. No job runs until you call `mq.drain()`. Raises
         `InvalidInputError` if the span is negative or the total exceeds twenty years, and whatever `mq.run` raises.
         """
-        span = self._span(span, parts)
+        more_ms = self._span_ms(span, parts)
         self._mq.warn_on_a_loop("advance")
         try:
-            moved = self._mq.run(self._advance(span))
+            return self._mq.run(self._advance(more_ms))
         finally:
             self._moving = False
-        return moved
 
     async def aadvance(self, span: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> MovedTimes:
         """Async version of `advance`."""
-        span = self._span(span, parts)
+        more_ms = self._span_ms(span, parts)
         try:
-            moved = await self._mq.arun(self._advance(span))
+            return await self._mq.arun(self._advance(more_ms))
         finally:
             self._moving = False
-        return moved
 
-    def _span(self, span: Seconds | None, parts: SpanDict) -> timedelta:
+    def _span_ms(self, span: Seconds | None, parts: SpanDict) -> int:
         more_ms = first_ms("advance", duration("advance", span, parts))
         if self._ahead_ms + more_ms > MAX_SHIFT_MS:
             raise InvalidInputError(f"advance: {self.ahead} and {timedelta(milliseconds=more_ms)} are beyond 20 years")
-        return timedelta(milliseconds=more_ms)
+        return more_ms
 
-    def _advance(self, span: timedelta) -> Plan[MovedTimes]:
+    def _advance(self, more_ms: int) -> Plan[MovedTimes]:
         jobs = recurrences = 0
-        more_ms = span // timedelta(milliseconds=1)
         queues: tuple[str, ...] = (yield from self._queues()) if more_ms else ()
         self._moving = True
         for queue in queues:

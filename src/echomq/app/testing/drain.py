@@ -30,8 +30,6 @@ from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.maintenance.heartbeat import WorkerIdentity
 from echomq.runtime.outcomes import Bury, Lapsed, Later, Outcome, Retry
 
-__all__ = ["DrainOptions", "Drained", "Ran", "run_all"]
-
 _FAILED: Final = (End.FAILED, End.DEAD, End.LAPSED)
 _SET_ASIDE: Final = Later(86_400_000)
 """For a job of another app of the test. It is made due again when the drain ends."""

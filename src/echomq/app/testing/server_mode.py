@@ -63,13 +63,9 @@ class ServerTrial(Trial):
     @property
     def url(self) -> str:
         """The server's URL, for programs that the test starts."""
-        return self._where if isinstance(self._where, str) else self._server.url
-
-    @property
-    def _server(self) -> Throwaway:
-        if not isinstance(self._where, Throwaway):
+        if self._where is None:
             raise InvalidInputError("the test's server does not run: use it in `with mq.testing():`")
-        return self._where
+        return self._where if isinstance(self._where, str) else self._where.url
 
     @property
     def clock(self) -> Clock:
