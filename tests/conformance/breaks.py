@@ -35,7 +35,7 @@ BREAKS = [
     Break(
         "a kept result makes a duplicate",
         ("enqueue",),
-        r", row_of\(id\) \.\. ':result'\) > 0",
+        r", row \.\. ':result'\) > 0",
         ") > 0",
         {"receipt_after_completion"},
     ),
@@ -56,8 +56,8 @@ BREAKS = [
     Break(
         "a cancelled job is not put off or handed back",
         ("delay", "release"),
-        r"local cancel_reason = row\[3\]",
-        "local cancel_reason = nil",
+        r"local group, cancel_reason = row\[2\], row\[3\]",
+        "local group, cancel_reason = row[2], nil",
         {"cancel_minded", "left_to_script"},
     ),
     Break(

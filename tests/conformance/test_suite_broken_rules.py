@@ -69,11 +69,8 @@ def _lenient_sweep(*args: Any, **options: Any) -> LapseSweep:
     return LapseSweep(*args, **(options | {"max_stalled": 9}))
 
 
-def _by_attempts(self: Any, held: Any, delay: int, most: int, *rest: Any, **named: Any) -> Any:
-    return _retry(self, held, delay, self._max_attempts, *rest, **named)
-
-
-_retry = Settler._retry
+def _by_attempts(self: Any, job: Any, max_attempts: int | None) -> bool:
+    return job.attempts >= (self._max_attempts if max_attempts is None else max_attempts)
 
 
 def _minted_once(what: str, mint: Callable[[], str], admit: Callable[[str], Call[Any]]) -> Plan[Admitted]:
@@ -116,7 +113,7 @@ CLIENTS = [
     ClientBug("a parked consumer listens", WakeListener, "listen_once", lambda _: None, {"parked_wakes"}),
     ClientBug("a parked consumer beats", consumer, "Alone", _without_beats, {"parked_beats"}),
     ClientBug("the cap of lapses is the loop's own", consumer, "LapseSweep", _lenient_sweep, {"loops_sweep"}),
-    ClientBug("attempts are not the budget", Settler, "_retry", _by_attempts, {"budget"}),
+    ClientBug("attempts are not the budget", Settler, "_is_last", _by_attempts, {"budget"}),
 ]
 
 
