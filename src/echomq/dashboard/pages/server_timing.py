@@ -16,8 +16,7 @@ from echomq.protocol import discovery
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.composition import one, or_refusal
 from echomq.protocol.errors import ServerError
-from echomq.protocol.replies import as_int, as_list
-from echomq.protocol.views.queue_view import text_of
+from echomq.protocol.replies import as_int, as_list, text_of
 
 
 def facts(visit: Visit, home: str) -> Iterator[tuple[str, object, str]]:

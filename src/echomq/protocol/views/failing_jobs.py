@@ -7,11 +7,11 @@ from typing import Final
 
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import as_list
+from echomq.protocol.replies import as_list, text_of
 from echomq.protocol.scripts import script
 from echomq.protocol.views import job_view
 from echomq.protocol.views.job_view import JobView
-from echomq.protocol.views.queue_view import number, text_of
+from echomq.protocol.views.queue_view import number
 
 MOST: Final = 200
 """How many failing jobs a queue keeps track of. `lua/lib/record_failing.lua` has the same number."""

@@ -9,11 +9,11 @@ from functools import partial
 
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import State, as_bytes, as_int, as_list
+from echomq.protocol.replies import State, as_bytes, as_int, as_list, text_of
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import MAX_PAYLOAD, check_job, integer
 from echomq.protocol.views.job_view import JobView, from_row, run_of
-from echomq.protocol.views.queue_view import number, text_of, text_or_none
+from echomq.protocol.views.queue_view import number, text_or_none
 
 LONG = 65_536
 """How many bytes of a long value are read by default."""

@@ -9,11 +9,11 @@ from typing import Final, NamedTuple, cast
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import State, as_int, as_list
+from echomq.protocol.replies import State, as_int, as_list, text_of
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import MAX_PAYLOAD
 from echomq.protocol.views.handle_view import progress_value
-from echomq.protocol.views.queue_view import minted_ms, number, score_ms, text_of, text_or_none
+from echomq.protocol.views.queue_view import minted_ms, number, score_ms, text_or_none
 
 LONG: Final = 4_096
 """How many bytes of a payload or an error are read for a listing."""

@@ -9,10 +9,10 @@ from echomq.identity.id_format import check
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import as_int, as_list
+from echomq.protocol.replies import as_int, as_list, text_of
 from echomq.protocol.scripts import Script, script
 from echomq.protocol.validation import group_of
-from echomq.protocol.views.queue_view import earliest_due_ms, number, text_of, text_or_none
+from echomq.protocol.views.queue_view import earliest_due_ms, number, text_or_none
 
 _VIEW_LANES = script("view_lanes")
 _VIEW_LANE_DEPTHS = script("view_lane_depths")

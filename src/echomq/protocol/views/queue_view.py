@@ -11,7 +11,7 @@ from echomq.identity.times import MAX_PERIOD_MS
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import as_bytes, as_int, as_list
+from echomq.protocol.replies import as_int, as_list, text_of
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import integer
 from echomq.protocol.verbs.jobs import LEASE_MS
@@ -111,11 +111,6 @@ def earliest_due_ms(reply: Reply) -> int | None:
         if (minted := minted_ms(text_of(job_id))) is not None
     )
     return min(times, default=None)
-
-
-def text_of(reply: Reply) -> str:
-    """Decode a string from any client, replacing invalid UTF-8."""
-    return as_bytes(reply).decode("utf-8", "replace")
 
 
 def text_or_none(reply: Reply) -> str | None:

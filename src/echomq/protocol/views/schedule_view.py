@@ -7,12 +7,12 @@ from typing import Final
 
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import as_bytes, as_int, as_list
+from echomq.protocol.replies import as_bytes, as_int, as_list, text_of
 from echomq.protocol.schedule_records import ScheduleKind, ScheduleRecord, definition_of, history_of
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import integer
 from echomq.protocol.views.job_view import LONG
-from echomq.protocol.views.queue_view import pairs, score_ms, text_of
+from echomq.protocol.views.queue_view import pairs, score_ms
 
 PER_PAGE: Final = 50
 """Schedules per call, so that the server is never busy for 5 ms."""
