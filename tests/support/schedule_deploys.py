@@ -92,7 +92,7 @@ class Live:
 
     def beat(self) -> None:
         for queue in self.mq.queues:
-            info = json.loads(str(Heartbeat(queue, self.who, (), lambda: 1).beat().args[1], "utf-8"))  # type: ignore[arg-type]
+            info = json.loads(str(Heartbeat(queue, self.who, tuple, lambda: 1).beat().args[1], "utf-8"))  # type: ignore[arg-type]
             if self._source:
                 info["schedules"] = dict.fromkeys(info["schedules"], self._source)
             self.mq.run(workers.beat(queue, self.who.name, json.dumps(info | {"host": "far"} | self._info)))
