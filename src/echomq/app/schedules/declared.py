@@ -105,8 +105,10 @@ class DeclaredSchedule:
 
 def _checked_formerly(formerly: object) -> tuple[str, str] | Literal[False] | None:
     match formerly:
-        case None | False:
-            return formerly
+        case None:
+            return None
+        case False:
+            return False
         case (str() as queue, str() as name):
             return check_queue(queue), name_of("the name in formerly", name)
         case _:
