@@ -12,8 +12,9 @@ from typing import Any, Final, TypeAlias
 from echomq.app.errors import EnvelopeError, ResultError
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope
-from echomq.app.payload.placeholders import Results, children, read_child_results, with_blanks, with_results
+from echomq.app.payload.placeholders import read_children, with_blanks, with_results
 from echomq.app.payload.signature import MismatchError
+from echomq.protocol.call import Plan
 from echomq.protocol.errors import WireError
 from echomq.protocol.replies import Claimed
 from echomq.runtime.outcomes import Bury, Later, Mismatched, Outcome
@@ -41,7 +42,7 @@ class ChildResults:
     async def run_async(self, run: Callable[..., Awaitable[Outcome]]) -> Outcome:
         """Read the results on the running loop, then await `run(args, kwargs)`."""
         try:
-            call = self._arguments(await self._job.mq.arun(read_child_results(self._queue, self._claimed.id)))
+            call = await self._job.mq.arun(self._arguments())
         except (EnvelopeError, ResultError, WireError) as error:
             return self._outcome(error)
         return await run(*call)
@@ -49,15 +50,14 @@ class ChildResults:
     def run_in_thread(self, run: Callable[..., object]) -> object:
         """Read the results in the job's thread, then call `run(args, kwargs)`."""
         try:
-            call = self._arguments(self._job.mq.run(read_child_results(self._queue, self._claimed.id)))
+            call = self._job.mq.run(self._arguments())
         except (EnvelopeError, ResultError, WireError) as error:
             return self._outcome(error)
         return run(*call)
 
-    def _arguments(self, found: tuple[Results, Results]) -> CallArguments:
-        return self._job.arguments.decode_arguments(
-            *with_results(self._envelope, children(*found, self._job.mq.codecs))
-        )
+    def _arguments(self) -> Plan[CallArguments]:
+        children = yield from read_children(self._queue, self._claimed.id, self._job.mq.codecs)
+        return self._job.arguments.decode_arguments(*with_results(self._envelope, children))
 
     def _outcome(self, error: Exception) -> Outcome:
         if isinstance(error, WireError):

@@ -13,9 +13,8 @@ from typing import TYPE_CHECKING, Final, Unpack
 
 from echomq.app.client.client import Client
 from echomq.app.jobs.retry_snooze_discard import Cancelled
-from echomq.app.payload import placeholders
 from echomq.app.payload.encoding import Envelope
-from echomq.app.payload.placeholders import Child
+from echomq.app.payload.placeholders import Child, read_children
 from echomq.app.times import Seconds, SpanDict, duration, first_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.times import utc_datetime
@@ -183,15 +182,11 @@ class JobContext:
         Raises like `mq.run`, and `ResultError` for an unreadable result (protocol §8).
         """
         self._mq.warn_on_a_loop("children")
-        return placeholders.children(
-            *self._mq.run(placeholders.read_child_results(self.queue, self.id)), self._mq.codecs
-        )
+        return self._mq.run(read_children(self.queue, self.id, self._mq.codecs))
 
     async def achildren(self) -> tuple[Child, ...]:
         """Async version of `children`."""
-        return placeholders.children(
-            *await self._mq.arun(placeholders.read_child_results(self.queue, self.id)), self._mq.codecs
-        )
+        return await self._mq.arun(read_children(self.queue, self.id, self._mq.codecs))
 
     def progress(self, value: float | str) -> None:
         """Report progress as a number or text. It is published, and stored as long as the job exists."""

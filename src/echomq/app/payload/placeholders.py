@@ -111,8 +111,9 @@ def read_child_results(queue: str, job_id: str) -> Plan[tuple[Results, Results]]
     return done, ignored
 
 
-def children(done: Results, ignored: Results, codecs: Codecs) -> tuple[Child, ...]:
-    """Decode the children in id order, which is the order given. Raises `ResultError` for an unreadable result."""
+def read_children(queue: str, job_id: str, codecs: Codecs) -> Plan[tuple[Child, ...]]:
+    """Return a job's children in id order, which is the order given. Raises `ResultError` for an unreadable result."""
+    done, ignored = yield from read_child_results(queue, job_id)
     returns = ReturnValue("child", None, codecs, 0)
     out: list[Child] = []
     for child in sorted(done.keys() | ignored.keys()):
