@@ -135,11 +135,13 @@ class Flow(Generic[R_co]):
         nodes = [child._with_ids(job_id, ids) for child, job_id in zip(self.children, children, strict=True)]  # noqa: SLF001  (of its own class)
         return Node(self.parent.queue, own_id, self.parent.payload, tuple(nodes), self.on_death)
 
-    def _jobs(self, node: Node, verdicts: dict[str, Admission]) -> FlowJobs[R_co]:
+    def _jobs(self, node: Node, taken: set[str]) -> FlowJobs[R_co]:
         sent = send_of(self.parent.job, self.parent.options, node.queue)
-        job = handle_of(self.mq, sent, Admitted(verdicts[node.id], node.id))
+        job = handle_of(
+            self.mq, sent, Admitted(Admission.DUPLICATE if node.id in taken else Admission.ADMITTED, node.id)
+        )
         below = zip(self.children, node.children, strict=True)
-        return FlowJobs(job, tuple(child._jobs(part, verdicts) for child, part in below))  # noqa: SLF001  (of its own class)
+        return FlowJobs(job, tuple(child._jobs(part, taken) for child, part in below))  # noqa: SLF001  (of its own class)
 
 
 CallOrFlow: TypeAlias = Bound[R] | Flow[R]
@@ -258,8 +260,8 @@ def chain(first: First, /, *steps: Bound[Any]) -> Flow[Any]:
     return before[0]
 
 
-def _add_plan(root: Node) -> Plan[dict[str, Admission]]:
-    """Add the flow, retrying if a reply is lost. Jobs that already exist are left alone."""
+def _add_plan(root: Node) -> Plan[set[str]]:
+    """Add the flow, retrying if a reply is lost. Return the ids that were taken: those jobs are left alone."""
     reply_lost = False
     for left in reversed(range(_TRIES)):
         try:
@@ -267,7 +269,7 @@ def _add_plan(root: Node) -> Plan[dict[str, Admission]]:
         except ServerFullError:
             if not (reply_lost and (yield from flows.was_added(root))):
                 raise
-            return dict.fromkeys(_ids(root), Admission.ADMITTED)  # the first try is what filled the server
+            return set()  # the first try is what filled the server
         except WireError as error:
             reply_lost |= may_have_run(error)
             note = f"the flow's last job is {root.id} in {root.queue}: if that exists, the whole flow runs"
@@ -282,14 +284,8 @@ def _add_plan(root: Node) -> Plan[dict[str, Admission]]:
             raise
         else:
             # The ids are new, so whatever a repeat finds under them is its own first try.
-            return dict.fromkeys(given, Admission.ADMITTED) if reply_lost else given
+            return set() if reply_lost else {each for each in given if given[each] is Admission.DUPLICATE}
     raise AssertionError("unreachable")
-
-
-def _ids(node: Node) -> Iterator[str]:
-    yield node.id
-    for child in node.children:
-        yield from _ids(child)
 
 
 def _as_list(what: str, given: Iterable[T]) -> list[T]:
