@@ -86,8 +86,12 @@ def _missing(needs: Needs, values: Values, created: Created, arguments: dict[str
 
 async def _enter_in_thread(manager: Any, stack: AsyncExitStack, side_threads: SideThreads) -> object:
     """Let a task use a blocking context manager, by entering and leaving it in a thread."""
+
+    async def leave(*exception: object) -> bool:
+        return bool(await side_threads.run(partial(manager.__exit__, *exception)))
+
     value = await side_threads.run(manager.__enter__)
-    stack.push_async_exit(lambda kind, error, trace: side_threads.run(partial(manager.__exit__, kind, error, trace)))
+    stack.push_async_exit(leave)
     return value
 
 

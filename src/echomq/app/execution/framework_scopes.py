@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 from collections.abc import AsyncGenerator, Callable, Generator
 from contextlib import asynccontextmanager, contextmanager, nullcontext
+from functools import partial
 from importlib import import_module
 from typing import Any, TypeVar
 
@@ -24,9 +25,12 @@ def framework_layers() -> list[Layer]:
         layers.append(Layer(around=_django_connections, aaround=_django_thread))
     flask: Any = sys.modules.get("flask")
     if flask is not None and flask.has_app_context():
-        new_context = flask.current_app.app_context
-        layers.append(Layer(around=lambda _: new_context()))
+        layers.append(Layer(around=partial(_flask_context, flask.current_app.app_context)))
     return layers
+
+
+def _flask_context(new_context: Callable[[], T], _: JobContext) -> T:
+    return new_context()
 
 
 def _django_is_set_up() -> bool:

@@ -60,7 +60,7 @@ class Adapted:
         odd = _holds_odd_enum(kind)
         if not odd and (is_model(kind) or not kind.__module__.startswith("pydantic") or not is_pydantic_type(kind)):
             return kind
-        stand_in = self._stand_ins[kind] = StandIn(kind.__name__, (), {"__module__": kind.__module__})
+        stand_in = self._stand_ins[kind] = _stand_in_for(kind)
         if not odd:
             stand_in.read = partial(dec_hook, kind)  # an `EmailStr`, say, is a plain str
         elif issubclass(kind, Enum):
@@ -75,6 +75,10 @@ class Adapted:
             }
             stand_in.read = partial(_record, kind, fields)
         return stand_in
+
+
+def _stand_in_for(kind: type[object]) -> StandIn:
+    return StandIn(kind.__name__, (), {"__module__": kind.__module__})
 
 
 def _holds_odd_enum(annotation: Any) -> bool:
