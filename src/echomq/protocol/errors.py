@@ -60,8 +60,9 @@ class Refusal(Enum):
     REPLICA = "READONLY"
     PRIMARY_DOWN = "MASTERDOWN"
     UNBLOCKED = "UNBLOCKED "
-    WRITES_WAIT = "(?:LOADING|BUSY|MISCONF|NOREPLICAS) "
-    """The server is loading or busy, or lacks disk or replicas."""
+    LOADING = "LOADING "
+    WRITES_WAIT = "(?:BUSY|MISCONF|NOREPLICAS) "
+    """The server is busy, or lacks disk or replicas."""
     FULL = "OOM"
     NO_SCRIPT = "NOSCRIPT"
 
@@ -81,7 +82,7 @@ class Refusal(Enum):
 
 NOT_HERE: Final = frozenset({Refusal.REPLICA, Refusal.UNBLOCKED, Refusal.PRIMARY_DOWN, Refusal.MOVED})
 """The server is no longer the primary: connect again."""
-NOT_NOW: Final = frozenset({Refusal.WRITES_WAIT, Refusal.CLUSTER_DOWN})
+NOT_NOW: Final = frozenset({Refusal.LOADING, Refusal.WRITES_WAIT, Refusal.CLUSTER_DOWN})
 """Ask the same server again."""
 LOGGED_OUT: Final = frozenset({Refusal.NO_PASSWORD, Refusal.UNAUTHENTICATED})
 """The connection's token has expired, and nothing more runs on it: connect again."""

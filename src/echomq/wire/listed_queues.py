@@ -54,5 +54,5 @@ class ListedQueues:
 
     def on_error(self, refusal: Refusal) -> None:
         """Start afresh if the server takes no writes for now, because it will have dropped the latest entries too."""
-        if refusal in (Refusal.FULL, Refusal.WRITES_WAIT):
+        if refusal in (Refusal.FULL, Refusal.LOADING, Refusal.WRITES_WAIT):
             self.until.clear()

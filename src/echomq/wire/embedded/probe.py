@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 import errno
 
+from echomq.protocol.errors import Refusal
 from echomq.wire.resp import Answer, ErrorReply, pack_words, reader
 from echomq.wire.sockets import open_socket, receive
 from echomq.wire.url import Target
@@ -40,5 +41,5 @@ def ping(path: str) -> ServerAnswer:
         if error.errno in (errno.EMFILE, errno.ENFILE):
             raise  # our problem, not the server's
         return ServerAnswer.ABSENT
-    is_loading = isinstance(answer, ErrorReply) and answer.text.startswith("LOADING")
+    is_loading = isinstance(answer, ErrorReply) and answer.refusal is Refusal.LOADING
     return ServerAnswer.LOADING if is_loading else ServerAnswer.UP
