@@ -16,7 +16,7 @@ help:
 	@echo "make demo    run the demo: a server, a worker and a job for every file of the standard library"
 	@echo "make dash    open the dashboard on a made-up shop, with a server and a worker of its own"
 	@echo "make test    the checks and the suite, on one Python and the embedded server; needs a C compiler"
-	@echo "make test-all   that, then another Python, other servers, a browser, TLS and the wheel"
+	@echo "make test-all   that, then kills, another Python, other servers, a browser, TLS and the wheel"
 	@echo "make check   only the checks: ruff, mypy, basedpyright, import-linter"
 	@echo "make pins    renew pins.txt, the versions of the tools and libraries that make installs"
 	@echo "make bench   the speed of this tree beside other job queues; bench/README.md has its options"
