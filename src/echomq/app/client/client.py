@@ -15,7 +15,7 @@ from echomq.app.client.connections import Connections
 from echomq.app.client.send_hooks import SendHook
 from echomq.app.client.send_options import SendOptions
 from echomq.app.client.sender_events import observed
-from echomq.app.client.sending import Send, asend, send
+from echomq.app.client.sending import asend, new_send, send
 from echomq.app.did_you_mean import nearest
 from echomq.app.errors import BlockingCallWarning, UndeclaredQueueWarning
 from echomq.app.inspect.queue_names import queue_of
@@ -236,11 +236,13 @@ class Client:
 
         Raises like `run`. If the reply is lost and a repeat cannot help, a note on the error gives the id.
         """
-        return send(self, Send(name, queue, options, self._result_ttl_ms(name)), options.without_expiry(payload))
+        job = new_send(name, queue, options, self._result_ttl_ms(name))
+        return send(self, job, options.without_expiry(payload))
 
     async def aadmit(self, name: str, queue: str, payload: bytes, options: SendOptions) -> Admitted:
         """Async version of `admit`."""
-        return await asend(self, Send(name, queue, options, self._result_ttl_ms(name)), options.without_expiry(payload))
+        job = new_send(name, queue, options, self._result_ttl_ms(name))
+        return await asend(self, job, options.without_expiry(payload))
 
     def cancel(self, job_id: str, *, queue: str | None = None, reason: str = "cancelled") -> Cancellation:
         """Cancel a job by id, in `queue` or wherever it is. See `Job.cancel` (protocol §7).

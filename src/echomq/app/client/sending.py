@@ -47,14 +47,12 @@ class Send(msgspec.Struct, frozen=True, eq=False, gc=False):
     name: str
     queue: str
     options: SendOptions
-    default_ttl_ms: int
-    """The `result_ttl` of the job's function."""
+    result_ttl_ms: int
 
-    @property
-    def result_ttl_ms(self) -> int:
-        """How long the job's result is kept."""
-        own_ms = self.options.result_ttl_ms
-        return self.default_ttl_ms if own_ms is None else own_ms
+
+def new_send(name: str, queue: str, options: SendOptions, default_ttl_ms: int) -> Send:
+    """`default_ttl_ms` is the `result_ttl` of the job's function, which counts unless the send has its own."""
+    return Send(name, queue, options, default_ttl_ms if options.result_ttl_ms is None else options.result_ttl_ms)
 
 
 Chunk: TypeAlias = tuple[list[Send], list[bytes]]

@@ -16,7 +16,7 @@ from echomq.app import migration_hints
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
 from echomq.app.client.send_options import NO_OPTIONS, RunAt, SendOptions, SendOptionsDict
-from echomq.app.client.sending import Send, asend, send
+from echomq.app.client.sending import Send, asend, new_send, send
 from echomq.app.jobs.decorator_options import JobOptions
 from echomq.app.payload import encoding
 from echomq.app.payload.encoding import NOTHING
@@ -95,7 +95,7 @@ class Bound(msgspec.Struct, Generic[R_co], frozen=True):
 
 def send_of(job: JobFunction[..., Any], options: SendOptions, queue: str) -> Send:
     """Return what sending needs to know of a call."""
-    return Send(job.name, queue, options, job.defaults.result_ttl_ms)
+    return new_send(job.name, queue, options, job.defaults.result_ttl_ms)
 
 
 def handle_of(mq: Client, job: Send, admitted: Admitted) -> Job[Any]:
