@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from functools import partial
 from pathlib import Path
+from xml.etree import ElementTree
 
 import pytest
 
@@ -27,6 +28,26 @@ def test_a_round_sends_and_runs_every_job_once(tmp_path: Path) -> None:
     ours = Contestant("ours", "ours", Path(sys.executable), str(find_binary(chosen())), log)
     drained = measures.drain(ours, 300, concurrency=10)
     assert (drained["lost"], drained["repeated"]) == (0, 0), log.read_text()
+
+
+def test_the_everyday_job_runs_under_the_command_and_keeps_its_results(tmp_path: Path) -> None:
+    import measures
+    from contestant import Contestant
+
+    log = tmp_path / "log"
+    ours = Contestant("ours", "ours", Path(sys.executable), str(find_binary(chosen())), log)
+    drained = measures.everyday(ours, 300, kind="async")
+    assert (drained["lost"], drained["repeated"]) == (0, 0), log.read_text()
+    assert drained["results"] > 200  # the last ones may still be on their way
+
+
+def test_the_chart_draws_all_bars_on_one_scale_and_names_stay_text() -> None:
+    from chart import BARS, bars
+
+    picture = ElementTree.fromstring(bars({"a <b>": {"we": 400.0, "R&D": 100.0}, "c": {"we": 200.0}}))
+    _background, *drawn = picture.iterfind("{*}rect")
+    assert [int(bar.attrib["width"]) for bar in drawn] == [BARS, BARS // 4, BARS // 2]
+    assert {"a <b>", "R&D", "400/s"} <= {each.text for each in picture.iterfind("{*}text")}
 
 
 def test_lost_and_repeated_jobs_show() -> None:

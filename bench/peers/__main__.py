@@ -16,25 +16,29 @@ from environments import ROOT, MissingError
 from field import Field, gathered
 from measures import Figures
 from processes import adopt, busy, worked_in_all
-from rows import LIBRARIES, ROWS
+from rows import FEATURES, LIBRARIES, ROWS
 
 LOUD = 0.15
 """Cores that others may use before a figure is worth little."""
+CURVES = ("workers", "size")
+"""Programs beside this folder, which measure this tree alone."""
+NAMES = (*ROWS, "features", *CURVES)
 
 
 def options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="make bench", description=__doc__)
-    parser.add_argument("--only", metavar="ROWS", help=f"some of {','.join(ROWS)},size")
+    parser.add_argument("--only", metavar="ROWS", help=f"some of {','.join(NAMES)}")
     parser.add_argument("--against", metavar="COMMIT", help="measure this commit of EchoMQ as well")
     parser.add_argument("--alone", action="store_true", help="leave the other libraries out")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--scale", type=float, default=1, help="of the numbers of jobs")
     given = parser.parse_args()
     asked = given.only.split(",") if given.only else list(ROWS)
-    given.rows = [row for row in asked if row != "size"]
-    given.size = "size" in asked or not (given.only or given.against)
+    asked = [row for name in asked for row in (FEATURES if name == "features" else [name])]
+    given.rows = [row for row in asked if row not in CURVES]
+    given.curves = [curve for curve in CURVES if curve in asked or not (given.only or given.against)]
     if unknown := [row for row in given.rows if row not in ROWS]:
-        parser.error(f"no such row: {', '.join(unknown)}; there are {', '.join(ROWS)}, size")
+        parser.error(f"no such row: {', '.join(unknown)}; there are {', '.join(NAMES)}")
     return given
 
 
@@ -67,9 +71,10 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     if given.rows:
         compare(given)
-    if given.size:
-        sys.stdout.flush()
-        sys.exit(subprocess.run([sys.executable, ROOT / "bench" / "size.py", str(given.scale)], check=False).returncode)
+    sys.stdout.flush()
+    for curve in given.curves:
+        if code := subprocess.call([sys.executable, ROOT / "bench" / f"{curve}.py", str(given.scale)]):
+            sys.exit(code)
 
 
 def compare(given: argparse.Namespace) -> None:
@@ -93,9 +98,9 @@ def compare(given: argparse.Namespace) -> None:
             print(f"{title:60} {entry.key:20} {entry.figure:>12} {f'{entry.times:.2f}' if entry.times else '':>8}")
     for fault in report.faults(rounds):
         print(f"FAULT {fault}")
-    whole = all(rounds.get(row, {}).keys() == ROWS[row].jobs.keys() for row in ROWS)
+    whole = all(rounds.get(row, {}).keys() >= ROWS[row].jobs.keys() for row in ROWS)
     if whole and given.scale == 1 and given.rounds >= 3:
-        pages.write(field, rounds, given.rounds)
+        pages.write(field, {row: {key: rounds[row][key] for key in ROWS[row].jobs} for row in ROWS}, given.rounds)
         print("written to docs/performance.md, bench/README.md and README.md")
 
 

@@ -17,7 +17,10 @@ HERE = Path(__file__).resolve().parent
 
 @dataclass(frozen=True)
 class Contestant:
-    """`python` is its environment's; `module` what its server loads, and then it speaks to that."""
+    """`python` is its environment's; `module` what its server loads, and then it speaks to that.
+
+    `variant` tells an adapter that has several which one is wanted.
+    """
 
     key: str
     adapter: str
@@ -25,6 +28,7 @@ class Contestant:
     redis: str
     log: Path
     module: Path | None = None
+    variant: str = ""
 
     def server(self, *options: str) -> Server:
         """A server for one measurement."""
@@ -52,4 +56,5 @@ class Contestant:
         """Not ours: a program may be started with variables that steer a library."""
         kept = {name: os.environ[name] for name in ("PATH", "HOME", "LANG", "TMPDIR") if name in os.environ}
         wire = "6" if self.module else "4"
-        return {**kept, "PYTHONPATH": str(HERE), "BENCH_URL": server.url, "BENCH_WIRE": wire}
+        told = {"BENCH_URL": server.url, "BENCH_WIRE": wire, "BENCH_VARIANT": self.variant}
+        return {**kept, "PYTHONPATH": str(HERE), **told}

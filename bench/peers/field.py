@@ -30,6 +30,7 @@ class Field:
         adapter = LIBRARIES[key.partition("@")[0]].adapter
         log = BUILD / "logs" / f"{key}.log"
         log.parent.mkdir(parents=True, exist_ok=True)
+        log.unlink(missing_ok=True)
         self.contestants[key] = Contestant(key, adapter, python, self.redis, log, module)
 
 

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import os
 import struct
+import sys
 import time
+from pathlib import Path
 
 URL = os.environ.get("BENCH_URL", "")
 LENGTH = 100
@@ -23,6 +25,18 @@ _records = os.open(os.environ["BENCH_RECORDS"], os.O_WRONLY | os.O_APPEND) if "B
 def ran(argument: str) -> None:
     """The body of every job."""
     _write(_records, _pack(int(argument[:8]), _now()))
+
+
+def note(number: int) -> None:
+    """The same for a job that is given its number."""
+    _write(_records, _pack(number, _now()))
+
+
+def become(*command: str) -> None:
+    """Replaces this process with a command of its environment."""
+    name, *words = " ".join(command).split()
+    program = str(Path(sys.executable).with_name(name))
+    os.execv(program, [program, *words])
 
 
 def argument(number: int) -> str:

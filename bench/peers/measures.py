@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from dataclasses import replace
 
 from contestant import Contestant
 from processes import resident, worked
@@ -29,22 +30,39 @@ def sends(contestant: Contestant, count: int, way: str) -> Figures:
 
 
 def drain(contestant: Contestant, count: int, concurrency: int) -> Figures:
-    """Jobs a second that one worker runs, from the start of the first function to that of the last."""
+    """Jobs a second that one worker runs, from the start of the first function to that of the last.
+
+    Its processor time and growth are those after the first twentieth.
+    """
     with contestant.server() as server:
-        contestant.send(server, "fill", count)
+        its = worked(server.pid)
+        sent = contestant.send(server, "fill", count)
+        figures = {"fill_us": sent["worked"] / count * 1e6, "fill_server_us": (worked(server.pid) - its) / count * 1e6}
         with contestant.worker(server, concurrency) as worker:
-            worker.reach(1 + count // 50)
-            began, theirs, its = worker.count(), worked(worker.pid), worked(server.pid)
+            worker.reach(1 + count // 20)
+            size = resident(worker.pid)
+            theirs, its, began = worked(worker.pid), worked(server.pid), worker.count()
             worker.reach(count)
             done = max(1, worker.count() - began)
-            figures = {
-                "worker_us": (worked(worker.pid) - theirs) / done * 1e6,
-                "server_us": (worked(server.pid) - its) / done * 1e6,
-            }
+            figures["worker_us"] = (worked(worker.pid) - theirs) / done * 1e6
+            figures["server_us"] = (worked(server.pid) - its) / done * 1e6
             time.sleep(0.2)  # for a job that is run once more
+            figures |= {"grown_mb": (resident(worker.pid) - size) / 1e6, "results": server.expiring()}
             runs = worker.executions()
     times = sorted(each.at for each in runs)
     return {"rate": (len(times) - 1) / (times[-1] - times[0]), **figures, **faults(runs, range(count))}
+
+
+def everyday(contestant: Contestant, count: int, kind: str, concurrency: int = 0) -> Figures:
+    """A drain of everyday jobs, `plain` or `async`: as shipped, or with this concurrency and a log line for each job."""
+    variant = f"{kind} {'alike' if concurrency else 'shipped'}"
+    figures = drain(replace(contestant, adapter=f"everyday.{contestant.adapter}", variant=variant), count, concurrency)
+    return figures | {"without a result": max(0, count - figures["results"])}
+
+
+def feature(contestant: Contestant, count: int, name: str, concurrency: int) -> Figures:
+    """A drain of EchoMQ's tuned job with one feature more."""
+    return drain(replace(contestant, adapter="features", variant=name), count, concurrency)
 
 
 def start(contestant: Contestant, count: int, step: float = 0.02) -> Figures:

@@ -1,4 +1,6 @@
-"""Writes the figures of a whole run into docs/performance.md, bench/README.md and README.md, between their marks."""
+"""Writes the figures of a whole run into docs/performance.md, bench/README.md and README.md, between their marks,
+and draws docs/pictures/speed.svg.
+"""
 
 from __future__ import annotations
 
@@ -8,19 +10,22 @@ import textwrap
 import time
 from pathlib import Path
 
+from chart import bars
 from environments import ROOT, run, versions
 from field import Field
 from report import Rounds, lines, median
-from rows import LIBRARIES, ROWS
+from rows import EVERYDAY, FEATURES, LIBRARIES, ROWS, TUNED
 
 BEGIN = "<!-- `make bench` writes what follows -->\n"
 END = "<!-- `make bench` wrote what precedes -->\n"
-HEADLINES = ("drain", "callers", "start")
+HEADLINES = (*EVERYDAY, "drain", "callers", "start")
 """The rows whose figures README has."""
 
 
 def write(field: Field, rounds: Rounds, count: int) -> None:
-    replace(ROOT / "docs" / "performance.md", f"{table(rounds, tuple(ROWS))}\n{method(field, rounds, count)}")
+    figures = (table(rounds, (*EVERYDAY, *TUNED)), features(rounds), method(field, rounds, count))
+    replace(ROOT / "docs" / "performance.md", "\n".join(figures))
+    (ROOT / "docs" / "pictures" / "speed.svg").write_text(chart(rounds), encoding="utf-8")
     replace(ROOT / "bench" / "README.md", f"Microseconds of processor time a job:\n\n{costs(rounds)}")
     replace(ROOT / "README.md", table(rounds, HEADLINES))
 
@@ -41,11 +46,35 @@ def table(rounds: Rounds, rows: tuple[str, ...]) -> str:
     return "\n".join(written) + "\n"
 
 
+def chart(rounds: Rounds) -> str:
+    """The rates of the everyday job."""
+    return bars(
+        {
+            row.lines[0].title: {LIBRARIES[key].name: median(seen, "rate") for key, seen in rounds[name].items()}
+            for name, row in EVERYDAY.items()
+        }
+    )
+
+
+def features(rounds: Rounds) -> str:
+    """What each feature costs."""
+    written = [
+        "What a feature costs, in microseconds of processor time a job:\n",
+        "| the tuned job, with | to run it: worker | server | to send it in bulk: sender | server |",
+        "|---|---|---|---|---|",
+    ]
+    for name, row in FEATURES.items():
+        seen = rounds[name][next(iter(row.jobs))]
+        found = [f"{median(seen, each):.0f}" for each in ("worker_us", "server_us", "fill_us", "fill_server_us")]
+        written.append(f"| {row.lines[0].title} | {' | '.join(found)} |")
+    return "\n".join(written) + "\n"
+
+
 def costs(rounds: Rounds) -> str:
     """What EchoMQ's own processes and the server work for a job."""
     written = ["| | worker | sender | server |", "|---|---|---|---|"]
-    for row, contestants in rounds.items():
-        seen = contestants[next(iter(ROWS[row].jobs))]
+    for row in EVERYDAY | TUNED:
+        seen = rounds[row][next(iter(ROWS[row].jobs))]
         if "server_us" in seen[0]:
             found = [
                 f"{median(seen, name):.1f}" if name in seen[0] else ""

@@ -46,9 +46,9 @@ def ratio(line: Line, first: Sequence[Figures], other: Sequence[Figures]) -> flo
 
 
 def faults(rounds: Rounds) -> Iterator[str]:
-    """Who lost jobs or ran them again, in the worst round."""
+    """Who lost jobs or their results, or ran them again, in the worst round."""
     for row, contestants in rounds.items():
         for key, seen in contestants.items():
-            for what in ("lost", "repeated"):
+            for what in ("lost", "repeated", "without a result"):
                 if worst := max(each.get(what, 0) for each in seen):
                     yield f"{row}, {key}: {worst:.0f} jobs {what}"

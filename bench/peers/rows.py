@@ -29,7 +29,9 @@ LIBRARIES = {
     "blitzq": Library("blitzq", "blitzq", ("blitzq", "uvloop", "hiredis")),
     "ardiq": Library("ardiq", "ardiq", ("ardiq", "uvloop")),
     "tarsk": Library("tarsk", "tarsk", ("tarsk-redis",)),
-    "dramatiq": Library("dramatiq", "dramatiq", ("dramatiq[redis]", "hiredis")),
+    "dramatiq": Library("Dramatiq", "dramatiq", ("dramatiq[redis]", "hiredis")),
+    "celery": Library("Celery", "celery", ("celery[redis]", "hiredis")),
+    "taskiq": Library("taskiq", "taskiq", ("taskiq", "taskiq-redis", "hiredis", "uvloop")),
     "huey": Library("huey", "huey", ("huey", "redis", "hiredis")),
 }
 
@@ -57,11 +59,61 @@ def rate(title: str) -> tuple[Line, ...]:
     return (Line(title, "rate", "{:,.0f}/s"),)
 
 
-ROWS = {
+def feature(name: str, title: str, jobs: int = 20_000, key: str = "ours6", concurrency: int = 100) -> tuple[str, Row]:
+    measure = partial(measures.feature, name=name, concurrency=concurrency)
+    return f"with-{name}", Row(measure, {key: jobs}, (Line(title, "worker_us", "{:.0f} µs", more=False),))
+
+
+EVERYDAY = {
+    "everyday": Row(
+        partial(measures.everyday, kind="async"),
+        {"ours": 20_000, "blitzq": 15_000, "taskiq": 2_500},
+        rate("everyday job, async, as shipped"),
+    ),
+    "plain": Row(
+        partial(measures.everyday, kind="plain"),
+        {"ours": 15_000, "blitzq": 8_000, "dramatiq": 2_500, "celery": 1_200},
+        rate("everyday job, plain function, as shipped"),
+    ),
+    "alike": Row(
+        partial(measures.everyday, kind="async", concurrency=100),
+        {"ours": 30_000, "blitzq": 12_000, "taskiq": 2_500},
+        rate("everyday job, async, like settings"),
+    ),
+    "plain-alike": Row(
+        partial(measures.everyday, kind="plain", concurrency=10),
+        {"ours": 15_000, "blitzq": 5_000, "dramatiq": 2_500, "celery": 1_200},
+        rate("everyday job, plain function, like settings"),
+    ),
+}
+
+FEATURES = dict(
+    [
+        feature("nothing", "nothing", 40_000),
+        feature("log", "a log line for each job"),
+        feature("ten", "concurrency 10", concurrency=10),
+        feature("scripts", "scripts, without the native module", key="ours"),
+        feature("result", "a kept result"),
+        feature("timeout", "a timeout"),
+        feature("dataclass", "a dataclass as its argument"),
+        feature("middleware", "a middleware with `before` and `after`"),
+        feature("around", "a middleware with `around`"),
+        feature("depends", "`Depends`"),
+        feature("keep_info", "`keep_info` and a result", 15_000),
+        feature("events", "`events=True`", 10_000),
+        feature("lanes", "100 lanes", 10_000),
+        feature("dedup", "a deduplication key", 10_000),
+        feature("delay", "a delay"),
+        feature("plain", "a plain function"),
+        feature("process", "`process=True`", 4_000),
+    ]
+)
+
+TUNED = {
     "drain": Row(
         partial(measures.drain, concurrency=100),
         {"ours6": 60_000, "blitzq": 25_000},
-        rate("one worker, 100 jobs at a time"),
+        rate("tuned job, one worker, 100 at a time"),
     ),
     "scripts": Row(
         partial(measures.drain, concurrency=100),
@@ -130,3 +182,5 @@ ROWS = {
         ),
     ),
 }
+
+ROWS = EVERYDAY | TUNED | FEATURES

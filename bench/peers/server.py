@@ -52,6 +52,11 @@ class Server:
         """Bytes."""
         return int(self._info("memory")["used_memory"])
 
+    def expiring(self) -> int:
+        """Keys that have a time to live."""
+        counts = self._info("keyspace").get("db0", "expires=0")
+        return int(counts.partition("expires=")[2].partition(",")[0])
+
     def _start(self) -> bool:
         """Whether our own process answers on the port."""
         words = ["--port", str(self._port), "--bind", "127.0.0.1", "--dir", self._folder, "--save", "", *self._options]

@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-import os
-import sys
-from pathlib import Path
-
 import dramatiq
 from dramatiq.brokers.redis import RedisBroker
-from handler import URL, ran
+from handler import URL, become, ran
 
 dramatiq.set_broker(RedisBroker(url=URL))
 
@@ -23,5 +19,4 @@ def enqueue(argument: str) -> None:
 
 
 def work(concurrency: int) -> None:
-    program = str(Path(sys.executable).with_name("dramatiq"))
-    os.execv(program, [program, "adapters.dramatiq", "--processes", "1", "--threads", str(concurrency)])
+    become(f"dramatiq {__name__} --processes 1 --threads {concurrency}")

@@ -1,0 +1,48 @@
+"""Dramatiq in one process. It restores no dataclass, so the job does."""
+
+from __future__ import annotations
+
+import logging
+import time
+from dataclasses import asdict
+from typing import Any
+
+import dramatiq
+from dramatiq.brokers.redis import RedisBroker
+from dramatiq.results import Results
+from dramatiq.results.backends import RedisBackend
+from handler import URL, become
+
+from adapters.everyday import ALIKE, Order, order, total
+
+began: dict[str, float] = {}
+log = logging.getLogger("jobs")
+
+
+class Stopwatch(dramatiq.Middleware):
+    def before_process_message(self, _broker: object, message: Any) -> None:
+        began[message.message_id] = time.monotonic()
+
+    def after_process_message(self, _broker: object, message: Any, **_: object) -> None:
+        took = time.monotonic() - began.pop(message.message_id)
+        if ALIKE:
+            log.info("job %s task done, %.1f ms", message.message_id, took * 1e3)
+
+
+broker = RedisBroker(url=URL)
+broker.add_middleware(Results(backend=RedisBackend(url=URL), result_ttl=3_600_000))
+broker.add_middleware(Stopwatch())
+dramatiq.set_broker(broker)
+
+
+@dramatiq.actor(time_limit=30_000, store_results=True)
+def task(fields: dict[str, Any]) -> dict[str, int]:
+    return total(Order(**fields))
+
+
+def enqueue(argument: str) -> None:
+    task.send(asdict(order(argument)))
+
+
+def work(concurrency: int) -> None:
+    become(f"dramatiq {__name__} --processes 1", f"--threads {concurrency}" if concurrency else "")

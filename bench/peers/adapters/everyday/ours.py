@@ -1,0 +1,45 @@
+"""EchoMQ. Its middleware is of the job's own kind, plain or async."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from typing import Any
+
+from handler import URL, become
+
+from adapters.everyday import PLAIN, atotal, order, total
+from echomq import EchoMQ
+
+
+class Stopwatch:
+    def before(self, job: Any) -> None:
+        job.state["began"] = time.monotonic()
+
+    def after(self, job: Any, _result: object) -> None:
+        job.state["took"] = time.monotonic() - job.state["began"]
+
+
+class AsyncStopwatch:
+    async def before(self, job: Any) -> None:
+        job.state["began"] = time.monotonic()
+
+    async def after(self, job: Any, _result: object) -> None:
+        job.state["took"] = time.monotonic() - job.state["began"]
+
+
+mq = EchoMQ(URL, middleware=[Stopwatch() if PLAIN else AsyncStopwatch()])
+task = mq.job(name="task", timeout=30)(total if PLAIN else atotal)
+close = mq.close
+
+
+def enqueue(argument: str) -> None:
+    task.enqueue(order(argument))
+
+
+def enqueue_many(arguments: Sequence[str]) -> None:
+    mq.enqueue_many([task.s(order(argument)) for argument in arguments])
+
+
+def work(concurrency: int) -> None:
+    become(f"echomq worker {__name__}:mq", f"--concurrency {concurrency}" if concurrency else "")
