@@ -38,7 +38,7 @@ class MiddlewareRunner:
         self._needs = needs
         self._values = values
         self._side_threads = side_threads
-        self._loop = asyncio.get_running_loop()
+        self._loop = side_threads.loop
         self._forks = fork_guard.forks
         self._entered: list[Layer | Hook] = []
         """The layers whose `after` or `error` hook is still to run, and the exits of their context managers."""

@@ -20,10 +20,18 @@ MAX_THREADS: Final = 32
 
 
 class SideThreads:
-    """Runs blocking functions in threads. Bound to the loop that first uses it."""
+    """Runs blocking functions in threads. Bound to the loop that first uses it.
 
-    def __init__(self) -> None:
+    A job process gives its `loop`, because it prepares its jobs in another thread than the loop's.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
+        self._loop = loop
         self._threads: ThreadPool | None = None
+
+    @property
+    def loop(self) -> asyncio.AbstractEventLoop:
+        return self._loop or asyncio.get_running_loop()
 
     async def run(self, function: Callable[[], T]) -> T:
         """Call `function` in a thread, and copy back the context variables it sets."""

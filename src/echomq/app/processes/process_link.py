@@ -18,11 +18,14 @@ import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
+from types import ModuleType
 from typing import Any, Final
 
 _PR_SET_PDEATHSIG: Final = 1
 _HEADER_BYTES: Final = 4
+_READ_BYTES: Final = 65_536
 _ROOT: Final = str(Path(__file__).parents[3])
 _BOOTSTRAP: Final = (
     "import sys; sys.path.insert(0, sys.argv[1]); from echomq.app.processes.process_link import main; main()"
@@ -46,6 +49,13 @@ class ProcessLink:
     def __init__(self, end: socket.socket) -> None:
         end.setblocking(True)  # whatever `socket.setdefaulttimeout` says, in either process
         self.socket = end
+        self._frames = Frames()
+
+    @classmethod
+    def inherited(cls, fd: int) -> ProcessLink:
+        """Return a child's end of a link, which the subprocesses of its jobs must not keep open."""
+        os.set_inheritable(fd, False)
+        return cls(socket.socket(fileno=fd))
 
     def send(self, *message: object) -> None:
         """Send one message, unless the other end is gone, which `receive` reports."""
@@ -54,7 +64,15 @@ class ProcessLink:
 
     def receive(self) -> list[Any]:
         """Wait for the next message. Raises `LinkClosedError` if the other end is gone."""
-        return decode_frame(self._read_exactly(int.from_bytes(self._read_exactly(_HEADER_BYTES), "big")))
+        while (message := self._frames.next()) is None:
+            try:
+                data = self.socket.recv(_READ_BYTES)
+            except OSError as error:
+                raise LinkClosedError(str(error)) from error
+            if not data:
+                raise LinkClosedError("the other end has gone")
+            self._frames.feed(data)
+        return message
 
     def close(self) -> None:
         """Close the link, waking the readers at both ends."""
@@ -62,40 +80,50 @@ class ProcessLink:
             self.socket.shutdown(socket.SHUT_RDWR)
         self.socket.close()
 
-    def _read_exactly(self, size: int) -> bytes:
-        data = bytearray()
-        while len(data) < size:
-            try:
-                part = self.socket.recv(min(size - len(data), 1 << 20))
-            except OSError as error:
-                raise LinkClosedError(str(error)) from error
-            if not part:
-                raise LinkClosedError("the other end has gone")
-            data += part
-        return bytes(data)
+
+class Frames:
+    """Cuts the bytes that arrive on a link into messages."""
+
+    def __init__(self) -> None:
+        self._data = bytearray()
+
+    def feed(self, data: bytes) -> None:
+        self._data += data
+
+    def next(self) -> list[Any] | None:
+        """Remove and return the oldest message, or None if it is not yet whole."""
+        data = self._data
+        if not data or len(data) < (end := _HEADER_BYTES + int.from_bytes(data[:_HEADER_BYTES], "big")):
+            return None
+        message: list[Any] = _msgpack().decode(data[_HEADER_BYTES:end])
+        del data[:end]
+        return message
 
 
 def encode_frame(message: tuple[object, ...]) -> bytes:
-    import msgspec
-
-    data = msgspec.msgpack.encode(message)
+    data: bytes = _msgpack().encode(message)
     return len(data).to_bytes(_HEADER_BYTES, "big") + data
 
 
-def decode_frame(data: bytes) -> list[Any]:
-    """Decode a frame whose length header has been removed."""
+@cache
+def _msgpack() -> ModuleType:
     import msgspec
 
-    return msgspec.msgpack.decode(data, type=list[Any])
+    return msgspec.msgpack
 
 
 def start(
-    child_main: ChildMain, label: str, death_signal: signal.Signals, folder: Path | None = None
+    child_main: ChildMain,
+    label: str,
+    death_signal: signal.Signals,
+    folder: Path | None = None,
+    pass_fds: tuple[int, ...] = (),
 ) -> tuple[subprocess.Popen[bytes], socket.socket]:
     """Start a child that runs `child_main`. Return the process and the parent's end of the link.
 
     `label` appears in the process list. On Linux, the child gets `death_signal` when the calling thread or its process
-    ends. It starts in `folder`, if that still exists. Raises `OSError` if no process can be started.
+    ends. It starts in `folder`, if that still exists, and inherits `pass_fds`. Raises `OSError` if no process can be
+    started.
     """
     ours, theirs = socket.socketpair()
     try:
@@ -112,7 +140,7 @@ def start(
         cwd = folder if folder is not None and folder.is_dir() else None
         with _starting:
             process = subprocess.Popen(
-                command, cwd=cwd, stdin=subprocess.DEVNULL, pass_fds=(theirs.fileno(),), process_group=0
+                command, cwd=cwd, stdin=subprocess.DEVNULL, pass_fds=(theirs.fileno(), *pass_fds), process_group=0
             )
     except BaseException:
         ours.close()
@@ -150,8 +178,7 @@ def main() -> None:
     """The child's entry point. See `start` for its arguments."""
     _, _, number, parent, death_signal, _ = sys.argv
     _die_with(int(parent), int(death_signal))
-    os.set_inheritable(int(number), False)  # a job's subprocesses must not keep the link open
-    link = ProcessLink(socket.socket(fileno=int(number)))
+    link = ProcessLink.inherited(int(number))
     try:
         sys.path[:], pickled = link.receive()
     except LinkClosedError:

@@ -11,17 +11,18 @@ import asyncio
 import logging
 import os
 import signal
+import socket
 import subprocess
 import threading
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import fields
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from echomq.app.processes.app_loader import Address
-from echomq.app.processes.process_link import ProcessLink, current_folder, decode_frame, encode_frame, exit_text, start
+from echomq.app.processes.process_link import Frames, ProcessLink, current_folder, encode_frame, exit_text, start
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.replies import Claimed
 from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Mismatched, Outcome, Released, Retry
@@ -37,6 +38,9 @@ _LAST_MESSAGE_S: Final = 0.2
 _KINDS: Final[dict[str, Any]] = {
     each.__name__: each for each in (Done, Retry, Later, Bury, Mismatched, Released, Lapsed)
 }
+
+JobProcessMain = Callable[[Address, int, ProcessLink], int]
+"""Takes the app's address, the descriptor of the link for cancel requests, and the link for all else."""
 
 
 class JobProcessDiedError(EchoMQError):
@@ -57,31 +61,59 @@ def _extend(limit: asyncio.Timeout, on_extend: Callable[[int], None], more_ms: i
         limit.reschedule(when + more_ms / 1_000)
 
 
+class _Inbox(asyncio.Protocol):
+    """The messages from a job process. They are kept until they are read, so a cancelled reader loses none."""
+
+    def __init__(self) -> None:
+        self._frames = Frames()
+        self._changed = asyncio.Event()
+        self._closed = False
+
+    def data_received(self, data: bytes) -> None:
+        self._frames.feed(data)
+        self._changed.set()
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002  (asyncio names it)
+        self._closed = True
+        self._changed.set()
+
+    async def next(self) -> list[Any] | None:
+        """Wait for a message. Return None if no more will come."""
+        while (message := self._frames.next()) is None and not self._closed:
+            self._changed.clear()
+            await self._changed.wait()
+        return message
+
+
 class JobProcess:
     """A handle on one job process, whose subprocesses end with it. Use it only on the loop that created it."""
 
-    def __init__(self, main: Callable[[Address, ProcessLink], int], address: Address, folder: Path | None) -> None:
+    def __init__(self, main: JobProcessMain, address: Address, folder: Path | None) -> None:
         self._loop = asyncio.get_running_loop()
         self.jobs = 0
         self.rss = 0
         self._died: asyncio.Future[int] = self._loop.create_future()
         try:
-            process, self._socket = start(
-                partial(main, address), f"echomq job {address.target}", signal.SIGKILL, folder
-            )
+            with ExitStack() as on_error:
+                ours, theirs = socket.socketpair()
+                on_error.enter_context(ours)
+                with theirs:
+                    fd, label = theirs.fileno(), f"echomq job {address.target}"
+                    process, self._socket = start(partial(main, address, fd), label, signal.SIGKILL, folder, (fd,))
+                on_error.pop_all()
         except OSError as error:
             raise JobProcessUnavailableError(f"no process can be started: {error}") from error
+        self._cancels = ProcessLink(ours)
         self._process = process
         self._reaping = threading.Lock()
         threading.Thread(target=self._wait, args=(process,), name="echomq job process", daemon=True).start()
-        self._reader: asyncio.StreamReader | None = None
-        self._writer: asyncio.StreamWriter | None = None
-        self._reading: asyncio.Task[list[Any] | None] | None = None
+        self._inbox = _Inbox()
+        self._transport: asyncio.Transport | None = None
 
     async def ready(self) -> None:
         """Wait until the app is imported. Raises `JobProcessUnavailableError` if that fails."""
         self._socket.setblocking(False)
-        self._reader, self._writer = await asyncio.open_unix_connection(sock=self._socket)
+        self._transport, _ = await self._loop.create_unix_connection(lambda: self._inbox, sock=self._socket)
         try:
             kind, *rest = await self._frame()
         except JobProcessDiedError as error:
@@ -98,7 +130,7 @@ class JobProcess:
     async def cancel(self) -> Outcome | None:
         """Cancel the job, wait briefly, and kill the process. Return the outcome if one arrived in time."""
         try:
-            self._send("cancel", "the job is to end")
+            self._cancels.send("the job is to end")
             async with asyncio.timeout(CANCEL_S):
                 return await self._outcome()
         except (TimeoutError, JobProcessDiedError):
@@ -119,10 +151,9 @@ class JobProcess:
         with self._reaping:
             if self._process.returncode is None:
                 _kill_group(self._process.pid)
-        if self._reading is not None:
-            self._reading.cancel()
-        if self._writer is not None:
-            self._writer.close()
+        self._cancels.socket.close()
+        if self._transport is not None:
+            self._transport.abort()
         else:
             self._socket.close()
 
@@ -143,30 +174,21 @@ class JobProcess:
         return outcome
 
     def _send(self, *message: object) -> None:
-        assert self._writer is not None
-        self._writer.write(encode_frame(message))
+        assert self._transport is not None
+        if not self._transport.is_closing():  # uvloop would raise; the next read reports it
+            self._transport.write(encode_frame(message))
 
     async def _frame(self) -> list[Any]:
         """Return the next message. Raises `JobProcessDiedError` if the process is gone."""
-        # The read outlives a cancelled caller, so that no message is lost.
-        reading = self._reading = self._reading or asyncio.ensure_future(self._read())
-        await asyncio.wait((reading, self._died), return_when=asyncio.FIRST_COMPLETED)
-        if not reading.done():
-            # Its last message may still be in transit. Don't wait for EOF: a grandchild may keep the link open.
-            await asyncio.wait((reading,), timeout=_LAST_MESSAGE_S)
-        if reading.done() and not reading.cancelled() and (answer := reading.result()) is not None:
-            self._reading = None
-            return answer
+        if (message := await self._inbox.next()) is not None:
+            return message
         self.kill()  # it is useless without its link
         raise JobProcessDiedError(f"its process ended with {exit_text(await asyncio.shield(self._died))}")
 
-    async def _read(self) -> list[Any] | None:
-        assert self._reader is not None
-        try:
-            head = await self._reader.readexactly(4)
-            return decode_frame(await self._reader.readexactly(int.from_bytes(head, "big")))
-        except (OSError, EOFError):
-            return None
+    def _exited(self, code: int) -> None:
+        self._died.set_result(code)
+        # Its last message may still be in transit. Don't wait for EOF: a grandchild may keep the link open.
+        self._loop.call_later(_LAST_MESSAGE_S, self._inbox.connection_lost, None)
 
     def _wait(self, process: subprocess.Popen[bytes]) -> None:
         if hasattr(os, "waitid"):
@@ -178,7 +200,7 @@ class JobProcess:
                     process.wait()
         code = process.wait()
         with suppress(RuntimeError):  # the loop is closed: nobody waits
-            self._loop.call_soon_threadsafe(self._died.set_result, code)
+            self._loop.call_soon_threadsafe(self._exited, code)
 
 
 def _kill_group(pid: int) -> None:
@@ -196,7 +218,7 @@ class ProcessPool:
 
     def __init__(
         self,
-        main: Callable[[Address, ProcessLink], int],
+        main: JobProcessMain,
         address: Address,
         size: int,
         should_recycle: Callable[[JobProcess], bool],
@@ -233,7 +255,9 @@ class ProcessPool:
             process = await self._acquire(fresh=fresh)
             try:
                 outcome = None if check is None else await check()
-                if outcome is None:
+                if outcome is None and limit_s is None:
+                    outcome = await process.run(queue, claimed, on_extend)
+                elif outcome is None:
                     async with asyncio.timeout(limit_s) as limit:
                         outcome = await process.run(queue, claimed, partial(_extend, limit, on_extend))
             except asyncio.CancelledError:

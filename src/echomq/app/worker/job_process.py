@@ -2,6 +2,9 @@
 
 A job that exits, crashes or runs out of memory harms only this process. The worker renews the job's lease, counts it
 against its concurrency, times it and settles it.
+
+The main thread reads a job from the link, runs it and answers, so that a plain function wakes no other thread. Cancel
+requests therefore come over a second link, which a thread of its own reads.
 """
 
 from __future__ import annotations
@@ -13,13 +16,15 @@ import socket
 import sys
 import threading
 from contextlib import suppress
+from contextvars import Context
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from echomq.app.app import App
 from echomq.app.execution.dispatcher import Dispatcher
 from echomq.app.execution.lifespan import Lifespan
+from echomq.app.execution.side_threads import SideThreads
 from echomq.app.execution.unknown_jobs import UnknownJobs
 from echomq.app.processes.app_loader import Address
 from echomq.app.processes.process_link import LinkClosedError, ProcessLink, current_folder
@@ -30,16 +35,20 @@ from echomq.app.worker.recycling import rss_bytes
 from echomq.app.worker.signals import default_signals_in_forks
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.replies import Claimed
+from echomq.runtime import fork_guard
 from echomq.runtime.active_jobs import ActiveJob
-from echomq.runtime.consumer.handler_runner import Router, Runner
-from echomq.runtime.error_text import one_line
+from echomq.runtime.cancellation import current
+from echomq.runtime.consumer.handler_runner import InThread, Router, Runner
+from echomq.runtime.error_text import failure_text, one_line
+from echomq.runtime.outcomes import RELEASED, Outcome, Retry
 
 _RESTORED_SIGNALS: Final = (*STOP_SIGNALS, signal.SIGCHLD, signal.SIGPIPE)
 _TIMERS: Final = (signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF)
 
 
-def run_job_process(address: Address, link: ProcessLink) -> int:
-    """The main function of a job process (a `ChildMain`)."""
+def run_job_process(address: Address, cancels_fd: int, link: ProcessLink) -> int:
+    """The main function of a job process (a `JobProcessMain`)."""
+    cancels = ProcessLink.inherited(cancels_fd)
     _raise_oom_score()
     for number in STOP_SIGNALS:
         # A signal sent to all our processes reaches the worker too, which decides what happens to the job.
@@ -49,8 +58,7 @@ def run_job_process(address: Address, link: ProcessLink) -> int:
             mq = address.load()
             # With a factory, the loop does not become the thread's default, which a plain function may want to run.
             runner = new_runner(asyncio.new_event_loop)
-            main_thread = MainThread(runner.get_loop())
-            main_thread.run(_JobLoop(mq, link, main_thread).serve())
+            _JobLoop(mq, link, cancels, MainThread(runner.get_loop())).serve()
         runner.close()
     except asyncio.CancelledError:
         link.send("broken", "its job has cancelled the tasks that run it")
@@ -84,77 +92,114 @@ class _ProcessState:
 
 
 class _JobLoop:
-    def __init__(self, mq: App, link: ProcessLink, main_thread: MainThread) -> None:
-        self._main_thread = main_thread
+    def __init__(self, mq: App, link: ProcessLink, cancels: ProcessLink, main_thread: MainThread) -> None:
         self._mq = mq
         self._link = link
-        self._queue = ""
-        self._active: ActiveJob | None = None
-
-    async def serve(self) -> None:
-        """Run jobs until the worker says to stop."""
-        loop, end = asyncio.get_running_loop(), asyncio.Event()
-        lifespan = Lifespan()
-        for job in self._mq.jobs.values():
-            lifespan.require(job.arguments.needs.values())
-        dispatcher = Dispatcher(
-            self._mq.names, UnknownJobs(), lifespan, self._mq.middleware_stack.around, in_job_process=True
+        self._cancels = cancels
+        self._main_thread = main_thread
+        self._lifespan = Lifespan()
+        self._dispatcher = Dispatcher(
+            mq.names, UnknownJobs(), self._lifespan, mq.middleware_stack.around, in_job_process=True
         )
-        router = Router(lambda claimed: dispatcher.route(self._queue, claimed))
-        await lifespan.start(self._mq.lifespan_hooks)
+        self._dispatcher.side_threads = SideThreads(main_thread.loop)
+        self._active: ActiveJob | None = None
+        self._runner: Runner | None = None
+        """Set while the job runs on the loop."""
+        self._cancel_reason: str | None = None
+        """It stays set: the request may overtake its job, and the worker sends no job after it."""
+
+    def serve(self) -> None:
+        """Run jobs until the worker says to stop."""
+        main_thread = self._main_thread
+        witness = main_thread.run(self._start())
+        try:
+            state = _ProcessState()
+            threading.Thread(target=self._listen, name="echomq link", daemon=True).start()
+            main_thread.lend_loop()
+            self._link.send("ready")
+            while (message := _receive(self._link))[0] == "run":
+                _, queue, members = message
+                outcome = Context().run(self._run, queue, Claimed(*members), state)
+                if witness.cancelling():
+                    raise asyncio.CancelledError
+                _flush_streams()
+                self._link.send("done", *encode_outcome(outcome), rss_bytes())
+                main_thread.lend_loop()
+        finally:
+            main_thread.run(self._stop())
+
+    async def _start(self) -> asyncio.Task[object]:
+        """Start the app. Return an idle task, which shows whether a job has cancelled all tasks."""
+        for job in self._mq.jobs.values():
+            self._lifespan.require(job.arguments.needs.values())
+        await self._lifespan.start(self._mq.lifespan_hooks)
         # Find the embedded server before a job can change the folder.
         self._mq.backend.connections.server.source(quiet=True)
-        self._main_thread.after_call = _ProcessState().restore
-        runner = Runner(
-            router,
-            queue="job",
-            threads=1,
-            ended=self._ended,
-            main_thread=self._main_thread.call,
+        return asyncio.create_task(asyncio.Event().wait())
+
+    async def _stop(self) -> None:
+        await self._lifespan.stop()
+        self._dispatcher.side_threads.close()
+        await self._mq.aclose()
+
+    def _run(self, queue: str, claimed: Claimed, state: _ProcessState) -> Outcome:
+        active = self._active = ActiveJob(claimed)
+        active.on_grant = partial(self._link.send, "more")
+        if self._cancel_reason is not None:
+            return RELEASED
+        current.set(active)
+        forks = fork_guard.forks
+        work: object
+        try:
+            work = self._dispatcher.route(queue, claimed)
+            if isinstance(work, InThread):
+                work = work.run()
+        except BaseException as error:  # noqa: BLE001  (a SystemExit in a job is the job's failure)
+            work = Retry(failure_text(error))
+        fork_guard.end_if_forked(forks)
+        state.restore()
+        if issubclass(type(work), Outcome):  # by its type: reading `__class__` of a user's object may raise
+            return cast("Outcome", work)
+        return self._main_thread.run(self._run_on_loop(active, work))
+
+    async def _run_on_loop(self, active: ActiveJob, work: object) -> Outcome:
+        ended = asyncio.Event()
+        runner = self._runner = Runner(
+            Router(lambda _: work), queue="job", threads=1, ended=lambda _: ended.set(), abandons=False
         )
         try:
-            self._link.send("ready")
-            threading.Thread(target=self._listen, args=(loop, runner, end), name="echomq link", daemon=True).start()
-            await end.wait()
+            runner.start(active)
+            if self._cancel_reason is not None:
+                runner.interrupt(active)
+            await ended.wait()
         finally:
-            await self._main_thread.take_loop_back()  # shut down in the thread that started up
-            await lifespan.stop()
+            self._runner = None
             runner.close()
-            dispatcher.side_threads.close()
-            await self._mq.aclose()
-
-    def _listen(self, loop: asyncio.AbstractEventLoop, runner: Runner, end: asyncio.Event) -> None:
-        while True:
-            try:
-                command, *rest = self._link.receive()
-            except LinkClosedError:
-                os._exit(1)  # the worker is gone, so nobody renews the job's lease
-            match command:
-                case "run":
-                    loop.call_soon_threadsafe(partial(self._run, runner, *rest))
-                case "cancel":
-                    loop.call_soon_threadsafe(partial(self._cancel, runner, *rest))
-                case _:
-                    loop.call_soon_threadsafe(end.set)
-
-    def _run(self, runner: Runner, queue: str, members: list[Any]) -> None:
-        self._queue = queue
-        self._active = ActiveJob(Claimed(*members))
-        self._active.on_grant = partial(self._link.send, "more")
-        runner.start(self._active)
-
-    def _cancel(self, runner: Runner, reason: str) -> None:
-        if self._active is not None:
-            self._active.cancel(reason)
-            runner.interrupt(self._active)
-
-    def _ended(self, active: ActiveJob) -> None:
         assert active.outcome is not None
-        # Flush now, in case this process is killed before its next job.
-        for stream in (sys.stdout, sys.stderr):
-            with suppress(Exception):
-                stream.flush()
-        self._link.send("done", *encode_outcome(active.outcome), rss_bytes())
+        return active.outcome
+
+    def _listen(self) -> None:
+        while True:
+            (reason,) = _receive(self._cancels)
+            self._cancel_reason = reason
+            if (active := self._active) is not None:
+                active.cancel(reason)
+                if (runner := self._runner) is not None:
+                    self._main_thread.loop.call_soon_threadsafe(runner.interrupt, active)
+
+
+def _receive(link: ProcessLink) -> list[Any]:
+    try:
+        return link.receive()
+    except LinkClosedError:
+        os._exit(1)  # the worker is gone, so nobody renews the job's lease
+
+
+def _flush_streams() -> None:
+    """Flush after each job, in case this process is killed before its next."""
+    for stream in (sys.stdout, sys.stderr):
+        with suppress(Exception):
+            stream.flush()
 
 
 def _ignore_signal(*_: object) -> None:

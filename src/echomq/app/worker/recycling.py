@@ -12,7 +12,6 @@ import signal
 import sys
 import threading
 from collections.abc import Callable
-from pathlib import Path
 from typing import Final, NoReturn
 
 from echomq.app.processes.process_link import current_folder
@@ -22,14 +21,17 @@ from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 
 _POLL_S: Final = 1.0
 STUCK: Final = "all its concurrency is used up by functions that keep running after their timeout"
-_STATM: Final = Path("/proc/self/statm")
 _RESTARTED: Final = "_ECHOMQ_RESTARTED"
 
 
 def rss_bytes() -> int:
     """Return this process's resident memory, or its peak if the system does not report the current size."""
     try:
-        return int(_STATM.read_bytes().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        statm = os.open("/proc/self/statm", os.O_RDONLY)  # a file object would double the system calls
+        try:
+            return int(os.read(statm, 256).split()[1]) * resource.getpagesize()
+        finally:
+            os.close(statm)
     except (OSError, ValueError, IndexError):
         peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
         return peak if sys.platform == "darwin" else peak * 1024

@@ -76,10 +76,6 @@ Handler: TypeAlias = Router | Callable[[Claimed], object | Awaitable[object]]
 """A coroutine function runs on the loop, a plain function in a thread, a `Router` says which."""
 
 
-Caller: TypeAlias = Callable[[Callable[[], object], Callable[[object, BaseException | None], None]], None]
-"""Runs a function off the event loop, then passes its value or error to a callback on the loop."""
-
-
 def is_async(function: object) -> bool:
     """Return whether calling `function` creates a coroutine."""
     if inspect.iscoroutinefunction(function):
@@ -105,8 +101,7 @@ def check_handler(handler: Handler) -> Handler:
 class Runner:
     """Runs one consumer's handler. `ended(active)` is called once for each started job.
 
-    A job process gives `main_thread`, which runs plain functions in place of the thread pool. There, a coroutine that
-    does not end is not abandoned, because the worker kills its process.
+    A job process turns `abandons` off: the worker kills a process whose coroutine does not end.
     """
 
     def __init__(
@@ -116,7 +111,7 @@ class Runner:
         queue: str,
         threads: int | ThreadPool,
         ended: Callable[[ActiveJob], None],
-        main_thread: Caller | None = None,
+        abandons: bool = True,
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._create_task = _task_factory(self._loop)
@@ -125,12 +120,7 @@ class Runner:
         fork_guard.guard(self)
         self._owns_threads = isinstance(threads, int)
         self._threads = ThreadPool(threads, f"echomq {queue}") if isinstance(threads, int) else threads
-        self._abandons = main_thread is None
-        self._run_function: Callable[[ActiveJob, Callable[[], object]], None] = partial(
-            self._threads.run, self._returned
-        )
-        if main_thread is not None:
-            self._run_function = lambda active, call: main_thread(call, partial(self._returned, active))
+        self._abandons = abandons
         self.threaded: set[ActiveJob] = set()
         """Jobs whose function is in a thread, which nothing can interrupt."""
         self._timeouts = dict[ActiveJob, asyncio.TimerHandle]()
@@ -242,7 +232,7 @@ class Runner:
             return function() if began[0] < active.lease_ends else not_begun(active)
 
         try:
-            self._run_function(active, call)
+            self._threads.run(self._returned, active, call)
         except ThreadShortageError as error:
             self.put_off(active, error)
         else:
