@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import sys
+import xml.etree.ElementTree as ET
 from functools import partial
 from pathlib import Path
-from xml.etree import ElementTree
 
 import pytest
 
@@ -44,7 +44,7 @@ def test_the_everyday_job_runs_under_the_command_and_keeps_its_results(tmp_path:
 def test_the_chart_draws_all_bars_on_one_scale_and_names_stay_text() -> None:
     from chart import BARS, bars
 
-    picture = ElementTree.fromstring(bars({"a <b>": {"we": 400.0, "R&D": 100.0}, "c": {"we": 200.0}}))
+    picture = ET.fromstring(bars({"a <b>": {"we": 400.0, "R&D": 100.0}, "c": {"we": 200.0}}))
     _background, *drawn = picture.iterfind("{*}rect")
     assert [int(bar.attrib["width"]) for bar in drawn] == [BARS, BARS // 4, BARS // 2]
     assert {"a <b>", "R&D", "400/s"} <= {each.text for each in picture.iterfind("{*}text")}

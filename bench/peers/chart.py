@@ -12,7 +12,7 @@ STEP = 22
 
 
 def bars(groups: Mapping[str, Mapping[str, float]]) -> str:
-    """A title for each group and a bar for each of its rates, all on one scale. The first bar of a group is coloured."""
+    """A title for each group and a bar for each of its rates, all on one scale. A group's first bar is coloured."""
     most = max(rate for rates in groups.values() for rate in rates.values())
     parts, y = [], 8
     for title, rates in groups.items():

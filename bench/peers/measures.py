@@ -20,6 +20,7 @@ Figures = dict[str, float]
 def sends(contestant: Contestant, count: int, way: str) -> Figures:
     """Jobs a second that one program sends."""
     with contestant.server() as server:
+        contestant.send(server, "one_by_one", 1, WARM)  # the server compiles its scripts
         its_start = worked(server.pid)
         answer = contestant.send(server, way, count + 1)
         return {
@@ -35,9 +36,8 @@ def drain(contestant: Contestant, count: int, concurrency: int) -> Figures:
     Its processor time and growth are those after the first twentieth.
     """
     with contestant.server() as server:
-        its = worked(server.pid)
-        sent = contestant.send(server, "fill", count)
-        figures = {"fill_us": sent["worked"] / count * 1e6, "fill_server_us": (worked(server.pid) - its) / count * 1e6}
+        contestant.send(server, "fill", count)
+        figures = {}
         with contestant.worker(server, concurrency) as worker:
             worker.reach(1 + count // 20)
             size = resident(worker.pid)
@@ -54,15 +54,17 @@ def drain(contestant: Contestant, count: int, concurrency: int) -> Figures:
 
 
 def everyday(contestant: Contestant, count: int, kind: str, concurrency: int = 0) -> Figures:
-    """A drain of everyday jobs, `plain` or `async`: as shipped, or with this concurrency and a log line for each job."""
+    """A drain of everyday jobs, `plain` or `async`: as shipped, or with this concurrency and every job logged."""
     variant = f"{kind} {'alike' if concurrency else 'shipped'}"
     figures = drain(replace(contestant, adapter=f"everyday.{contestant.adapter}", variant=variant), count, concurrency)
     return figures | {"without a result": max(0, count - figures["results"])}
 
 
 def feature(contestant: Contestant, count: int, name: str, concurrency: int) -> Figures:
-    """A drain of EchoMQ's tuned job with one feature more."""
-    return drain(replace(contestant, adapter="features", variant=name), count, concurrency)
+    """What EchoMQ's tuned job costs with one feature more: to send it in bulk, and to run it."""
+    contestant = replace(contestant, adapter="features", variant=name)
+    sent = sends(contestant, count, "bulk")
+    return drain(contestant, count, concurrency) | {"fill_us": sent["sender_us"], "fill_server_us": sent["server_us"]}
 
 
 def start(contestant: Contestant, count: int, step: float = 0.02) -> Figures:

@@ -93,6 +93,5 @@ def enqueue_many(arguments: Sequence[str]) -> None:
 
 
 def work(concurrency: int) -> None:
-    become(
-        f"echomq worker {__name__}:mq --concurrency {concurrency}", "" if FEATURE == "log" else "--log-level warning"
-    )
+    level = "info" if FEATURE == "log" else "warning"
+    become(f"echomq worker {__name__}:mq --concurrency {concurrency} --log-level {level}")
