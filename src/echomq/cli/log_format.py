@@ -9,20 +9,18 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from copy import copy
-from datetime import UTC, datetime
 from enum import Enum
+from functools import lru_cache
 from pathlib import Path
 from types import TracebackType
 from typing import Final, TypeAlias
 
 from echomq.app.disabled_loggers import enable_loggers
+from echomq.app.log_batch import BatchingHandler
 from echomq.identity.text import escaped, escaped_json
 from echomq.identity.url_passwords import without_passwords
 
 log: Final = logging.getLogger("echomq.worker")
-
-FORMAT: Final = "%(asctime)sZ %(levelname)s %(name)s: %(message)s"
 
 ExcInfo: TypeAlias = tuple[type[BaseException], BaseException, TracebackType | None] | tuple[None, None, None]
 
@@ -69,15 +67,18 @@ class TextFormatter(_Formatter):
     Times are in UTC, because frameworks change `TZ` on import. Further lines are indented, so none passes for a record.
     """
 
-    def __init__(self) -> None:
-        super().__init__(FORMAT)
-        self.converter = time.gmtime
-
     def format(self, record: logging.LogRecord) -> str:
-        text = super().format(_formattable(record))
-        trace = getattr(record, "traceback", None)
-        text = without_passwords(escaped(f"{text}\n{trace}" if trace else text))
-        return _UNINDENTED.sub("\n  ", text)
+        text = f"{_time(record.created, record.msecs, ' ', ',')} {record.levelname} {record.name}: {_message(record)}"
+        if record.exc_info and not record.exc_text:
+            record.exc_text = self.formatException(record.exc_info)
+        if record.exc_text or record.stack_info:
+            for more in filter(None, (record.exc_text, record.stack_info)):
+                text = text.removesuffix("\n") + f"\n{more}"
+        if trace := getattr(record, "traceback", None):
+            text = f"{text}\n{trace}"
+        if text.isprintable():
+            return without_passwords(text)
+        return _UNINDENTED.sub("\n  ", without_passwords(escaped(text)))
 
 
 class JsonFormatter(_Formatter):
@@ -94,9 +95,8 @@ class JsonFormatter(_Formatter):
         self._encode: Callable[[object], bytes] = msgspec.json.Encoder(enc_hook=repr).encode
 
     def format(self, record: logging.LogRecord) -> str:
-        at = datetime.fromtimestamp(record.created, UTC)
         fields: dict[str, object] = {
-            "time": at.isoformat(timespec="milliseconds").replace("+00:00", "Z"),
+            "time": _time(record.created, record.msecs, "T", "."),
             "level": record.levelname.lower(),
             "logger": record.name,
             "message": _message(record),
@@ -129,14 +129,9 @@ def _message(record: logging.LogRecord) -> str:
         return f"{_safe_repr(record.msg)} with {_safe_repr(record.args)} (they do not fit: {type(error).__name__})"
 
 
-def _formattable(record: logging.LogRecord) -> logging.LogRecord:
-    """Return the record, or a repaired copy if the standard formatter would fail on it."""
-    try:
-        record.getMessage()
-    except Exception:  # noqa: BLE001  (as above)
-        record = copy(record)
-        record.msg, record.args = _message(record), None
-    return record
+@lru_cache(maxsize=1)  # the lines of a round trip have the same time
+def _time(unix_s: float, ms: float, before_hour: str, before_ms: str) -> str:
+    return time.strftime(f"%Y-%m-%d{before_hour}%H:%M:%S{before_ms}{int(ms):03d}Z", time.gmtime(unix_s))
 
 
 def _unicode(text: str) -> str:
@@ -181,7 +176,7 @@ def configure(level: Level | None, form: Format | None = None, target: str = "")
     enable_loggers()
     if form is not None or all(isinstance(each, logging.NullHandler) for each in logging.root.handlers):
         level = level or Level.INFO
-        handler = logging.StreamHandler()
+        handler = BatchingHandler()
         handler.setFormatter(JsonFormatter() if form is Format.JSON else TextFormatter())
         logging.basicConfig(level="WARNING" if level is Level.ERROR else level.name, handlers=[handler], force=True)
         handler.addFilter(_QuietLibraries(re.split("[.:]", target)[0]))

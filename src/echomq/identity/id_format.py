@@ -93,4 +93,4 @@ def parse(text: str) -> BrandedId:
 
 def unix_ms(text: str) -> int:
     """Return when the id was minted, in Unix milliseconds on the minting host's clock."""
-    return parse(text).unix_ms
+    return (base62.decode(check(text)[3:]) >> snowflake.TIME_SHIFT) + snowflake.EPOCH_MS

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from echomq import Dedup, Discard, EchoMQ, Snooze, jobs, mint
-from echomq.app.execution.job_log import JobLog
+from echomq.app.execution.job_log import LogEntry
 from echomq.identity.minter import wall_clock_ms
 from support.apps import burst
 from support.consumer_scene import until
@@ -183,6 +183,36 @@ def test_only_the_first_run_has_one(mq: EchoMQ, lines) -> None:
     assert second is None
 
 
+def test_each_line_of_a_round_trip_has_a_record_of_its_own(mq: EchoMQ, lines) -> None:
+    @mq.job
+    async def work() -> None: ...
+
+    sent = mq.enqueue_many([work.s(), work.options(lane="acme").s(), work.s()])
+    burst(mq)
+    records = {record.job_id: record for record in told(lines)}
+    assert [hasattr(records[job.id], "lane") for job in sent] == [False, True, False]
+    assert all(record.getMessage().startswith(job_id) for job_id, record in records.items())
+
+
+def test_a_record_factory_of_the_user_makes_every_record(mq: EchoMQ, lines) -> None:
+    @mq.job
+    async def work() -> None: ...
+
+    def stamped(*args: Any, **kwargs: Any) -> logging.LogRecord:
+        record = logging.LogRecord(*args, **kwargs)
+        record.first_word, record.job_id = record.getMessage().split()[0], None
+        return record
+
+    sent = sorted(job.id for job in mq.enqueue_many([work.s() for _ in range(5)]))
+    factory = logging.getLogRecordFactory()
+    logging.setLogRecordFactory(stamped)
+    try:
+        burst(mq)
+    finally:
+        logging.setLogRecordFactory(factory)
+    assert sorted((record.first_word, record.job_id) for record in told(lines)) == list(zip(sent, sent, strict=True))
+
+
 # What it costs
 
 
@@ -194,7 +224,7 @@ def test_nobody_is_asked_for_a_line_that_nobody_reads(
     def unasked(*_: object) -> bool:
         raise AssertionError
 
-    monkeypatch.setattr(JobLog, "told", unasked)
+    monkeypatch.setattr(LogEntry, "describe", unasked)
     mq.job(name="work")(lambda: None).enqueue()
     burst(mq)
 

@@ -2,7 +2,7 @@
 
 For formatters and filters, each record has the attributes `job_id`, `job_name`, `queue`, `attempt`, `outcome`,
 `duration_ms` and, when known, `lane`, `lateness_ms`, `retry_in_ms`, `error` and `traceback`. Arguments are included
-only on request. Above INFO, a completed job costs just a level check.
+only on request. Above INFO, a round trip's completed jobs cost just a level check.
 
 `lateness_ms` is the time, by the server's clock, from when the job was due to the start of its first run. A job is due
 at its schedule's slot, at the time given to `.at(...)`, or when its id was minted plus any `.after(...)` delay. It is
@@ -23,6 +23,7 @@ from echomq.app.client.server_clock import QueueClock, host_clock
 from echomq.app.disabled_loggers import enable_loggers
 from echomq.app.errors import split_traceback
 from echomq.app.jobs.job_function import JobFunction
+from echomq.app.log_batch import log_batch
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.json_values import encode_value
 from echomq.identity.id_format import unix_ms
@@ -30,6 +31,7 @@ from echomq.identity.text import escaped
 from echomq.protocol.errors import is_cancellation
 from echomq.protocol.replies import Claimed, RetryReply
 from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.consumer.settlement import BatchReporter
 from echomq.runtime.error_text import one_line
 from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Outcome, Released, Retry
 
@@ -54,7 +56,7 @@ class End(StrEnum):
 _LEVELS: Final = {End.FAILED: logging.WARNING, End.DEAD: logging.ERROR, End.LAPSED: logging.ERROR}
 
 
-class JobLog:
+class JobLog(BatchReporter):
     """Logs a worker's jobs, with their arguments as JSON if `arguments` is set."""
 
     def __init__(self, *, arguments: bool = False, now_ms: QueueClock = host_clock) -> None:
@@ -63,22 +65,66 @@ class JobLog:
 
     def told(self, queue: str, active: ActiveJob, verdict: object) -> bool:
         """Log a job's outcome, given the server's verdict. Return False to leave the logging to the caller."""
-        run = active.run
-        if not isinstance(run, LogEntry):
-            return False
         end = end_of(active, verdict)
-        if end is None:
+        if end is None or not isinstance(active.run, LogEntry):
             return False
-        level = _LEVELS.get(end, logging.INFO)
-        if log.disabled:  # a job has configured logging, as database migrations do
-            enable_loggers()
-        if log.isEnabledFor(level):
-            run.write(level, queue, end, active, self._now_ms(queue), arguments=self._arguments)
+        self._write(_LEVELS.get(end, logging.INFO), queue, end, [active])
         return True
+
+    def completed(self, queue: str, done: list[ActiveJob]) -> None:
+        """See `BatchReporter`."""
+        self._write(logging.INFO, queue, End.DONE, done)
 
     def listens(self) -> bool:
         """Return whether completed jobs are logged at all."""
         return log.isEnabledFor(logging.INFO) or log.disabled
+
+    def _write(self, level: int, queue: str, end: End, ended: list[ActiveJob]) -> None:
+        if log.disabled:  # a job has configured logging, as database migrations do
+            enable_loggers()
+        if not log.isEnabledFor(level):
+            return
+        now_ms, now, word = self._now_ms(queue), time.perf_counter(), end.value
+        # Records of one moment differ only in what is set below, unless the user has a factory, and a copy is cheap.
+        common = vars(_record(level, "")) if logging.getLogRecordFactory() is logging.LogRecord else None
+        with log_batch:
+            for active in ended:
+                if isinstance(run := active.run, LogEntry):
+                    fields = {} if common is None else common.copy()
+                    text = run.describe(fields, queue, word, run.lateness_ms(now_ms, now))
+                    if end is not End.DONE:
+                        text += _describe_outcome(fields, end, active.outcome)
+                    if self._arguments:
+                        fields["arguments"] = sent = run.arguments_text()
+                        text += f", called with {escaped(one_line(sent))}"
+                    if common is None:
+                        record = _record(level, text)
+                        vars(record).update(fields)
+                    else:
+                        fields["args"] = (text,)
+                        record = object.__new__(logging.LogRecord)
+                        record.__dict__ = fields
+                    log.handle(record)
+
+
+def _record(level: int, text: str) -> logging.LogRecord:
+    """Make a record as `log.log` does, without searching the stack for the caller."""
+    return log.makeRecord(log.name, level, __file__, 0, "%s", (text,), None, "write")
+
+
+def _describe_outcome(fields: dict[str, object], end: End, outcome: Outcome | None) -> str:
+    """Add the delay and the error to a record's fields, and return them as text."""
+    text = ""
+    if isinstance(outcome, Later) or (end is End.FAILED and isinstance(outcome, Retry)):
+        fields["retry_in_ms"] = outcome.delay_ms
+        text = f", again in {outcome.delay_ms} ms"
+    if isinstance(outcome, Retry | Bury | Lapsed):
+        error, frames = split_traceback(outcome.error)
+        fields["error"] = one_line(error, MAX_ARGUMENTS)
+        text += f": {escaped(one_line(error))}"
+        if frames:
+            fields["traceback"] = frames
+    return text
 
 
 class LogEntry(msgspec.Struct, eq=False):
@@ -98,39 +144,26 @@ class LogEntry(msgspec.Struct, eq=False):
         if self._took_s is None:
             self._took_s = time.perf_counter() - self._began
 
-    def write(self, level: int, queue: str, end: End, active: ActiveJob, now_ms: int, *, arguments: bool) -> None:
-        claimed, outcome = self._claimed, active.outcome
-        self.stop_timer()
-        took_ms = (self._took_s or 0.0) * 1_000
-        fields: dict[str, object] = {
-            "job_id": claimed.id,
-            "job_name": self._job.name,
-            "queue": queue,
-            "attempt": claimed.failures + 1,
-            "outcome": end.value,
-            "duration_ms": round(took_ms, 3),
-        }
-        parts = [f"{claimed.id} {self._job.name} attempt {claimed.failures + 1} {end.value}, {took_ms:.1f} ms"]
+    def describe(self, fields: dict[str, object], queue: str, end: str, late_ms: int | None) -> str:
+        """Add to a record's fields what every line has, and return it as text."""
+        if self._took_s is None:
+            self.stop_timer()
+        claimed, took_ms = self._claimed, (self._took_s or 0.0) * 1_000
+        fields["job_id"] = claimed.id
+        fields["job_name"] = name = self._job.name
+        fields["queue"] = queue
+        fields["attempt"] = attempt = claimed.failures + 1
+        fields["outcome"] = end
+        fields["duration_ms"] = round(took_ms * 1_000) / 1_000  # much faster than rounding to three digits
         if claimed.group is not None:
             fields["lane"] = claimed.group
-        if (late_ms := self._lateness_ms(now_ms)) is not None:
-            fields["lateness_ms"] = late_ms
-            parts.append(f", {late_ms} ms late")
-        if isinstance(outcome, Later) or (end is End.FAILED and isinstance(outcome, Retry)):
-            fields["retry_in_ms"] = outcome.delay_ms
-            parts.append(f", again in {outcome.delay_ms} ms")
-        if isinstance(outcome, Retry | Bury | Lapsed):
-            error, frames = split_traceback(outcome.error)
-            fields["error"] = one_line(error, MAX_ARGUMENTS)
-            parts.append(f": {escaped(one_line(error))}")
-            if frames:
-                fields["traceback"] = frames
-        if arguments:
-            fields["arguments"] = sent = self._arguments_text()
-            parts.append(f", called with {escaped(one_line(sent))}")
-        log.log(level, "%s", "".join(parts), extra=fields)
+        if late_ms is None:
+            return f"{claimed.id} {name} attempt {attempt} {end}, {took_ms:.1f} ms"
+        fields["lateness_ms"] = late_ms
+        return f"{claimed.id} {name} attempt {attempt} {end}, {took_ms:.1f} ms, {late_ms} ms late"
 
-    def _lateness_ms(self, now_ms: int) -> int | None:
+    def lateness_ms(self, now_ms: int, now: float) -> int | None:
+        """Return how late the run began, given the present by the server's clock and by `perf_counter`."""
         claimed, sent = self._claimed, self._envelope
         if claimed.attempts != 1 or sent.at_ms is False:
             return None
@@ -141,10 +174,10 @@ class LogEntry(msgspec.Struct, eq=False):
             due_ms = max(due_ms, sent.at_ms)
         elif isinstance(sent.delay_ms, int):
             due_ms += sent.delay_ms
-        began_ms = now_ms - round((time.perf_counter() - self._began) * 1_000)
-        return max(0, began_ms - due_ms)
+        late_ms = now_ms - round((now - self._began) * 1_000) - due_ms
+        return max(0, late_ms)
 
-    def _arguments_text(self) -> str:
+    def arguments_text(self) -> str:
         sent = self._envelope
         text = encode_value({"args": sent.args, "kwargs": sent.kwargs}).decode("utf-8", "replace")
         return one_line(text, MAX_ARGUMENTS)

@@ -49,7 +49,7 @@ class _Tally:
     def sample_wait(self, run: LogEntry, now_ms: int) -> None:
         weight, self.sample_gap = self.sample_gap, max(1, self.runs // 4)
         self.sample_at += self.sample_gap
-        if (wait_ms := run._lateness_ms(now_ms)) is not None:
+        if (wait_ms := run.lateness_ms(now_ms, time.perf_counter())) is not None:
             self.waits += weight
             self.wait_ms += weight * wait_ms
             self.max_wait_ms = max(self.max_wait_ms, wait_ms)

@@ -162,8 +162,9 @@ class _RecordingLog(JobLog):
                 self.awaiting_retry.discard(place)
         return super().told(queue, active, verdict)
 
-    def listens(self) -> bool:
-        return True
+    def completed(self, queue: str, done: list[ActiveJob]) -> None:
+        for active in done:
+            self.told(queue, active, None)
 
 
 class _DrainDispatcher(Dispatcher):

@@ -60,6 +60,14 @@ class JobReporter(Protocol):
         ...
 
 
+class BatchReporter(JobReporter):
+    """A reporter that can take all the completions of a round trip at once."""
+
+    def completed(self, queue: str, done: list[ActiveJob]) -> None:
+        """Report jobs that the server has confirmed as complete."""
+        raise NotImplementedError
+
+
 class Settlements(Record, frozen=True):
     """What one round trip settles: the jobs in `done` share a call, those in `single` have one each.
 
@@ -268,9 +276,7 @@ class Settler:
             self._active.difference_update(done)
             if self._recording is not None:
                 self._recording.recorder.completed(done)
-            if self._telemetry.observers or (self._reporter is not None and self._reporter.listens()):
-                for active in done:
-                    self._report_completed(active, Completion.RETIRED)
+            self._report_completed(done, Completion.RETIRED)
             return
         for active, verdict in zip(done, verdicts, strict=True):
             if verdict is Completion.SIGNALLED:
@@ -284,13 +290,18 @@ class Settler:
                 self._active.discard(active)
                 if self._recording is not None:
                     self._recording.recorder.completed([active])
-                self._report_completed(active, verdict)
+                self._report_completed([active], verdict)
 
-    def _report_completed(self, active: ActiveJob, verdict: Completion) -> None:
+    def _report_completed(self, done: list[ActiveJob], verdict: Completion) -> None:
         if self._telemetry.observers:
-            self._telemetry.emit(Completed(self._queue, active.job.id, active.job.failures + 1))
-        if self._reporter is not None:
-            self._reporter.told(self._queue, active, verdict)
+            for active in done:
+                self._telemetry.emit(Completed(self._queue, active.job.id, active.job.failures + 1))
+        reporter = self._reporter
+        if isinstance(reporter, BatchReporter):
+            reporter.completed(self._queue, done)
+        elif reporter is not None and reporter.listens():
+            for active in done:
+                reporter.told(self._queue, active, verdict)
 
     def _confirmed(self, active: ActiveJob, verdict: object) -> None:
         if verdict is RetryReply.DEAD:
