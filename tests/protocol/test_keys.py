@@ -45,6 +45,7 @@ def test_every_key_is_spelt_as_the_protocol_spells_it() -> None:
         k.outbox: "flow:outbox",
         k.rejected: "flow:rejected",
         k.events: "events",
+        k.cancels: "cancels",
         k.lanes: "lanes",
         k.workers: "workers",
         k.subkey("JOB0NgWEfAEJfs", "logs"): "job:JOB0NgWEfAEJfs:logs",

@@ -68,7 +68,7 @@ async def test_listening_for_it_costs_no_command(scene: ConsumerScene) -> None:
         await consumer.parked.reach(1)
         before = scene.calls()
         for _ in range(20):
-            scene.raw.execute("PUBLISH", scene.key("events"), '{"event":"completed","job":"x"}')
+            scene.raw.execute("PUBLISH", scene.key("cancels"), '{"event":"completed","job":"x"}')
         scene.enqueue()
         await until(lambda: consumer.tally.completed == 1)
         await consumer.parked.reach(2)
@@ -76,6 +76,25 @@ async def test_listening_for_it_costs_no_command(scene: ConsumerScene) -> None:
         assert spent["subscribe"] == 0
         # The one that ended and the one that follows (Redis 7.0 counts a call when it ends); not one an event.
         assert spent["blpop"] <= 2, "an event ended the wait"
+
+
+async def test_progress_and_events_do_not_reach_a_consumer(scene: ConsumerScene) -> None:
+    async with scene.consuming(beat_ms=MINUTE) as consumer:
+        await consumer.parked.reach(1)
+        assert scene.raw.execute("PUBSUB", "CHANNELS", scene.key("*")) == [scene.key("cancels").encode()]
+
+
+async def test_a_request_of_a_version_without_the_channel_arrives_with_the_next_renewal(scene: ConsumerScene) -> None:
+    (job_id,) = scene.enqueue()
+
+    async def handler(job: Claimed) -> None:
+        scene.raw.execute("HSET", scene.key(f"job:{job_id}"), "cancel", "cancelled: older")
+        await until(current_token().check)
+        current_token().raise_if_cancelled()
+
+    async with scene.consuming(handler, beat_ms=MINUTE, lease_ms=LEASE) as consumer:
+        await until(lambda: consumer.tally.buried == 1)
+    assert buried(scene, job_id) == "cancelled: older"
 
 
 async def test_a_plain_function_sees_it_in_its_thread(scene: ConsumerScene) -> None:
@@ -307,7 +326,7 @@ async def test_it_is_heard_again_after_the_connection_was_lost(scene: ConsumerSc
     async with scene.consuming(handler, beat_ms=MINUTE, lease_ms=10 * MINUTE) as consumer:
         await until(lambda: scene.seen)
         assert scene.kill_clients(":park") == 1
-        await until(lambda: scene.raw.execute("PUBSUB", "NUMSUB", scene.key("events"))[1] == 1)
+        await until(lambda: scene.raw.execute("PUBSUB", "NUMSUB", scene.key("cancels"))[1] == 1)
         await cancel(scene, job_id)
         await until(lambda: consumer.tally.buried == 1)
 

@@ -66,6 +66,7 @@ class Keys:
     owed = _Fixed("owed", "list")
     events = _Fixed("events")
     results = _Fixed("results")
+    cancels = _Fixed("cancels")
 
     ring = _Fixed("ring", "list")
     ring_stale = _Fixed("ring:stale", "hash")

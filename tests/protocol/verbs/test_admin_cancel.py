@@ -79,14 +79,25 @@ def test_a_job_that_is_gone_cannot_be_cancelled(scene: Scene) -> None:
     assert scene.dump() == {}
 
 
+def test_workers_hear_of_a_waiting_job_only_if_a_callback_is_owed(server: Server, scene: Scene) -> None:
+    plain, with_callback = enqueue(scene), scene.mint()
+    scene.run(jobs.enqueue(scene.queue, with_callback, b'{"v":1,"job":"a","on_dead":"b"}'))
+    with server.client() as listener:
+        listener.execute("SUBSCRIBE", scene.keys.cancels)
+        for job_id in (plain, with_callback):
+            scene.run(admin.cancel_job(scene.queue, job_id))
+        assert json.loads(listener.receive()[2])["job"] == with_callback
+
+
+@pytest.mark.parametrize("channel", ["cancels", "events"])  # older workers listen on the latter
 @pytest.mark.parametrize("group", [None, A])
 def test_an_active_job_keeps_the_cancel_request_and_its_holder_is_told(
-    server: Server, scene: Scene, group: str | None
+    server: Server, scene: Scene, group: str | None, channel: str
 ) -> None:
     job_id, other = make_active(scene, group), make_active(scene)
     before = scene.score("active", job_id)
     with server.client() as listener:
-        listener.execute("SUBSCRIBE", scene.keys.events)
+        listener.execute("SUBSCRIBE", getattr(scene.keys, channel))
         assert scene.run(admin.cancel_job(scene.queue, job_id, reason="stop")) is Cancellation.REQUESTED
         event = json.loads(listener.receive()[2])
     assert event == {"event": "cancelled", "job": job_id, "error": "cancelled: stop", "state": "active"}

@@ -42,11 +42,11 @@ def pass_wake_on(conn: AsyncConnector, queue: str) -> None:
 async def subscribe_to_events(
     parked: AsyncConnector, name: str, queues: Iterable[str], on_event: Callable[[str, bytes], None]
 ) -> list[asyncio.Task[None]]:
-    """Start a task that passes the events of `queues` to `on_event(queue, data)`, unless the server refuses.
+    """Start a task that passes the cancels of `queues` to `on_event(queue, data)`, unless the server refuses.
 
     Call it before the first BLPOP: commands sent after one wait for it, while pushed messages do not.
     """
-    channels = {keys(queue).events: queue for queue in queues}
+    channels = {keys(queue).cancels: queue for queue in queues}
 
     async def read(messages: AsyncSubscription) -> None:
         try:
@@ -78,8 +78,8 @@ async def cancel_all(tasks: list[asyncio.Task[None]]) -> None:
 class WakeListener:
     """Waits for one wake after each call of `listen_once`.
 
-    `on_wake` is called on the loop for a wake, and after a disconnect, which may have lost one. `on_event` gets every
-    queue event, over the same connection and at no extra command. Parking again while the BLPOP is outstanding is free.
+    `on_wake` is called on the loop for a wake, and after a disconnect, which may have lost one. `on_event` gets the
+    cancels, over the same connection and at no extra command. Parking again while the BLPOP is outstanding is free.
     """
 
     def __init__(

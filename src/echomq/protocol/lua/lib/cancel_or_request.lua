@@ -1,8 +1,16 @@
 -- Make a job dead as cancelled, or ask its worker to. For the replies, see cancel_job.lua.
+-- Workers listen on `cancels` alone, which gets the event only if one of them has to act (protocol §10).
 -- @include job_place
 -- @include check_types
 -- @include move_to_dead
 -- @include publish_event
+local function publish_cancelled(id, reason, state)
+  local event = { event = 'cancelled', job = id, error = reason, state = state }
+  publish_event(event)
+  if state == 'active' or redis.call('EXISTS', base .. 'owed') == 1 then
+    best_effort('PUBLISH', base .. 'cancels', cjson.encode(event))
+  end
+end
 local function cancel_or_request(id, reason)
   local row = read_row(id, 'state', 'group')
   if not row then return -1 end
@@ -10,7 +18,7 @@ local function cancel_or_request(id, reason)
   local place = place_of(id, row[2])
   if place == 'active' then
     redis.call('HSET', row_of(id), 'cancel', reason)
-    publish_event({ event = 'cancelled', job = id, error = reason, state = 'active' })
+    publish_cancelled(id, reason, 'active')
     return 'requested'
   end
   check_types('schedule', 'dead')
@@ -19,6 +27,6 @@ local function cancel_or_request(id, reason)
   if place then leave_place(id, row[2], place) end
   redis.call('ZREM', base .. 'schedule', id)
   move_to_dead(id, reason, has_parent)
-  publish_event({ event = 'cancelled', job = id, error = reason, state = 'dead' })
+  publish_cancelled(id, reason, 'dead')
   return 'buried'
 end
