@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from echomq.identity.errors import InvalidInputError
+from echomq.protocol.fast_values import Record
 from echomq.protocol.validation import integer, milliseconds, payload_of, span
 from echomq.protocol.verbs.callbacks import Callback
 
@@ -16,8 +17,7 @@ class Outcome:
     __slots__ = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Done(Outcome):
+class Done(Record, Outcome, frozen=True):
     """The job is complete, and its row is deleted.
 
     `result` is passed to the job's parent in a flow, and stored for `result_ttl_ms` (0: not stored). The callback

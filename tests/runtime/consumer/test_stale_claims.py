@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import time
 from typing import Any
 
@@ -11,7 +12,7 @@ import pytest
 from echomq.protocol.replies import Claimed
 from echomq.runtime import Later, Router
 from echomq.runtime.active_jobs import ActiveJob
-from echomq.runtime.consumer.handler_runner import InTask, Runner
+from echomq.runtime.consumer.handler_runner import Runner
 from echomq.runtime.consumer.stale_claims import ClaimCheck
 from echomq.runtime.outcomes import DONE
 from support.consumer_scene import ConsumerScene, until
@@ -63,13 +64,12 @@ def test_an_earlier_run_that_cannot_go_on_decides_the_outcome(earlier: str) -> N
     assert new.outcome == (DONE if earlier == "done" else Later(1_000, yield_time=True))
 
 
-@pytest.mark.parametrize("kind", ["coroutine", "thread", "routed", "in task"])
+@pytest.mark.parametrize("kind", ["coroutine", "thread", "routed"])
 async def test_a_lease_that_ends_between_claim_and_start_is_not_begun(scene: ConsumerScene, kind: str) -> None:
     handlers: dict[str, Any] = {
         "coroutine": scene.note,
         "thread": scene.seen.append,
         "routed": Router(scene.note),
-        "in task": Router(lambda _: InTask()),
     }
     ended: list[ActiveJob] = []
     runner = Runner(handlers[kind], queue=scene.queue, threads=1, ended=ended.append)
@@ -77,3 +77,16 @@ async def test_a_lease_that_ends_between_claim_and_start_is_not_begun(scene: Con
     await until(lambda: ended)
     runner.close()
     assert (scene.seen, ended[0].outcome) == ([], Later(0))
+
+
+async def test_a_coroutine_whose_task_is_cancelled_before_its_first_step_is_closed(queue: str) -> None:
+    asyncio.get_running_loop().set_task_factory(
+        lambda loop, work, **how: asyncio.Task(work, loop=loop, **how)
+    )  # not eager
+    work, active, ended = asyncio.sleep(0), ActiveJob(JOB), list[ActiveJob]()
+    runner = Runner(Router(lambda _: work), queue=queue, threads=1, ended=ended.append)
+    runner.start(active)
+    runner.cancel([active])
+    await until(lambda: ended)
+    runner.close()
+    assert inspect.getcoroutinestate(work) == inspect.CORO_CLOSED

@@ -35,7 +35,9 @@ async def resolve(
     created = {} if created is None else created
     arguments: dict[str, object] = {}
     for need in _missing(needs, values, created, arguments):
-        make = partial(need.make, **await resolve(need.needs, values, stack, side_threads, created))
+        make = need.make
+        if need.needs:
+            make = partial(make, **await resolve(need.needs, values, stack, side_threads, created))
         match need.kind:
             case FactoryKind.ASYNC_MANAGER:
                 created[need.factory] = await stack.enter_async_context(make())
@@ -61,7 +63,9 @@ def resolve_in_thread(
     created = {} if created is None else created
     arguments: dict[str, object] = {}
     for need in _missing(needs, values, created, arguments):
-        make = partial(need.make, **resolve_in_thread(need.needs, values, stack, loop, created))
+        make = need.make
+        if need.needs:
+            make = partial(make, **resolve_in_thread(need.needs, values, stack, loop, created))
         match need.kind:
             case FactoryKind.ASYNC_MANAGER:
                 created[need.factory] = stack.enter_context(LoopManager(make(), loop))

@@ -6,6 +6,7 @@ import logging
 import shlex
 from collections.abc import Awaitable, Mapping
 from contextvars import copy_context
+from functools import partial
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -17,7 +18,7 @@ from echomq.app.execution import timeouts
 from echomq.app.execution.callback_jobs import CallbackFactory
 from echomq.app.execution.child_results import ChildResults
 from echomq.app.execution.job_log import LogEntry
-from echomq.app.execution.job_run import Run, WrappedRun
+from echomq.app.execution.job_run import Run, ThreadRun
 from echomq.app.execution.lapsed_jobs import ALONE_FROM, Isolation, check_before_process
 from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.middleware_runner import MiddlewareRunner
@@ -34,8 +35,8 @@ from echomq.identity.text import cut
 from echomq.identity.times import utc_text
 from echomq.protocol.replies import Claimed
 from echomq.runtime.active_jobs import ActiveJob
-from echomq.runtime.cancellation import CancelToken, current
-from echomq.runtime.consumer.handler_runner import InTask, InThread
+from echomq.runtime.cancellation import current
+from echomq.runtime.consumer.handler_runner import InThread
 from echomq.runtime.outcomes import Bury, Lapsed, Later, Mismatched, Outcome
 
 log: Final = logging.getLogger("echomq.worker")
@@ -69,12 +70,12 @@ class Dispatcher:
         """Runs jobs with `process=True`, and jobs whose lease has lapsed twice."""
         self.isolation: Isolation | None = None
         self.side_threads = SideThreads()
-        self.in_threads = set[WrappedRun]()
+        self.in_threads = set[ThreadRun]()
         """Calls of plain functions that have not returned."""
         self.runs_started = 0
         """Does not count jobs that were postponed or marked dead without running."""
 
-    def route(self, queue: str, claimed: Claimed) -> Outcome | InTask | InThread | Awaitable[Outcome]:
+    def route(self, queue: str, claimed: Claimed) -> Outcome | InThread | Awaitable[Outcome]:  # noqa: C901  (hot path)
         """Return the work to await or run in a thread, or an outcome if the job cannot run."""
         try:
             envelope = decode(claimed.payload)
@@ -102,33 +103,26 @@ class Dispatcher:
             return Mismatched(str(error)) if self._in_job_process else self._leave_to_others(claimed, str(error))
         except EnvelopeError as error:
             return Bury(str(error))
-        run = self._new_run(queue, claimed, job, envelope, args, kwargs, token)
-        needs, layers = job.arguments.needs, self._lifespan.layers + self._layers
-        if (
-            job.is_coroutine
-            and not (layers or needs or child_results)
-            and run.timeout_ms is None
-            and isinstance(token, ActiveJob)
-            and token.run is run
-        ):
-            return run
-        context = run.context(token)
-        middleware = (
-            MiddlewareRunner(context, layers, needs, self._lifespan.values, self.side_threads)
-            if layers or needs
-            else None
-        )
-        wrapped = WrappedRun(run, context, middleware)
+        active = token if isinstance(token, ActiveJob) and token.job is claimed else None
+        run = self._new_run(queue, claimed, job, envelope, active)
+        context = middleware = None
+        needs = job.arguments.needs
+        if needs or self._layers or self._lifespan.layers:
+            context, layers = run.context(token), self._lifespan.layers + self._layers
+            middleware = MiddlewareRunner(context, layers, needs, self._lifespan.values, self.side_threads)
+        elif run.timeout_ms is not None or active is None:  # otherwise `current_job()` makes it, if it is called
+            context = run.context(token)
         if job.is_coroutine:
-            return (
-                wrapped.run_async(args, kwargs) if child_results is None else child_results.run_async(wrapped.run_async)
-            )
+            if child_results is None:
+                return run.run_async(active, context, middleware, job.function, args, kwargs)
+            return child_results.run_async(partial(run.run_async, active, context, middleware, job.function))
+        wrapped = ThreadRun(run, active, context or run.context(token), middleware)
         # Pass on the context variables, as `asyncio.to_thread` does.
         variables = copy_context()
         return InThread(
             lambda: variables.run(self._call, wrapped, args, kwargs, child_results),
             None if self._in_job_process else run.timeout_ms,
-            wrapped.timed_out_in_thread,
+            wrapped.timed_out,
         )
 
     def _expired(self, queue: str, envelope: Envelope) -> Bury | None:
@@ -154,9 +148,8 @@ class Dispatcher:
     ) -> Outcome:
         alone = claimed.stalled >= ALONE_FROM
         token = current.get(None)
-        run = self._new_run(queue, claimed, job, envelope, (), {}, token)
+        run = self._new_run(queue, claimed, job, envelope, token if isinstance(token, ActiveJob) else None)
         context = run.context(token)
-        wrapped = WrappedRun(run, context, None)
         limit_s = timeouts.start_for_process(context, run.timeout_ms, is_coroutine=job.is_coroutine)
 
         async def check() -> Outcome | None:
@@ -171,7 +164,7 @@ class Dispatcher:
         except JobProcessDiedError as error:
             return Lapsed(str(error))
         except TimeoutError:
-            return wrapped.timed_out("its process was killed")
+            return run.timed_out(context, "its process was killed")
         except JobProcessUnavailableError as error:
             wait_ms = self._unknown_jobs.wait_ms(claimed.id, claimed.attempts)
             if wait_ms is None:
@@ -186,9 +179,7 @@ class Dispatcher:
         claimed: Claimed,
         job: JobFunction[..., Any],
         envelope: Envelope,
-        args: tuple[object, ...],
-        kwargs: dict[str, object],
-        token: CancelToken | None,
+        active: ActiveJob | None,
     ) -> Run:
         """Create a run and attach it to the active job."""
         self.runs_started += 1
@@ -198,19 +189,17 @@ class Dispatcher:
             job,
             envelope,
             queue=queue,
-            args=args,
-            kwargs=kwargs,
             lifespan_state=self._lifespan.state,
             timeout_ms=envelope.timeout_ms or job.defaults.timeout_ms,
             callback_factory=None if no_callbacks else self.callback_factory,
         )
-        if isinstance(token, ActiveJob) and token.job is claimed:
-            token.run = run
+        if active is not None:
+            active.run = run
         return run
 
     def _call(
         self,
-        wrapped: WrappedRun,
+        wrapped: ThreadRun,
         args: tuple[object, ...],
         kwargs: dict[str, object],
         child_results: ChildResults | None,

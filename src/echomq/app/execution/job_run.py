@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any, Final
 
@@ -17,7 +17,7 @@ from echomq.app.execution.retry_decision import outcome_of_error
 from echomq.app.jobs.job_context import ContextSource, JobContext
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken, current
-from echomq.runtime.consumer.handler_runner import InTask, is_awaitable
+from echomq.runtime.consumer.handler_runner import is_awaitable
 from echomq.runtime.outcomes import DONE, Done, Outcome
 
 log: Final = logging.getLogger("echomq.worker")
@@ -40,7 +40,7 @@ def _done_without_result(ttl_ms: int) -> Done:
     return Done(b"", ttl_ms) if ttl_ms else DONE
 
 
-class Run(LogEntry, ContextSource, InTask, eq=False, kw_only=True):
+class Run(LogEntry, ContextSource, eq=False, kw_only=True):
     """One call of a job's function.
 
     The cancel token and the context refer to the run, but never the other way round. Without a cycle, a finished job is
@@ -48,8 +48,6 @@ class Run(LogEntry, ContextSource, InTask, eq=False, kw_only=True):
     """
 
     queue: str
-    args: tuple[object, ...]
-    kwargs: dict[str, object]
     lifespan_state: Mapping[str, object]
     timeout_ms: int | None
     """The timeout it was sent with, or else the job's default."""
@@ -68,9 +66,51 @@ class Run(LogEntry, ContextSource, InTask, eq=False, kw_only=True):
             self.state = dict(self.lifespan_state)
         return JobContext(self._job.mq, self.queue, self._claimed, self._envelope, token, state=self.state)
 
-    def begin(self) -> Any:
-        """See `InTask`."""
-        return self._job.function(*self.args, **self.kwargs)
+    async def run_async(
+        self,
+        active: ActiveJob | None,
+        context: JobContext | None,
+        middleware: MiddlewareRunner | None,
+        function: Callable[..., Any],
+        args: tuple[object, ...],
+        kwargs: dict[str, object],
+    ) -> Outcome:
+        """Call and await `function`, inside its middleware and its timeout. Either of these needs the `context`."""
+        limit = None
+        if context is not None:
+            context.enter(self.timeout_ms)
+            if self.timeout_ms is not None:
+                limit = timeouts.Limit(context, self.timeout_ms, active, self.timed_out)
+        try:
+            if limit is None:
+                value = await (
+                    function(*args, **kwargs) if middleware is None else middleware.call(function, args, kwargs)
+                )
+            else:
+                with limit:
+                    value = await (
+                        function(*args, **kwargs) if middleware is None else middleware.call(function, args, kwargs)
+                    )
+        except asyncio.CancelledError as error:
+            if await _cancelled_by_worker():
+                if middleware is not None:
+                    await middleware.leave(None, error)
+                raise
+            return await self._fail_and_leave(middleware, error)
+        except BaseException as error:  # noqa: BLE001  (also SystemExit, KeyboardInterrupt: signals go elsewhere)
+            if context is not None and limit is not None and limit.expired:
+                error = timeouts.coroutine_error(context, error)
+            return await self._fail_and_leave(middleware, error)
+        outcome = self.returned(value)
+        if middleware is not None and (raised := await middleware.leave(value, None)) is not None:
+            return await self._raised(raised)
+        return outcome
+
+    async def _fail_and_leave(self, middleware: MiddlewareRunner | None, error: BaseException) -> Outcome:
+        outcome = self.failed(error)
+        if middleware is not None and (raised := await middleware.leave(None, error)) is not None:
+            return await self._raised(raised)
+        return outcome
 
     def returned(self, value: object) -> Outcome:
         if self._took_s is None:
@@ -81,8 +121,7 @@ class Run(LogEntry, ContextSource, InTask, eq=False, kw_only=True):
         done = _done_without_result(ttl_ms) if value is None else Done(self._job.returns.encoded(value), ttl_ms)
         return done if self.callback_factory is None else self.ended(done)
 
-    async def raised(self, error: BaseException) -> Outcome:
-        """See `InTask`."""
+    async def _raised(self, error: BaseException) -> Outcome:
         # Check the type, because an exception can override `__class__`.
         if issubclass(type(error), asyncio.CancelledError) and await _cancelled_by_worker():
             raise error
@@ -102,33 +141,28 @@ class Run(LogEntry, ContextSource, InTask, eq=False, kw_only=True):
         self.stop_timer()
         return self.ended(outcome_of_error(error, self._job, self._claimed, self._envelope))
 
+    def timed_out(self, context: JobContext, what_became_of_it: str) -> Outcome:
+        """Fail a run that has not ended by itself when its time was over."""
+        return self.failed(TimeoutError(f"not done after {context.limit_ms} ms; {what_became_of_it}"))
 
-class WrappedRun:
-    """A run that needs more than a bare call: middleware, dependencies, a timeout, a thread or a process."""
 
-    __slots__ = ("_context", "_middleware", "_run")
+class ThreadRun:
+    """A run of a plain function."""
 
-    def __init__(self, run: Run, context: JobContext, middleware: MiddlewareRunner | None) -> None:
+    __slots__ = ("_active", "_context", "_middleware", "_run")
+
+    def __init__(
+        self, run: Run, active: ActiveJob | None, context: JobContext, middleware: MiddlewareRunner | None
+    ) -> None:
         self._run = run
+        self._active = active
         self._context = context
         self._middleware = middleware
 
-    def timed_out(self, what_became_of_it: str) -> Outcome:
-        """Fail a run that has not ended by itself when its time was over."""
-        return self._run.failed(TimeoutError(f"not done after {self._context.limit_ms} ms; {what_became_of_it}"))
-
-    def timed_out_in_thread(self) -> Outcome:
-        return self.timed_out("its function still runs in its thread, which nothing can stop (process=True can)")
-
-    def _timed_out_and_abandoned(self) -> Outcome:
-        return self.timed_out("its coroutine was cancelled and still runs")
-
-    def run_async(self, args: tuple[object, ...], kwargs: dict[str, object]) -> Coroutine[Any, Any, Outcome]:
-        """Call and await a coroutine function, within its timeout if it has one."""
-        function, middleware = self._run.function, self._middleware
-        if middleware is None:
-            return self._await(function, args, kwargs)
-        return self._await(middleware.call, (function, args, kwargs), {})
+    def timed_out(self) -> Outcome:
+        return self._run.timed_out(
+            self._context, "its function still runs in its thread, which nothing can stop (process=True can)"
+        )
 
     def run_in_thread(self, args: tuple[object, ...], kwargs: dict[str, object]) -> object:
         """Call a plain function. If it returns an awaitable, pass that back for the loop to await."""
@@ -140,7 +174,9 @@ class WrappedRun:
             value = self._run.function(*args, **kwargs)
         except BaseException as error:  # noqa: BLE001  (a SystemExit in a job is the job's failure)
             return self._run.failed(error)
-        return self._await(lambda: value, (), {}) if is_awaitable(value) else self._run.returned(value)
+        if is_awaitable(value):
+            return self._run.run_async(self._active, self._context, None, lambda: value, (), {})
+        return self._run.returned(value)
 
     def _run_with_middleware(
         self, middleware: MiddlewareRunner, args: tuple[object, ...], kwargs: dict[str, object]
@@ -154,36 +190,3 @@ class WrappedRun:
         outcome = self._run.returned(value)
         raised = middleware.leave_in_thread(value, None)
         return outcome if raised is None else self._run.failed(raised)
-
-    async def _await(self, begin: Callable[..., Any], args: tuple[object, ...], kwargs: dict[str, object]) -> Outcome:
-        limit = timeouts.start_for_coroutine(self._context, self._run.timeout_ms)
-        try:
-            if limit is None:
-                value = await begin(*args, **kwargs)
-            else:
-                with timeouts.Watchdog(limit, self._timed_out_and_abandoned):
-                    async with limit:
-                        value = await begin(*args, **kwargs)
-        except asyncio.CancelledError as error:
-            if await _cancelled_by_worker():
-                if self._middleware is not None:
-                    await self._middleware.leave(None, error)
-                raise
-            return await self._failed(error)
-        except BaseException as error:  # noqa: BLE001  (also SystemExit, KeyboardInterrupt: signals go elsewhere)
-            if limit is not None and limit.expired():
-                error = timeouts.coroutine_error(self._context, error)
-            return await self._failed(error)
-        finally:
-            if limit is not None:
-                self._context.leave(outlasted=limit.expired())
-        outcome = self._run.returned(value)
-        if self._middleware is not None and (raised := await self._middleware.leave(value, None)) is not None:
-            return await self._run.raised(raised)
-        return outcome
-
-    async def _failed(self, error: BaseException) -> Outcome:
-        outcome = self._run.failed(error)
-        if self._middleware is not None and (raised := await self._middleware.leave(None, error)) is not None:
-            return await self._run.raised(raised)
-        return outcome

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 from typing import Any, Final
@@ -19,7 +19,7 @@ from echomq.app.execution.side_threads import SideThreads, await_on_loop
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Hook, Layer
 from echomq.runtime import fork_guard
-from echomq.runtime.consumer.handler_runner import is_async, is_awaitable
+from echomq.runtime.consumer.handler_runner import is_awaitable
 from echomq.runtime.error_text import one_line, traceback_of
 
 log: Final = logging.getLogger("echomq.worker")
@@ -53,7 +53,7 @@ class MiddlewareRunner:
             elif layer.around is not None:
                 self._enter(_checked(layer.around, self._job, "__exit__"))
             if layer.before is not None:
-                await self._hook(layer.before)
+                await (layer.before(self._job) if layer.before_is_async else self._hook_aside(layer.before))
             self._entered.append(layer)
         if not self._needs:
             return await function(*args, **kwargs)
@@ -75,8 +75,10 @@ class MiddlewareRunner:
 
     async def leave(self, result: object, error: BaseException | None) -> BaseException | None:
         """Leave the middleware. Never raises, but returns the exception that an `around` has put in the job's place."""
+        fork_guard.end_if_forked(self._forks)
         raised, cut_short = None, False
-        for entered in self._unwind():
+        while self._entered:
+            entered = self._entered.pop()
             if not isinstance(entered, Layer):
                 try:
                     if is_awaitable(leaving := entered(*_exit_arguments(error))):
@@ -85,8 +87,9 @@ class MiddlewareRunner:
                     if other is not error:
                         raised = error = other
             elif not cut_short and (hook := entered.after if error is None else entered.error) is not None:
+                given, on_loop = (result, entered.after_is_async) if error is None else (error, entered.error_is_async)
                 try:
-                    await self._hook(hook, result if error is None else error)
+                    await (hook(self._job, given) if on_loop else self._hook_aside(hook, given))
                 except asyncio.CancelledError:
                     # The grace period is over, or a cancel request came late. Either way, the outcome stands.
                     log.warning("%s: the hooks after the job are cut short", self._job.id)
@@ -107,14 +110,14 @@ class MiddlewareRunner:
             if layer.before is not None:
                 self._hook_in_thread(layer.before)
             self._entered.append(layer)
+        if not self._needs:
+            return self._awaited(function(*args, **kwargs))
         value: object = None
         failure: BaseException | None = None
         with ExitStack() as stack:
             try:
-                value = function(*args, **kwargs, **resolve_in_thread(self._needs, self._values, stack, self._loop))
-                fork_guard.end_if_forked(self._forks)
-                if is_awaitable(value):
-                    value = await_on_loop(self._loop, value)
+                given = resolve_in_thread(self._needs, self._values, stack, self._loop)
+                value = self._awaited(function(*args, **kwargs, **given))
             except BaseException as error:
                 fork_guard.end_if_forked(self._forks)
                 failure = error
@@ -125,8 +128,10 @@ class MiddlewareRunner:
 
     def leave_in_thread(self, result: object, error: BaseException | None) -> BaseException | None:
         """Like `leave`, for a plain function."""
+        fork_guard.end_if_forked(self._forks)
         raised = None
-        for entered in self._unwind():
+        while self._entered:
+            entered = self._entered.pop()
             if not isinstance(entered, Layer):
                 try:
                     entered(*_exit_arguments(error))
@@ -140,19 +145,16 @@ class MiddlewareRunner:
                     self._log_hook_error(hook, other)
         return raised
 
+    def _awaited(self, value: object) -> object:
+        fork_guard.end_if_forked(self._forks)
+        return await_on_loop(self._loop, value) if is_awaitable(value) else value
+
     def _enter(self, manager: Any) -> None:
         manager.__enter__()
         self._entered.append(manager.__exit__)
 
-    def _unwind(self) -> Iterator[Layer | Hook]:
-        """Yield each entry once, innermost first. A forked child exits here instead."""
-        fork_guard.end_if_forked(self._forks)
-        while self._entered:
-            yield self._entered.pop()
-
-    async def _hook(self, hook: Hook, *args: object) -> None:
-        call = partial(hook, self._job, *args)
-        value = call() if is_async(hook) else await self._side_threads.run(call)
+    async def _hook_aside(self, hook: Hook, *args: object) -> None:
+        value = await self._side_threads.run(partial(hook, self._job, *args))
         if is_awaitable(value):
             await value
 

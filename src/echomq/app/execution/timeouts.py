@@ -1,6 +1,6 @@
 """Job timeouts: how the limit is set and extended, and the error that a job fails with when it runs over.
 
-* A coroutine runs inside an `asyncio.Timeout`, which cancels it. If it goes on regardless, it is abandoned.
+* A coroutine runs inside a `Limit`, which cancels it. If it goes on regardless, it is abandoned.
 * A job process is killed by `ProcessPool.run`.
 * A thread cannot be stopped. The consumer times it (`InThread`) and fails the attempt while the function keeps running.
 """
@@ -9,56 +9,75 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
-from typing import Final
+from typing import Any
 
 from echomq.app.jobs.job_context import JobContext
-from echomq.app.jobs.retry_snooze_discard import Cancelled
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import current
-from echomq.runtime.consumer.abandoned_tasks import UNWIND_S, abandon
+from echomq.runtime.consumer.abandoned_tasks import UNWIND_S
+from echomq.runtime.consumer.deadlines import Deadlines
+from echomq.runtime.consumer.handler_runner import current_runner
 from echomq.runtime.error_text import traceback_of
 from echomq.runtime.outcomes import Outcome
 
-_AFTER_S: Final = 0.01
-"""How long after a timeout is due the watchdog looks at it."""
 
+class Limit:
+    """Like `asyncio.timeout`, for the limit of a job's context, which may be extended.
 
-class Watchdog:
-    """Abandons the current job with the outcome `late()`, if the block has not ended soon after `limit` expired."""
+    If the task goes on after it was cancelled, the job `active` is abandoned with the outcome of `late`. Without such a
+    job, as in a test's eager mode, no runner awaits the task.
+    """
 
-    __slots__ = ("_late", "_limit", "_timer")
+    __slots__ = (
+        "_active",
+        "_began",
+        "_cancelling",
+        "_context",
+        "_deadlines",
+        "_late",
+        "_ms",
+        "_runner",
+        "_task",
+        "expired",
+    )
 
-    def __init__(self, limit: asyncio.Timeout, late: Callable[[], Outcome]) -> None:
-        self._limit = limit
-        self._late = late
+    def __init__(
+        self, context: JobContext, ms: int, active: ActiveJob | None, late: Callable[[JobContext, str], Outcome]
+    ) -> None:
+        task: Any = asyncio.current_task()
+        loop, runner = task.get_loop(), None if active is None else current_runner.get(None)
+        self._context, self._ms, self._active, self._late = context, ms, active, late
+        self._task: asyncio.Task[object] = task
+        self._runner = runner
+        self._cancelling: int = task.cancelling()
+        self._began: float = loop.time()
+        self._deadlines = Deadlines(loop) if runner is None else runner.deadlines
+        self.expired = False
 
     def __enter__(self) -> None:
-        self._watch()
+        self._deadlines.watch(self, self._began + self._ms / 1_000, self._expire)
 
-    def __exit__(self, *_: object) -> None:
-        self._timer.cancel()
-        del self._timer  # it references the job's context
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
+        self._deadlines.drop(self)
+        if self.expired and self._task.uncancel() <= self._cancelling and kind is asyncio.CancelledError:
+            raise TimeoutError from error
 
-    def _watch(self) -> None:
-        loop = asyncio.get_running_loop()
-        if self._limit.expired():
-            # Count from now: on a blocked loop the coroutine was cancelled late.
-            self._timer: asyncio.Handle = loop.call_later(UNWIND_S, self._abandon)
-        else:
-            self._timer = loop.call_at((self._limit.when() or 0.0) + _AFTER_S, self._watch)
+    def _expire(self) -> None:
+        if (ms := self._context.limit_ms or 0) > self._ms:
+            self._ms = ms
+            self._deadlines.watch(self, self._began + ms / 1_000, self._expire)
+            return
+        self.expired = True
+        self._context.leave(outlasted=True)
+        self._task.cancel()
+        # Count from now: on a blocked loop the coroutine is cancelled late.
+        self._deadlines.watch(self, self._task.get_loop().time() + UNWIND_S, self._abandon)
 
     def _abandon(self) -> None:
-        active, give_up = current.get(None), abandon.get(None)
-        if isinstance(active, ActiveJob) and active.outcome is None and give_up is not None:
-            give_up(active, self._late(), "timeout")
-
-
-def start_for_coroutine(context: JobContext, timeout_ms: int | None) -> asyncio.Timeout | None:
-    """Enter the job's context, and return the timeout to await the coroutine in, if it has one."""
-    limit = None if timeout_ms is None else asyncio.timeout(timeout_ms / 1_000)
-    context.enter(timeout_ms, None if limit is None else _extender(limit))
-    return limit
+        if self._runner is not None and self._active is not None and self._active.outcome is None:
+            current.set(self._active)  # `late` may call a user's retry policy
+            outcome = self._late(self._context, "its coroutine was cancelled and still runs")
+            self._runner.abandon(self._active, outcome, "timeout")
 
 
 def start_for_process(context: JobContext, timeout_ms: int | None, *, is_coroutine: bool) -> float | None:
@@ -74,20 +93,3 @@ def coroutine_error(context: JobContext, raised: BaseException) -> TimeoutError:
     error = TimeoutError(f"not done after {context.limit_ms} ms").with_traceback(traceback_of(raised))
     error.__context__ = (raised.__cause__ or raised) if type(raised) is TimeoutError else raised
     return error
-
-
-def _extender(limit: asyncio.Timeout) -> Callable[[int], None]:
-    """Return a function that extends a coroutine's timeout from any thread."""
-    loop = asyncio.get_running_loop()
-
-    def reschedule(more_ms: int) -> None:
-        with suppress(RuntimeError):  # the job has ended or timed out
-            limit.reschedule((limit.when() or loop.time()) + more_ms / 1_000)
-
-    def extend(more_ms: int) -> None:
-        if limit.expired():
-            raise Cancelled("its time is over")
-        with suppress(RuntimeError):  # the loop is closed
-            loop.call_soon_threadsafe(reschedule, more_ms)
-
-    return extend

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
+import time
 from collections.abc import Callable, Generator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -72,7 +73,7 @@ class JobContext:
         self._claimed = claimed
         self._envelope = envelope
         self._token = token
-        self._started: datetime | None = None
+        self._started: float | None = None
         self._limit_ms: int | None = None
         self._move: Callable[[int], None] | None = None
 
@@ -134,7 +135,7 @@ class JobContext:
         if self._limit_ms is None or self._started is None:
             return None
         try:
-            return self._started + timedelta(milliseconds=self._limit_ms)
+            return datetime.fromtimestamp(self._started, UTC) + timedelta(milliseconds=self._limit_ms)
         except OverflowError:
             return datetime.max.replace(tzinfo=UTC)
 
@@ -229,12 +230,12 @@ class JobContext:
         self._limit_ms = timeout_ms
         self._move = move
         if timeout_ms is not None:
-            self._started = datetime.now(UTC)
+            self._started = time.time()
         _current.set(self)
 
     def leave(self, *, outlasted: bool) -> None:
         """Mark the run as finished or timed out. Used by the worker."""
-        self._move = _too_late if outlasted else None  # the old callback formed a cycle through the task
+        self._move = _too_late if outlasted else None
 
     @contextmanager
     def _dropped_in_outage(self) -> Generator[None, None, None]:

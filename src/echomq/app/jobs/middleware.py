@@ -19,16 +19,17 @@ from contextlib import (
     contextmanager,
     nullcontext,
 )
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 from echomq.app.client.send_hooks import SendHook, Sending
 from echomq.app.jobs.job_context import JobContext
+from echomq.identity.callables import is_async
 from echomq.identity.errors import InvalidInputError
 
 HookResult: TypeAlias = Awaitable[object] | None
 """A hook returns None, or an awaitable if it is async."""
 
-Hook: TypeAlias = Callable[..., object]
+Hook: TypeAlias = Callable[..., Any]
 
 F = TypeVar("F", bound=Callable[[], object])
 M = TypeVar("M")
@@ -68,14 +69,19 @@ class Middleware:
         """
 
 
-class Layer(NamedTuple):
+class Layer:
     """One middleware's hooks around a job; None for those that it does not have."""
 
-    before: Hook | None = None
-    after: Hook | None = None
-    error: Hook | None = None
-    around: Callable[[JobContext], Any] | None = None
-    aaround: Callable[[JobContext], Any] | None = None
+    def __init__(
+        self,
+        before: Hook | None = None,
+        after: Hook | None = None,
+        error: Hook | None = None,
+        around: Callable[[JobContext], Any] | None = None,
+        aaround: Callable[[JobContext], Any] | None = None,
+    ) -> None:
+        self.before, self.after, self.error, self.around, self.aaround = before, after, error, around, aaround
+        self.before_is_async, self.after_is_async, self.error_is_async = map(is_async, (before, after, error))
 
 
 class MiddlewareStack:
@@ -95,7 +101,7 @@ class MiddlewareStack:
     def add(self, layer: object) -> None:
         """Add an innermost middleware, instantiating it if it is a class. It must have at least one hook."""
         layer = layer() if inspect.isclass(layer) else layer
-        hooks = Layer(_hook(layer, "before"), _hook(layer, "after"), _hook(layer, "error"), *_scopes(layer))
+        hooks = (_hook(layer, "before"), _hook(layer, "after"), _hook(layer, "error"), *_scopes(layer))
         sender = _hook(layer, "before_enqueue")
         if not (any(hooks) or sender):
             raise InvalidInputError(
@@ -103,7 +109,7 @@ class MiddlewareStack:
                 "around, aaround"
             )
         if any(hooks):
-            self.around.append(hooks)
+            self.around.append(Layer(*hooks))
         if sender is not None:
             if inspect.iscoroutinefunction(sender):
                 raise InvalidInputError(f"before_enqueue of {layer!r:.200} must be plain, not a coroutine function")

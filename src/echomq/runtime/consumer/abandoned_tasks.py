@@ -3,18 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from contextvars import ContextVar
 from typing import Final
-
-from echomq.runtime.active_jobs import ActiveJob
-from echomq.runtime.outcomes import Outcome
 
 UNWIND_S: Final = 1.0
 """How long a coroutine may take to end once it is cancelled."""
-
-abandon: Final[ContextVar[Callable[[ActiveJob, Outcome, str], None]]] = ContextVar("echomq_abandon")
-"""`Runner.abandon` of the runner that awaits the current coroutine."""
 
 _tasks: Final[set[asyncio.Task[None]]] = set()
 _kept: Final[set[asyncio.Task[None]]] = set()

@@ -7,11 +7,13 @@ import inspect
 import sys
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 from types import CoroutineType
 from typing import Any, Final, TypeAlias, TypeGuard, cast
 
+from echomq.identity.callables import is_async
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.errors import JobCancelledError
 from echomq.protocol.replies import Claimed
@@ -19,6 +21,7 @@ from echomq.runtime import fork_guard
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import current
 from echomq.runtime.consumer import abandoned_tasks
+from echomq.runtime.consumer.deadlines import Deadlines
 from echomq.runtime.consumer.stale_claims import not_begun
 from echomq.runtime.error_text import failure_text
 from echomq.runtime.outcomes import DONE, RELEASED, Bury, Done, Later, Outcome, Retry
@@ -28,6 +31,11 @@ from echomq.runtime.timed_out_threads import TimedOutThreads
 
 PUT_OFF_MS: Final = 1_000
 """The delay for a job that could not start for lack of system resources. It does not use up an attempt."""
+
+current_runner: Final[ContextVar[Runner]] = ContextVar("echomq_runner")
+"""The runner that awaits a router's coroutine."""
+
+_PLAIN: Final = frozenset({type(None), bool, int, float, str, list, tuple, dict})
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,29 +52,11 @@ class InThread:
     late: Callable[[], Outcome] | None = None
 
 
-class InTask:
-    """Returned by a router for a coroutine that needs no wrapper: the job's task awaits `begin()` directly."""
-
-    __slots__ = ()
-
-    def begin(self) -> Awaitable[object]:
-        """Call the function."""
-        raise NotImplementedError
-
-    def returned(self, value: object) -> Outcome:
-        """Turn the function's return value into an outcome."""
-        raise NotImplementedError
-
-    async def raised(self, error: BaseException) -> Outcome:
-        """Turn the function's exception into an outcome, or raise it again."""
-        raise NotImplementedError
-
-
 @dataclass(frozen=True, slots=True)
 class Router:
     """A handler that decides how to run each job. It is called on the event loop and must not block.
 
-    `route(job)` returns an awaitable to run as the job's task, an `InTask`, an `InThread`, or the outcome itself.
+    `route(job)` returns an awaitable to run as the job's task, an `InThread`, or the outcome itself.
     """
 
     route: Callable[[Claimed], object]
@@ -76,18 +66,10 @@ Handler: TypeAlias = Router | Callable[[Claimed], object | Awaitable[object]]
 """A coroutine function runs on the loop, a plain function in a thread, a `Router` says which."""
 
 
-def is_async(function: object) -> bool:
-    """Return whether calling `function` creates a coroutine."""
-    if inspect.iscoroutinefunction(function):
-        return True
-    call = getattr(function, "__call__", None)  # noqa: B004  (its kind matters, not whether it exists)
-    return inspect.iscoroutinefunction(call)
-
-
 def is_awaitable(value: object) -> TypeGuard[Awaitable[Any]]:
     """Return whether `value` is awaitable, even if inspecting it raises."""
     try:
-        return value is not None and (type(value) is CoroutineType or inspect.isawaitable(value))
+        return type(value) is CoroutineType or (type(value) not in _PLAIN and inspect.isawaitable(value))
     except BaseException:  # noqa: BLE001  (a user's class may raise anything)
         return False
 
@@ -123,8 +105,8 @@ class Runner:
         self._abandons = abandons
         self.threaded: set[ActiveJob] = set()
         """Jobs whose function is in a thread, which nothing can interrupt."""
-        self._timeouts = dict[ActiveJob, asyncio.TimerHandle]()
-        """Timeout timers of jobs in threads. A timer references its job, so it is removed when the job ends."""
+        self.deadlines = Deadlines(self._loop)
+        """The timeouts of its jobs."""
         self.late = set[ActiveJob]()
         """Jobs that timed out while their function keeps running."""
         self.timed_out = TimedOutThreads(1)
@@ -174,6 +156,8 @@ class Runner:
     def _cancel(self, active: ActiveJob, task: asyncio.Task[None]) -> None:
         active.interrupted = True
         task.cancel()
+        if inspect.iscoroutine(outer := task.get_coro()) and inspect.getcoroutinestate(outer) == inspect.CORO_CREATED:
+            _close(inspect.getcoroutinelocals(outer).get("work"))  # `_await_handler` will never get to it
         # A task cancelled before its first step never reaches `_end` by itself.
         task.add_done_callback(partial(self._ended_unstarted, active))
 
@@ -184,13 +168,12 @@ class Runner:
 
     def close(self) -> None:
         fork_guard.unguard(self)
+        self.deadlines.stop_timer()
         if self._owns_threads:
             self._threads.close()
 
     def _start_task(self, active: ActiveJob) -> None:
-        task = self._create_task(self._await_handler(active, None, True))  # `_into_task`, inlined for speed
-        if active.outcome is None:
-            active.task = task
+        self._into_task(active, None, True)
 
     def _start_thread(self, active: ActiveJob) -> None:
         self._into_thread(active, partial(self._handler, active.job))
@@ -203,20 +186,17 @@ class Runner:
             self._end(active, _outcome_of_error(active, error))
             return
         kind: type[object] = type(routed)  # pyright: ignore[reportUnknownVariableType]
-        if issubclass(kind, InTask):  # by its type, as in `_outcome`
-            task = self._create_task(self._await_in_task(active, routed))  # `_into_task`, inlined for speed
-            if active.outcome is None:
-                active.task = task
-        elif kind is InThread:
+        if kind is InThread:
             self._into_thread(active, routed.run, routed)
-        elif is_awaitable(routed):
-            abandoned_tasks.abandon.set(self.abandon)
-            self._into_task(active, self._await_handler(active, routed, begins=True))
+        elif kind is CoroutineType or is_awaitable(routed):
+            self._into_task(active, routed, True)
         else:
             self._end(active, _outcome(routed))
 
-    def _into_task(self, active: ActiveJob, work: Coroutine[Any, Any, None]) -> None:
-        task = self._create_task(work)
+    def _into_task(self, active: ActiveJob, work: Awaitable[object] | None, begins: bool) -> None:
+        if current_runner.get(None) is not self:
+            current_runner.set(self)
+        task = self._create_task(self._await_handler(active, work, begins))
         if active.outcome is None:
             active.task = task
 
@@ -238,13 +218,11 @@ class Runner:
         else:
             self.threaded.add(active)
             if limits is not None and limits.timeout_ms is not None:
-                self._timeouts[active] = self._loop.call_later(
-                    limits.timeout_ms / 1_000, self._check_timeout, active, limits, began
-                )
+                check = partial(self._check_timeout, active, limits, began)
+                self.deadlines.watch(active, self._loop.time() + limits.timeout_ms / 1_000, check)
 
     def _check_timeout(self, active: ActiveJob, limits: InThread, began: list[float]) -> None:
         """Time out a function in a thread, or set the timer again if it has time left."""
-        del self._timeouts[active]
         if (
             active not in self.threaded
             or active.outcome is not None
@@ -256,8 +234,11 @@ class Runner:
         limit_s = limit_ms / 1_000
         left_s = began[0] + limit_s - time.monotonic() if began else limit_s
         if left_s > 0:
-            self._timeouts[active] = self._loop.call_later(left_s, self._check_timeout, active, limits, began)
+            self.deadlines.watch(
+                active, self._loop.time() + left_s, partial(self._check_timeout, active, limits, began)
+            )
             return
+        current.set(active)  # `late` may call a user's retry policy
         self.threaded.discard(active)
         self.late.add(active)
         self.timed_out.count += 1
@@ -272,40 +253,25 @@ class Runner:
 
     def _returned(self, active: ActiveJob, value: object, error: BaseException | None) -> None:
         self.threaded.discard(active)
-        if self._timeouts and (limit := self._timeouts.pop(active, None)) is not None:
-            limit.cancel()
+        self.deadlines.drop(active)
         if active in self.late:
             self.late.discard(active)
             self.timed_out.count -= 1
             self.freed()
         if active.outcome is not None:
-            if inspect.iscoroutine(value):
-                value.close()
+            _close(value)
         elif error is not None:
             self._end(active, _outcome_of_error(active, error))
         elif type(value) is Done:
             self._end(active, value)
         elif is_awaitable(value):
-            abandoned_tasks.abandon.set(self.abandon)
-            self._into_task(active, self._await_handler(active, value))
+            self._into_task(active, value, False)
         else:
             self._end(active, _outcome(value))
 
-    async def _await_in_task(self, active: ActiveJob, run: InTask) -> None:
-        if time.monotonic() >= active.lease_ends:
-            self._end(active, not_begun(active))
-            return
-        try:
-            value = await run.begin()
-        except BaseException as error:  # noqa: BLE001  (`_await_handler` handles every kind)
-            await self._await_handler(active, run.raised(error))
-        else:
-            self._end(active, run.returned(value))
-
-    async def _await_handler(self, active: ActiveJob, work: Awaitable[object] | None, begins: bool = False) -> None:
+    async def _await_handler(self, active: ActiveJob, work: Awaitable[object] | None, begins: bool) -> None:
         if begins and time.monotonic() >= active.lease_ends:
-            if inspect.iscoroutine(work):
-                work.close()
+            _close(work)
             self._end(active, not_begun(active))
             return
         current.set(active)
@@ -321,7 +287,7 @@ class Runner:
         except BaseException as error:  # noqa: BLE001  (also SystemExit, KeyboardInterrupt: signals go elsewhere)
             self._end(active, RELEASED if self.shutting_down and _is_cancelled() else _outcome_of_error(active, error))
         else:
-            outcome = _outcome(value)
+            outcome = value if type(value) is Done else _outcome(value)
             if self.shutting_down and isinstance(outcome, Retry) and _is_cancelled():
                 outcome = RELEASED
             self._end(active, outcome)
@@ -345,6 +311,12 @@ def _task_factory(loop: asyncio.AbstractEventLoop) -> Callable[[Coroutine[Any, A
     if sys.version_info >= (3, 12) and loop.get_task_factory() is None:
         return partial(asyncio.Task, loop=loop, eager_start=True)
     return loop.create_task
+
+
+def _close(work: object) -> None:
+    """Keep Python from warning of a coroutine that will not be awaited."""
+    if inspect.iscoroutine(work):
+        work.close()
 
 
 def _is_cancelled() -> bool:

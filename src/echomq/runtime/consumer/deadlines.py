@@ -1,0 +1,48 @@
+"""One timer for many deadlines, most of which are dropped long before they are due."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable
+from contextvars import Context
+
+
+class Deadlines:
+    """Keeps a deadline for each key. Only for use on its loop.
+
+    New deadlines share a timer, set for the earliest. Those that are left when it fires get a timer each, so that none
+    is looked at twice. No timer has a job's context, and nothing stays of a deadline that was dropped.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._new: dict[object, tuple[float, Callable[[], None]]] = {}
+        self._old: dict[object, asyncio.Handle] = {}
+        self._timer: asyncio.Handle | None = None
+        self._timer_at = math.inf
+
+    def watch(self, key: object, at: float, due: Callable[[], None]) -> None:
+        """Call `due()` at the loop's time `at`, in an empty context. The key must have no deadline yet."""
+        self._new[key] = at, due
+        if at < self._timer_at:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer, self._timer_at = self._loop.call_at(at, self.stop_timer, context=Context()), at
+
+    def drop(self, key: object) -> None:
+        """Forget the key's deadline, if it has one."""
+        if self._new.pop(key, None) is None and self._old and (timer := self._old.pop(key, None)) is not None:
+            timer.cancel()
+
+    def stop_timer(self) -> None:
+        """Stop the shared timer. The deadlines still hold."""
+        if self._timer is not None:
+            self._timer.cancel()
+        new, self._new, self._timer, self._timer_at = self._new, {}, None, math.inf
+        for key, (at, due) in new.items():
+            self._old[key] = self._loop.call_at(at, self._fire, key, due, context=Context())
+
+    def _fire(self, key: object, due: Callable[[], None]) -> None:
+        del self._old[key]
+        due()
