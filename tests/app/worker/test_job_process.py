@@ -1,9 +1,22 @@
-"""A job process runs its own middleware, lifespans and dependencies."""
+"""A job process runs its own middleware, lifespans and dependencies, and shares its main thread with its loop."""
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager
 from pathlib import Path
 
+import msgspec
+import pytest
+
+from echomq import EchoMQ, mint
+from echomq.app.processes.app_loader import Address
+from echomq.app.processes.process_pool import JobProcess, JobProcessDiedError
+from echomq.app.worker.job_process import run_job_process
+from echomq.protocol.replies import Claimed
+from echomq.runtime import Done
+from support.consumer_scene import until
 from support.servers import Server
 from support.subprocesses import cli, python
 
@@ -66,3 +79,93 @@ def test_it_begins_and_ends_in_the_process_and_is_followed_in_the_worker(
             "worker after dead None",
         ]
     )
+
+
+SHARING = """
+import asyncio, contextvars, threading
+from pathlib import Path
+from echomq import EchoMQ
+
+mq = EchoMQ("{url}")
+left = contextvars.ContextVar("left", default=None)
+
+@mq.on_startup
+async def start():
+    global loop
+    loop = asyncio.get_running_loop()
+
+def on_the_loop(work):
+    return asyncio.run_coroutine_threadsafe(work, loop).result()
+
+async def cancel_all():
+    for task in asyncio.all_tasks() - {{asyncio.current_task()}}:
+        task.cancel()
+
+def in_main_thread():
+    return threading.current_thread() is threading.main_thread()
+
+@mq.job(name="plain")
+def plain(text):
+    found = left.get()
+    left.set("by the job before")
+    return [on_the_loop(asyncio.sleep(0, text)), found, in_main_thread()]
+
+@mq.job(name="coroutine")
+async def coroutine():
+    await asyncio.sleep(0)
+    return in_main_thread()
+
+mq.job(name="returns_a_coroutine")(lambda: coroutine.function())
+mq.job(name="cancels_all")(lambda: on_the_loop(cancel_all()))
+
+@mq.job(name="waits")
+async def waits():
+    Path("waiting").touch()
+    try:
+        await asyncio.Event().wait()
+    finally:
+        Path("cleaned up").touch()
+"""
+
+
+@asynccontextmanager
+async def job_process(server: Server, folder: Path) -> AsyncGenerator[JobProcess]:
+    (folder / "sharing.py").write_text(SHARING.format(url=server.url))
+    process = JobProcess(run_job_process, Address("sharing:mq"), folder)
+    try:
+        await process.ready()
+        yield process
+    finally:
+        process.kill()
+        await until(lambda: not process.alive)
+
+
+async def result_of(process: JobProcess, name: str, *args: object) -> object:
+    payload = EchoMQ().job(name=name)(lambda *args: None).payload(args, {})
+    outcome = await process.run("default", Claimed(mint(), payload, 1, 0, 0), print)
+    assert isinstance(outcome, Done), outcome
+    return msgspec.json.decode(outcome.result or "null")
+
+
+async def test_all_kinds_of_job_take_turns_in_the_main_thread(server: Server, tmp_path: Path) -> None:
+    text = "longer than the link's buffers " * 20_000
+    async with job_process(server, tmp_path) as process:
+        for _ in range(3):
+            assert await result_of(process, "plain", text) == [text, None, True]
+            assert await result_of(process, "coroutine") is True
+            assert await result_of(process, "returns_a_coroutine") is True
+        with pytest.raises(JobProcessDiedError, match="gave up: its job has cancelled the tasks that run it"):
+            await result_of(process, "cancels_all")
+
+
+@pytest.mark.parametrize("begun", [True, False], ids=["while it waits", "as it arrives"])
+async def test_a_cancel_request_ends_a_coroutine(
+    server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, begun: bool
+) -> None:
+    monkeypatch.setattr("echomq.app.processes.process_pool.CANCEL_S", 30)
+    async with job_process(server, tmp_path) as process:
+        running = asyncio.ensure_future(result_of(process, "waits"))
+        await (until((tmp_path / "waiting").exists) if begun else asyncio.sleep(0))
+        running.cancel()
+        assert await process.cancel() is not None, "it has answered, and was not just killed"
+    assert (tmp_path / "cleaned up").exists() == (tmp_path / "waiting").exists()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import AsyncGenerator, Callable, Generator
-from contextlib import asynccontextmanager, contextmanager, nullcontext
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from importlib import import_module
 from typing import Any, TypeVar
@@ -40,7 +40,9 @@ def _django_is_set_up() -> bool:
 
 def call_with_connections(function: Callable[[], T]) -> T:
     """Call a blocking function that a coroutine job has handed to another thread, such as a plain hook."""
-    with _django_connections() if _django_is_set_up() else nullcontext():
+    if not _django_is_set_up():
+        return function()
+    with _django_connections():
         return function()
 
 

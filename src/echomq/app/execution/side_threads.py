@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextvars import Context, copy_context
+from functools import partial
 from typing import Any, Final, TypeVar
 
 from echomq.app.execution.framework_scopes import call_with_connections
@@ -36,7 +37,7 @@ class SideThreads:
     async def run(self, function: Callable[[], T]) -> T:
         """Call `function` in a thread, and copy back the context variables it sets."""
         context = copy_context()
-        future = self._start(context, lambda: _without_stop_iteration(function))
+        future = self._start(context, partial(_without_stop_iteration, function))
         try:
             return await future
         finally:
@@ -47,7 +48,7 @@ class SideThreads:
         if self._threads is None:
             self._threads = ThreadPool(MAX_THREADS, "echomq side")
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        self._threads.run(_resolve_future, future, lambda: context.run(call_with_connections, function))
+        self._threads.run(_resolve_future, future, partial(context.run, call_with_connections, function))
         return future
 
     def close(self) -> None:

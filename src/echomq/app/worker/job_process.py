@@ -135,6 +135,7 @@ class _JobLoop:
         await self._lifespan.start(self._mq.lifespan_hooks)
         # Find the embedded server before a job can change the folder.
         self._mq.backend.connections.server.source(quiet=True)
+        fork_guard.guard(self)
         return asyncio.create_task(asyncio.Event().wait())
 
     async def _stop(self) -> None:
