@@ -64,7 +64,7 @@ def why_not_json(value: object, style: ErrorStyle = WITH_VALUES, path: str = "",
         return with_path(path[:40] + "...", "it is nested too deeply, or holds itself")
     if isinstance(value, (list, tuple)):
         for index, item in enumerate(cast("list[object]", value)):
-            if why := why_not_json(item, style, f"{path}[{index}]", depth + 1):
+            if type(item) not in _LEAVES and (why := why_not_json(item, style, f"{path}[{index}]", depth + 1)):
                 return why
         return None
     if isinstance(value, dict):
@@ -73,7 +73,9 @@ def why_not_json(value: object, style: ErrorStyle = WITH_VALUES, path: str = "",
                 return with_path(
                     path, f"the key {style.value(key)} is {with_article(type(key))}: annotate it, as in dict[int, str]"
                 )
-            if why := why_not_json(item, style, f"{path}[{style.value(key)}]", depth + 1):
+            if type(item) not in _LEAVES and (
+                why := why_not_json(item, style, f"{path}[{style.value(key)}]", depth + 1)
+            ):
                 return why
         return None
     return _why_not_plain(value, style, path)

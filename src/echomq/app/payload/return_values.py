@@ -44,14 +44,16 @@ class ReturnValue:
         """Encode a result. If that fails the job still completes: the reason is stored instead, and logged once."""
         if value is None:
             return b""
+        parameter = self._parameter
+        checked = type(value) is not parameter.exact
         try:
-            why = self._why_not_json(value)
-            sent = self._parameter.adapted.with_names(value) if self._names_enums else value
+            why = why_not_json(value, WITHOUT_VALUES) if checked and parameter.loose else None
+            sent = parameter.adapted.with_names(value) if self._names_enums else value
             data = encode_value(sent) if why is None else b""
-            if why is None and b"null" in data and has_nan(sent):
+            if why is None and data.find(b"null") >= 0 and has_nan(sent):  # `in` is slower: it first tries an int
                 why = "it holds a NaN or an infinity, which have no form in JSON"
-            if why is None:
-                why = self._why_changed(value, data)
+            if why is None and checked and parameter.convert is not None:
+                why = _why_changed(value, data, parameter.convert)
         except Exception as error:  # noqa: BLE001  (a value's own hooks may raise anything)
             why, data = reason_without_value(error), b""
         if why is None and (codec := self._codecs.first) is not None:
@@ -107,21 +109,15 @@ class ReturnValue:
         except Exception as error:
             raise ResultError(f"it is done, but its result cannot be read: {full_reason(error)}") from error
 
-    def _why_not_json(self, value: object) -> str | None:
-        parameter = self._parameter
-        return why_not_json(value, WITHOUT_VALUES) if parameter.loose and type(value) is not parameter.exact else None
 
-    def _why_changed(self, value: object, data: bytes) -> str | None:
-        """Explain why `value` would come back changed. A type mismatch is reported to the reader instead."""
-        parameter = self._parameter
-        if parameter.convert is None or type(value) is parameter.exact:
-            return None
-        try:
-            back = parameter.decode(_decode(data))
-        except Exception:  # noqa: BLE001  (a model's own checks may raise anything)
-            return None
-        why = why_changed_by_json(value, back, WITHOUT_VALUES)
-        return why and f"it would come back altered: {why}"
+def _why_changed(value: object, data: bytes, convert: Callable[[object], object]) -> str | None:
+    """Explain why `value` would come back changed. A type mismatch is reported to the reader instead."""
+    try:
+        back = convert(_decode(data))
+    except Exception:  # noqa: BLE001  (a model's own checks may raise anything)
+        return None
+    why = why_changed_by_json(value, back, WITHOUT_VALUES)
+    return why and f"it would come back altered: {why}"
 
 
 def _kind(value: object) -> str:

@@ -10,8 +10,8 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Callable, Container, Iterable, Iterator, Sized
-from functools import partial
-from typing import Any, Final
+from functools import lru_cache
+from typing import Any, Final, TypeAlias
 
 import msgspec
 
@@ -37,7 +37,14 @@ _POSITIONAL: Final = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSIT
 _EXACT: Final = (str, int, bool)
 """A value of exactly one of these types needs no conversion if it is annotated as such."""
 
+_SHAPES: Final = 16
+"""For how many shapes of a call (the number of positions, and the keywords) a job remembers how they bind."""
+
 _decode: Final = msgspec.json.Decoder().decode
+
+
+_Step: TypeAlias = tuple[int, str, object, Callable[[object], object] | None]
+"""An argument's place among those received, its name in errors, and its parameter's `exact` and `convert`."""
 
 
 class MismatchError(EnvelopeError):
@@ -62,13 +69,27 @@ class Parameter:
         if annotation is not _EMPTY and annotation is not Any and annotation is not object:
             # Building a decoder raises for a union whose members msgspec cannot tell apart.
             msgspec.json.Decoder(annotation, dec_hook=dec_hook)
-            self.convert = partial(msgspec.convert, type=annotation, dec_hook=dec_hook, str_keys=True)
+            self.convert = _converter(annotation)
 
     def decode(self, value: object) -> object:
         """Convert `value` to the annotated type. Errors from msgspec propagate."""
         if self.convert is None or type(value) is self.exact:
             return value
         return self.convert(value)
+
+
+def _converter(annotation: Any) -> Callable[[object], object]:
+    # `msgspec.convert` analyses its type on every call, unless that is a struct.
+    box: Any = msgspec.defstruct("Box", [("value", annotation)], array_like=True)
+
+    def convert(value: object) -> object:
+        try:
+            return msgspec.convert((value,), box, dec_hook=dec_hook, str_keys=True).value
+        except msgspec.ValidationError:
+            pass  # the error's path begins with the box
+        return msgspec.convert(value, annotation, dec_hook=dec_hook, str_keys=True)
+
+    return convert
 
 
 class Arguments:
@@ -100,7 +121,7 @@ class Arguments:
                 self._variadic[name] = parameter.kind is inspect.Parameter.VAR_KEYWORD
         self.names_enums = any(each.adapted.enums for each in self._parameters.values())
         """Whether a call must go through `with_names` before it is encoded."""
-        self._plain = all(each.convert is None for each in self._parameters.values())
+        self._plan = lru_cache(_SHAPES)(self._plan_call)
         parameters = self._signature.parameters.values()
         self._positional = [(each.name, self._parameters[each.name]) for each in parameters if each.kind in _POSITIONAL]
         self._required = sum(each.default is _EMPTY for each in parameters if each.kind in _POSITIONAL)
@@ -136,27 +157,37 @@ class Arguments:
         self, args: list[object], kwargs: dict[str, object]
     ) -> tuple[tuple[object, ...], dict[str, object]]:
         """Convert received arguments to their annotated types. Raises `EnvelopeError` if one does not match."""
-        if not kwargs and self.exact == tuple(map(type, args)):
-            return tuple(args), kwargs
-        if self._is_positional(args, kwargs):
-            if self._plain:
-                return tuple(args), kwargs
-            pairs = zip(self._positional, args, strict=False)
-            return tuple([self._decode_argument(name, value) for (name, _), value in pairs]), kwargs
-        bound = self.bind_received(args, kwargs)
-        if not self._plain:
-            values = bound.arguments
-            for name, value in values.items():
-                match self._variadic.get(name):
-                    case None:
-                        values[name] = self._decode_argument(name, value)
-                    case False:
-                        values[name] = tuple(self._decode_argument(f"*{name}", item, name) for item in value)
-                    case True:
-                        values[name] = {
-                            key: self._decode_argument(f"**{name}", item, name) for key, item in value.items()
-                        }
-        return bound.args, bound.kwargs
+        steps, keywords = self._plan(len(args), *kwargs)
+        given = [*args, *kwargs.values()] if kwargs else args
+        values: list[object] = []
+        for place, label, exact, convert in steps:
+            value = given[place]
+            try:
+                values.append(value if type(value) is exact or convert is None else convert(value))
+            except Exception as error:  # noqa: BLE001  (a model's own checks may raise anything)
+                # Do not chain the original error, which may quote the value.
+                raise MismatchError(
+                    f"argument {cut(label)!r} does not fit its annotation: {reason_without_value(error)}"
+                ) from None
+        if not keywords:
+            return tuple(values), {}
+        return tuple(values[: -len(keywords)]), dict(zip(keywords, values[-len(keywords) :], strict=True))
+
+    def _plan_call(self, count: int, *keywords: str) -> tuple[list[_Step], tuple[str, ...]]:
+        """Return a step for each argument as the function gets it, and the keywords of the last ones."""
+        bound = self.bind_received([*range(count)], {name: count + place for place, name in enumerate(keywords)})
+        steps: list[_Step] = []
+        for name, given in bound.arguments.items():
+            match self._variadic.get(name):
+                case None:
+                    label, places = name, [given]
+                case False:
+                    label, places = f"*{name}", given
+                case True:
+                    label, places = f"**{name}", given.values()
+            parameter = self._parameters[name]
+            steps += [(place, label, parameter.exact, parameter.convert) for place in places]
+        return steps, tuple(bound.kwargs)
 
     def bind_received(self, args: list[object], kwargs: dict[str, object]) -> inspect.BoundArguments:
         """Match received arguments to parameters, whatever their values. Raises `EnvelopeError` if that fails."""
@@ -261,15 +292,6 @@ class Arguments:
             ) from error
         if why := why_changed_by_json(value, arrived):
             raise SerializationError(f"argument {name!r} of job {self.job!r} would arrive altered: {why}")
-
-    def _decode_argument(self, label: str, value: object, name: str | None = None) -> object:
-        try:
-            return self._parameters[name or label].decode(value)
-        except Exception as error:  # noqa: BLE001  (a model's own checks may raise anything)
-            # Do not chain the original error, which may quote the value.
-            raise MismatchError(
-                f"argument {cut(label)!r} does not fit its annotation: {reason_without_value(error)}"
-            ) from None
 
     def _unserialisable(self, name: str, why: str) -> SerializationError:
         return SerializationError(f"argument {name!r} of job {self.job!r} cannot be serialised: {why}")
