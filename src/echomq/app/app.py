@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from datetime import timedelta, tzinfo
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar, Unpack, overload
 
@@ -14,17 +14,21 @@ from echomq.app.client.job_handle import Job, JobById
 from echomq.app.client.lane_handle import Lane
 from echomq.app.jobs.bulk_send import asend_all, send_all
 from echomq.app.jobs.decorator import JobDecorator
-from echomq.app.jobs.decorator_options import JobOptionsDict
-from echomq.app.jobs.job_function import Bound, CoroutineJob, JobFunction, PlainJob
+from echomq.app.jobs.decorator_options import JobOptionsDict, checked_options
+from echomq.app.jobs.job_function import Bound, CoroutineJob, JobFunction, PlainJob, callback_name
+from echomq.app.jobs.job_names import check_module
 from echomq.app.jobs.middleware import HookMethods
 from echomq.app.jobs.registry import Registry
+from echomq.app.jobs.remote import UntypedRemoteJob
 from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.user_codecs import Codec
 from echomq.app.schedules.schedule_handle import Schedule, ScheduleInfo, schedules
 from echomq.app.schedules.schedule_options import checked_zone
+from echomq.app.times import Seconds
+from echomq.protocol.backoff import Policy
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import InvalidInputError
-from echomq.protocol.validation import check_job, flag, is_switched_on
+from echomq.protocol.validation import check_job, flag, is_switched_on, name_of
 from echomq.wire import Wire
 from echomq.wire.connector_options import FENCE
 from echomq.wire.server_choice import ServerChoice
@@ -68,6 +72,12 @@ class App(Client, HookMethods):
         keep_info: bool | None = None,
         schedules: bool | None = None,
         tz: str | tzinfo | None = None,
+        imports: Iterable[str] = (),
+        max_attempts: int | None = None,
+        backoff: Policy | Seconds | Sequence[Seconds] | None = None,
+        timeout: Seconds | None = None,
+        result_ttl: Seconds | None = None,
+        on_dead: str | None = None,
     ) -> None:
         HookMethods.__init__(self, middleware)
         server = ServerChoice(url, home, durable, embedded=embedded, replicas=replicas, password=password)
@@ -89,7 +99,17 @@ class App(Client, HookMethods):
         self._keep_info = keep_info is not None and flag("keep_info", keep_info)
         self.info_kept: set[str] = set()
         """The names of the jobs that have `keep_info`, their own or the app's."""
-        self._registry = Registry([self.app_queue_name(queue) for queue in _checked_queues(queues)])
+        self._registry = Registry([self.app_queue_name(queue) for queue in _names("queues", queues)])
+        self.imports = tuple(map(check_module, _names("imports", imports)))
+        """The modules that define further jobs of the app."""
+        self._job_defaults = JobOptionsDict(
+            max_attempts=max_attempts,
+            backoff=backoff,
+            timeout=timeout,
+            result_ttl=result_ttl,
+            on_dead=None if on_dead is None else callback_name("on_dead", on_dead),
+        )
+        checked_options(self, self._job_defaults)
 
     def __repr__(self) -> str:
         return f"<EchoMQ on {self._backend.connections!r}, job functions: {len(self.jobs)}>"
@@ -127,8 +147,22 @@ class App(Client, HookMethods):
         See `JobOptionsDict` and docs/jobs.md for the options. Raises `JobDefinitionError` if the function cannot be a
         job, the options conflict, or the name is taken.
         """
-        decorate = JobDecorator(self, self.add, options)
+        decorate = JobDecorator(self, self.add, options, self._job_defaults)
         return decorate if function is None else decorate(function)
+
+    def remote(self, name: str, /, *, queue: str | None = None) -> UntypedRemoteJob:
+        """Return a job whose code is in another program: `mq.remote("reports.make", queue="reports").enqueue(17)`.
+
+        To type it, decorate a stub with it. This app's workers neither run it nor serve its queue, and the app's
+        defaults for jobs do not apply. Raises `InvalidInputError` for an invalid name.
+        """
+        queue = self.own_default_queue if queue is None else self.app_queue_name(queue)
+        job = UntypedRemoteJob(self, name_of("the name of a job", name), queue, self._registry.add_remote)
+        self._registry.add_remote(job)
+        return job
+
+    def _remote_queues(self) -> Iterable[str]:
+        return [job.queue for job in tuple(self._registry.remotes.values())]
 
     def add(self, job: JobFunction[..., Any]) -> None:
         """Register a job. Its name and aliases must not belong to another function."""
@@ -218,13 +252,18 @@ class App(Client, HookMethods):
         return 0 if job is None else job.defaults.result_ttl_ms
 
     def return_value_of(self, name: str) -> ReturnValue:
-        job = self.names.get(name)
+        job = self.names.get(name) or self._registry.remotes.get(name)
         return super().return_value_of(name) if job is None else job.returns
 
 
-def _checked_queues(queues: Iterable[str]) -> Iterable[str]:
-    if isinstance(queues, str):
-        raise InvalidInputError(f"queues must be a list of names, not a text; write queues=[{queues!r:.200}]")
-    if not isinstance(queues, Iterable):
-        raise InvalidInputError(f"queues must be a list of names, not {queues!r:.200}")
-    return queues
+def remotes_of(mq: App) -> Mapping[str, JobFunction[..., Any]]:
+    """Return the jobs of `mq.remote(...)` by name."""
+    return mq._registry.remotes  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+
+
+def _names(what: str, names: Iterable[str]) -> Iterable[str]:
+    if isinstance(names, str):
+        raise InvalidInputError(f"{what} must be a list of names, not a text; write {what}=[{names!r:.200}]")
+    if not isinstance(names, Iterable):
+        raise InvalidInputError(f"{what} must be a list of names, not {names!r:.200}")
+    return names

@@ -43,6 +43,10 @@ _UNITS: Final = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 _QUOTED_CHARS: Final = 100
 """How many characters of an invalid value an error quotes."""
 
+Imports: TypeAlias = Annotated[
+    list[str] | None,
+    typer.Option("--import", metavar="MODULE", help="Import this module too, for the jobs in it. Repeatable."),
+]
 WireText: TypeAlias = Annotated[
     str | None,
     typer.Option(

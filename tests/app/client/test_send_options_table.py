@@ -9,7 +9,7 @@ import typer
 
 from echomq import Dedup, EchoMQ
 from echomq.app.client.send_options import BY_KEYWORD, OPTIONS, Place, SendOptions, SendOptionsDict, Use
-from echomq.app.jobs.decorator_options import JobOptions, JobOptionsDict
+from echomq.app.jobs.decorator_options import Callbacks, JobOptions, JobOptionsDict
 from echomq.app.payload.encoding import Envelope
 from echomq.cli import program
 
@@ -22,7 +22,7 @@ def test_keywords_fields_and_flags_agree_with_the_table() -> None:
     assert SendOptionsDict.__annotations__.keys() == BY_KEYWORD.keys()
     assert names(SendOptions) - {"before_hooks"} == {each.name for each in OPTIONS}
     on_jobs = {keyword for keyword, each in BY_KEYWORD.items() if each.uses & (Use.JOB | Use.CODE)}
-    assert JobOptionsDict.__annotations__.keys() & BY_KEYWORD.keys() == on_jobs
+    assert JobOptionsDict.__annotations__.keys() & BY_KEYWORD.keys() == on_jobs | names(Callbacks)
     assert {each.name for each in OPTIONS if Use.CODE in each.uses} <= names(JobOptions)
     in_payload = {each.name for each in OPTIONS if each.place in (Place.ENVELOPE, Place.ENVELOPE_END)}
     assert in_payload <= set(Envelope.__struct_fields__)

@@ -259,3 +259,39 @@ def test_no_job_follows_itself_and_nothing_else_does() -> None:
     wrong: Any = 5
     with pytest.raises(JobDefinitionError, match="on_failure must be a job or the name of one, not 5"):
         mq.job(name="work", on_failure=wrong)(lambda: None)
+
+
+@pytest.mark.parametrize("mode", ["testing", "eager"])
+def test_a_sends_callbacks_replace_the_jobs_one_by_one(server: Server, mode: str) -> None:
+    mq, told = EchoMQ(), []
+
+    def callback(name: str) -> Any:
+        return mq.job(name=name)(lambda record: told.append(f"{record['meta']['tag']}:{name}"))
+
+    won, _, died, usual = map(callback, ("won", "failed", "died", "usual"))
+    bare = mq.job(name="bare", max_attempts=1)(lambda by: 1 / by)
+    full = mq.job(name="full", max_attempts=1, on_success=usual, on_dead=usual)(lambda by: 1 / by)
+    with mq.testing(server.url) if mode == "testing" else mq.eager():
+        bare.options(meta={"tag": "a"}, on_success=won, on_dead=died).enqueue(1)
+        bare.options(meta={"tag": "b"}, on_failure="failed").options(on_dead=died).enqueue(0)
+        bare.options(meta={"tag": "c"}).enqueue(1)
+        mq.enqueue_many([full.options(meta={"tag": "d"}, on_success=won).s(by) for by in (0, 1)])
+        full.options(meta={"tag": "e"}, on_dead=died).enqueue(0)
+        mq.drain_blocking()
+    assert sorted(told) == ["a:won", "b:died", "b:failed", "d:usual", "d:won", "e:died"]
+
+
+def test_a_sends_on_dead_counts_for_a_death_outside_a_worker(mq: EchoMQ, received: list[Any]) -> None:
+    mq.job(name="usual")(lambda record: received.append("the job's own"))
+    job = mq.job(name="work", on_dead="usual")(lambda: None).options(on_dead="failure").enqueue()
+    job.cancel()
+    burst(mq)
+    assert [(each.id, each.dead) for each in received] == [(job.id, True)]
+
+
+def test_a_sends_callback_that_cannot_work_is_refused_at_once(mq: EchoMQ) -> None:
+    work = mq.job(name="work")(lambda: None)
+    with pytest.raises(JobDefinitionError, match="on_success must be a job or the name of one"):
+        work.options(on_success=work.s())
+    with pytest.raises(JobDefinitionError, match="which must take one argument, a Failure"):
+        work.options(on_dead=work)

@@ -21,6 +21,8 @@ from echomq.protocol.verbs.for_tests import make_due
 from support.apps import burst, id_is, state_is
 from support.servers import Server
 
+HOW = "if its module is missing, name it in EchoMQ(imports=[...]) or with --import"
+
 
 @pytest.mark.parametrize(
     ("payload", "reason"),
@@ -136,7 +138,7 @@ async def test_a_job_that_nobody_knows_is_dead_when_it_has_waited(mq: EchoMQ, wo
     async with working(unknown_patience=timedelta(milliseconds=300)):
         await id_is(mq, queue, job_id, State.DEAD)
     row = await mq.arun(metrics.row(queue, job_id))
-    assert row["last_error"] == b"unknown job 'mail.sent'; this worker knows: 'mail.send'"
+    assert row["last_error"].decode() == f"unknown job 'mail.sent'; this worker knows: 'mail.send'; {HOW}"
     assert int(row["attempts"]) >= 2
     await mq.aclose()
 
@@ -196,7 +198,7 @@ async def test_a_name_of_a_million_letters_is_cut_before_anything_is_done_with_i
     async with working(unknown_patience=timedelta(milliseconds=300)):
         await id_is(mq, queue, job_id, State.DEAD)
     row = await mq.arun(metrics.row(queue, job_id))
-    assert row["last_error"].decode() == f"unknown job '{'known' * 40}...'; this worker knows: 'known'"
+    assert row["last_error"].decode() == f"unknown job '{'known' * 40}...'; this worker knows: 'known'; {HOW}"
     assert set(compared) == {200}
     assert max(len(record.getMessage()) for record in caplog.records) < 1_000
     await mq.aclose()

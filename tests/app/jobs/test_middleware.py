@@ -324,3 +324,19 @@ def test_a_sender_that_raises_refuses_the_send_and_one_that_is_a_coroutine_is_re
         job_of(mq, "plain", lambda: None).enqueue()
     with pytest.raises(InvalidInputError, match="must be plain"):
         MiddlewareStack([Awaits()])
+
+
+def test_before_enqueue_reads_the_arguments(mq: EchoMQ) -> None:
+    seen = []
+
+    @mq.middleware
+    class Audit:
+        def before_enqueue(self, sending: Any) -> None:
+            seen.append((sending.args, dict(sending.kwargs)))
+            with pytest.raises(TypeError):
+                sending.kwargs["times"] = 9
+
+    send = mq.job(name="send")(lambda to, times=1: None)
+    send.enqueue("ada", times=2)
+    send.s("bob")
+    assert seen == [(("ada",), {"times": 2}), (("bob",), {})]

@@ -76,6 +76,10 @@ class Client:
     def _result_ttl_ms(self, name: str) -> int:  # noqa: ARG002  (an `App` knows the function)
         return 0
 
+    def _remote_queues(self) -> Iterable[str]:
+        """Return the queues that other programs are known to serve."""
+        return ()
+
     @property
     def default_queue(self) -> str:
         """The queue used when none is given."""
@@ -117,7 +121,7 @@ class Client:
         if queue in self._checked_queues or not (queues := self.queues):
             return
         self._checked_queues.add(queue)
-        if queue in queues:
+        if queue in queues or queue in self._remote_queues():
             return
         warnings.warn(
             f"no job of this app is in queue {queue!r}, so none of its workers serves it: declare it with "
@@ -203,7 +207,7 @@ class Client:
 
     def scope(self) -> tuple[str, tuple[str, ...]]:
         """Return what the names of all the app's queues begin with, and the queues that it knows."""
-        known = dict.fromkeys((self.default_queue, *self.queues))
+        known = dict.fromkeys((self.default_queue, *self.queues, *self._remote_queues()))
         return self._backend.test_prefix + self._prefix, tuple(known)
 
     def queue_of(self, job_id: str) -> Plan[str | None]:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import Enum, Flag, auto
 from functools import lru_cache, partial
-from typing import Any, Final, TypedDict
+from typing import Any, Final, Protocol, TypeAlias, TypedDict
 
 import msgspec
 from msgspec.structs import replace
@@ -56,6 +56,16 @@ class Dedup:
         return admission.Dedup(name_of("deduplication key", self.key), window_ms, self.replace)
 
 
+class NamedJob(Protocol):
+    """The part of `JobFunction` that a callback option needs."""
+
+    name: str
+    is_coroutine: bool
+
+
+JobOrName: TypeAlias = NamedJob | str | None
+
+
 class SendOptionsDict(TypedDict, total=False):
     """The keyword arguments of `options(...)`. None leaves an option unchanged."""
 
@@ -75,6 +85,12 @@ class SendOptionsDict(TypedDict, total=False):
     """How long its result is kept; zero: not at all."""
     meta: Mapping[str, object] | None
     """A mapping that travels with the job: `current_job().meta`."""
+    on_success: JobOrName
+    """A job, or its name, to run with a `Success` after this job's completion. It replaces the job's own."""
+    on_failure: JobOrName
+    """The same with a `Failure`, after each failed attempt."""
+    on_dead: JobOrName
+    """The same with a `Failure`, when this job dies for any reason."""
 
 
 class Place(Enum):
@@ -171,6 +187,9 @@ OPTIONS: Final = (
     Option("expires", limit_ms, "expires_ms", Place.ENVELOPE_END, Use.JOB | Use.FLOW | Use.SCHEDULE),
     Option("result_ttl", first_ms, "result_ttl_ms", Place.ENVELOPE, Use.CODE | _ANY_JOB),
     Option("meta", _meta, "meta", Place.ENVELOPE, Use.JOB | _ANY_JOB),
+    Option("on_success", name_of, "on_success", Place.ENVELOPE, _ANY_JOB),
+    Option("on_failure", name_of, "on_failure", Place.ENVELOPE, _ANY_JOB),
+    Option("on_dead", name_of, "send_on_dead", Place.ENVELOPE, _ANY_JOB),
     Option("", None, "on_dead", Place.ENVELOPE, _ANY_JOB),
 )
 BY_KEYWORD: Final = {each.keyword: each for each in OPTIONS if each.keyword}
@@ -220,8 +239,12 @@ class SendOptions(Record, frozen=True, dict=True):
     timeout_ms: int | None = None
     result_ttl_ms: int | None = None
     meta: msgspec.Raw | None = None
+    on_success: str | None = None
+    on_failure: str | None = None
+    send_on_dead: str | None = None
+    """These three name the send's own callbacks, which count over those in the worker's code."""
     on_dead: str | None = None
-    """The name of the `on_dead` callback."""
+    """The name of the job's `on_dead` callback, for a death outside a worker."""
     debounce_or_throttle: Debounce | Throttle | None = None
     """Set by `debounce(...)` and `throttle(...)`, which put their key in `dedup` too."""
     before_hooks: SendOptions | None = None
@@ -250,9 +273,16 @@ class SendOptions(Record, frozen=True, dict=True):
     def with_on_dead(self, on_dead: str | None) -> SendOptions:
         return self if on_dead is None else replace(self, on_dead=on_dead)
 
-    def with_hook_meta(self, hooks: list[SendHook], name: str, queue: str) -> SendOptions:
+    def with_hook_meta(
+        self,
+        hooks: list[SendHook],
+        name: str,
+        queue: str,
+        args: tuple[object, ...] = (),
+        kwargs: Mapping[str, object] | None = None,
+    ) -> SendOptions:
         """Run the `before_enqueue` hooks and return options with the resulting `meta`."""
-        sending = Sending(name, queue, {} if self.meta is None else msgspec.json.decode(self.meta))
+        sending = Sending(name, queue, {} if self.meta is None else msgspec.json.decode(self.meta), args, kwargs)
         for hook in hooks:
             hook(sending)
         return replace(self, meta=_meta("meta", sending.meta), before_hooks=self) if sending.meta else self
@@ -284,8 +314,9 @@ class SendOptions(Record, frozen=True, dict=True):
             out["at_ms"] = self.when.at_ms
         elif self.when.delay_ms is not None:
             out["delay_ms"] = self.when.delay_ms
-        if self.on_dead is not None:
-            out["on_dead"] = out.pop("on_dead")  # it stays last, for the templates of schedules are compared as bytes
+        if on_dead := self.send_on_dead or self.on_dead:
+            out.pop("on_dead", None)
+            out["on_dead"] = on_dead  # it stays last, for the templates of schedules are compared as bytes
         return out
 
     def with_expiry(self, encoded: bytes, now_ms: int) -> bytes:

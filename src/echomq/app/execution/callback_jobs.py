@@ -38,24 +38,25 @@ class CallbackFactory:
         self, outcome: Outcome, job: JobFunction[..., Any], queue: str, claimed: Claimed, envelope: Envelope
     ) -> Outcome:
         """Return the outcome with its callbacks attached."""
-        callbacks = job.defaults.callbacks
+        own = job.defaults.callbacks
+        on_success, on_failure = envelope.on_success or own.on_success, envelope.on_failure or own.on_failure
         attempt = claimed.failures + 1
         if isinstance(outcome, Done):
-            if callbacks.on_success is None:
+            if on_success is None:
                 return outcome
             result = job.returns.plain(payload_of(outcome.result))
             success = Success(claimed.id, job.name, queue, attempt, result, *_args_and_meta(job, envelope))
-            return replace(outcome, then=self._job(callbacks.on_success, success))
+            return replace(outcome, then=self._job(on_success, success))
         if not isinstance(outcome, Retry | Bury):
             return outcome
         error, call = _escaped(outcome.error), _args_and_meta(job, envelope)
         if isinstance(outcome, Retry) and attempt < (outcome.max_attempts or job.defaults.max_attempts):
             failure = Failure(claimed.id, job.name, queue, attempt, error, False, outcome.delay_ms, *call)
-            return replace(outcome, then=self._job(callbacks.on_failure, failure))
+            return replace(outcome, then=self._job(on_failure, failure))
         failure = Failure(claimed.id, job.name, queue, attempt, error, True, None, *call)
         if isinstance(outcome, Retry):
-            outcome = replace(outcome, then=self._job(callbacks.on_failure, failure))
-        return replace(outcome, at_death=self._job(callbacks.on_dead, failure))
+            outcome = replace(outcome, then=self._job(on_failure, failure))
+        return replace(outcome, at_death=self._job(envelope.send_on_dead or own.on_dead, failure))
 
     def for_owed(self, queue: str, owed: OwedCallback) -> Callback | None:
         """Return the `on_dead` callback of a job that died outside a worker, or None if its envelope names none."""
@@ -93,7 +94,7 @@ class CallbackFactory:
         job = self._jobs.get(name)
         args = (msgspec.to_builtins(record),)
         if job is not None:
-            options = job.with_hook_meta(job.defaults.sends)
+            options = job.with_hook_meta(job.defaults.sends, (record,))
             return options.with_expiry(job.encoded(args, {}, options), self._now_ms(job.queue))
         # Another worker may know this job, as in a rolling deploy. Any of our jobs leads to the app.
         mq = next(iter(self._jobs.values())).mq

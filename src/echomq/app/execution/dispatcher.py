@@ -183,7 +183,9 @@ class Dispatcher:
     ) -> Run:
         """Create a run and attach it to the active job."""
         self.runs_started += 1
-        no_callbacks = job.defaults.callbacks is NO_CALLBACKS or self._in_job_process  # the parent worker adds them
+        of_send = envelope.on_success or envelope.on_failure or envelope.send_on_dead
+        # In a job process, the parent worker adds them.
+        no_callbacks = (job.defaults.callbacks is NO_CALLBACKS and not of_send) or self._in_job_process
         run = Run(
             claimed,
             job,
@@ -216,6 +218,7 @@ class Dispatcher:
 
     def _unknown(self, queue: str, claimed: Claimed, envelope: Envelope) -> Outcome:
         why = f"unknown job {cut(envelope.job)!r}; this worker knows: {nearest(envelope.job, self._jobs)}"
+        why += "; if its module is missing, name it in EchoMQ(imports=[...]) or with --import"
         if envelope.slot_ms is not None:
             command = f"echomq schedules {shlex.quote(queue)}"
             why += f"; a schedule creates it: `{command}` names it, and `{command} NAME --cancel` ends it"

@@ -10,7 +10,7 @@ when the job dies for any reason: the last failure, a `Discard`, cancellation, e
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
@@ -49,3 +49,12 @@ class Failure(msgspec.Struct, frozen=True, tag_field="type", tag="failure"):
     args: list[Any] | None = None
     kwargs: dict[str, Any] | None = None
     meta: dict[str, Any] | None = None
+
+
+_FAILURE: Final = Failure("JOB00000000001", "job", "queue", 1, "error", True, None, [], {})
+RECORDS: Final = {
+    "on_success": Success("JOB00000000001", "job", "queue", 1, None, [], {}),
+    "on_failure": _FAILURE,
+    "on_dead": _FAILURE,
+}
+"""The options that name a callback, each with a sample of its argument."""

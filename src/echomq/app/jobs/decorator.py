@@ -5,19 +5,19 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
-from typing import Any, Final, ParamSpec, TypeVar, overload
+from typing import Any, Final, ParamSpec, TypeVar, cast, overload
 
 from echomq.app.client.client import Client
+from echomq.app.client.send_options import JobOrName
 from echomq.app.did_you_mean import check_keywords
 from echomq.app.errors import JobDefinitionError, SerializationError
 from echomq.app.jobs.decorator_options import (
     NO_CALLBACKS,
     Callbacks,
     JobOptionsDict,
-    JobOrName,
     checked_options,
 )
-from echomq.app.jobs.job_function import CoroutineJob, JobFunction, PlainJob, read_signature
+from echomq.app.jobs.job_function import CoroutineJob, JobFunction, PlainJob, callback_name, read_signature
 from echomq.app.jobs.job_names import job_name
 from echomq.app.schedules.declared import check_arguments
 from echomq.app.schedules.job_schedule import check_options
@@ -33,8 +33,17 @@ _KEYWORDS: Final = tuple(JobOptionsDict.__annotations__)
 class JobDecorator:
     """The decorator that `mq.job(...)` returns, with its options already validated."""
 
-    def __init__(self, mq: Client, add: Callable[[JobFunction[..., Any]], None], options: JobOptionsDict) -> None:
+    def __init__(
+        self,
+        mq: Client,
+        add: Callable[[JobFunction[..., Any]], None],
+        options: JobOptionsDict,
+        defaults: JobOptionsDict | None = None,
+    ) -> None:
         check_keywords("job", options, _KEYWORDS)
+        self._own_on_dead = options.get("on_dead") is not None
+        said = {keyword: value for keyword, value in options.items() if value is not None}
+        options = cast("JobOptionsDict", {**(defaults or {}), **said})
         self._mq = mq
         self._add = add
         self._name = None if (name := options.get("name")) is None else name_of("the name of a job", name)
@@ -56,7 +65,10 @@ class JobDecorator:
         check_function(function)
         name = self._name or name_for(function)
         check_arguments(name, function, self._options.schedules)
-        callbacks = callbacks_of(name, *self._callbacks)
+        on_success, on_failure, on_dead = self._callbacks
+        if not self._own_on_dead and _name("on_dead", on_dead) in (name, *self._options.aliases):
+            on_dead = None  # this is the app's `on_dead` itself
+        callbacks = callbacks_of(name, on_success, on_failure, on_dead)
         sends = self._options.sends.with_on_dead(callbacks.on_dead)
         schedules = tuple(each.for_job(self._mq, self._options.queue, sends) for each in self._options.schedules)
         for each in schedules:
@@ -117,10 +129,4 @@ def callbacks_of(name: str, on_success: JobOrName, on_failure: JobOrName, on_dea
 
 
 def _name(option: str, given: JobOrName) -> str | None:
-    if given is None:
-        return None
-    if isinstance(given, JobFunction):
-        return given.name
-    if not isinstance(given, str):
-        raise JobDefinitionError(f"{option} must be a job or the name of one, not {given!r:.200}")
-    return name_of(option, given)
+    return None if given is None else callback_name(option, given)

@@ -7,10 +7,10 @@ import random
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Final, Protocol, TypeAlias, TypedDict, cast
+from typing import Final, TypeAlias, TypedDict, cast
 
 from echomq.app.client.client import Client
-from echomq.app.client.send_options import BY_KEYWORD, NO_OPTIONS, SendOptions, SendOptionsDict, Use
+from echomq.app.client.send_options import BY_KEYWORD, NO_OPTIONS, JobOrName, SendOptions, SendOptionsDict, Use
 from echomq.app.errors import JobDefinitionError
 from echomq.app.jobs.retry_snooze_discard import Instruction
 from echomq.app.schedules.declared import DeclaredSchedule, ScheduleOption, declared
@@ -38,16 +38,6 @@ def default_backoff(failures: int) -> int:
     """Return a delay in ms that starts at a second and doubles, plus up to a quarter at random."""
     shortest = delay_ms(SHORTEST, failures)
     return shortest + random.randint(0, shortest // 4)
-
-
-class NamedJob(Protocol):
-    """The part of `JobFunction` that a callback option needs."""
-
-    name: str
-    is_coroutine: bool
-
-
-JobOrName: TypeAlias = NamedJob | str | None
 
 
 @dataclass(frozen=True, slots=True)

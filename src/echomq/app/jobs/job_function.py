@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import fields
 from datetime import datetime
 from functools import cached_property, update_wrapper
@@ -17,6 +17,8 @@ from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
 from echomq.app.client.send_options import NO_OPTIONS, RunAt, SendOptions, SendOptionsDict
 from echomq.app.client.sending import Send, asend, new_send, send
+from echomq.app.errors import JobDefinitionError
+from echomq.app.jobs.callback_arguments import RECORDS
 from echomq.app.jobs.decorator_options import JobOptions
 from echomq.app.payload import encoding
 from echomq.app.payload.encoding import NOTHING
@@ -30,7 +32,7 @@ from echomq.app.times import Seconds, SpanDict, instant_ms, limit_ms, span_ms, w
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.limits import MAX_NAME, within
 from echomq.protocol.replies import Admission
-from echomq.protocol.validation import check_job, flag
+from echomq.protocol.validation import check_job, flag, name_of
 from echomq.protocol.verbs.admission import Admitted, Debounce, Throttle
 
 P = ParamSpec("P")
@@ -116,6 +118,32 @@ def read_signature(job: JobFunction[..., Any]) -> bool:
     return True
 
 
+def callback_name(option: str, given: object) -> str:
+    """Return the name of a callback. Raises `JobDefinitionError` unless it is a job of this program, or a name."""
+    if isinstance(given, str):
+        return name_of(option, given)
+    if not isinstance(given, JobFunction):
+        raise JobDefinitionError(f"{option} must be a job or the name of one, not {given!r:.200}")
+    if given._runs_elsewhere:  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+        raise JobDefinitionError(
+            f"{option} is the remote job {given.name!r}, but a callback runs in the queue of the job that it follows: "
+            f"write {option}={given.name!r} if that queue's workers know it"
+        )
+    return given.name
+
+
+def check_takes_record(callback: JobFunction[..., Any], option: str, name: str) -> None:
+    """Raise `JobDefinitionError` if `callback` cannot be that option of the job `name`."""
+    record = RECORDS[option]
+    try:
+        callback.arguments.encode_arguments((msgspec.to_builtins(record),), {})
+    except Exception as error:
+        raise JobDefinitionError(
+            f"{option} of job {name!r} names {callback.name!r}, which must take one argument, "
+            f"a {type(record).__name__}: {error}"
+        ) from error
+
+
 def call_text(bound: Bound[Any]) -> str:
     """Describe a call for an error message, without any argument values."""
     return f"job {bound.job.name!r} of queue {bound.queue!r}"
@@ -166,12 +194,19 @@ class TimedJob(Generic[P, R]):
         `timeout`: how long one run may take.
         `result_ttl`: how long the result is kept, zero for not at all.
         `meta`: a mapping sent with the job.
+        `on_success`, `on_failure`, `on_dead`: a job or its name, in the place of the job's own callback.
 
         Spans are seconds or timedeltas, and `math.inf` lifts a limit. Calls can be chained; later values win.
         """
         return TimedJob(self._job, self._with_options(options))
 
     def _with_options(self, options: SendOptionsDict) -> SendOptions:
+        given: Any = options
+        for option in RECORDS.keys() & options.keys():
+            if (callback := given[option]) is not None:
+                given[option] = callback_name(option, callback)
+                if not isinstance(callback, str):
+                    check_takes_record(callback, option, self._job.name)
         merged = self._options.updated(options)
         return merged if merged.queue is None else replace(merged, queue=self._job.mq.queue_name(merged.queue))
 
@@ -181,7 +216,7 @@ class TimedJob(Generic[P, R]):
         The arguments are validated as in `enqueue`.
         """
         job = self._job
-        options = job.with_hook_meta(self._options) if job.mq.send_hooks else self._options
+        options = job.with_hook_meta(self._options, args, kwargs) if job.mq.send_hooks else self._options
         if (payload := job.fast_payload(args, kwargs, options)) is not None:
             return Bound(job, options, payload)
         if has_placeholder(args) or (kwargs and has_placeholder(kwargs.values())):
@@ -199,7 +234,7 @@ class TimedJob(Generic[P, R]):
         values that cannot be sent. Warns once if called on a running event loop: use `aenqueue` there.
         """
         job = self._job
-        options = job.with_hook_meta(self._options) if job.mq.send_hooks else self._options
+        options = job.with_hook_meta(self._options, args, kwargs) if job.mq.send_hooks else self._options
         payload = job.fast_payload(args, kwargs, options) or job.encoded(args, kwargs, options)
         job.mq.warn_on_a_loop("enqueue")
         sent = send_of(job, options, job.queue if options is NO_OPTIONS else self._target_queue())
@@ -208,7 +243,7 @@ class TimedJob(Generic[P, R]):
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> Job[R]:
         """Async version of `enqueue`. Concurrent sends share a round trip."""
         job = self._job
-        options = job.with_hook_meta(self._options) if job.mq.send_hooks else self._options
+        options = job.with_hook_meta(self._options, args, kwargs) if job.mq.send_hooks else self._options
         payload = job.fast_payload(args, kwargs, options) or job.encoded(args, kwargs, options)
         sent = send_of(job, options, job.queue if options is NO_OPTIONS else self._target_queue())
         return handle_of(job.mq, sent, await asend(job.mq, sent, payload))
@@ -320,6 +355,8 @@ class BoundJob(TimedJob[P, R]):
 class JobFunction(BoundJob[P, R]):
     """A function decorated with `@mq.job`. Calling it still runs the function directly."""
 
+    _runs_elsewhere = False
+
     def __init__(self, mq: Client, function: Callable[P, object], defaults: JobOptions) -> None:
         super().__init__(self, defaults.sends)
         itself: Any = self
@@ -353,10 +390,12 @@ class JobFunction(BoundJob[P, R]):
         """Whether a job that is sent with these options leaves a result."""
         return send_of(self, options, self.queue).result_ttl_ms > 0
 
-    def with_hook_meta(self, options: SendOptions) -> SendOptions:
+    def with_hook_meta(
+        self, options: SendOptions, args: tuple[object, ...] = (), kwargs: Mapping[str, object] = NOTHING
+    ) -> SendOptions:
         """Return `options` with the `meta` that the app's middleware adds for one send."""
         hooks = self.mq.send_hooks
-        return options.with_hook_meta(hooks, self.name, options.queue or self.queue) if hooks else options
+        return options.with_hook_meta(hooks, self.name, options.queue or self.queue, args, kwargs) if hooks else options
 
     def payload(self, args: tuple[object, ...], kwargs: dict[str, object], options: SendOptions | None = None) -> bytes:
         """Return the envelope for a call sent now, by default with the job's own options."""

@@ -2,14 +2,26 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Callable
 from pathlib import Path
 from types import ModuleType
 from typing import Final
 
+from echomq.identity.errors import InvalidInputError
+
 _SCRIPT: Final = ("__main__", "__mp_main__")
 """The module names of the main script. A worker imports the same file under its real name."""
+MODULE: Final = re.compile(r"\w[\w -]*(\.\w[\w -]*)*")
+"""More than an `import` statement can name: `run-worker` and `2024_jobs` are modules too."""
+
+
+def check_module(name: str) -> str:
+    """Return a module's name. Raises `InvalidInputError` for anything else."""
+    if not isinstance(name, str) or not MODULE.fullmatch(name) or name.endswith(".py"):
+        raise InvalidInputError(f"{name!r:.200} is not the name of a module: write it with dots, as in 'shop.mail'")
+    return name
 
 
 def job_name(function: Callable[..., object]) -> str:

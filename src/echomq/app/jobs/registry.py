@@ -5,19 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from inspect import unwrap
 from types import MappingProxyType
-from typing import Any, Final
+from typing import Any
 from weakref import WeakSet
-
-import msgspec
 
 from echomq.app.did_you_mean import nearest
 from echomq.app.errors import JobDefinitionError
-from echomq.app.jobs.callback_arguments import Failure, Success
+from echomq.app.jobs.callback_arguments import RECORDS
 from echomq.app.jobs.decorator_options import Callbacks
-from echomq.app.jobs.job_function import JobFunction
-
-_SUCCESS: Final = Success("JOB00000000001", "job", "queue", 1, None, [], {})
-_FAILURE: Final = Failure("JOB00000000001", "job", "queue", 1, "error", True, None, [], {})
+from echomq.app.jobs.job_function import JobFunction, check_takes_record
+from echomq.app.jobs.remote import RemoteJob
 
 
 class Registry:
@@ -33,6 +29,8 @@ class Registry:
         """Jobs by current name."""
         self.names: Mapping[str, JobFunction[..., Any]] = MappingProxyType(self._names)
         """Jobs by name and alias."""
+        self.remotes: dict[str, JobFunction[..., Any]] = {}
+        """The jobs of `mq.remote(...)` by name. One with a stub goes before one without."""
 
     @property
     def queues(self) -> tuple[str, ...]:
@@ -55,6 +53,12 @@ class Registry:
                 del self._names[name]
         self._jobs[job.name] = job
         self._names.update(dict.fromkeys(names, job))
+
+    def add_remote(self, job: JobFunction[..., Any]) -> None:
+        """Note a job that is sent from here and runs elsewhere."""
+        self.all_jobs.add(job)
+        if isinstance(job, RemoteJob) or not isinstance(self.remotes.get(job.name), RemoteJob):
+            self.remotes[job.name] = job
 
     def _check(self, name: str, job: JobFunction[..., Any]) -> None:
         other = self._names.get(name)
@@ -126,7 +130,7 @@ def _location_of(function: Callable[..., Any]) -> str:
 
 def check_callbacks(callbacks: Callbacks, name: str, jobs: Mapping[str, JobFunction[..., Any]]) -> None:
     """Raise `JobDefinitionError` if a callback of the job `name` is unknown or cannot take its argument."""
-    for option, record in (("on_success", _SUCCESS), ("on_failure", _FAILURE), ("on_dead", _FAILURE)):
+    for option in RECORDS:
         callback = getattr(callbacks, option)
         if callback is None:
             continue
@@ -136,10 +140,4 @@ def check_callbacks(callbacks: Callbacks, name: str, jobs: Mapping[str, JobFunct
                 f"{option} of job {name!r} names {callback!r}, which is no job of this app; "
                 f"there are: {nearest(callback, jobs)}"
             )
-        try:
-            job.arguments.encode_arguments((msgspec.to_builtins(record),), {})
-        except Exception as error:
-            raise JobDefinitionError(
-                f"{option} of job {name!r} names {job.name!r}, which must take one argument, "
-                f"a {type(record).__name__}: {error}"
-            ) from error
+        check_takes_record(job, option, name)

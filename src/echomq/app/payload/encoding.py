@@ -41,6 +41,10 @@ class Envelope(msgspec.Struct, frozen=True):
     body: str | None = None
     """`args` and `kwargs` as encoded by the codec, in base64."""
     meta: dict[str, Any] | None = None
+    on_success: str | None = None
+    on_failure: str | None = None
+    send_on_dead: str | None = None
+    """These three are the callbacks of this one send."""
     on_dead: Any = None
     at_ms: Any = None
     """False means that the envelope does not know the job's due time."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 import importlib
 import os
 import pkgutil
-import re
 import sys
 import traceback
 from collections.abc import Callable, Iterator
@@ -22,15 +21,13 @@ from typing import TYPE_CHECKING, Final
 
 from echomq.app.app import App
 from echomq.app.did_you_mean import nearest
-from echomq.app.jobs.job_names import script_module
+from echomq.app.jobs.job_names import MODULE, check_module, script_module
 from echomq.identity.errors import InvalidInputError
 
 if TYPE_CHECKING:
     from echomq.wire import Wire
 
 _PACKAGE: Final = str(Path(__file__).parents[2]) + os.sep
-_MODULE: Final = re.compile(r"\w[\w -]*(\.\w[\w -]*)*")
-"""More than an `import` statement can name: `run-worker` and `2024_jobs` are modules too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,10 +46,14 @@ class Address:
     """The prefix that a test adds to queue names."""
     under_test: bool = False
     """Whether `server` is that of `mq.testing()`."""
+    imports: tuple[str, ...] = ()
+    """Modules to import besides the app's own `imports`. Unlike `modules`, each has to be there."""
 
     def load(self) -> App:
         """Import and configure the app. Raises `InvalidInputError` if it cannot be found."""
         mq = load_app(self.target)
+        mq.imports = (*mq.imports, *map(check_module, self.imports))
+        load_imports(mq)
         for module in self.modules:
             # If the import fails and one of its jobs is needed, that job is reported as unknown.
             with suppress(ImportError):
@@ -106,7 +107,7 @@ def _importable(module: ModuleType) -> str | None:
         name = script_module(module)
     elif getattr(module, "__spec__", None) is None:
         return None
-    return name if name is not None and _MODULE.fullmatch(name) else None
+    return name if name is not None and MODULE.fullmatch(name) else None
 
 
 def load_app(target: str) -> App:
@@ -117,8 +118,10 @@ def load_app(target: str) -> App:
     if "/" in name or name.endswith(".py"):
         dotted = name.removesuffix(".py").removeprefix("./").strip("/").replace("/", ".")
         raise InvalidInputError(f"{name!r} is a file; write its module, as in {dotted}:{path or 'mq'}")
-    if not name or not _MODULE.fullmatch(name) or (colon and not path):
+    if not name or not MODULE.fullmatch(name) or (colon and not path):
         raise InvalidInputError(f"{target!r} is not MODULE:OBJECT, as in tasks:mq")
+    if (cwd := str(Path.cwd())) not in sys.path:
+        sys.path.insert(0, cwd)
     module = _module(name)
     if not colon:
         raise InvalidInputError(f"{target!r} names no object of its module; {_suggestion(module)}")
@@ -132,6 +135,12 @@ def load_app(target: str) -> App:
     return found
 
 
+def load_imports(mq: App) -> None:
+    """Import the modules that define further jobs of the app. Raises `InvalidInputError` if one cannot be imported."""
+    for name in mq.imports:
+        _module(name)
+
+
 def _suggestion(module: ModuleType, wrong: str = "") -> str:
     apps = [name for name, value in vars(module).items() if isinstance(value, App)]
     if not apps:
@@ -141,14 +150,12 @@ def _suggestion(module: ModuleType, wrong: str = "") -> str:
 
 
 def _module(name: str) -> ModuleType:
-    cwd = str(Path.cwd())
-    if cwd not in sys.path:
-        sys.path.insert(0, cwd)
     try:
         return importlib.import_module(name)
     except ModuleNotFoundError as error:
         if error.name is None or not (name == error.name or name.startswith(error.name + ".")):
             raise InvalidInputError(_import_error_text(name, error)) from None
+        cwd = str(Path.cwd())
         near = nearest(error.name, _modules_beside(error.name, cwd))
         raise InvalidInputError(f"no module named {error.name!r} in {cwd}; nearest: {near}") from None
     except (Exception, SystemExit) as error:  # noqa: BLE001  (the user's module may raise anything)

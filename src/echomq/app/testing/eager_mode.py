@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from types import TracebackType
 from typing import Any, Final, NoReturn, Self, TypeVar
 
-from echomq.app.app import App
+from echomq.app.app import App, remotes_of
 from echomq.app.client.loop_thread import LoopThread
 from echomq.app.client.send_options import NO_OPTIONS, SendOptions
 from echomq.app.errors import EagerError, failure_of
@@ -22,7 +22,7 @@ from echomq.app.execution.unknown_jobs import UnknownJobs
 from echomq.app.inspect.jobs import JobInfo, with_result
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
-from echomq.app.payload.encoding import decode
+from echomq.app.payload.encoding import decode, name_in
 from echomq.app.testing.clock import Clock
 from echomq.app.testing.drain import Drained, DrainOptions
 from echomq.app.testing.enqueued import Enqueued, read_payload
@@ -219,6 +219,8 @@ class Eager(Trial):
         return holder if time.monotonic() < until else None
 
     def _add(self, queue: str, payload: bytes, options: SendOptions, job_id: str | None = None) -> _EagerJob:
+        if (name := name_in(payload, len(payload))) in remotes_of(self.mq) and name not in self.mq.names:
+            raise _no_server(f"the remote job {name!r}")
         job = _EagerJob(job_id or mint(), queue, payload, None if options.lane is None else lane_id(options.lane))
         self._jobs[job.id] = job
         if isinstance(key := options.key, Throttle):

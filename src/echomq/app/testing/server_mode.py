@@ -10,10 +10,11 @@ from contextvars import ContextVar
 from types import TracebackType
 from typing import Final, Self
 
-from echomq.app.app import App
+from echomq.app.app import App, remotes_of
 from echomq.app.client.backend import Backend
 from echomq.app.client.connections import Connections
 from echomq.app.client.send_options import KEYED_SENDS
+from echomq.app.processes.app_loader import load_imports
 from echomq.app.testing.clock import Clock
 from echomq.app.testing.drain import Drained, DrainOptions, run_all
 from echomq.app.testing.enqueued import Enqueued, waiting
@@ -100,8 +101,9 @@ class ServerTrial(Trial):
 
     async def drain(self, how: DrainOptions) -> Drained:
         """See `EchoMQ.drain`."""
-        elsewhere = {name for each in self._together for name in each.mq.names} - self.mq.names.keys()
-        return await run_all(self.mq, self.queues, how, elsewhere)
+        load_imports(self.mq)
+        known = {name for each in self._together for name in each.mq.names} | remotes_of(self.mq).keys()
+        return await run_all(self.mq, self.queues, how, known - self.mq.names.keys())
 
     def __enter__(self) -> Self:
         self._note_entry()

@@ -28,7 +28,10 @@ def weights_of(mq: App, wanted: Queues | None, order: Order) -> dict[str, int]:
         raise InvalidInputError(f"order must be 'shares' or 'strict', not {order!r:.200}")
     known = mq.queues
     if not mq.jobs:
-        raise InvalidInputError("this EchoMQ has no jobs yet: decorate a function with @mq.job, and import its module")
+        raise InvalidInputError(
+            "this EchoMQ has no jobs yet: decorate a function with @mq.job, and name its module in "
+            "EchoMQ(imports=[...]) or with --import"
+        )
     if wanted is None and order == "strict":
         raise InvalidInputError("a strict order is that of the queues given: give queues=[...], the first one first")
     if wanted is None:

@@ -20,7 +20,7 @@ from echomq.app.execution.retry_decision import hint_at_short_backoff
 from echomq.app.execution.run_recorder import RunRecorder
 from echomq.app.execution.unknown_jobs import PATIENCE_S, UnknownJobs
 from echomq.app.jobs.registry import check_callbacks
-from echomq.app.processes.app_loader import Address, address_of
+from echomq.app.processes.app_loader import Address, address_of, load_imports
 from echomq.app.processes.process_pool import JobProcess, ProcessPool
 from echomq.app.times import Seconds, first_ms, span_ms
 from echomq.app.worker import own_process
@@ -138,6 +138,7 @@ class Worker:
             raise InvalidInputError(f"a worker takes the EchoMQ whose jobs it runs, not {mq!r:.200}")
         if address is not None and not isinstance(address, Address):
             raise InvalidInputError(f"address must be an Address, as in Address('tasks:mq'), not {address!r:.200}")
+        load_imports(mq)
         self._mq = mq
         self._weights = weights_of(mq, queues, order)
         self._queues = tuple(self._weights)

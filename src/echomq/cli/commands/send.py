@@ -11,7 +11,7 @@ import typer
 
 from echomq.cli.instants import parse_instant
 from echomq.cli.schedule_flags import End, Exclude, Start, Zone, calendar_options, zone_of
-from echomq.cli.shared import Json, WireText, chosen_action, integer, parse_wire, seconds
+from echomq.cli.shared import Imports, Json, WireText, chosen_action, integer, parse_wire, seconds
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.times import utc_datetime
 
@@ -49,6 +49,9 @@ def send(
     timeout: Annotated[float | None, _span("How long one run may take.", "--timeout")] = None,
     expires: Annotated[float | None, _span("How late it may still start.", "--expires")] = None,
     result_ttl: Annotated[float | None, _span("How long its result is kept.", "--result-ttl")] = None,
+    on_success: Annotated[str | None, typer.Option(metavar="JOB", help="Run this job after it completes.")] = None,
+    on_failure: Annotated[str | None, typer.Option(metavar="JOB", help="Run this job after each failure.")] = None,
+    on_dead: Annotated[str | None, typer.Option(metavar="JOB", help="Run this job if it dies.")] = None,
     name: Annotated[
         str | None, typer.Option("--name", metavar="NAME", help="The schedule to create or change.")
     ] = None,
@@ -70,6 +73,7 @@ def send(
     first_in: Annotated[float | None, _span("The delay before the first run of --every.", "--first-in")] = None,
     after_end: Annotated[bool, typer.Option("--after-end", help="Count --every from the end of the last run.")] = False,
     url: Annotated[str | None, typer.Option("--url", metavar="URL", help="The server. Default: the app's.")] = None,
+    imports: Imports = None,
     wire: WireText = None,
     json: Json = False,
 ) -> None:
@@ -110,7 +114,7 @@ def send(
     }
     period: dict[str, Any] = {"anchor": anchor, "first_in": first_in, "after_end": after_end or None}
     _check_flags(when, timing, period)
-    with _load(target, url, wire) as mq:
+    with _load(target, url, wire, imports) as mq:
         function = _job_named(mq, job_name)
         args, kwargs = parse_arguments(function.arguments, words or ())
         job = function.options(
@@ -121,6 +125,9 @@ def send(
             timeout=timeout,
             expires=expires,
             result_ttl=result_ttl,
+            on_success=on_success and _job_named(mq, on_success),
+            on_failure=on_failure and _job_named(mq, on_failure),
+            on_dead=on_dead and _job_named(mq, on_dead),
         )
         where = zone_of(cron, tz, mq.tz)
         now = utc_datetime(mq.server_ms()).astimezone(where)
@@ -164,25 +171,28 @@ def _catch_up(text: str | None) -> CatchUpOption | None:
     return "all", int(limit[:10])
 
 
-def _load(target: str, url: str | None, wire: str | None) -> App:
+def _load(target: str, url: str | None, wire: str | None, imports: list[str] | None) -> App:
     from echomq.app.processes.app_loader import Address
     from echomq.cli.output import prepare
 
     prepare()
     server = None if url is None and wire is None else (url, parse_wire(wire))
     with redirect_stdout(sys.stderr):  # what the app prints must not get into the JSON
-        return Address(target, server=server).load()
+        return Address(target, server=server, imports=tuple(imports or ())).load()
 
 
 def _job_named(mq: App, name: str) -> JobFunction[..., Any]:
+    from echomq.app.app import remotes_of
     from echomq.app.did_you_mean import nearest
 
-    fitting = [name] if name in mq.names else [each for each in mq.jobs if each.endswith(f".{name}")]
+    jobs = {**remotes_of(mq), **mq.jobs}
+    names = {**jobs, **mq.names}
+    fitting = [name] if name in names else [each for each in jobs if each.endswith(f".{name}")]
     if len(fitting) > 1:
         raise InvalidInputError(f"{name!r} fits several jobs: write {' or '.join(fitting)}")
     if not fitting:
-        raise InvalidInputError(f"the app has no job {name!r:.200}; nearest: {nearest(name, mq.jobs)}")
-    return mq.names[fitting[0]]
+        raise InvalidInputError(f"the app has no job {name!r:.200}; nearest: {nearest(name, jobs)}")
+    return names[fitting[0]]
 
 
 def _report_job(job: Job[Any], due: datetime, now: datetime, *, json: bool) -> None:

@@ -10,7 +10,7 @@ from typing import Annotated, Final
 import typer
 
 from echomq.cli.log_format import Format, Level
-from echomq.cli.shared import WireText, check_not_url, integer, parse_wire, seconds, size
+from echomq.cli.shared import Imports, WireText, check_not_url, integer, parse_wire, seconds, size
 from echomq.identity.errors import EchoMQError, InvalidInputError
 
 log: Final = logging.getLogger("echomq.worker")
@@ -100,6 +100,7 @@ def worker(
         bool,
         typer.Option("--prune-schedules", help="Delete schedules that the app no longer declares."),
     ] = False,
+    imports: Imports = None,
 ) -> None:
     """Run an app's jobs.
 
@@ -140,6 +141,7 @@ def worker(
             target,
             server=(url, asked) if url is not None or asked is not None else None,
             prepare=partial(configure, log_level, log_format, target),
+            imports=tuple(imports or ()),
         )
         shares = _queues(queue) if queue else None
         if strict:

@@ -1,0 +1,63 @@
+"""`mq.remote(...)`: a job that this app sends, and whose code another program has."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import Any, Final, NoReturn, ParamSpec, TypeVar, overload
+
+from echomq.app.client.client import Client
+from echomq.app.jobs.decorator import check_function
+from echomq.app.jobs.decorator_options import JobOptions
+from echomq.app.jobs.job_function import JobFunction, read_signature
+from echomq.identity.errors import InvalidInputError
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+_UNKNOWN_TTL_MS: Final = 1
+"""Its workers decide how long a result is kept. So a handle looks for one, but no repeat of a send relies on it."""
+
+
+class RemoteJob(JobFunction[P, R]):
+    """A job outside the app's registry: the app's workers neither run it nor serve its queue."""
+
+    _runs_elsewhere = True
+
+    def __call__(self, /, *_args: NoReturn, **_kwargs: NoReturn) -> NoReturn:
+        """Raise `InvalidInputError`: there is no code to call."""
+        raise _no_code(self.name)
+
+
+class UntypedRemoteJob(JobFunction[..., Any]):
+    """A remote job that takes any JSON values. As a decorator it takes its signature from a stub."""
+
+    _runs_elsewhere = True
+
+    def __init__(self, mq: Client, name: str, queue: str, add: Callable[[JobFunction[..., Any]], None]) -> None:
+        super().__init__(mq, _any_call, JobOptions(name, queue, result_ttl_ms=_UNKNOWN_TTL_MS))
+        self._add = add
+
+    # A coroutine function is also a function that returns some R; the first overload that fits is the right one.
+    @overload
+    def __call__(self, stub: Callable[P, Coroutine[Any, Any, R]], /) -> RemoteJob[P, R]: ...
+
+    @overload
+    def __call__(self, stub: Callable[P, R], /) -> RemoteJob[P, R]: ...
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> RemoteJob[..., Any]:
+        """Return the job with the arguments and the result of `stub`, which never runs."""
+        if kwargs or len(args) != 1 or not callable(args[0]):  # no function is ever a job's argument
+            raise _no_code(self.name)
+        check_function(args[0])
+        job = RemoteJob[..., Any](self.mq, args[0], self.defaults)
+        read_signature(job)
+        self._add(job)
+        return job
+
+
+def _any_call(*args: Any, **kwargs: Any) -> Any:
+    """A job whose code is in another program."""
+
+
+def _no_code(name: str) -> InvalidInputError:
+    return InvalidInputError(f"job {name!r} is remote, so there is no code to call here: send it with enqueue(...)")

@@ -1,0 +1,52 @@
+"""The app's defaults act as if each job had said them, and the nearest word wins."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from typing import Any
+
+import pytest
+
+from echomq import EchoMQ, Failure, InvalidInputError
+from support.servers import Server
+
+
+def test_a_job_has_what_it_says_else_what_the_app_says() -> None:
+    mq = EchoMQ("valkey://127.0.0.1", timeout=60, max_attempts=5, backoff=7, result_ttl=0)
+    silent = mq.job(name="silent", timeout=None)(lambda: None).defaults
+    said = EchoMQ("valkey://127.0.0.1").job(name="silent", timeout=60, max_attempts=5, backoff=7, result_ttl=0)
+    assert silent == said(lambda: None).defaults
+    own = mq.job(name="own", timeout=math.inf, max_attempts=2, result_ttl=1)(lambda: None).defaults
+    assert (own.timeout_ms, own.max_attempts, own.result_ttl_ms, own.backoff) == (None, 2, 1_000, silent.backoff)
+
+
+def test_on_dead_hears_of_every_death_but_its_own(server: Server) -> None:
+    mq, runs, told = EchoMQ(max_attempts=2, on_dead="old.alert"), Counter(), []
+
+    @mq.job(name="work")
+    def work(tag: str) -> None:
+        runs[tag] += 1
+        raise ValueError(tag)
+
+    @mq.job(name="alert", aliases=["old.alert"], max_attempts=1)
+    def alert(failure: Failure) -> None:
+        told.append((failure.name, failure.args))
+        raise ValueError("this one dies too")
+
+    with mq.testing(server.url):
+        work.enqueue("app")
+        work.options(max_attempts=3).enqueue("send")
+        work.after(hours=1).enqueue("cancelled").cancel()
+        mq.drain_blocking(retries=True)
+    assert runs == {"app": 2, "send": 3}
+    assert sorted(told) == [("work", ["app"]), ("work", ["cancelled"]), ("work", ["send"])]
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [{"max_attempts": 0}, {"timeout": -1}, {"backoff": []}, {"result_ttl": "1h"}, {"on_dead": print}, {"on_dead": ""}],
+)
+def test_a_wrong_default_is_refused_where_the_app_is_made(wrong: dict[str, Any]) -> None:
+    with pytest.raises(InvalidInputError, match=next(iter(wrong))):
+        EchoMQ("valkey://127.0.0.1", **wrong)
