@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from datetime import timedelta, tzinfo
-from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar, Unpack, cast, overload
 
 from echomq.app.client.backend import Backend
 from echomq.app.client.client import Client
@@ -259,6 +259,11 @@ class App(Client, HookMethods):
 def remotes_of(mq: App) -> Mapping[str, JobFunction[..., Any]]:
     """Return the jobs of `mq.remote(...)` by name."""
     return mq._registry.remotes  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+
+
+def aliases_of(job: JobFunction[..., Any]) -> tuple[str, ...]:
+    """Return the other names that a job answers to in its app."""
+    return cast("App", job.mq)._registry.aliases_of(job)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
 
 
 def _names(what: str, names: Iterable[str]) -> Iterable[str]:

@@ -71,7 +71,14 @@ def unknown_names(names: Iterable[str | None], workers: Sequence[WorkerInfo]) ->
     known = [worker.jobs for worker in workers if worker.alive]
     if not known or None in known:
         return []
-    return [name for name in dict.fromkeys(names) if name and not any(name in (jobs or ()) for jobs in known)]
+    theirs = {name for jobs in known for name in jobs or ()}
+    return [name for name in dict.fromkeys(names) if name and name not in theirs and not _is_path_of(name, theirs)]
+
+
+def _is_path_of(name: str, known: Iterable[str]) -> bool:
+    """Whether it may be a known job whose file was imported from another folder. Workers do not list those names."""
+    pairs = ((name, each) if len(name) < len(each) else (each, name) for each in known)
+    return any("." in short and long.endswith(f".{short}") for short, long in pairs)
 
 
 def rate_text(limits: QueueSettings) -> str:

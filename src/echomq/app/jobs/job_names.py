@@ -33,6 +33,17 @@ def job_name(function: Callable[..., object]) -> str:
     return f"{module}.{getattr(function, '__qualname__', '')}"
 
 
+def names_by_path(function: Callable[..., object]) -> list[str]:
+    """Return each name that a function has when its file is imported from one of the folders above it."""
+    file = getattr(sys.modules.get(getattr(function, "__module__", "")), "__file__", None)
+    if not isinstance(file, str):
+        return []
+    script = Path(file).absolute()
+    module = script.parent if script.stem == "__init__" else script
+    dotted = (_dotted(module, folder) for folder in module.parents)
+    return [f"{each}.{getattr(function, '__qualname__', '')}" for each in dotted if each]
+
+
 def script_module(main: ModuleType | None) -> str | None:
     """Return the main script's import name: relative to `sys.path`, else to the current folder, else its stem.
 

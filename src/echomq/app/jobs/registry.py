@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from inspect import unwrap
 from types import MappingProxyType
@@ -13,7 +14,19 @@ from echomq.app.errors import JobDefinitionError
 from echomq.app.jobs.callback_arguments import RECORDS
 from echomq.app.jobs.decorator_options import Callbacks
 from echomq.app.jobs.job_function import JobFunction, check_takes_record
+from echomq.app.jobs.job_names import job_name, names_by_path
 from echomq.app.jobs.remote import RemoteJob
+
+
+class _Names(dict[str, JobFunction[..., Any]]):
+    """Jobs by name and alias. `get` also finds a job by the other dotted paths of its file, which are not listed."""
+
+    def __init__(self, by_path: Callable[[], Mapping[str, JobFunction[..., Any]]]) -> None:
+        super().__init__()
+        self._by_path = by_path
+
+    def get(self, name: str, default: Any = None, /) -> Any:
+        return self[name] if name in self else self._by_path().get(name, default)
 
 
 class Registry:
@@ -22,7 +35,8 @@ class Registry:
     def __init__(self, queues: Sequence[str] = ()) -> None:
         self._queues = tuple(queues)
         self._jobs: dict[str, JobFunction[..., Any]] = {}
-        self._names: dict[str, JobFunction[..., Any]] = {}
+        self._names = _Names(self._by_path)
+        self._paths: dict[str, JobFunction[..., Any]] | None = None
         self.all_jobs = WeakSet["JobFunction[..., Any]"]()
         """Includes jobs that were replaced by a redefinition."""
         self.jobs: Mapping[str, JobFunction[..., Any]] = MappingProxyType(self._jobs)
@@ -47,6 +61,7 @@ class Registry:
         if job.defaults.schedules:
             self._check_schedules(job)
         self.all_jobs.add(job)
+        self._paths = None
         before = self._jobs.get(job.name)
         if before is not None:
             for name in [name for name, each in self._names.items() if each is before]:
@@ -57,11 +72,26 @@ class Registry:
     def add_remote(self, job: JobFunction[..., Any]) -> None:
         """Note a job that is sent from here and runs elsewhere."""
         self.all_jobs.add(job)
+        if self._paths and job.name in self._paths:
+            self._paths = None
         if isinstance(job, RemoteJob) or not isinstance(self.remotes.get(job.name), RemoteJob):
             self.remotes[job.name] = job
 
+    def aliases_of(self, job: JobFunction[..., Any]) -> tuple[str, ...]:
+        """Return a job's other names: those it was given, then the other dotted paths of its file."""
+        return (*job.defaults.aliases, *(name for name, each in self._by_path().items() if each is job))
+
+    def _by_path(self) -> Mapping[str, JobFunction[..., Any]]:
+        """The jobs without a `name=` by the other dotted paths of their files, except where another could be meant."""
+        if (paths := self._paths) is None:
+            found = [(name, job) for job in tuple(self._jobs.values()) for name in names_by_path(job.function)]
+            meant = Counter([*(name for name, _ in found), *self._names, *self.remotes])
+            paths = {name: job for name, job in found if meant[name] == 1 and job.name == job_name(job.function)}
+            self._paths = paths
+        return paths
+
     def _check(self, name: str, job: JobFunction[..., Any]) -> None:
-        other = self._names.get(name)
+        other = self._names[name] if name in self._names else None  # noqa: SIM401  (not by its path)
         if other is None or (other.name == job.name and _is_redefinition(other.function, job.function)):
             return
         if name == other.name == job.name:

@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from echomq.app.app import aliases_of
 from echomq.app.errors import EnvelopeError
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.jobs.job_names import job_name
@@ -40,7 +41,8 @@ class Declaration:
         self.job, self.owner, self.is_separate = job, owner_of(job), formerly is False
         self.place = SchedulePlace(mq.full_queue_name(schedule.queue), schedule.name or job.name)
         self.formerly = SchedulePlace(mq.full_queue_name(formerly[0]), formerly[1]) if formerly else None
-        aliases = job.defaults.aliases if self.place.name == job.name else ()
+        self._aliases = aliases_of(job)
+        aliases = self._aliases if self.place.name == job.name else ()
         self.alias_places = [SchedulePlace(self.place.queue, alias) for alias in aliases]
         """Where it was under the job's former names, if it has the job's name."""
         self._schedule = schedule
@@ -72,7 +74,7 @@ class Declaration:
 
     def succeeds(self, stored: StoredSchedule) -> bool:
         """Whether `formerly` or `aliases` says that this continues `stored`."""
-        is_renamed = job_in(stored) in self.job.defaults.aliases and self.has_job_of(stored)
+        is_renamed = job_in(stored) in self._aliases and self.has_job_of(stored)
         return is_renamed or stored.place == self.formerly
 
     def precedes(self, stored: StoredSchedule) -> bool:
@@ -85,7 +87,7 @@ class Declaration:
         job, name = self.job, job_in(stored)
         if job.name in stored.text("aliases").split("\n"):
             return self.owner in (stored.owner, job.name.partition(".")[0])
-        return name in (job.name, *job.defaults.aliases) and stored.owner in (self.owner, name.partition(".")[0])
+        return name in (job.name, *self._aliases) and stored.owner in (self.owner, name.partition(".")[0])
 
     def has_call_of(self, stored: StoredSchedule) -> bool:
         """Whether `stored` has the same arguments and lane."""
