@@ -53,6 +53,7 @@ def test_every_key_is_spelt_as_the_protocol_spells_it() -> None:
         k.cron_record("a"): "cron:a",
         k.flow_parts("a"): "flow:parts:a",
         k.flow_backup("a"): "flow:backup:a",
+        k.upkeep("a"): "upkeep:a",
         k.job_history("a"): "history:a",
     }
     assert all(key == "emq:{mail}:" + name for key, name in spelt.items())

@@ -81,7 +81,7 @@ async def test_listening_for_it_costs_no_command(scene: ConsumerScene) -> None:
 async def test_progress_and_events_do_not_reach_a_consumer(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=MINUTE) as consumer:
         await consumer.parked.reach(1)
-        assert scene.raw.execute("PUBSUB", "CHANNELS", scene.key("*")) == [scene.key("cancels").encode()]
+        assert [scene.raw.execute("PUBLISH", scene.key(name), "{}") for name in ("events", "cancels")] == [0, 1]
 
 
 async def test_a_request_of_a_version_without_the_channel_arrives_with_the_next_renewal(scene: ConsumerScene) -> None:

@@ -48,6 +48,7 @@ _OF_QUEUE: list[tuple[str, str, bool]] = [
     ("(lanes|lanes:jobs|ring:stale)", "hash", False),
     ("ring:mended", "string", True),
     ("turn", "string", False),
+    ("upkeep:[0-9a-f]{16}", "string", True),
     ("workers", "zset", False),
     ("workers:.+", "hash", False),
 ]

@@ -140,6 +140,10 @@ class Keys:
         """The key of the history of the jobs of one name."""
         return f"{self.history}:{name}"
 
+    def upkeep(self, kind: str) -> str:
+        """The key and the channel by which like workers share their upkeep."""
+        return f"{self.base}upkeep:{kind}"
+
     def stream(self, name: str) -> str:
         """The key of a stream, which only the original client uses."""
         return f"{self.base}stream:{name}"

@@ -92,6 +92,8 @@ class Heartbeat:
         self._lease_ms = lease_ms
         self._due_at = 0.0
         self._lists_jobs = False
+        self.workers = 0
+        """How many workers the queue had at the last heartbeat."""
 
     @property
     def needs_correcting(self) -> bool:
@@ -136,7 +138,7 @@ class Heartbeat:
         return workers.beat(self._queue, who.name, json.dumps(info))
 
     async def send(self, conn: AsyncConnector) -> None:
-        await conn.run(self.beat())
+        self.workers = await conn.run(self.beat())
 
     def unregister(self) -> Call[int]:
         return workers.unregister(self._queue, self._identity.name)

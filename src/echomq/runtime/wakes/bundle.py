@@ -22,6 +22,7 @@ from echomq.protocol.many_queues import QueueNeed, check_queues, take_wakes
 from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.runtime.maintenance.dead_retention import RETAIN_BEATS
 from echomq.runtime.maintenance.heartbeat import HEARTBEAT_S
+from echomq.runtime.maintenance.shared_upkeep import SharedUpkeep
 from echomq.runtime.periodic_loop import BEAT_MS, log_failed_beat
 from echomq.runtime.thread_pool import ThreadPool
 from echomq.runtime.wakes.bundle_calls import BundleCalls
@@ -40,6 +41,7 @@ BUNDLE_SIZE: Final = 128
 MAX_BUNDLES: Final = 32
 
 _MERGE_EVERY_S: Final = 0.05
+_WORK: Final = (QueueNeed.CLAIM, QueueNeed.BEAT)
 
 
 def bundle_queues(
@@ -129,6 +131,9 @@ class QueueBundle:
         self.threads = threads
         self.sleepers: dict[str, Sleeper] = {}
         self._wake_lists = {keys(queue).wake: queue for queue in queues}
+        self._upkeep = SharedUpkeep(min(queues), sorted(queues), worker, BEAT_MS)
+        self._in_doubt: set[str] = set()
+        """The queues that the last check has not found free of work."""
         self.wait: BundleWait
         self._conn: AsyncConnector | None = None
         self._users = 0
@@ -154,7 +159,7 @@ class QueueBundle:
         stack.push_async_callback(conn.close)
         parked = await self._connections.aconnect(f"{self._name}:park")
         stack.push_async_callback(parked.close)
-        tasks = await subscribe_to_events(parked, self._name, self._pending_keys, self._on_event)
+        tasks = await subscribe_to_events(parked, self._name, self._pending_keys, self._on_event, self._upkeep)
         stack.push_async_callback(cancel_all, tasks)
         work = [*await self._open_wait(conn, parked, stack), self._run_beats(conn)]
         tasks += [asyncio.create_task(each, name=f"echomq {self._name}") for each in work]
@@ -206,15 +211,17 @@ class QueueBundle:
         beats, failures, heartbeat_at = 1, 0, 0.0
         checks = BundleCalls(conn, self._on_checked)
         while True:
-            await next_tick(BEAT_MS / 1_000)
-            if self._is_contended():
-                await asyncio.sleep(BEAT_MS / 4_000)  # jobs that are due together start first
-            heartbeat = loop.time() >= heartbeat_at
+            await self._wait_for_beat(loop.time())
+            now = loop.time()
+            heartbeat = now >= heartbeat_at
             try:
                 for queue, sleeper in list(self.sleepers.items()):
                     sleeper.on_beat()
                     if queue in checks.under_way:
                         sleeper.on_silence()
+                if self._upkeep.is_done(now) and not heartbeat:
+                    continue
+                self._in_doubt = set(self._pending_keys)
                 check = partial(self._check, heartbeat=heartbeat, retention=beats % RETAIN_BEATS == 0)
                 await checks.run(check, list(self.sleepers))
             except Exception as error:  # noqa: BLE001  (it is logged, and the loop must survive)
@@ -225,6 +232,19 @@ class QueueBundle:
                 beats, failures = beats + 1, 0
                 if heartbeat:
                     heartbeat_at = loop.time() + HEARTBEAT_S - BEAT_MS / 2_000
+                if checks.under_way:
+                    await asyncio.sleep(BEAT_MS / 10_000)  # separate calls are answered by then, or go unannounced
+                if not self._in_doubt:
+                    workers = max((sleeper.heartbeat.workers for sleeper in self.sleepers.values()), default=0)
+                    self._upkeep.announce(conn, now, workers)
+
+    async def _wait_for_beat(self, now: float) -> None:
+        if self._upkeep.is_done(now):
+            await asyncio.sleep(self._upkeep.until - now)
+        else:
+            await next_tick(BEAT_MS / 1_000, least=0.05)  # within a beat, also after stepping in between two ticks
+            if self._is_contended():
+                await asyncio.sleep(BEAT_MS / 4_000)  # jobs that are due together start first
 
     def _check(self, queues: Sequence[str], *, heartbeat: bool, retention: bool) -> Call[list[tuple[int, QueueNeed]]]:
         return check_queues(
@@ -234,6 +254,7 @@ class QueueBundle:
     def _on_checked(self, queues: Sequence[str], needs: list[tuple[int, QueueNeed]] | None) -> None:
         if needs is None:  # this server does not run the check, so each consumer must look for itself
             needs = [(index, QueueNeed.BEAT) for index in range(len(queues))]
+        self._in_doubt -= set(queues) - {queues[index] for index, need in needs if need in _WORK}
         for index, need in needs:
             if (sleeper := self.sleepers.get(queues[index])) is not None:
                 sleeper.on_need(need)

@@ -38,10 +38,10 @@ _SHORT_BLOCK_FEW_S: Final = 0.05
 _RETRY_S: Final = 0.5
 
 
-async def next_tick(period_s: float) -> None:
-    """Sleep until a multiple of `period_s`, so that all bundles wake the process at the same moment."""
+async def next_tick(period_s: float, *, least: float = 0.5) -> None:
+    """Sleep until a multiple of `period_s` that is `least` periods away, so that all bundles wake at one moment."""
     now = asyncio.get_running_loop().time()
-    await asyncio.sleep((round(now / period_s) + 1) * period_s - now)
+    await asyncio.sleep((int(now / period_s + least) + 1) * period_s - now)
 
 
 class BundleWait(ABC):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from echomq.identity.errors import EchoMQError
@@ -14,6 +15,7 @@ from echomq.protocol.keys import keys
 from echomq.protocol.replies import ignored
 from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.runtime.error_text import one_line
+from echomq.runtime.maintenance.shared_upkeep import SharedUpkeep
 from echomq.runtime.periodic_loop import log, pause_after, pauses_after_failures
 from echomq.wire import AsyncConnector
 from echomq.wire.connectors.async_connection import ignore_outcome
@@ -40,18 +42,25 @@ def pass_wake_on(conn: AsyncConnector, queue: str) -> None:
 
 
 async def subscribe_to_events(
-    parked: AsyncConnector, name: str, queues: Iterable[str], on_event: Callable[[str, bytes], None]
+    parked: AsyncConnector,
+    name: str,
+    queues: Iterable[str],
+    on_event: Callable[[str, bytes], None],
+    upkeep: SharedUpkeep | None,
 ) -> list[asyncio.Task[None]]:
     """Start a task that passes the cancels of `queues` to `on_event(queue, data)`, unless the server refuses.
 
-    Call it before the first BLPOP: commands sent after one wait for it, while pushed messages do not.
+    `upkeep` gets its announcements. Call this before the first BLPOP: commands sent after one wait for it, while pushed
+    messages do not.
     """
-    channels = {keys(queue).cancels: queue for queue in queues}
+    channels: dict[str, Callable[[bytes], None]] = {keys(queue).cancels: partial(on_event, queue) for queue in queues}
+    if upkeep is not None:
+        channels[upkeep.channel] = upkeep.hear
 
     async def read(messages: AsyncSubscription) -> None:
         try:
             while (message := await messages.get()) is not None:
-                on_event(channels[message.channel], message.data)
+                channels[message.channel](message.data)
         except EchoMQError as error:
             _log_no_events(name, error)
 
@@ -60,6 +69,8 @@ async def subscribe_to_events(
     except ServerError as error:
         _log_no_events(name, error)
         return []
+    if upkeep is not None:
+        upkeep.is_subscribed = True
     return [asyncio.create_task(read(messages), name=f"echomq {name} events")]
 
 
@@ -90,11 +101,13 @@ class WakeListener:
         *,
         beat_ms: int,
         on_event: Callable[[bytes], None] | None = None,
+        upkeep: SharedUpkeep | None = None,
     ) -> None:
         self._connections = dial
         self._queue = queue
         self._on_wake = on_wake
         self._on_event = on_event
+        self._upkeep = upkeep
         self._backoff = pauses_after_failures(beat_ms)
         self._wanted = asyncio.Event()
         self._connector: AsyncConnector | None = None
@@ -105,7 +118,9 @@ class WakeListener:
         parked = await self._connections.aconnect(f"{queue}:park")
         try:
             if on_event is not None:
-                self._tasks = await subscribe_to_events(parked, queue, (queue,), lambda _, data: on_event(data))
+                self._tasks = await subscribe_to_events(
+                    parked, queue, (queue,), lambda _, data: on_event(data), self._upkeep
+                )
         except BaseException:
             await parked.close()
             raise

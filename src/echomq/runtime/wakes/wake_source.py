@@ -11,6 +11,8 @@ from echomq.protocol.many_queues import QueueNeed
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.runtime.lease_keeper import LeaseKeeper
+from echomq.runtime.maintenance.heartbeat import Heartbeat
+from echomq.runtime.maintenance.shared_upkeep import SharedUpkeep
 from echomq.runtime.thread_pool import ThreadPool
 from echomq.runtime.wakes.listener import WakeListener, pass_wake_on
 from echomq.wire import AsyncConnector
@@ -34,6 +36,9 @@ class Sleeper:
     """Called at each beat of such a source, for the needs that the server cannot see."""
     on_silence: Callable[[], None]
     """Called if the queue's primary has not answered that source's previous beat."""
+    heartbeat: Heartbeat
+    upkeep: SharedUpkeep
+    """For a consumer that beats for itself."""
 
 
 class WakeSource(ABC):
@@ -102,7 +107,12 @@ class Alone(WakeSource):
     async def open(self, sleeper: Sleeper) -> AsyncConnector:
         self._conn = await self._connections.aconnect(f"{self._queue}:consumer", lease_node=True)
         self._listener = WakeListener(
-            self._connections, self._queue, sleeper.on_wake, beat_ms=self._beat_ms, on_event=sleeper.on_event
+            self._connections,
+            self._queue,
+            sleeper.on_wake,
+            beat_ms=self._beat_ms,
+            on_event=sleeper.on_event,
+            upkeep=sleeper.upkeep,
         )
         try:
             await self._listener.open()

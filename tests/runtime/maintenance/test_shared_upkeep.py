@@ -1,0 +1,149 @@
+"""Of many idle workers one beats for all, and the others step in when it says nothing."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import Any
+
+import pytest
+
+from echomq import EchoMQ, Worker
+from echomq.protocol.verbs import jobs
+from echomq.runtime import Consumer
+from echomq.runtime.maintenance.shared_upkeep import FEW, SharedUpkeep
+from echomq.runtime.wakes import bundle
+from echomq.wire import aconnect
+from support.consumer_scene import ConsumerScene, until
+
+MINUTE = 60_000
+BEAT = 100
+MANY = 8
+
+
+@asynccontextmanager
+async def fleet(scene: ConsumerScene, count: int = MANY, **options: Any) -> AsyncGenerator[list[Consumer]]:
+    async with AsyncExitStack() as stack:
+        consumers = [await stack.enter_async_context(scene.consuming(**options)) for _ in range(count)]
+        await until(lambda: scene.size("workers") >= count and all(each.idle for each in consumers))
+        yield consumers
+
+
+async def until_one_beats_for_all(scene: ConsumerScene) -> None:
+    """Wait for three announcements with hardly a script between them. A beat and its announcement are up to three."""
+
+    async def are_few() -> bool:
+        scripts, published = scene.transitions(), scene.calls().get("publish", 0)
+        await until(lambda: scene.calls().get("publish", 0) >= published + 3, "announcements")
+        return scene.transitions() - scripts <= 4 * 3
+
+    await until(are_few, "one worker beats for all")
+
+
+def announcers(scene: ConsumerScene) -> list[bytes]:
+    return [scene.raw.execute("GET", key) for key in scene.raw.execute("KEYS", scene.key("upkeep:*"))]
+
+
+async def test_one_beats_for_all_and_the_last_one_left_finds_what_no_wake_announced(scene: ConsumerScene) -> None:
+    async with fleet(scene, beat_ms=BEAT) as consumers:
+        await until_one_beats_for_all(scene)
+        await asyncio.gather(*(each.beats.next() for each in consumers))
+        last = max(consumers, key=lambda each: each._upkeep.until)
+        await asyncio.gather(*(each.stop(0) for each in consumers if each is not last))
+        (lapsed,) = scene.enqueue(token=False)
+        with scene.dial.connect("lost") as conn:
+            conn.run(jobs.claim(scene.queue, lease_ms=1))
+        ids = {lapsed, scene.schedule(1, token=False), *scene.enqueue(token=False)}
+        await until(lambda: {job.id for job in scene.seen} == ids)
+
+
+async def test_a_worker_that_skips_beats_sends_heartbeats_and_beats_once_the_announcer_is_silent(
+    scene: ConsumerScene,
+) -> None:
+    async with fleet(scene, 1, beat_ms=BEAT) as (consumer,):
+
+        def is_registered_while_another_announces() -> bool:
+            scene.raw.execute("PUBLISH", consumer._upkeep.channel, "another")
+            return float(scene.raw.execute("ZSCORE", scene.key("workers"), consumer._identity.name)) > 1
+
+        scene.raw.execute("PUBLISH", consumer._upkeep.channel, "another")
+        await until(lambda: consumer._upkeep.until)
+        scene.raw.execute("ZADD", scene.key("workers"), 1, consumer._identity.name)
+        consumer._heartbeat._due_at = 0.0
+        await until(is_registered_while_another_announces)
+        scene.enqueue(token=False)
+        await until(lambda: scene.seen)
+
+
+async def test_nobody_waits_longer_than_a_beat_and_the_announcer_comes_first(scene: ConsumerScene) -> None:
+    loop = asyncio.get_running_loop()
+    first, *others = (SharedUpkeep(scene.queue, (), f"worker {n}", MINUTE) for n in range(50))
+    first.is_subscribed = True
+    async with aconnect(scene.server.url) as conn:
+        assert first.announce(conn, loop.time(), 50)
+    for each in (first, *others):
+        each.hear(b"worker 0")
+    assert all(first.until + 5 < each.until <= loop.time() + 60 for each in others)
+
+
+async def test_a_few_workers_announce_nothing(scene: ConsumerScene) -> None:
+    async with fleet(scene, FEW, beat_ms=MINUTE) as consumers:
+        for consumer in consumers * 2:
+            await consumer.beat()
+        assert announcers(scene) == []
+
+
+async def test_workers_that_beat_together_publish_one_announcement(scene: ConsumerScene) -> None:
+    before = scene.calls().get("publish", 0)
+    async with aconnect(scene.server.url) as conn:
+        for n in range(MANY):
+            upkeep = SharedUpkeep(scene.queue, (), f"worker {n}", 10 * MINUTE)
+            upkeep.is_subscribed = True
+            assert upkeep.announce(conn, asyncio.get_running_loop().time(), MANY)
+        await until(lambda: announcers(scene))
+        await conn.execute("PING")
+    assert scene.calls()["publish"] == before + 1
+
+
+async def test_a_beat_that_leaves_something_due_is_not_announced(scene: ConsumerScene) -> None:
+    scene.raw.execute("HSET", scene.key("meta"), "paused", "1")
+    scene.recur("held up", MINUTE, 1)
+    async with fleet(scene, beat_ms=MINUTE) as consumers:
+        for consumer in consumers * 2:
+            await consumer.beat()
+        assert announcers(scene) == []
+
+
+async def test_workers_that_fire_no_schedules_do_not_beat_for_one_that_does(scene: ConsumerScene) -> None:
+    async with fleet(scene, beat_ms=BEAT, pump=False), fleet(scene, 1, beat_ms=BEAT):
+        await until(lambda: len(announcers(scene)) == 2)
+        scene.recur("tick", MINUTE, 1)
+        scene.raw.execute("DEL", scene.key("wake"))
+        await until(lambda: scene.seen)
+
+
+async def test_workers_on_the_same_queues_share_their_check(
+    scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bundle, "BEAT_MS", BEAT)
+    ran = asyncio.Event()
+    async with EchoMQ(scene.server.url, queues=[scene.queue, "other"], default_queue=scene.queue) as mq:
+
+        @mq.job(name="note")
+        async def note() -> None:
+            ran.set()
+
+        workers = [Worker(mq) for _ in range(MANY)]
+        serving = [asyncio.create_task(each.serve()) for each in workers]
+        try:
+            await until_one_beats_for_all(scene)
+            for each in workers[1:]:
+                each.stop()
+            await asyncio.gather(*serving[1:])
+            scene.enqueue('{"v":1,"job":"note"}', token=False)
+            await ran.wait()
+        finally:
+            for each in workers:
+                each.stop()
+            await asyncio.gather(*serving)
