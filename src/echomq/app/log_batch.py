@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import select
 import threading
+from collections import defaultdict
 from typing import Final, TextIO
 
 _ATOMIC_BYTES: Final[int] = getattr(select, "PIPE_BUF", 512)
@@ -17,7 +18,7 @@ class _Batch(threading.local):
     held: dict[BatchingHandler, list[str]] | None = None
 
     def __enter__(self) -> None:
-        self.held = {}
+        self.held = defaultdict(list)
 
     def __exit__(self, *_: object) -> None:
         held, self.held = self.held or {}, None
@@ -37,10 +38,12 @@ class BatchingHandler(logging.StreamHandler[TextIO]):
             return super().handle(record)
         if not (passed := self.filter(record)):
             return False
-        try:  # no lock is needed, since the list is this thread's own
-            held.setdefault(self, []).append(self.format(passed if isinstance(passed, logging.LogRecord) else record))
+        try:
+            line = self.format(passed if isinstance(passed, logging.LogRecord) else record)
         except Exception:  # noqa: BLE001  (as in `emit`)
             self.handleError(record)
+        else:
+            held[self].append(line)  # no lock is needed, since the list is this thread's own
         return True
 
     def write(self, lines: list[str]) -> None:

@@ -131,7 +131,12 @@ def _message(record: logging.LogRecord) -> str:
 
 @lru_cache(maxsize=1)  # the lines of a round trip have the same time
 def _time(unix_s: float, ms: float, before_hour: str, before_ms: str) -> str:
-    return time.strftime(f"%Y-%m-%d{before_hour}%H:%M:%S{before_ms}{int(ms):03d}Z", time.gmtime(unix_s))
+    return f"{_second(int(unix_s), before_hour)}{before_ms}{int(ms):03d}Z"
+
+
+@lru_cache(maxsize=1)
+def _second(unix_s: int, before_hour: str) -> str:
+    return time.strftime(f"%Y-%m-%d{before_hour}%H:%M:%S", time.gmtime(unix_s))
 
 
 def _unicode(text: str) -> str:

@@ -17,7 +17,7 @@ PAIRS: Final = tuple(a + b for a in ALPHABET for b in ALPHABET)
 """All two-digit strings, indexed by value. Encoding in pairs halves the number of divisions."""
 PAIR: Final = len(PAIRS)
 
-_VALUES: Final = {char: value for value, char in enumerate(ALPHABET)}
+_VALUES: Final = bytes.maketrans(ALPHABET.encode(), bytes(range(len(ALPHABET))))
 
 
 def encode(number: int) -> str:
@@ -36,7 +36,7 @@ def encode(number: int) -> str:
 
 def decode(text: str) -> int:
     """Decode the 11 characters of an id that has been checked."""
-    number = 0
-    for char in text:
-        number = number * 62 + _VALUES[char]
-    return number
+    a, b, c, d, e, f, g, h, i, j, k = text.encode().translate(_VALUES)
+    # In groups of five digits, which stay below 2^30, where Python's arithmetic is fastest.
+    high, low = (((b * 62 + c) * 62 + d) * 62 + e) * 62 + f, (((g * 62 + h) * 62 + i) * 62 + j) * 62 + k
+    return (a * 62**5 + high) * 62**5 + low

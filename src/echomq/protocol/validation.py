@@ -28,7 +28,7 @@ def integer(name: str, value: int, *, least: int, most: int = MAX_MS) -> int:
 
 
 def milliseconds(name: str, value: int) -> int:
-    return integer(name, value, least=0)
+    return value if type(value) is int and 0 <= value <= MAX_MS else integer(name, value, least=0)
 
 
 def span(name: str, value: int, *, least: int = 0) -> int:

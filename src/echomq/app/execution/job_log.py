@@ -62,6 +62,7 @@ class JobLog(BatchReporter):
     def __init__(self, *, arguments: bool = False, now_ms: QueueClock = host_clock) -> None:
         self._now_ms = now_ms
         self._arguments = arguments
+        self._common: dict[str, Any] = {}
 
     def told(self, queue: str, active: ActiveJob, verdict: object) -> bool:
         """Log a job's outcome, given the server's verdict. Return False to leave the logging to the caller."""
@@ -85,8 +86,7 @@ class JobLog(BatchReporter):
         if not log.isEnabledFor(level):
             return
         now_ms, now, word = self._now_ms(queue), time.perf_counter(), end.value
-        # Records of one moment differ only in what is set below, unless the user has a factory, and a copy is cheap.
-        common = vars(_record(level, "")) if logging.getLogRecordFactory() is logging.LogRecord else None
+        common = self._common_fields(level)
         with log_batch:
             for active in ended:
                 if isinstance(run := active.run, LogEntry):
@@ -105,6 +105,21 @@ class JobLog(BatchReporter):
                         record = object.__new__(logging.LogRecord)
                         record.__dict__ = fields
                     log.handle(record)
+
+    def _common_fields(self, level: int) -> dict[str, Any] | None:
+        """Return the attributes that any record made now would have, since copying them is cheaper than making it.
+
+        Return None if the user has a record factory, which must see every record.
+        """
+        if logging.getLogRecordFactory() is not logging.LogRecord:
+            return None
+        now, fields = time.time(), self._common
+        if fields.get("levelno") != level or int(now) != int(fields["created"]):
+            self._common = dict(vars(_record(level, "")))
+            return self._common
+        fields["relativeCreated"] += (now - fields["created"]) * 1_000
+        fields["created"], fields["msecs"] = now, now % 1 * 1_000 // 1
+        return fields
 
 
 def _record(level: int, text: str) -> logging.LogRecord:

@@ -253,6 +253,11 @@ def complete_many(
             args += (check_job(job_id), token_of(token), result, ttl)
     if not args:
         raise InvalidInputError("complete_many needs at least one job")
+    return complete_checked(queue, args)
+
+
+def complete_checked(queue: str, args: list[Arg]) -> Call[tuple[Completion | ServerError, ...]]:
+    """Like `complete_many` but without validation, given each job's id, token, result and `result_ttl_ms` in a row."""
 
     def decode(reply: Reply) -> tuple[Completion | ServerError, ...]:
         items = as_list(reply)

@@ -12,13 +12,12 @@ from typing import Any, Final, Protocol, cast
 from echomq.identity.errors import EchoMQError
 from echomq.identity.text import first_line
 from echomq.protocol.backoff import Policy, check_policy, delay_ms
-from echomq.protocol.call import Call
+from echomq.protocol.call import Arg, Call
 from echomq.protocol.errors import FINAL, Refusal, ServerError, StaleTokenError, UnexpectedReplyError, refusal_of
 from echomq.protocol.fast_values import Record
 from echomq.protocol.replies import Claimed, Completion, RetryReply
-from echomq.protocol.validation import MAX_SPAN_MS, check_job, integer
+from echomq.protocol.validation import MAX_SPAN_MS, check_job, integer, payload_of
 from echomq.protocol.verbs import admin, jobs, lapses
-from echomq.protocol.verbs.jobs import Finished
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer.recording import Recording
 from echomq.runtime.error_text import LINE, one_line, shortened
@@ -100,6 +99,7 @@ class Settler:
     ) -> None:
         self._queue = queue
         self._reporter = reporter
+        self._batch_reporter = reporter if isinstance(reporter, BatchReporter) else None
         self._recording = recording
         self._retry_delay = check_policy(retry_delay)
         self._max_attempts = integer("max_attempts", max_attempts, least=1)
@@ -157,12 +157,17 @@ class Settler:
         return Settlements(done, single, len(notes)), calls + notes
 
     def _completion(self, done: list[ActiveJob]) -> Call[tuple[Completion | ServerError, ...]]:
-        # Most jobs share one outcome object, which then needs validating only once.
-        common = cast("Done", done[0].outcome)
-        finished = [
-            active.job if active.outcome is common else _finished(active.job, active.outcome) for active in done
-        ]
-        return jobs.complete_many(self._queue, finished, result=common.result, result_ttl_ms=common.result_ttl_ms)
+        args: list[Arg] = []
+        for active in done:
+            outcome: Done = active.outcome  # type: ignore[assignment]  # a cast would cost a call per job
+            result = outcome.result  # `Done` has validated it
+            args += (
+                check_job(active.job.id),
+                active.job.attempts,
+                result if type(result) is bytes else payload_of(result),
+                outcome.result_ttl_ms,
+            )
+        return jobs.complete_checked(self._queue, args)
 
     def _try_build(self, active: ActiveJob, build: Callable[[ActiveJob], Call[Any]]) -> Call[Any] | None:
         """Build the call that settles a job. If that fails, drop the job and return None."""
@@ -296,10 +301,9 @@ class Settler:
         if self._telemetry.observers:
             for active in done:
                 self._telemetry.emit(Completed(self._queue, active.job.id, active.job.failures + 1))
-        reporter = self._reporter
-        if isinstance(reporter, BatchReporter):
-            reporter.completed(self._queue, done)
-        elif reporter is not None and reporter.listens():
+        if self._batch_reporter is not None:
+            self._batch_reporter.completed(self._queue, done)
+        elif (reporter := self._reporter) is not None and reporter.listens():
             for active in done:
                 reporter.told(self._queue, active, verdict)
 
@@ -387,11 +391,6 @@ def _log_lapse(queue: str, active: ActiveJob, lapsed: Lapsed) -> Call[int | None
     """Write to the job's log how its process died, since the row only says that it stalled."""
     line = f"lapse {active.job.stalled + 1}: {lapsed.error}"
     return admin.add_log(queue, active.job.id, shortened(line), keep=admin.KEEP_LINES)
-
-
-def _finished(job: Claimed, outcome: Outcome | None) -> Finished:
-    assert isinstance(outcome, Done)
-    return Finished(job.id, job.attempts, outcome.result, outcome.result_ttl_ms)
 
 
 def _error_line(outcome: Outcome | None) -> str:
