@@ -191,8 +191,8 @@ BREAKS = [
     Break(
         "a lease runs from now",
         ("claim",),
-        r"new_leases\[leased \+ 1\], new_leases\[leased \+ 2\] = deadline, id",
-        "new_leases[leased + 1], new_leases[leased + 2] = deadline + 60000, id",
+        r"members\[2 \* i\] = deadline,",
+        "members[2 * i] = deadline + 60000,",
         {"claim"},
     ),
 ]

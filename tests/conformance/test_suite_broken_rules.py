@@ -143,8 +143,8 @@ def test_a_broken_client_fails_its_scenarios(
 
 
 def test_a_broken_count_of_attempts_is_seen_nearly_everywhere(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    words = r"local attempts = row\[2\] == '0' and '1'"
-    damage(monkeypatch, Break("", ("claim",), words, "local attempts = row[2] == '0' and '2'", set()))
+    words = r"local attempts = row\[2\] == '0' and 1"
+    damage(monkeypatch, Break("", ("claim",), words, "local attempts = row[2] == '0' and 2", set()))
     wanted = {"claim", "backoff", "retry", "token_never_falls"}
     assert wanted <= failing(server, wanted)
 

@@ -21,7 +21,7 @@ local function share(group)
 end
 if room > 0 then
   why = ''
-  check_types('active', 'dead')
+  check_claim_types()
   local served, found = pcall(from_lanes, share)
   put_back()
   if not served and taken == 0 then return caught_error(found) end

@@ -1,18 +1,31 @@
--- Make one job active once lane_rotation.lua has picked it (protocol §5, §6).
+-- Make one job active once claim_flat.lua or lane_rotation.lua has picked it (protocol §5, §6).
 -- Ids without a row and misplaced ids are dropped; unrunnable and cancelled jobs become dead. Neither counts as a
 -- claim. If such a job's parent cannot be notified, the job is `stuck`: up to 1,000 are skipped and then put back.
 -- `jobs` collects the reply: three entries that claim_reply.lua fills, then six per job.
 -- @include parse_number
--- @include lane_counts
+-- @include new_list
 -- @include misplaced
 -- @include rare_paths
-local jobs, reply_length, new_leases, leased = { 0, '', 0 }, 3, {}, 0
-local taken, touched, lane_error = 0, false, nil
+local jobs, reply_length, leased = {}, 3, 0
+local taken, touched, lane_error, more_lanes = 0, false, nil, false
 local stuck, reading_id, reading_lane = {}, nil, nil
 local deadline
+-- Read the sets that a claim writes, so that a wrong type fails it before a job has left its own.
+local function check_claim_types()
+  redis.call('ZCARD', base .. 'active')
+  redis.call('ZCARD', base .. 'dead')
+end
+-- Make room for the first n jobs of a claim, at most 1,000.
+local function expect_jobs(n)
+  if taken == 0 then jobs = new_list(3 + 6 * n) end
+end
+-- The last job goes first: the server searches a small set from its start for the place of each new member.
 local function write_leases()
-  if leased > 0 then redis.call('ZADD', base .. 'active', unpack(new_leases)) end
-  new_leases, leased = {}, 0
+  if leased == taken then return end
+  local members = new_list(2 * (taken - leased))
+  for i = 1, taken - leased do members[2 * i - 1], members[2 * i] = deadline, jobs[reply_length - 6 * i + 1] end
+  redis.call('ZADD', base .. 'active', unpack(members))
+  leased = taken
 end
 -- Return why a job can never run, or nil. A malformed id counts because clients validate the whole id, so none could
 -- settle the job (protocol §1).
@@ -22,7 +35,7 @@ local function why_unrunnable(id, row)
     local attempts = tonumber(row[2] or '0')
     if not attempts or attempts < 0 or attempts >= MAX_INTEGER or attempts % 1 ~= 0 then return 'attempts unreadable' end
   end
-  if row[5] and not string.match(row[5], '^%w+$') then return 'group malformed' end
+  if row[5] and not string.find(row[5], '^%w+$') then return 'group malformed' end
   if string.find(id, '^JOB%d%w%w%w%w%w%w%w%w%w%w$') then return nil end
   if #id ~= 14 or not string.find(id, '^JOB%w+$') then return 'id malformed' end
   if string.byte(id, 4) >= 65 then
@@ -59,21 +72,18 @@ local function activate_job(id, served)
     end
     return false
   end
+  local attempts = row[2] == '0' and 1 or (tonumber(row[2] or nil) or 0) + 1
   -- Pass a string: converting a number for a command costs as much as a lookup.
-  local attempts = row[2] == '0' and '1' or string.format('%.0f', (tonumber(row[2] or nil) or 0) + 1)
-  redis.call('HSET', row_of(id), 'state', 'active', 'attempts', attempts)
+  redis.call('HSET', row_of(id), 'state', 'active', 'attempts', attempts == 1 and '1' or string.format('%.0f', attempts))
   local group, failures, stalled = row[5], row[3], row[4]
-  taken = taken + 1
-  new_leases[leased + 1], new_leases[leased + 2] = deadline, id
-  leased = leased + 2
-  if leased >= 2000 then write_leases() end
-  jobs[reply_length + 1], jobs[reply_length + 2], jobs[reply_length + 3] = id, row[1], tonumber(attempts)
+  jobs[reply_length + 1], jobs[reply_length + 2], jobs[reply_length + 3] = id, row[1], attempts
   jobs[reply_length + 4], jobs[reply_length + 5] = failures and count_of(failures) or 0, stalled and count_of(stalled) or 0
   jobs[reply_length + 6] = group or ''
-  reply_length = reply_length + 6
+  reply_length, taken = reply_length + 6, taken + 1
+  if taken - leased >= 1000 then write_leases() end
   if group then
-    increment_lane_active(group)
-    if not served then pcall(update_ring, group) end
+    best_effort('HINCRBY', base .. 'gactive', group, '1')
+    if not served then pcall(rare_paths().update_ring, group) end
   end
   return true
 end
@@ -83,7 +93,8 @@ local function only_broken_lanes() return taken == 0 and not touched and lane_er
 local function put_back()
   if reading_id then stuck[#stuck + 1] = { reading_id, reading_lane } end
   for _, job in ipairs(stuck) do
-    rare_paths().add_all_pending(job[2] and lane_of(job[2]) or base .. 'pending', { job[1] })
-    if job[2] then pcall(update_ring, job[2]) end
+    local rare = rare_paths()
+    rare.add_all_pending(job[2] and rare.lane_of(job[2]) or base .. 'pending', { job[1] })
+    if job[2] then pcall(rare.update_ring, job[2]) end
   end
 end

@@ -1,8 +1,9 @@
--- Return how many more jobs may be active in this queue, or nil if it has no ceiling (protocol §7).
+-- Return how many more jobs may be active in this queue, or nil if it has no ceiling (protocol §7). `stored` is the
+-- field `concurrency` of `meta`, if the caller has read it.
 -- @include wake
--- @include lane_counts
-local function ceiling_room()
-  local ceiling = tonumber(redis.call('HGET', base .. 'meta', 'concurrency') or nil)
+local function ceiling_room(stored)
+  if stored == nil then stored = redis.call('HGET', base .. 'meta', 'concurrency') end
+  local ceiling = stored and tonumber(stored)
   if not ceiling or ceiling <= 0 then return nil end
   return ceiling - redis.call('ZCARD', base .. 'active')
 end
@@ -11,6 +12,8 @@ local function waiting_up_to(n)
   local ring = redis.call('LLEN', base .. 'ring')
   local waiting = redis.call('ZCARD', base .. 'pending') + ring
   if ring == 0 or waiting >= n then return math.min(waiting, n) end
+  -- Included here so that a queue without lanes does not create these functions.
+  -- @include lane_counts
   for _, group in ipairs(redis.call('LRANGE', base .. 'ring', 0, 63)) do
     waiting = waiting + math.max(lane_claimable(group) - 1, 0)
     if waiting >= n then return n end

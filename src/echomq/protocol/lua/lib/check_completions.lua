@@ -3,7 +3,7 @@
 -- @include parse_number
 local function check_completions(verb, first)
   for i = first + 3, #ARGV, 4 do
-    if not parse_number(ARGV[i]) then
+    if (i < first + 4 or ARGV[i] ~= ARGV[i - 4]) and not parse_number(ARGV[i]) then
       return redis.error_reply('ERR ' .. verb .. ' ttl must be a non-negative integer')
     end
   end

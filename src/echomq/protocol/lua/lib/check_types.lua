@@ -6,14 +6,16 @@ local function check_types(...)
   for _, name in ipairs({ ... }) do redis.call('ZCARD', base .. name) end
 end
 -- Returns lane_claimable, which it has to read anyway.
+local ring_checked, settings_checked
 local function check_lane_types(group)
   if not group then return end
-  redis.call('LLEN', base .. 'ring')
+  ring_checked = ring_checked or redis.call('LLEN', base .. 'ring')
   local claimable = lane_claimable(group)
-  if claimable > 0 then return claimable end
+  if claimable > 0 or settings_checked then return claimable end
   -- lane_claimable may have returned before reading these, but will read them once the lane has another job.
   redis.call('SISMEMBER', base .. 'paused', group)
   redis.call('HGET', base .. 'glimit', group)
   redis.call('HGET', base .. 'gactive', group)
+  settings_checked = true
   return 0
 end

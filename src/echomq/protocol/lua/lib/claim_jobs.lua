@@ -1,7 +1,7 @@
 -- The whole of a claim: apply the queue's limits, take jobs in rotation, build the reply (protocol §6, §12.3).
 -- Call parse_claim_args before the first write: it reads the lease in ms and n from ARGV, or returns a refusal.
 -- @include lease
--- @include lane_rotation
+-- @include claim_flat
 -- @include rate_ceiling_pause
 -- @include claim_reply
 -- @include caught_error
@@ -13,11 +13,18 @@ local function parse_claim_args(verb)
   wanted = parse_number(ARGV[2])
   if not wanted or wanted < 1 then return redis.error_reply('ERR ' .. verb .. ' n must be a positive integer') end
 end
+local function serve(want)
+  local length = redis.call('LLEN', base .. 'ring')
+  if length == 0 then return from_flat(want) end
+  -- Included here so that a queue without lanes does not create these functions.
+  -- @include lane_rotation
+  serve_in_rotation(want, length)
+end
 local function claim_jobs()
   local want, why = allowed_claims(wanted)
   if want > 0 then
-    check_types('active', 'dead')
-    local served, failure = pcall(serve_in_rotation, want)
+    check_claim_types()
+    local served, failure = pcall(serve, want)
     if not served then rare_paths().add_all_pending(pending, popped, at + 1) end
     put_back()
     if not served and taken == 0 then return caught_error(failure) end

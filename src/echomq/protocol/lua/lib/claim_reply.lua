@@ -3,7 +3,7 @@
 -- A claim that found nothing deletes `wake`, unless flat jobs are pending after all: a lane claim ignores them, and a
 -- death can release a parent. Jobs are already active by now, so a set of the wrong type is treated as empty.
 -- If it stopped among stale ring entries, `why` is '': the caller should claim again.
--- @include lane_rotation
+-- @include activate_job
 -- @include rate_ceiling_pause
 -- @include best_effort
 local function claim_reply(why)

@@ -5,73 +5,67 @@
 -- One answer per job, in order: 1 completed, 2 completed with a parent notice in the outbox, 0 gone, or a refusal's
 -- text. Works in batches of 1,000.
 -- @include best_effort
--- @include check_types
 -- @include ceiling
+-- @include new_list
 -- @include publish_ended
 -- @include dedup_key_free
 -- @include rare_paths
-local function has_parent_keys(rows)
-  local counts = {}
-  for i = 1, #rows do counts[i] = rows[i] .. ':dependencies' end
-  return redis.call('EXISTS', unpack(counts)) > 0
+local function new_lane_batch()
+  -- Included here so that jobs without a lane do not create these functions.
+  -- @include leave_lanes
+  return { is_writable = is_writable, note_leaving = note_leaving, leave = leave_lanes }
 end
 local function complete_batch(args, first, last, answers)
-  local ids, n, before = {}, 0, #answers
-  for i = first, last, 4 do
-    n = n + 1
-    ids[n] = args[i]
-  end
+  local n, before = (last - first + 1) / 4, #answers
+  local ids = new_list(n)
+  for i = 1, n do ids[i] = args[first + 4 * i - 4] end
   local leases = redis.call('ZMSCORE', base .. 'active', unpack(ids))
-  local out, rows, to_delete, taken, moved, kept = {}, {}, {}, {}, {}, {}
-  local freed, opened, delete_count, completed = 0, 0, 0, 0
+  local out, kept, parent_keys, to_delete, taken = new_list(n), new_list(n), new_list(n), new_list(3 * n), {}
+  local out_count, kept_count, freed, completed, lanes = 0, 0, 0, 0, nil
   for i = 1, n do
     local id, at, answer = ids[i], first + 4 * i - 4, nil
     local stored = not taken[id] and read_row(id, 'attempts', 'group', 'parent', 'dedup')
     if not stored then
-      if leases[i] and not taken[id] then out[#out + 1] = id end
+      if leases[i] and not taken[id] then out_count, out[out_count + 1] = out_count + 1, id end
       answer = 0
     elseif stored[1] ~= args[at + 1] then
       answer = 'EMQSTALE complete token mismatch'
     else
-      local group, parent = stored[2], stored[3]
-      local parent_queue = parent and redis.call('HGET', row_of(id), 'parent_queue')
+      local row, group, parent = row_of(id), stored[2], stored[3]
+      local parent_queue = parent and redis.call('HGET', row, 'parent_queue')
       local found, place = true, 'active'
       if not leases[i] then found, place = pcall(rare_paths().place_of, id, group) end
+      if group and not lanes then lanes = new_lane_batch() end
       if found and not place then
         answer = 'EMQSTATE complete not active'
-      elseif not found or (group and not pcall(check_lane_types, group))
+      elseif not found or (group and not lanes.is_writable(group))
         or (parent and not pcall(rare_paths().tell_parent_done, id, parent, parent_queue, args[at + 2])) then
         answer = 'ERR complete cannot write its lane or its parent'
       else
-        local row = row_of(id)
-        answer = parent_queue and 2 or 1
-        taken[id] = true
-        if place == 'active' then freed = freed + 1 end
-        if place == 'active' and not group then
-          out[#out + 1] = id
-        else
-          moved[#moved + 1] = { id, group, place }
+        answer, taken[id] = parent_queue and 2 or 1, true
+        if place == 'active' then freed, out_count, out[out_count + 1] = freed + 1, out_count + 1, id end
+        if group then
+          lanes.note_leaving(group, place ~= 'active' and id)
+        elseif place ~= 'active' then
+          rare_paths().leave_place(id, nil, place)
         end
+        local next_key = 3 * completed + 1
+        to_delete[next_key], to_delete[next_key + 1], to_delete[next_key + 2] = row, row .. ':logs', row .. ':lock'
         completed = completed + 1
-        rows[completed] = row
-        to_delete[delete_count + 1], to_delete[delete_count + 2], to_delete[delete_count + 3] = row, row .. ':logs', row .. ':lock'
-        delete_count = delete_count + 3
+        parent_keys[completed] = row .. ':dependencies'
         if stored[4] then free_dedup_key(id, stored[4]) end
         if args[at + 3] ~= '0' then
           redis.call('SET', row .. ':result', args[at + 2], 'PX', args[at + 3])
-          kept[#kept + 1] = id
+          kept_count, kept[kept_count + 1] = kept_count + 1, id
         end
       end
     end
     answers[before + i] = answer
   end
-  if #out > 0 then redis.call('ZREM', base .. 'active', unpack(out)) end
-  for _, job in ipairs(moved) do
-    opened = opened + rare_paths().leave_place(job[1], job[2], job[3])
-    if job[2] then rare_paths().uncount_lane_job(job[2]) end
-  end
+  if out_count > 0 then redis.call('ZREM', base .. 'active', unpack(out)) end
   if completed == 0 then return end
-  if has_parent_keys(rows) then
+  local opened = lanes and lanes.leave() or 0
+  if redis.call('EXISTS', unpack(parent_keys)) > 0 then
     -- Included here so that other jobs do not create these functions.
     -- @include expire_parent_keys
     for i = 1, n do
@@ -85,7 +79,7 @@ local function complete_batch(args, first, last, answers)
   publish_ended(kept)
 end
 local function complete_jobs(args, first)
-  local answers = {}
+  local answers = new_list(math.min((#args - first + 1) / 4, 1000))
   for i = first, #args, 4000 do complete_batch(args, i, math.min(i + 3999, #args), answers) end
   return answers
 end

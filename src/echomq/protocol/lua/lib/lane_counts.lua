@@ -4,11 +4,18 @@
 -- @include best_effort
 -- @include stale_entries
 local function lane_of(group) return base .. 'g:' .. group .. ':pending' end
+-- For a script that reads many lanes, and pauses or limits none: after this, a setting that no lane has is not read.
+local any_paused, any_limit = true, true
+local function skip_absent_settings()
+  -- A key counts as often as it is named.
+  local found = redis.call('EXISTS', base .. 'paused', base .. 'glimit', base .. 'glimit')
+  any_paused, any_limit = found % 2 == 1, found >= 2
+end
 -- Return how many of a lane's jobs could be claimed now.
 local function lane_claimable(group)
   local depth = redis.call('ZCARD', lane_of(group))
-  if depth == 0 or redis.call('SISMEMBER', base .. 'paused', group) == 1 then return 0 end
-  local limit = tonumber(redis.call('HGET', base .. 'glimit', group) or nil)
+  if depth == 0 or (any_paused and redis.call('SISMEMBER', base .. 'paused', group) == 1) then return 0 end
+  local limit = any_limit and tonumber(redis.call('HGET', base .. 'glimit', group) or nil)
   if not limit then return depth end
   local active = tonumber(redis.call('HGET', base .. 'gactive', group) or nil) or 0
   return math.max(math.min(depth, limit - active), 0)
@@ -40,8 +47,8 @@ local function update_ring(group, before)
   end
   return math.max(served - (before or 0), 0)
 end
-local function increment_lane_active(group) best_effort('HINCRBY', base .. 'gactive', group, 1) end
--- Call update_ring afterwards, once the lane's contents are final.
-local function decrement_lane_active(group)
-  if (best_effort('HINCRBY', base .. 'gactive', group, -1) or 0) <= 0 then best_effort('HDEL', base .. 'gactive', group) end
+-- For one job, or n. Call update_ring afterwards, once the lane's contents are final.
+local function decrement_lane_active(group, n)
+  local left = best_effort('HINCRBY', base .. 'gactive', group, (n or 1) == 1 and '-1' or -n) or 0
+  if left <= 0 then best_effort('HDEL', base .. 'gactive', group) end
 end

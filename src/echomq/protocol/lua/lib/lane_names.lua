@@ -3,8 +3,9 @@
 -- don't count, so a name that they stored, or whose jobs they deleted, may stay until `audit` mends the queue.
 -- @include lane_counts
 local function lane_has_setting(group)
-  return best_effort('HEXISTS', base .. 'glimit', group) ~= 0 or best_effort('HEXISTS', base .. 'gweight', group) ~= 0
-    or best_effort('SISMEMBER', base .. 'paused', group) ~= 0
+  return (any_limit and best_effort('HEXISTS', base .. 'glimit', group) ~= 0)
+    or best_effort('HEXISTS', base .. 'gweight', group) ~= 0
+    or (any_paused and best_effort('SISMEMBER', base .. 'paused', group) ~= 0)
 end
 -- Whether a lane has neither pending nor active jobs.
 local function lane_idle(group)
@@ -33,11 +34,11 @@ local function forget_lane_if_unused(group)
     forget_lane(group)
   end
 end
--- Call when a row with a group is deleted or gets another, after it has left its set.
-local function uncount_lane_job(group)
-  local left = best_effort('HINCRBY', base .. 'lanes:jobs', group, -1) or -1
+-- Call when a row with a group is deleted or gets another, after it has left its set; or once for n of them.
+-- `is_open` spares the look at a lane that is known to have pending jobs.
+local function uncount_lane_job(group, n, is_open)
+  local left = best_effort('HINCRBY', base .. 'lanes:jobs', group, (n or 1) == 1 and '-1' or -n) or -1
   if left <= 0 then best_effort('HDEL', base .. 'lanes:jobs', group) end
-  if lane_idle(group) and (left == 0 or redis.call('EXISTS', base .. 'schedule', base .. 'dead') == 0) then
-    forget_lane(group)
-  end
+  if is_open or not lane_idle(group) then return end
+  if left == 0 or redis.call('EXISTS', base .. 'schedule', base .. 'dead') == 0 then forget_lane(group) end
 end

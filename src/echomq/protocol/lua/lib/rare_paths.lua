@@ -2,12 +2,11 @@
 -- functions on every call, which costs more than reading a row, so these are created on first use.
 -- @include read_row
 -- @include now
--- @include check_types
 -- @include wake
 local made
 local function rare_paths()
   if made then return made end
-  -- @include move_to_dead make_pending job_place lane_names
+  -- @include move_to_dead make_pending job_place
   made = {
     move_to_dead = move_to_dead,
     check_parent_types = check_parent_types,
@@ -15,7 +14,8 @@ local function rare_paths()
     add_all_pending = add_all_pending,
     place_of = place_of,
     leave_place = leave_place,
-    uncount_lane_job = uncount_lane_job,
+    lane_of = lane_of,
+    update_ring = update_ring,
   }
   return made
 end
