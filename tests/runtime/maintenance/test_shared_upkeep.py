@@ -58,22 +58,24 @@ async def test_one_beats_for_all_and_the_last_one_left_finds_what_no_wake_announ
         await until(lambda: {job.id for job in scene.seen} == ids)
 
 
-async def test_a_worker_that_skips_beats_sends_heartbeats_and_beats_once_the_announcer_is_silent(
-    scene: ConsumerScene,
-) -> None:
+async def test_a_worker_beats_once_the_announcer_is_silent(scene: ConsumerScene) -> None:
     async with fleet(scene, 1, beat_ms=BEAT) as (consumer,):
-
-        def is_registered_while_another_announces() -> bool:
-            scene.raw.execute("PUBLISH", consumer._upkeep.channel, "another")
-            return float(scene.raw.execute("ZSCORE", scene.key("workers"), consumer._identity.name)) > 1
-
         scene.raw.execute("PUBLISH", consumer._upkeep.channel, "another")
         await until(lambda: consumer._upkeep.until)
-        scene.raw.execute("ZADD", scene.key("workers"), 1, consumer._identity.name)
-        consumer._heartbeat._due_at = 0.0
-        await until(is_registered_while_another_announces)
         scene.enqueue(token=False)
         await until(lambda: scene.seen)
+
+
+async def test_a_heartbeat_that_would_fall_into_a_skipped_beat_is_sent_before_it(scene: ConsumerScene) -> None:
+    async with fleet(scene, 1, beat_ms=10 * MINUTE) as (consumer,):
+        scene.raw.execute("PUBLISH", consumer._upkeep.channel, "another")
+        await until(lambda: consumer._upkeep.until)
+        scene.raw.execute("DEL", scene.key("workers"))
+        before = scene.transitions()
+        consumer._fetcher.beat_at = asyncio.get_running_loop().time()
+        consumer._nudge.set()
+        await until(lambda: scene.size("workers") == 1)
+        assert scene.transitions() == before + 1
 
 
 async def test_nobody_waits_longer_than_a_beat_and_the_announcer_comes_first(scene: ConsumerScene) -> None:

@@ -100,9 +100,9 @@ class Heartbeat:
         """Whether the last heartbeat said more than that the worker is idle, or should have."""
         return self._lists_jobs or self._is_misleading()
 
-    def take_turn(self, now: float) -> bool:
-        """Return whether a routine heartbeat is due at `now`, on the loop's clock. If so, the wait starts again."""
-        if now < self._due_at and not self._is_misleading():
+    def take_turn(self, now: float, ahead_s: float = 0.0) -> bool:
+        """Return whether a heartbeat is due within `ahead_s` of the loop's time `now`. If so, the wait starts again."""
+        if now + ahead_s < self._due_at and not self._is_misleading():
             return False
         self._due_at = now + HEARTBEAT_S
         return True

@@ -213,7 +213,7 @@ class QueueBundle:
         while True:
             await self._wait_for_beat(loop.time())
             now = loop.time()
-            heartbeat = now >= heartbeat_at
+            heartbeat = max(now + BEAT_MS / 2_000, self._upkeep.until) >= heartbeat_at  # rather early than late
             try:
                 for queue, sleeper in list(self.sleepers.items()):
                     sleeper.on_beat()
@@ -231,7 +231,7 @@ class QueueBundle:
             else:
                 beats, failures = beats + 1, 0
                 if heartbeat:
-                    heartbeat_at = loop.time() + HEARTBEAT_S - BEAT_MS / 2_000
+                    heartbeat_at = loop.time() + HEARTBEAT_S
                 if checks.under_way:
                     await asyncio.sleep(BEAT_MS / 10_000)  # separate calls are answered by then, or go unannounced
                 if not self._in_doubt:
