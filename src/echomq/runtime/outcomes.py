@@ -7,7 +7,7 @@ from typing import Final
 
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.fast_values import Record
-from echomq.protocol.validation import integer, milliseconds, payload_of, span
+from echomq.protocol.validation import MAX_MS, MAX_PAYLOAD, integer, milliseconds, payload_of, span
 from echomq.protocol.verbs.callbacks import Callback
 
 
@@ -29,8 +29,10 @@ class Done(Record, Outcome, frozen=True):
     then: Callback | None = None
 
     def __post_init__(self) -> None:
-        payload_of(self.result)
-        milliseconds("Done result_ttl_ms", self.result_ttl_ms)
+        result, ttl_ms = self.result, self.result_ttl_ms
+        if not (type(result) is bytes and len(result) <= MAX_PAYLOAD and type(ttl_ms) is int and 0 <= ttl_ms <= MAX_MS):
+            payload_of(result)
+            milliseconds("Done result_ttl_ms", ttl_ms)
 
 
 @dataclass(frozen=True, slots=True)

@@ -64,7 +64,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         """See `ContextSource`."""
         if self.state is None:
             self.state = dict(self.lifespan_state)
-        return JobContext(self._job.mq, self.queue, self._claimed, self._envelope, token, state=self.state)
+        return JobContext(self._job.mq, self.queue, self._claimed, self._envelope, token, self.state)
 
     async def run_async(
         self,

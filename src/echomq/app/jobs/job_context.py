@@ -64,7 +64,6 @@ class JobContext:
         claimed: Claimed,
         envelope: Envelope,
         token: CancelToken | None,
-        *,
         state: dict[str, object],
     ) -> None:
         self._state = state

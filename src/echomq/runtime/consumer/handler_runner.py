@@ -299,7 +299,12 @@ class Runner:
         if fork_guard.forks != self._forks:
             fork_guard.end_copy()
         if active.outcome is None:
-            if active.reason is not None and not active.lost and isinstance(outcome, Retry | Later):
+            if (
+                type(outcome) is not Done
+                and active.reason is not None
+                and not active.lost
+                and isinstance(outcome, Retry | Later)
+            ):
                 outcome = Bury(active.reason)  # a cancelled job must not run again
             active.outcome = outcome
             active.task = None  # the task's context references the job: break the cycle
