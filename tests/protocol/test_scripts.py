@@ -25,6 +25,7 @@ GROWS = {
     *("cron_fire", "cron_fire_many", "cron_put", "cron_run", "declared_write"),
     *(
         "admit",
+        "admit_many",
         "enqueue",
         "enqueue_many",
         "repeat_fire",

@@ -193,6 +193,15 @@ FLAT: dict[str, Verb] = {
     "admit": lambda s: admission.admit(
         s.queue, s.mint(), b"p", at_ms=5, group=A, lane_text="a", dedup=admission.Dedup("k")
     ),
+    "admit many": lambda s: admission.admit_many(
+        s.queue,
+        s.minter.mint_many(3),
+        [b"p"] * 3,
+        [
+            admission.packed_options(at_ms=at_ms, delay_ms=None, group=group, lane_text="a")
+            for at_ms, group in ((None, A), (5, A), (None, None))
+        ],
+    ),
     "admit now": lambda s: admission.admit(s.queue, s.mint(), b"p", dedup=admission.Dedup("k", window_ms=HOUR)),
     "claim": lambda s: _then(enqueue(s, 3), lambda: jobs.claim_many(s.queue, 2)),
     "claim both": lambda s: _then((enqueue(s, 2), _two_lanes(s)), lambda: jobs.claim_many(s.queue, 3)),

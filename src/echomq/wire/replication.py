@@ -47,7 +47,7 @@ _SENT_IN_PARTS: Final = frozenset({"flow_upload", "flow_backup_store"})
 
 REPLICATED: Final = _REPEATED_BY_WORKERS | {
     *_SENT_IN_PARTS,
-    *("enqueue", "enqueue_many", "admit", "schedule"),
+    *("enqueue", "enqueue_many", "admit", "admit_many", "schedule"),
     *("flow_add", "flow_add_rest", "flow_build"),
     *("flow_existing_children", "flow_recorded"),  # they find a first run
     *("cancel_job", "remove", "reprocess", "reschedule", "update_data"),

@@ -185,13 +185,24 @@ def test_what_is_no_call_is_refused(mq: EchoMQ, server: Server, queue: str, send
     assert mq.run(metrics.counts(queue)).pending == 0
 
 
-def test_a_thousand_plain_calls_are_four_script_calls(mq: EchoMQ, send, monkeypatch) -> None:
+@pytest.mark.parametrize("kind", ["plain", "lane", "time"])
+def test_a_thousand_calls_are_four_script_calls(mq: EchoMQ, send, monkeypatch, kind: str) -> None:
+    def shaped(n: int) -> Any:
+        return {"plain": send, "lane": send.options(lane=f"tenant {n % 7}"), "time": send.after(hours=1 + n)}[kind]
+
     sent_calls: list[Any] = []
     connector = mq.connection()
     run_many = connector.run_many
     monkeypatch.setattr(type(connector), "run_many", lambda self, calls: sent_calls.extend(calls) or run_many(calls))
-    mq.enqueue_many(send.s("a", n) for n in range(1_000))
-    assert [call.script for call in sent_calls] == [script("enqueue_many")] * 4
+    mq.enqueue_many(shaped(n).s("a", n) for n in range(1_000))
+    assert [call.script for call in sent_calls] == [script("enqueue_many" if kind == "plain" else "admit_many")] * 4
+
+
+def test_lanes_take_turns_in_the_order_of_their_first_calls(mq: EchoMQ, queue: str, send) -> None:
+    names = ["zeta", 'é "\\ 🙂', "alpha", "keyed", "beta"]
+    sent = mq.enqueue_many(send.options(lane=name, dedup="k" if name == "keyed" else None).s("a") for name in names)
+    assert [job.id for job in mq.run(jobs.claim_many(queue, 9)).jobs] == [job.id for job in sent]
+    assert set(mq.connection().execute("HVALS", f"emq:{{{queue}}}:lanes")) == {name.encode() for name in names}
 
 
 def test_a_server_that_cannot_be_reached_is_said_as_it_is() -> None:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import Enum, Flag, auto
 from functools import lru_cache, partial
+from operator import attrgetter
 from typing import Any, Final, Protocol, TypeAlias, TypedDict
 
 import msgspec
@@ -29,7 +30,7 @@ from echomq.protocol.limits import MAX_KEY, within
 from echomq.protocol.replies import Admission
 from echomq.protocol.validation import MAX_MS, flag, integer, name_of, new_name
 from echomq.protocol.verbs import admission, jobs
-from echomq.protocol.verbs.admission import Admitted, Debounce, Throttle, admit
+from echomq.protocol.verbs.admission import Admitted, Debounce, Throttle, admit, packed_options
 from echomq.protocol.verbs.lanes import lane_id
 
 
@@ -99,7 +100,7 @@ class Place(Enum):
     KEYS = auto()
     """In the names of the job's keys."""
     ROW = auto()
-    """In the job's row and the sets that hold it. It is an argument of the verb, which a bulk call does not take."""
+    """In the job's row and the sets that hold it. It is an argument of the verb, not of a plain bulk call."""
     ENVELOPE = auto()
     """In the payload (protocol §13), where only workers read it."""
     ENVELOPE_END = auto()
@@ -198,6 +199,8 @@ _KEYWORDS: Final = tuple(BY_KEYWORD)
 _NOT_ALLOWED: Final = {use: [each for each in OPTIONS if use not in each.uses] for use in Use}
 _IN_ENVELOPE: Final = tuple(each.name for each in OPTIONS if each.place is Place.ENVELOPE)
 _IN_ROW: Final = tuple(each.name for each in OPTIONS if each.place is Place.ROW and each.name != "when")
+_row_options: Final = attrgetter(*_IN_ROW)
+_NO_ROW_OPTIONS: Final = (None,) * len(_IN_ROW)
 _EXPIRY: Final = re.compile(rb',"expires_ms":\d+}$')
 
 
@@ -330,15 +333,19 @@ class SendOptions(Record, frozen=True, dict=True):
         """Undo `with_expiry`."""
         return payload if self.expires_ms is None else _EXPIRY.sub(b"}", payload)
 
-    @Cached
+    @property
     def _has_row_options(self) -> bool:
         """Leaves out the time, for which there are simpler verbs."""
-        return any(getattr(self, name) is not None for name in _IN_ROW)
+        return _row_options(self) != _NO_ROW_OPTIONS
 
     @property
     def is_bulk(self) -> bool:
-        """Whether the job can go in a bulk call: it has no option for its row."""
-        return self is NO_OPTIONS or not (self._has_row_options or self.when.is_given)
+        """Whether the job can go in a plain bulk call: it has no option for its row."""
+        return self is NO_OPTIONS or not (self.when.is_given or self._has_row_options)
+
+    def packed(self) -> bytes | None:
+        """Return the options as `admit_many` takes them, or None if the job has a key and needs a call of its own."""
+        return None if self.dedup is not None else _packed(self.when.at_ms, self.when.delay_ms, self.lane)
 
     def admit(self, queue: str, job_id: str, payload: bytes) -> Call[Admission] | Call[Admitted]:
         """Return the call that enqueues the job, using the simplest verb that supports these options."""
@@ -380,6 +387,13 @@ class SendOptions(Record, frozen=True, dict=True):
 
 
 _lane_id: Final = lru_cache(maxsize=4_096)(lane_id)
+
+
+@lru_cache(maxsize=4_096)
+def _packed(at_ms: int | None, delay_ms: int | None, lane: str | None) -> bytes:
+    group = None if lane is None else _lane_id(lane)
+    return packed_options(at_ms=at_ms, delay_ms=delay_ms, group=group, lane_text=lane or "")
+
 
 NO_OPTIONS: Final = SendOptions()
 

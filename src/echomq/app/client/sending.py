@@ -7,6 +7,7 @@ acceptance goes to `_Tries`, which alone decides whether to send again. At last 
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -24,7 +25,7 @@ from echomq.protocol.call import Call, Plan
 from echomq.protocol.errors import DisconnectedError, EchoMQError, ReplicationError, WireError
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs import jobs
-from echomq.protocol.verbs.admission import Admitted, accepted, fresh_ids, name_id
+from echomq.protocol.verbs.admission import Admitted, accepted, admit_many, fresh_ids, name_id
 from echomq.wire.calls import run_plan, run_plan_blocking
 from echomq.wire.replication import REMEMBER_IDS_MS
 
@@ -37,6 +38,7 @@ PART_SIZE: Final = 200
 _MAX_REPEATS: Final = 10
 """Stops a send that itself makes something on the way close the connection."""
 _ADMITTED: Final = Admission.ADMITTED
+_SCHEDULED: Final = Admission.SCHEDULED
 
 Answer: TypeAlias = Admission | Admitted | EchoMQError
 
@@ -167,7 +169,7 @@ class _Tries:
 
     def _id_taken(self) -> Admitted | EchoMQError | None:
         if self._lost is not None:  # a repeat has found its own first try
-            return Admitted(Admission.SCHEDULED if self._job.options.when.is_given else _ADMITTED, self.id)
+            return Admitted(_SCHEDULED if self._job.options.when.is_given else _ADMITTED, self.id)
         try:
             self.id = next(self._other_ids)
         except EchoMQError as error:
@@ -187,7 +189,7 @@ class _Tries:
 
 
 class _Batch:
-    """Jobs sent in one round trip, each with a new id. Those without an option for their row share bulk calls."""
+    """Jobs sent in one round trip, each with a new id. Those without a deduplication key share bulk calls."""
 
     def __init__(self, mq: Connected, sends: list[Send], payloads: list[bytes]) -> None:
         self._sends = sends
@@ -206,19 +208,34 @@ class _Batch:
             self._add_calls(range(len(sends)))
 
     def _add_calls(self, wanted: Iterable[int]) -> None:
-        sends, ids, payloads = self._sends, self._ids, self._payloads
-        bulks: dict[str, list[int]] = {}
+        """A queue's jobs with options keep their order, since lanes take turns in the order of their first jobs."""
+        plain: defaultdict[str, list[int]] = defaultdict(list)
+        with_options: defaultdict[str, dict[int, bytes]] = defaultdict(dict)
         for at in wanted:
-            job = sends[at]
+            job = self._sends[at]
             if job.options.is_bulk:
-                bulks.setdefault(job.queue, []).append(at)
+                plain[job.queue].append(at)
+            elif (packed := job.options.packed()) is not None:
+                with_options[job.queue][at] = packed
             else:
-                self._calls.append(((at,), job.options.admit(job.queue, ids[at], payloads[at])))
-        for queue, indexes in bulks.items():
-            for start, end in bulk_ranges([payloads[at] for at in indexes]):
-                part = indexes[start:end]
-                call = jobs.enqueue_fresh(queue, [ids[at] for at in part], [payloads[at] for at in part])
-                self._calls.append((part, call))
+                if job.queue in with_options:
+                    self._add_admissions(job.queue, with_options.pop(job.queue))
+                self._calls.append(((at,), job.options.admit(job.queue, self._ids[at], self._payloads[at])))
+        for queue, options in with_options.items():
+            self._add_admissions(queue, options)
+        for queue, indexes in plain.items():
+            for part, ids, payloads in self._parts(indexes):
+                self._calls.append((part, jobs.enqueue_fresh(queue, ids, payloads)))
+
+    def _add_admissions(self, queue: str, options: dict[int, bytes]) -> None:
+        for part, ids, payloads in self._parts([*options]):
+            self._calls.append((part, admit_many(queue, ids, payloads, [options[at] for at in part])))
+
+    def _parts(self, indexes: list[int]) -> Iterator[tuple[list[int], list[str], list[bytes]]]:
+        """Split jobs into bulk calls. Yield the indexes, ids and payloads of each."""
+        ids, payloads = [self._ids[at] for at in indexes], [self._payloads[at] for at in indexes]
+        for start, end in bulk_ranges(payloads):
+            yield indexes[start:end], ids[start:end], payloads[start:end]
 
     @property
     def is_full(self) -> bool:
@@ -232,7 +249,7 @@ class _Batch:
             replies = yield [call for _, call in self._calls]
             again: list[int] = []
             for at, answer in self._by_job(replies):
-                outcome: Answer | None = accepted(answer, self._ids[at])
+                outcome: Answer | None = answer if answer is _SCHEDULED else accepted(answer, self._ids[at])
                 if outcome is None:
                     each = tries[at] = tries.get(at) or _Tries(self._mq, self._sends[at], self._ids[at])
                     outcome, self._ids[at] = each.outcome(answer), each.id
@@ -252,7 +269,7 @@ class _Batch:
             if not isinstance(reply, tuple):
                 for at in indexes:
                     yield at, reply
-            elif (verdicts := cast("tuple[Admission, ...]", reply)).count(_ADMITTED) != len(indexes):
+            elif (verdicts := cast("tuple[Answer, ...]", reply)).count(_ADMITTED) != len(indexes):
                 yield from zip(indexes, verdicts, strict=True)
 
     def _announce(self) -> list[Call[Any]]:

@@ -97,7 +97,7 @@ class BulkSend:
         """Record a finished batch. A job that failed keeps the id that it was sent with."""
         mq, handles, admitted = self._mq, self._jobs, Admission.ADMITTED
         for job, job_id, answer in zip(*batch, strict=True):
-            if answer is admitted:  # as `handle_of`, which would slow a bulk send by a tenth
+            if type(answer) is Admission:  # as `handle_of`, which would slow a bulk send by a tenth
                 handles.append(Job(job_id, job.name, job.queue, False, mq, job.result_ttl_ms > 0))
                 continue
             if isinstance(answer, EchoMQError):

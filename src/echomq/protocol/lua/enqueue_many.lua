@@ -7,6 +7,7 @@
 local wrong = check_list_shape('EMQ.ENQUEUEMANY', 0, 2, 1)
 if wrong then return wrong end
 -- @include check_job_id
+-- @include any_id_is_taken
 -- @include id_is_taken
 -- @include make_pending
 -- @include new_job
@@ -20,16 +21,11 @@ local answers, admitted = {}, 0
 check_types('pending')
 -- Up to 1,000 jobs at a time: usually one EXISTS shows that none of the ids is taken.
 for first = 1, #ARGV, 2000 do
-  local last, keys, seen, added, n = math.min(first + 1999, #ARGV), {}, {}, {}, 0
-  for i = first, last, 2 do
-    local row = row_of(ARGV[i])
-    keys[n + 1], keys[n + 2] = row, row .. ':result'
-    n = n + 2
-  end
-  local fresh = redis.call('EXISTS', unpack(keys)) == 0
+  local last, seen, added = math.min(first + 1999, #ARGV), {}, {}
+  local any_taken = any_id_is_taken(first, last, 2)
   for i = first, last, 2 do
     local id = ARGV[i]
-    if seen[id] or (not fresh and id_is_taken(id)) then
+    if seen[id] or (any_taken and id_is_taken(id)) then
       answers[#answers + 1] = 0
     else
       seen[id] = true

@@ -2,27 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 import msgspec
 
 from echomq.protocol.call import Arg, Call, Plan, Reply
-from echomq.protocol.errors import EchoMQError, InvalidInputError, WireError
+from echomq.protocol.errors import EchoMQError, InvalidInputError, ServerError, WireError, from_reply
 from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import keys_for_adding
 from echomq.protocol.limits import MAX_KEY, MAX_NAME, within
-from echomq.protocol.replies import Admission, as_bytes, as_int, as_text
+from echomq.protocol.replies import Admission, as_bytes, as_int, as_list, as_text, unexpected
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import check_job, group_of, integer, moment, new_name, payload_of
 
 __all__ = ["Admitted", "Debounce", "Dedup", "Throttle", "admit", "admit_fresh"]
 
 _ADMIT = script("admit")
+_ADMIT_MANY = script("admit_many")
 
 _PUT_OFF: Final = 2
 """The reply for a job that was sent for now, and that its key makes wait."""
+_VERDICTS: Final = (Admission.DUPLICATE, Admission.ADMITTED, Admission.SCHEDULED)
+"""By the answer of `admit_many` for one job."""
 _MAX_MINTS: Final = 100
 """Give up after this many fresh ids in a row are taken, which cannot be chance."""
 
@@ -111,6 +114,39 @@ def admit(
 
     names = (keys_for_adding(queue).job(check_job(job_id)),)
     return Call("admit", names, (job_id, payload_of(payload), *options), decode, _ADMIT, subject=job_id)
+
+
+def packed_options(*, at_ms: int | None, delay_ms: int | None, group: str | None, lane_text: str) -> bytes:
+    """Check these options of `admit`, and return them as `admit_many` takes them."""
+    options: dict[str, str] = {}
+    if at_ms is not None or delay_ms is not None:
+        mode, value = moment(at_ms, delay_ms)
+        options[mode] = str(value)
+    if group is not None:
+        options.update(group=group_of(group), lane=within("lane", lane_text, MAX_NAME))
+    return msgspec.json.encode(options)
+
+
+def admit_many(
+    queue: str, ids: Sequence[str], payloads: Sequence[bytes], options: Sequence[bytes]
+) -> Call[tuple[Admission | ServerError, ...]]:
+    """Enqueue up to 1,000 jobs, each with its `packed_options`. A job's refusal is returned, not raised.
+
+    Nothing is validated: it is for ids and payloads that the caller has just built.
+    """
+    args: list[Arg] = [""] * (3 * len(ids))
+    args[::3], args[1::3], args[2::3] = ids, payloads, options
+
+    def decode(reply: Reply) -> tuple[Admission | ServerError, ...]:
+        items = as_list(reply)
+        if len(items) != len(ids):
+            raise unexpected(reply, f"{len(ids)} answers")
+        return tuple(
+            _VERDICTS[item] if type(item) is int else from_reply(as_text(item), verb="admit", subject=job_id)
+            for item, job_id in zip(items, ids, strict=True)
+        )
+
+    return Call("admit", (keys_for_adding(queue).job(ids[0]),), tuple(args), decode, _ADMIT_MANY, subject=queue)
 
 
 def sharer_in(reply: Reply) -> str | None:

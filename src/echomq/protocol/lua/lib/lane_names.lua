@@ -15,11 +15,11 @@ end
 local function name_lane(group, name)
   return name and name ~= '' and best_effort('HSETNX', base .. 'lanes', group, name) == 1
 end
--- Call when a row gets a group.
-local function count_lane_job(group, name)
+-- Call when a row gets a group, or once for n of them.
+local function count_lane_job(group, name, n)
   if name_lane(group, name) or best_effort('HEXISTS', base .. 'lanes:jobs', group) == 1
     or (best_effort('HEXISTS', base .. 'lanes', group) == 1 and lane_has_setting(group)) then
-    best_effort('HINCRBY', base .. 'lanes:jobs', group, 1)
+    best_effort('HINCRBY', base .. 'lanes:jobs', group, n or '1')
   end
 end
 -- Call when a lane has no job left.

@@ -20,6 +20,12 @@ local function add_all_pending(set, ids, first)
   end
   if n > 0 then redis.call('ZADD', set, unpack(members)) end
 end
+-- add_pending for up to 1,000 new ids. A lane without a limit that was open needs no second look.
+local function add_many_pending(ids, group, before)
+  add_all_pending(group and lane_of(group) or base .. 'pending', ids)
+  if not group or (before > 0 and not any_limit) then return #ids end
+  return update_ring(group, before)
+end
 -- add_pending for a job that had another state.
 local function make_pending(id, group)
   redis.call('HSET', row_of(id), 'state', 'pending')

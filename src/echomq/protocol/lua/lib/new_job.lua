@@ -1,13 +1,12 @@
 -- The one place that creates a job's row (protocol §3, §5). `options` has values by name, or is nil. The row keeps those
--- that new_row lists. The caller has checked the id, and pushes the wakes.
+-- that row_options returns. The caller has checked the id, and pushes the wakes.
 -- @include read_row
+local function row_options(options)
+  if options and options.group then return 'group', options.group end
+end
 -- For a job that is in no set, or that the caller adds to one.
 local function new_row(id, payload, state, options)
-  redis.call('HSET', row_of(id), 'state', state, 'attempts', '0', 'payload', payload)
-  if not options then return end
-  for _, name in ipairs({ 'group' }) do
-    if options[name] then redis.call('HSET', row_of(id), name, options[name]) end
-  end
+  redis.call('HSET', row_of(id), 'state', state, 'attempts', '0', 'payload', payload, row_options(options))
 end
 -- A pending job, or one scheduled for `due`. Returns how many jobs became claimable. The set comes first, so that one
 -- of the wrong type leaves no row. For `before`, see add_pending.

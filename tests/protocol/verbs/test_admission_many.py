@@ -1,0 +1,83 @@
+"""`admit_many` does for each job what `admit` would (protocol §12.3)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from random import Random
+from typing import Any
+
+import pytest
+
+from echomq.protocol.call import Call
+from echomq.protocol.errors import ServerError
+from echomq.protocol.replies import Admission
+from echomq.protocol.validation import MAX_MS
+from echomq.protocol.verbs import admission, lanes
+from support.call_runner import Scene
+from support.job_scenes import HOUR
+
+GROUPS = [lanes.lane_id(f"tenant {n}") for n in range(4)]
+Options = dict[str, Any]
+
+
+def options(group: str | None = None, at_ms: int | None = None, delay_ms: int | None = None) -> Options:
+    return {"group": group, "lane_text": "a name" if group else "", "at_ms": at_ms, "delay_ms": delay_ms}
+
+
+def many(scene: Scene, ids: Sequence[str], given: Sequence[Options]) -> Call[tuple[Admission | ServerError, ...]]:
+    packed = [admission.packed_options(**each) for each in given]
+    return admission.admit_many(scene.queue, ids, [job_id.encode() for job_id in ids], packed)
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_it_answers_and_stores_what_single_calls_do(scene: Scene, seed: int) -> None:
+    random = Random(seed)
+    ids = random.choices(scene.minter.mint_many(40), k=30)
+    given = [options(random.choice([None, *GROUPS]), random.choice([None, None, 5])) for _ in ids]
+    outcomes = []
+    for together in (False, True):
+        scene.execute("FLUSHDB")
+        if seed % 2:
+            scene.run(lanes.limit(scene.queue, GROUPS[0], 2))
+            scene.run(lanes.pause(scene.queue, GROUPS[1]))
+        verdicts: list[object] = []
+        for part in (slice(0, 10), slice(10, 30)):
+            if together:
+                verdicts += scene.run(many(scene, ids[part], given[part]))
+            else:
+                for job_id, each in zip(ids[part], given[part], strict=True):
+                    verdicts.append(scene.run(admission.admit(scene.queue, job_id, job_id, **each)).verdict)
+        stored = scene.dump()
+        del stored[f"{scene.keys.base}wake".encode()]  # the first of the scheduled jobs changes at most once a call
+        outcomes.append((verdicts, stored))
+    assert outcomes[0] == outcomes[1]
+
+
+def test_it_wakes_a_worker_for_each_claimable_job_and_for_a_new_first_time(scene: Scene) -> None:
+    scene.run(lanes.limit(scene.queue, GROUPS[0], 2))
+    given = [options(GROUPS[0])] * 3 + [options(GROUPS[1])] * 3 + [options(delay_ms=HOUR)] * 2
+    before = scene.runner.now_ms()
+    ids = scene.minter.mint_many(8)
+    scene.run(many(scene, ids, given))
+    assert scene.tokens() == 2 + 3 + 1
+    assert before + HOUR <= (scene.score("schedule", ids[-1]) or 0) <= scene.runner.now_ms() + HOUR
+    scene.run(many(scene, [scene.mint()], [options(delay_ms=2 * HOUR)]))
+    assert scene.tokens() == 6
+
+
+def test_a_refused_job_leaves_nothing_and_stops_no_other(scene: Scene) -> None:
+    broken = f"{scene.keys.base}g:{GROUPS[0]}:pending"
+    scene.execute("SET", broken, "not a set")
+    ids = scene.minter.mint_many(4)
+    given = [options(GROUPS[0]), options(GROUPS[1]), options(delay_ms=1), options(GROUPS[0])]
+    call = many(scene, ids, given)
+    too_late = b'{"in":"%d"}' % MAX_MS
+    answers = scene.run(replace(call, args=(*call.args[:8], too_late, *call.args[9:])))
+    scene.execute("DEL", broken)
+    assert answers[1] is Admission.ADMITTED
+    for at, why in ((0, "WRONGTYPE"), (2, "due must be"), (3, "WRONGTYPE")):
+        assert isinstance(answers[at], ServerError)
+        assert str(answers[at]).startswith(f"admit {ids[at]}: ")
+        assert why in str(answers[at])
+        assert scene.row(ids[at]) == {}
