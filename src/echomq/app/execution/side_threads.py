@@ -48,7 +48,7 @@ class SideThreads:
         if self._threads is None:
             self._threads = ThreadPool(MAX_THREADS, "echomq side")
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        self._threads.run(_resolve_future, future, partial(context.run, call_with_connections, function))
+        self._threads.run(_resolve_future, future, lambda: context.run(call_with_connections, function))
         return future
 
     def close(self) -> None:
