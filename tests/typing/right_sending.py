@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import assert_type
 
-from echomq import EchoMQ, Failure, Job
+from echomq import EchoMQ, Failure, Job, chain, group
 
 mq = EchoMQ("valkey://localhost", timeout=60, max_attempts=5, backoff=[10, 60], on_dead="alert", imports=["shop.mail"])
 
@@ -27,3 +27,5 @@ async def title(report: int) -> str:
 assert_type(count.options(on_dead=alert, on_success="thank").enqueue(17), Job[int])
 assert_type(title.enqueue(report=17), Job[str])
 mq.remote("reports.make", queue="reports").enqueue(17, title="May")
+assert_type(chain(title.s(1), group(count.s(2), count.s(3))).enqueue(), list[Job[int]])
+assert_type(chain(count.s(1), group(count.s(2), title.s(3)), title.s(4)).enqueue().job, Job[str])

@@ -120,7 +120,7 @@ def _digest(parts: _Parts) -> str:
     digest = sha256()
     for node in chain.from_iterable(parts):
         digest.update(f"{node.id} {node.parent} {node.link} {node.children} {len(node.payload)} ".encode())
-        digest.update(node.payload)
+        digest.update(node.payload + repr(node.options).encode() if node.options else node.payload)
     return digest.hexdigest()[:32]
 
 

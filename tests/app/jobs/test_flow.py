@@ -24,7 +24,7 @@ from echomq import (
     previous,
     results,
 )
-from echomq.app.jobs.flow import _add_plan
+from echomq.app.jobs.flow import _add_plan, _checked_nodes
 from echomq.app.payload.placeholders import read_children
 from echomq.errors import DisconnectedError, InvalidInputError, JobFailed, ResultError, ServerFullError, StateError
 from echomq.protocol.keys import keys
@@ -261,7 +261,7 @@ def bad(mq: EchoMQ):
     page, bind = jobs_of(mq)
     stranger = EchoMQ("valkey://localhost:1").job(name="page")(page.function)
     deep, whole = page.s(1), flow(bind.s(results()), [page.s(1)])
-    for _ in range(7):
+    for _ in range(99):
         deep = flow(bind.s(results()), [deep])
     assert flow(bind.s([]), [page.s(1)]).on_death is OnDeath.FAIL_PARENT
     return {
@@ -280,13 +280,13 @@ def bad(mq: EchoMQ):
             lambda: flow(bind.options(dedup="k").s([]), [page.s(1)]),
             "job .bind. .* has a deduplication key, .* leave out dedup=...",
         ),
-        "too deep": (lambda: flow(bind.s([]), [deep]), "^the flow of job .bind. .* 9 levels deep; at most 8"),
+        "too deep": (lambda: flow(bind.s([]), [deep]), "^the flow of job .bind. .* 101 levels deep; at most 100"),
         "previous of two": (
             lambda: flow(bind.s(previous()), [page.s(1), page.s(2)]),
             r"^argument .pages. of job .bind. .* is previous\(\), .* 2 jobs .* take results\(\)",
         ),
         "one step": (lambda: chain(page.s(1)), "two steps or more"),
-        "a group at the end": (lambda: chain(page.s(1), group(page.s(2))), "a group can only begin"),
+        "two groups": (lambda: chain(group(page.s(1)), group(page.s(2))), "a group cannot follow a group"),
         "a flow at the end": (
             lambda: chain(page.s(1), flow(bind.s([]), [page.s(2)])),
             "^the flow of job .bind. .* can only begin a chain",
@@ -319,7 +319,7 @@ def bad(mq: EchoMQ):
     "case",
     [
         "no child", "one call for many", "no call", "a time", "a lane", "a key", "too deep", "previous of two",
-        "one step", "a group at the end", "a flow at the end", "no member", "nothing before it", "alone", "no flow",
+        "one step", "two groups", "a flow at the end", "no member", "nothing before it", "alone", "no flow",
         "inside a value", "another app", "another app in a group", "nothing before one of a group", "two many",
     ],
 )  # fmt: skip
@@ -362,9 +362,9 @@ def test_a_stalled_run_of_a_completed_parent_takes_no_expired_value_for_none(mq,
 
 def test_a_flow_whose_reply_was_lost_is_not_called_refused_by_the_server_that_it_filled(mq) -> None:
     step = mq.job(name="step")(lambda: None)
-    root = flow(step.s(), [step.s()])._node()
+    tops = _checked_nodes([flow(step.s(), [step.s()])])
     for arrives in (False, True):
-        plan = _add_plan(root)
+        plan = _add_plan(tops)
         first = next(plan)
         if arrives:
             mq.run(first)

@@ -14,7 +14,7 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
-from echomq import CatchUp, Cron, EchoMQ, Every, Fixed, Job, Worker, current_job, flow, results
+from echomq import CatchUp, Cron, EchoMQ, Every, Fixed, Job, Worker, chain, current_job, flow, group, results
 from echomq.errors import DisconnectedError, EchoMQError, EnqueueManyError
 from support.chaos.count import BACKOFF_S
 from support.chaos.journal import Journal
@@ -22,6 +22,7 @@ from support.chaos.processes import QUEUES, WORKERS
 
 _FOLDER = Path(os.environ["CHAOS_FOLDER"])
 _KINDS = {"plain": 30, "threaded": 5, "delayed": 15, "retried": 10, "doomed": 1, "laned": 20, "flow": 8, "bulk": 2}
+_KINDS |= {"fan": 5}
 _SENDERS = 5
 """Threads or tasks of a producer."""
 _RATE = 12
@@ -107,6 +108,11 @@ def _call(kind: str, send: str, dice: random.Random) -> Any:
             leaves = [plain.options(queue=dice.choice(["main", "children"])).s(part) for part in parts[1:]]
             middle = flow(parent.options(queue="children").s(parts[0], results(), parts[1:]), leaves)
             return flow(parent.s(send, results(), parts[:1]), [middle])
+        case "fan":
+            queues = dice.choice([["parents"], ["parents", "children"]])
+            first = plain.options(queue=dice.choice(queues)).s(parts[0])
+            members = [parent.options(queue=dice.choice(queues)).s(part, results(), parts[:1]) for part in parts[1:]]
+            return chain(first, group(members), *[parent.s(send, results(), parts[1:])] * dice.randrange(2))
         case "bulk":
             return [plain.options(queue=dice.choice(QUEUES)).s(part) for part in parts]
         case _ if kind in WORKERS:

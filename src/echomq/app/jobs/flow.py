@@ -6,9 +6,10 @@ through `previous()`, `results()` or `current_job().children()`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Generic, TypeAlias, TypeVar, cast, overload
+from itertools import pairwise
+from typing import Any, Generic, TypeAlias, TypeVar, overload
 
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
@@ -26,7 +27,7 @@ from echomq.protocol.large_flows import interrupted_error
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs import flows
 from echomq.protocol.verbs.admission import Admitted
-from echomq.protocol.verbs.flows import MAX_LEVELS, Node, OnDeath
+from echomq.protocol.verbs.flows import MAX_LEVELS, MOST_SHARING, Node, OnDeath
 
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
@@ -62,12 +63,14 @@ class FlowJobs(Generic[R_co]):
 
 @dataclass(frozen=True, slots=True)
 class Flow(Generic[R_co]):
-    """A job and the children it waits for. `R_co` is the job's return type. Flows nest up to 8 levels deep."""
+    """A job and the children it waits for. `R_co` is the job's return type. Flows nest up to 100 levels deep."""
 
     parent: Bound[R_co]
     children: tuple[Flow[Any], ...]
     on_death: OnDeath = OnDeath.FAIL_PARENT
     """What happens to this job's own parent if this job dies."""
+    _shares_child: bool = False
+    """It is a later member of a group in a chain, and waits for the step that the first member has as its child."""
 
     def __repr__(self) -> str:
         return f"<flow of {self.parent.job.name} and {len(list(self.nodes())) - 1} jobs before it>"
@@ -79,17 +82,11 @@ class Flow(Generic[R_co]):
         note on the error gives the parent's id.
         """
         self.mq.warn_on_a_loop("enqueue")
-        if self._expires():
-            self.mq.server_ms()  # the payloads use this reading
-        node = self._node()
-        return self._jobs(node, self.mq.run(_add_plan(node)))
+        return _enqueue((self,))[0]
 
     async def aenqueue(self) -> FlowJobs[R_co]:
         """Async version of `enqueue`."""
-        if self._expires():
-            await self.mq.aserver_ms()
-        node = self._node()
-        return self._jobs(node, await self.mq.arun(_add_plan(node)))
+        return (await _aenqueue((self,)))[0]
 
     @property
     def mq(self) -> Client:
@@ -110,38 +107,70 @@ class Flow(Generic[R_co]):
                     f"{call_text(each.parent)} belongs to another EchoMQ than the others: jobs that are sent "
                     "together are of one; send it by itself"
                 )
-            if each.parent.takes and not each.children:
+            if each.parent.takes and not _waits(each):
                 place, takes = each.parent.takes[0]
                 raise InvalidInputError(
                     f"{argument_text(each.parent, place)} is {source_text(takes)}, and no job is before it: give it "
                     "children by flow(...), a step before it by chain(...), or a value"
                 )
 
-    def _expires(self) -> bool:
-        return any(each.parent.options.expires_ms is not None for each in self.nodes())
 
-    def _node(self) -> Node:
-        if not self.children:
-            raise InvalidInputError(
-                f"{call_text(self.parent)} waits for nothing: a flow has one child or more; use enqueue"
-            )
-        self.check(self.mq)
-        ids = iter(minter.mint_many(len(list(self.nodes()))))
-        return self._with_ids(next(ids), ids)
+def _waits(each: Flow[Any]) -> bool:
+    return bool(each.children) or _shares(each)
 
-    def _with_ids(self, own_id: str, ids: Iterator[str]) -> Node:
-        # Siblings get ascending ids, because their results are ordered by id.
-        children = [next(ids) for _ in self.children]
-        nodes = [child._with_ids(job_id, ids) for child, job_id in zip(self.children, children, strict=True)]  # noqa: SLF001  (of its own class)
-        return Node(self.parent.queue, own_id, self.parent.payload, tuple(nodes), self.on_death)
 
-    def _jobs(self, node: Node, taken: set[str]) -> FlowJobs[R_co]:
-        sent = send_of(self.parent.job, self.parent.options, node.queue)
-        job = handle_of(
-            self.mq, sent, Admitted(Admission.DUPLICATE if node.id in taken else Admission.ADMITTED, node.id)
+def _shares(each: Flow[Any]) -> bool:
+    return each._shares_child  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+
+
+def _enqueue(tops: Sequence[Flow[R]]) -> list[FlowJobs[R]]:
+    """Enqueue one flow, given as its last job or as the members of the group that it ends with."""
+    mq = tops[0].mq
+    if _expires(tops):
+        mq.server_ms()  # the payloads use this reading
+    nodes = _checked_nodes(tops)
+    return _handles(tops, nodes, mq.run(_add_plan(nodes)))
+
+
+async def _aenqueue(tops: Sequence[Flow[R]]) -> list[FlowJobs[R]]:
+    mq = tops[0].mq
+    if _expires(tops):
+        await mq.aserver_ms()
+    nodes = _checked_nodes(tops)
+    return _handles(tops, nodes, await mq.arun(_add_plan(nodes)))
+
+
+def _expires(tops: Sequence[Flow[Any]]) -> bool:
+    return any(each.parent.options.expires_ms is not None for top in tops for each in top.nodes())
+
+
+def _checked_nodes(tops: Sequence[Flow[Any]]) -> tuple[Node, ...]:
+    if not tops[0].children:
+        raise InvalidInputError(
+            f"{call_text(tops[0].parent)} waits for nothing: a flow has one child or more; use enqueue"
         )
-        below = zip(self.children, node.children, strict=True)
-        return FlowJobs(job, tuple(child._jobs(part, taken) for child, part in below))  # noqa: SLF001  (of its own class)
+    for top in tops:
+        top.check(tops[0].mq)
+    return _nodes(tops, iter(minter.mint_many(sum(1 for top in tops for _ in top.nodes()))))
+
+
+def _nodes(siblings: Sequence[Flow[Any]], ids: Iterator[str]) -> tuple[Node, ...]:
+    # Siblings get ascending ids, because their results are ordered by id.
+    own = [(each, next(ids)) for each in siblings]
+    return tuple(
+        Node(each.parent.queue, job_id, each.parent.payload, _nodes(each.children, ids), each.on_death, _shares(each))
+        for each, job_id in own
+    )
+
+
+def _handles(siblings: Sequence[Flow[R]], nodes: Sequence[Node], taken: set[str]) -> list[FlowJobs[R]]:
+    found: list[FlowJobs[R]] = []
+    for each, node in zip(siblings, nodes, strict=True):
+        sent = send_of(each.parent.job, each.parent.options, node.queue)
+        verdict = Admission.DUPLICATE if node.id in taken else Admission.ADMITTED
+        job = handle_of(each.mq, sent, Admitted(verdict, node.id))
+        found.append(FlowJobs(job, tuple(_handles(each.children, node.children, taken))))
+    return found
 
 
 CallOrFlow: TypeAlias = Bound[R] | Flow[R]
@@ -149,7 +178,7 @@ CallOrFlow: TypeAlias = Bound[R] | Flow[R]
 
 @dataclass(frozen=True, slots=True)
 class Group(Generic[R_co]):
-    """Independent calls that are sent together."""
+    """Calls that are sent together: independent ones, or the members of the group that a chain ends with."""
 
     members: tuple[Flow[R_co], ...]
 
@@ -160,6 +189,8 @@ class Group(Generic[R_co]):
         """
         mq = self._mq()
         mq.warn_on_a_loop("enqueue")
+        if any(map(_shares, self.members)):
+            return [each.job for each in _enqueue(self.members)]
         of_flows = iter([each.enqueue().job for each in self.members if each.children])
         of_calls = iter(send_all(mq, [each.parent for each in self.members if not each.children]))
         return [next(of_flows if each.children else of_calls) for each in self.members]
@@ -167,6 +198,8 @@ class Group(Generic[R_co]):
     async def aenqueue(self) -> list[Job[R_co]]:
         """Async version of `enqueue`."""
         mq = self._mq()
+        if any(map(_shares, self.members)):
+            return [each.job for each in await _aenqueue(self.members)]
         of_flows = iter([(await each.aenqueue()).job for each in self.members if each.children])
         of_calls = iter(await asend_all(mq, [each.parent for each in self.members if not each.children]))
         return [next(of_flows if each.children else of_calls) for each in self.members]
@@ -185,7 +218,7 @@ def flow(parent: Bound[R], children: Iterable[CallOrFlow[Any]]) -> Flow[R]:
     """Make a job wait for others: `flow(report.s(results()), [fetch.s(url) for url in urls])`.
 
     `children` are calls or flows, in any queues. If a child dies so does the parent, unless the child is wrapped in
-    `may_fail`. Raises `InvalidInputError` for no children, more than 8 levels, or a call with a time, lane or
+    `may_fail`. Raises `InvalidInputError` for no children, more than 100 levels, or a call with a time, lane or
     deduplication key (protocol §8).
     """
     below = tuple(_as_flow(child) for child in _as_list("children", children))
@@ -204,7 +237,7 @@ def chord(children: Iterable[CallOrFlow[Any]] | Group[Any], then: Bound[R]) -> F
 def group(*calls: CallOrFlow[R] | Iterable[CallOrFlow[R]]) -> Group[R]:
     """Send calls together: `group(fetch.s(a), fetch.s(b)).enqueue()` returns a handle for each.
 
-    If a group starts a `chain`, the second step waits for all its members.
+    In a `chain`, each member waits for the step before the group, and the step after it waits for them all.
     """
     flat: list[CallOrFlow[R]] = []
     for each in calls:
@@ -222,50 +255,65 @@ def may_fail(child: CallOrFlow[R]) -> Flow[R]:
     return replace(_as_flow(child), on_death=OnDeath.IGNORE)
 
 
-First: TypeAlias = Bound[Any] | Flow[Any] | Group[Any]
+Step: TypeAlias = Bound[Any] | Flow[Any] | Group[Any]
 
 
 @overload
-def chain(first: First, last: Bound[R], /) -> Flow[R]: ...
+def chain(first: Step, last: CallOrFlow[R], /) -> Flow[R]: ...
 @overload
-def chain(first: First, second: Bound[Any], last: Bound[R], /) -> Flow[R]: ...
+def chain(first: Step, last: Group[R], /) -> Group[R]: ...
 @overload
-def chain(first: First, second: Bound[Any], third: Bound[Any], last: Bound[R], /) -> Flow[R]: ...
+def chain(first: Step, second: Step, last: CallOrFlow[R], /) -> Flow[R]: ...
 @overload
-def chain(
-    first: First, second: Bound[Any], third: Bound[Any], fourth: Bound[Any], /, *more: Bound[Any]
-) -> Flow[Any]: ...
+def chain(first: Step, second: Step, last: Group[R], /) -> Group[R]: ...
+@overload
+def chain(first: Step, second: Step, third: Step, last: CallOrFlow[R], /) -> Flow[R]: ...
+@overload
+def chain(first: Step, second: Step, third: Step, last: Group[R], /) -> Group[R]: ...
+@overload
+def chain(first: Step, second: Step, third: Step, fourth: CallOrFlow[Any], /, *more: CallOrFlow[Any]) -> Flow[Any]: ...
+@overload
+def chain(first: Step, second: Step, third: Step, fourth: Step, /, *more: Step) -> Any: ...
 
 
-def chain(first: First, /, *steps: Bound[Any]) -> Flow[Any]:
+def chain(first: Step, /, *steps: Step) -> Flow[Any] | Group[Any]:
     """Run jobs in sequence: `chain(fetch.s(url), parse.s(previous()), store.s(previous(), table="pages"))`.
 
-    If a job dies, so do all later ones. Only the first step may be a flow or a group, and there may be at most 8 steps;
-    otherwise this raises `InvalidInputError`.
+    A group may stand anywhere but after another. A chain that ends with one gives a handle for each member. If a job
+    dies, so do all later ones, unless it `may_fail`. Only the first step may be a flow, and there may be at most 100
+    steps; otherwise this raises `InvalidInputError`.
     """
     if not steps:
         raise InvalidInputError("a chain has two steps or more: enqueue a call that is alone")
-    before: tuple[Flow[Any], ...] = first.members if isinstance(first, Group) else (_as_flow(first),)
-    for step in steps:
-        given = cast("object", step)  # whatever the annotation says
-        if isinstance(given, Group):
-            raise InvalidInputError("a group can only begin a chain: no two jobs can wait for the same one")
-        if isinstance(given, Flow):
-            last = call_text(cast("Flow[Any]", step).parent)
+    before = _members(first)
+    for earlier, step in pairwise((first, *steps)):
+        if isinstance(earlier, Group) and isinstance(step, Group):
+            raise InvalidInputError("a group cannot follow a group in a chain: put a job between the two")
+        leader, *others = members = _members(step)
+        if waiting := next(filter(_waits, members), None):
             raise InvalidInputError(
-                f"the flow of {last} can only begin a chain, for it waits for jobs of its own already: make "
-                "it the first step"
+                f"the flow of {call_text(waiting.parent)} can only begin a chain, for it waits for jobs of its own "
+                "already: make it the first step"
             )
-        before = (_checked(Flow(_bound(step), before)),)
-    return before[0]
+        if len(members) > MOST_SHARING:
+            raise InvalidInputError(
+                f"a group of {len(members):,} follows a step of a chain; at most {MOST_SHARING:,} are allowed: let "
+                "that step enqueue them"
+            )
+        before = (_checked(replace(leader, children=before)), *(replace(each, _shares_child=True) for each in others))
+    return Group(before) if isinstance(steps[-1], Group) else before[0]
 
 
-def _add_plan(root: Node) -> Plan[set[str]]:
+def _members(step: Step) -> tuple[Flow[Any], ...]:
+    return step.members if isinstance(step, Group) else (_as_flow(step),)
+
+
+def _add_plan(tops: Sequence[Node]) -> Plan[set[str]]:
     """Add the flow, retrying if a reply is lost. Return the ids that were taken: those jobs are left alone."""
-    reply_lost = False
+    root, reply_lost = tops[0], False
     for left in reversed(range(_TRIES)):
         try:
-            given = yield from cast("Plan[dict[str, Admission]]", flows.add(root))
+            (given,) = yield from flows.add_bulk(tops)
         except ServerFullError:
             if not (reply_lost and (yield from flows.was_added(root))):
                 raise

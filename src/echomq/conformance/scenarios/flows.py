@@ -107,16 +107,35 @@ def _flow_grandchild(scene: ScenarioQueue) -> None:
     scene.expect_state(root, "pending", "pending")
 
 
-@scenario("flow_deep", "A flow may be 8 levels deep.")
+@scenario("flow_deep", "A flow may be 100 levels deep.")
 def _flow_deep(scene: ScenarioQueue) -> None:
-    ids = scene.mint_many(8)
-    node = Node(scene.queue, ids[7], b"p")
-    for job_id in ids[6::-1]:
+    ids = scene.mint_many(100)
+    node = Node(scene.queue, ids[-1], b"p")
+    for job_id in ids[-2::-1]:
         node = Node(scene.queue, job_id, b"p", (node,))
     scene.run(flows.add(node))
     for job_id in ids[::-1]:
         finish(scene, job_id)
-    scene.expect("completed", scene.count("completed"), 8)
+    scene.expect("completed", scene.count("completed"), 100)
+
+
+@scenario("flow_shared_child", "A child's further parents are told by notices, even in its own queue.")
+def _flow_shared_child(scene: ScenarioQueue) -> None:
+    first, second, child = scene.mint_many(3)
+    below = (Node(scene.queue, child, b"c"),)
+    scene.run(
+        flows.add_bulk([Node(scene.queue, first, b"p", below), Node(scene.queue, second, b"p", shares_child=True)])
+    )
+    finish(scene, child)
+    scene.expect(
+        "what each waits for", [scene.run(flows.outstanding(scene.queue, each)) for each in (first, second)], [0, 1]
+    )
+    (notice,) = scene.run(flows.outbox(scene.queue))
+    scene.run(flows.deliver(notice))
+    scene.run(flows.settle(scene.queue, notice))
+    for parent in first, second:
+        scene.expect("its children", list(scene.run(flows.children_values(scene.queue, parent))), [child])
+        finish(scene, parent)
 
 
 @scenario("flow_add_bulk", "Many flows can be added in a row, and a parent of hundreds waits for them all.")

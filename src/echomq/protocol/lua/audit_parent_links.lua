@@ -6,13 +6,19 @@
 -- returns child, parent of each
 -- @include collect_garbage
 -- @include flow_conflict
+-- @include tell_parent
 collect_garbage(12)
 local out = {}
+local function note(child, queue, parent)
+  if queue ~= ARGV[1] then return end
+  out[#out + 1] = child
+  out[#out + 1] = parent
+end
 for i = 2, #ARGV do
-  local row = read_row(ARGV[i], 'parent', 'parent_queue')
-  if row and row[1] and (row[2] or THIS_QUEUE) == ARGV[1] then
-    out[#out + 1] = ARGV[i]
-    out[#out + 1] = row[1]
+  local row = read_row(ARGV[i], 'parent', 'parent_queue', 'also')
+  if row and row[1] then
+    note(ARGV[i], row[2] or THIS_QUEUE, row[1])
+    for queue, parent in further_parents(row[3]) do note(ARGV[i], queue, parent) end
   end
 end
 return out

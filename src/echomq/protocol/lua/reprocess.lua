@@ -13,7 +13,7 @@
 -- @include tell_parent
 -- @include dedup_key_holder
 local id = ARGV[1]
-local row = read_row(id, 'state', 'group', 'parent_queue', 'parent', 'parent_policy', 'last_error', 'dedup', 'deleted_child')
+local row = read_row(id, 'state', 'group', 'parent_queue', 'parent', 'parent_policy', 'last_error', 'dedup', 'deleted_child', 'also')
 if not row then
   redis.call('ZREM', base .. 'dead', id)
   return -1
@@ -32,7 +32,11 @@ end
 local key = row[7]
 local taken, _, window
 if key then taken, _, window = dedup_key_holder(key) end
-if row[3] and row[4] then best_effort('LREM', base .. 'flow:outbox', 1, death_entry(id, row[3], row[4], policy_of(row[5]), row[6] or '')) end
+local function withdraw(queue, parent)
+  best_effort('LREM', base .. 'flow:outbox', 1, death_entry(id, queue, parent, policy_of(row[5]), row[6] or ''))
+end
+if row[3] and row[4] then withdraw(row[3], row[4]) end
+for queue, parent in further_parents(row[9]) do withdraw(queue, parent) end
 redis.call('ZREM', base .. 'dead', id)
 redis.call('HDEL', row_of(id), 'last_error', 'stalled', 'failures', 'died_ms', 'cancel')
 if taken and taken ~= id then

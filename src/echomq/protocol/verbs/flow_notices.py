@@ -9,6 +9,7 @@ queue is notified in the same round.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Final
 
 from echomq.protocol.call import Plan
@@ -35,6 +36,8 @@ class Delivery:
         self.delivered = 0
         self.rejected = 0
         """The number of malformed entries set aside."""
+        self._stirred: set[str] = set()
+        """The queues in which a parent has died of a delivery, and left notices of its own."""
         self._refusal: ServerError | None = None
         self._failure: EchoMQError | None = None
 
@@ -55,7 +58,13 @@ class Delivery:
             stuck.update(entry for entry, is_gone in zip(fresh, gone, strict=True) if not is_gone)
             self.stuck = len(entries) - sum(gone)
             if len(entries) < limit or not fresh:
-                return self._refusal
+                break
+        while self._stirred and not self._failure:  # a shared child leaves more notices than a reply names
+            queue = self._stirred.pop()
+            with suppress(EchoMQError):  # that queue's own workers see to them
+                entries = yield flows.outbox(queue, limit=flows.MOST_SHARING)
+                yield from join(self._deliver(Relayed(queue, entry), 1) for entry in entries if entry not in stuck)
+        return self._refusal
 
     def _deliver(self, notice: Relayed, level: int = 0) -> Plan[bool]:
         """Deliver one notice, and those of the parents that die of it. Return whether it has left its outbox."""
@@ -85,8 +94,8 @@ class Delivery:
             self._failure = error
             return False
         # That notice is in another queue's outbox, whose own workers deliver it if this fails.
-        if isinstance(answer, Relayed) and level < flows.MAX_LEVELS:
-            yield from self._deliver(answer, level + 1)
+        if isinstance(answer, Relayed) and level < flows.MAX_LEVELS and (yield from self._deliver(answer, level + 1)):
+            self._stirred.add(answer.queue)
         return True
 
     def _on_delivered(self, notice: Relayed) -> None:

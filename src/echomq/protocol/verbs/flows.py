@@ -1,6 +1,8 @@
 """Flows: parents that wait for their children, in one queue or across queues (protocol §8).
 
-A flow is a tree of `Node`s. Within one queue, it is added whole or not at all: in one call, or by `large_flows`.
+A flow is a tree of `Node`s, in which siblings may share a child.
+
+Within one queue, it is added whole or not at all: in one call, or by `large_flows`.
 Otherwise `add` works level by level, parents first, and a full server can refuse only the root. If a call fails, adding
 the same flow again resumes from there, and if nobody does, a worker finishes it from a copy (`flow_backups`). An id
 that belongs to another job is refused before any job is added, since that job would never notify the parent.
@@ -10,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from itertools import chain
 from typing import Literal
@@ -76,7 +78,10 @@ __all__ = [
     "withdraw",
 ]
 
-MAX_LEVELS = 8
+MAX_LEVELS = 100
+
+MOST_SHARING = 1_000
+"""The most parents of one child. Its end leaves a notice for each, in one step of the server."""
 
 _STEP = 100
 """The most nodes in one call."""
@@ -111,6 +116,14 @@ class Node:
     payload: bytes | str
     children: tuple[Node, ...] = ()
     on_death: OnDeath = field(default=OnDeath.FAIL_PARENT)
+    shares_child: bool = False
+    """It has no children, and waits for the only child of the last sibling before it that has its own."""
+
+
+@dataclass(frozen=True, slots=True)
+class _SharedChild(Node):
+    also: str = ""
+    """Its further parents, as its row has them (protocol §8)."""
 
 
 _NodeAndParent = tuple[Node, Node | None]
@@ -130,24 +143,56 @@ def _checked(node: Node) -> Node:
     return node
 
 
-def _levels(root: Node, seen: set[str]) -> list[list[_NodeAndParent]]:
-    """Validate a flow and split it into levels. A cycle shows up as a repeated id."""
+def _linked(siblings: Sequence[Node]) -> list[Node]:
+    """Validate siblings, and tell each child that some of them share who its further parents are."""
+    linked: list[Node] = []
+    sharing: list[Node] = []
+    for node in map(_checked, reversed(siblings)):
+        if node.shares_child and not node.children:
+            sharing.append(node)
+        elif node.shares_child or (sharing and len(node.children) != 1):
+            raise InvalidInputError(
+                f"{node.id} has {len(node.children)} children: only a node's one child can be shared"
+            )
+        elif len(sharing) >= MOST_SHARING:
+            raise InvalidInputError(
+                f"{len(sharing) + 1:,} jobs of a flow wait for the same one; at most {MOST_SHARING:,} are allowed: let "
+                "that job enqueue them"
+            )
+        elif sharing:
+            child, also = _checked(node.children[0]), "\0".join(f"{each.queue}\0{each.id}" for each in sharing[::-1])
+            shared = _SharedChild(child.queue, child.id, child.payload, child.children, child.on_death, also=also)
+            linked += [*sharing, replace(node, children=(shared,))]
+            sharing = []
+        else:
+            linked.append(node)
+    if sharing:
+        raise InvalidInputError(f"{sharing[-1].id} shares a child, but no sibling before it has one")
+    return linked[::-1]
+
+
+def _levels(tops: Sequence[Node], seen: set[str]) -> list[list[_NodeAndParent]]:
+    """Validate a flow and split it into levels. A cycle shows up as a repeated id.
+
+    `tops` is its root, followed by any that share the root's child. These get a level of their own.
+    """
+    root = tops[0]
     levels: list[list[_NodeAndParent]] = []
-    level: list[_NodeAndParent] = [(root, None)]
+    level: list[_NodeAndParent] = [(node, None) for node in _linked(tops)]
     while level:
         if len(levels) == MAX_LEVELS:
             raise InvalidInputError(f"flow {root.id} is deeper than {MAX_LEVELS} levels, at {level[0][0].id}")
         next_level: list[_NodeAndParent] = []
         for node, parent in level:
-            if _checked(node).id in seen:
+            if node.id in seen:
                 raise _repeated_id_error(root, node, parent, levels)
             seen.add(node.id)
-            next_level += [(child, node) for child in node.children]
+            next_level += [(child, node) for child in _linked(node.children)] if node.children else ()
         levels.append(level)
         level = next_level
     if not root.children:
         raise InvalidInputError(f"flow {root.id} has no child: a parent waits for at least one; use enqueue")
-    return levels
+    return levels if len(tops) == 1 else [levels[0][:1], levels[0][1:], *levels[1:]]
 
 
 def _repeated_id_error(
@@ -184,7 +229,12 @@ def _node_args(node: Node, parent: Node | None) -> NodeArgs:
     link = ""
     if parent:
         link = node.on_death.value + (parent.queue if parent.queue != node.queue else "")
-    return NodeArgs(node.id, payload_of(node.payload), parent.id if parent else "", link, len(node.children))
+    options = (("also", node.also),) if isinstance(node, _SharedChild) else ()
+    return NodeArgs(node.id, payload_of(node.payload), parent.id if parent else "", link, _waits_for(node), options)
+
+
+def _waits_for(node: Node) -> int:
+    return 1 if node.shares_child else len(node.children)
 
 
 def _add_call(how: Script, queue: str, nodes: Sequence[_NodeAndParent], copy: str = "") -> Call[tuple[Admission, ...]]:
@@ -232,7 +282,7 @@ def _id_conflicts(queue: str, nodes: Sequence[_NodeAndParent]) -> Call[tuple[str
     args: list[Arg] = []
     for node, parent in nodes:
         elsewhere = parent.queue if parent and parent.queue != queue else ""
-        args += (node.id, parent.id if parent else "", elsewhere, len(node.children))
+        args += (node.id, parent.id if parent else "", elsewhere, _waits_for(node))
     return Call("flow strangers", (keys(queue).pending,), tuple(args), as_texts, _ID_CONFLICTS, subject=nodes[0][0].id)
 
 
@@ -358,27 +408,44 @@ def _add_across_queues(levels: Sequence[Sequence[_NodeAndParent]]) -> Plan[Mappi
     return outcomes
 
 
+class _Packed(msgspec.Struct, array_like=True):
+    """A node in a flow's copy."""
+
+    queue: str
+    id: str
+    payload: bytes
+    on_death: OnDeath
+    parent: str | None
+    shares_child: bool = False
+
+
 def _packed(nodes: Iterable[_NodeAndParent]) -> bytes:
+    # The last value is left out where it is false, since older workers take exactly five.
     return msgspec.msgpack.encode(
-        [(node.queue, node.id, payload_of(node.payload), node.on_death, parent and parent.id) for node, parent in nodes]
+        [
+            (node.queue, node.id, payload_of(node.payload), node.on_death, parent and parent.id)
+            + (True,) * node.shares_child
+            for node, parent in nodes
+        ]
     )
 
 
-def _unpacked(parts: Sequence[bytes]) -> Node:
+def _unpacked(parts: Sequence[bytes]) -> list[Node]:
     children: dict[str | None, list[Node]] = {}
     for part in reversed(parts):
-        nodes = msgspec.msgpack.decode(part, type=list[tuple[str, str, bytes, OnDeath, str | None]])
-        for queue, job_id, payload, on_death, parent in reversed(nodes):
-            below = tuple(reversed(children.pop(job_id, [])))
-            children.setdefault(parent, []).append(Node(queue, job_id, payload, below, on_death))
-    return children[None][0]
+        for each in reversed(msgspec.msgpack.decode(part, type=list[_Packed])):
+            below = tuple(reversed(children.pop(each.id, [])))
+            node = Node(each.queue, each.id, each.payload, below, each.on_death, each.shares_child)
+            children.setdefault(each.parent, []).append(node)
+    return children[None][::-1]
 
 
-def _add_below(root: Node) -> Plan[None]:
+def _add_below(tops: Sequence[Node]) -> Plan[None]:
     """Add the children that existing parents lack, but never the root, which somebody may have removed."""
-    levels = _levels(root, set())
+    root, levels = tops[0], _levels(tops, set())
     yield from _refuse_id_conflicts(levels[:1])
-    yield from _add_levels(levels[1:], {root.id: Admission.DUPLICATE})
+    if len(tops) == 1 or (yield from was_added(root)):  # else those beside the root would wait for ever
+        yield from _add_levels(levels[1:], {root.id: Admission.DUPLICATE})
 
 
 def was_added(root: Node) -> Plan[bool]:
@@ -431,10 +498,16 @@ def _add_flows(flows: Sequence[list[list[_NodeAndParent]]]) -> Plan[tuple[Mappin
 def add_bulk(roots: Iterable[Node]) -> Plan[tuple[Mapping[str, Admission], ...]]:
     """Add several flows like `add`, with the same errors. The flows within one queue are added all or none.
 
-    All flows are validated before any write, and ids must be unique across them.
+    All flows are validated before any write, and ids must be unique across them. A root that shares the child of
+    the one before it belongs to that flow, and has no outcomes of its own.
     """
     seen: set[str] = set()
-    flows = [_levels(root, seen) for root in roots]
+    tops: list[list[Node]] = []
+    for root in map(_checked, roots):
+        if not (root.shares_child and tops):
+            tops.append([])
+        tops[-1].append(root)
+    flows = [_levels(each, seen) for each in tops]
     for queue in {node.queue for levels in flows for node, _ in chain(*levels)}:
         keys_for_adding(queue)
     return _add_flows(flows)
@@ -448,9 +521,10 @@ def _only(plan: Plan[tuple[Mapping[str, Admission], ...]]) -> Plan[Mapping[str, 
 def add(root: Node) -> Plan[Mapping[str, Admission]]:
     """Add a flow and return each node's outcome by id. Existing nodes are left alone and give DUPLICATE.
 
-    Before any write, raises `InvalidInputError` for no children, a repeated id or more than 8 levels, and `StateError`
-    if an id belongs to another job. If such a job appears while a flow across queues is being added, a parent is left
-    waiting; the error names it and says what to do (`remove_job`). After a `ServerFullError` the call has left nothing.
+    Before any write, raises `InvalidInputError` for no children, a repeated id or more than 100 levels, and
+    `StateError` if an id belongs to another job. If such a job appears while a flow across queues is being added, a
+    parent is left waiting; the error names it and says what to do (`remove_job`). After a `ServerFullError` the call
+    has left nothing.
     """
     return _only(add_bulk([root]))
 

@@ -174,10 +174,10 @@ def test_a_cycle_is_refused(scene: Scene) -> None:
         flows.add(node(scene, node(scene), itself))
 
 
-def test_nine_levels_are_refused_and_eight_are_not(scene: Scene) -> None:
-    flows.add(deep(scene, 8)[-1])
-    chain = deep(scene, 9)
-    with pytest.raises(InvalidInputError, match=f"deeper than 8 levels, at {chain[0].id}"):
+def test_a_hundred_levels_are_the_most(scene: Scene) -> None:
+    flows.add(deep(scene, 100)[-1])
+    chain = deep(scene, 101)
+    with pytest.raises(InvalidInputError, match=f"deeper than 100 levels, at {chain[0].id}"):
         flows.add(chain[-1])
 
 

@@ -82,6 +82,7 @@ local function add_flow_nodes(args, options, accepted)
       if parent ~= '' then
         redis.call('HSET', row, 'parent', parent, 'parent_policy', policy)
         if queue ~= '' then redis.call('HSET', row, 'parent_queue', queue) end
+        if options[id] and options[id].also then redis.call('HSET', row, 'also', options[id].also) end
       end
       if children > 0 then
         redis.call('UNLINK', row .. ':processed', row .. ':failed', row .. ':unsuccessful')

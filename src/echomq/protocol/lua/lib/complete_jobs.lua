@@ -36,13 +36,14 @@ local function complete_batch(args, first, last, answers)
       local found, place = true, 'active'
       if not leases[i] then found, place = pcall(rare_paths().place_of, id, group) end
       if group and not lanes then lanes = new_lane_batch() end
+      local writable, notice = found and place and (not group or lanes.is_writable(group)), false
+      if writable and parent then writable, notice = pcall(rare_paths().tell_parent_done, id, parent, parent_queue, args[at + 2]) end
       if found and not place then
         answer = 'EMQSTATE complete not active'
-      elseif not found or (group and not lanes.is_writable(group))
-        or (parent and not pcall(rare_paths().tell_parent_done, id, parent, parent_queue, args[at + 2])) then
+      elseif not writable then
         answer = 'ERR complete cannot write its lane or its parent'
       else
-        answer, taken[id] = parent_queue and 2 or 1, true
+        answer, taken[id] = notice and 2 or 1, true
         if place == 'active' then freed, out_count, out[out_count + 1] = freed + 1, out_count + 1, id end
         if group then
           lanes.note_leaving(group, place ~= 'active' and id)

@@ -1,5 +1,6 @@
 -- Tell a flow's parent that a child ended (protocol §8). A parent in this queue is updated in the same step, one in
--- another queue through the outbox. Each child counts once, and a notice for a parent that is gone is dropped.
+-- another queue through the outbox, as are all its further parents. Each child counts once, and a notice for a parent
+-- that is gone is dropped.
 -- @include read_row
 -- @include now
 -- @include make_pending
@@ -87,31 +88,38 @@ local function child_dead(parent, child, policy, reason)
   mark_dead(parent, 'child ' .. child .. ' failed: ' .. reason)
   return true
 end
+-- Iterate over the queue and id of each parent in a row's `also`.
+local function further_parents(also) return string.gmatch(also or '', '([^%z]+)%z([^%z]+)') end
+-- Returns whether it left a notice in the outbox.
 local function tell_parent_done(id, parent, queue, result)
-  if queue then
-    redis.call('RPUSH', base .. 'flow:outbox', table.concat({ queue, parent, id, result }, '\0'))
-  else
-    child_done(parent, id, result)
+  local function leave_notice(its_queue, its_id)
+    redis.call('RPUSH', base .. 'flow:outbox', table.concat({ its_queue, its_id, id, result }, '\0'))
   end
+  local also = redis.call('HGET', row_of(id), 'also')
+  if also then redis.call('LLEN', base .. 'flow:outbox') end
+  if queue then leave_notice(queue, parent) else child_done(parent, id, result) end
+  for its_queue, its_id in further_parents(also) do leave_notice(its_queue, its_id) end
+  return queue or also
 end
 -- Read every key that a death would write, at every level, so that a wrong type fails before any write. `link` is
--- {parent, policy, queue or false}; `fresh` has the links of parents that this call has yet to create.
+-- {parent, policy, queue or false, also}; `fresh` has the links of parents that this call has yet to create.
 local function check_ancestor_types(id, link, fresh)
   local seen = {}
   while link and link[1] do
-    if link[3] then return redis.call('LLEN', base .. 'flow:outbox') end
+    if link[3] or link[4] then redis.call('LLEN', base .. 'flow:outbox') end
+    if link[3] then return end
     seen[id] = true
     local parent = link[1]
     local new = fresh and fresh[parent]
     local state = new and 'awaiting_children' or parent_awaiting(parent, id)
     if state then check_types('pending', 'dead') end
     if state ~= 'awaiting_children' or link[2] == 'id' or seen[parent] then return end
-    id, link = parent, new or read_row(parent, 'parent', 'parent_policy', 'parent_queue')
+    id, link = parent, new or read_row(parent, 'parent', 'parent_policy', 'parent_queue', 'also')
   end
 end
 -- Run that check for a job about to die, and return whether it has a parent.
 local function check_parent_types(id)
-  local link = read_row(id, 'parent', 'parent_policy', 'parent_queue')
+  local link = read_row(id, 'parent', 'parent_policy', 'parent_queue', 'also')
   if not link or not link[1] then return false end
   check_ancestor_types(id, link)
   return true
@@ -121,18 +129,21 @@ local function policy_of(text) return text == 'id' and 'id' or 'fp' end
 local function death_entry(id, queue, parent, policy, reason)
   return table.concat({ '', 'fail', queue, parent, id, policy, reason }, '\0')
 end
--- Pass a death up through every level. Call before deleting the row. Returns the outbox entry, if it left one.
+local function leave_death(id, queue, parent, policy, reason)
+  local entry = death_entry(id, queue, parent, policy_of(policy), reason)
+  redis.call('RPUSH', base .. 'flow:outbox', entry)
+  return entry
+end
+-- Pass a death up through every level. Call before deleting the row. Returns the last outbox entry that it left, if any.
 local function tell_parent_dead(id, reason)
+  local entry
   while true do
-    local link = read_row(id, 'parent', 'parent_policy', 'parent_queue')
-    if not link or not link[1] then return end
+    local link = read_row(id, 'parent', 'parent_policy', 'parent_queue', 'also')
+    if not link or not link[1] then return entry end
     local parent, policy = link[1], policy_of(link[2])
-    if link[3] then
-      local entry = death_entry(id, link[3], parent, policy, reason)
-      redis.call('RPUSH', base .. 'flow:outbox', entry)
-      return entry
-    end
-    if not child_dead(parent, id, policy, reason) then return end
+    for queue, other in further_parents(link[4]) do entry = leave_death(id, queue, other, policy, reason) end
+    if link[3] then return leave_death(id, link[3], parent, policy, reason) end
+    if not child_dead(parent, id, policy, reason) then return entry end
     id, reason = parent, redis.call('HGET', row_of(parent), 'last_error')
   end
 end

@@ -1,0 +1,141 @@
+"""A group anywhere in a chain: its members all wait for the step before it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from echomq import EchoMQ, InvalidInputError, State, admin, chain, chord, flows, group, may_fail, previous, results
+from echomq.app.jobs import flow as app_flows
+from echomq.protocol.keys import keys
+from echomq.protocol.verbs.audit import audit
+from echomq.protocol.verbs.flows import finish_interrupted
+from support.apps import burst
+from support.servers import Server
+
+
+@pytest.fixture(params=["one queue", "two queues"])
+def shop(mq: EchoMQ, queue: str, request: pytest.FixtureRequest) -> Iterator[Any]:
+    """`add` is in the app's default queue, `far` perhaps in another. Both fail while their `by` is in `broken`."""
+    runs, broken = Counter(), set()
+
+    def add(number: int | None, by: int) -> int:
+        runs[by] += 1
+        if by in broken:
+            raise ValueError(by)
+        return (number or 0) + by
+
+    other = queue if request.param == "one queue" else f"{queue}-other"
+    yield SimpleNamespace(
+        add=mq.job(name="add", max_attempts=1)(add),
+        far=mq.job(name="far", max_attempts=1, queue=other)(add),
+        collect=mq.job(name="collect")(lambda numbers: numbers),
+        total=mq.job(name="total")(lambda numbers: sum(numbers)),
+        runs=runs,
+        broken=broken,
+    )
+    assert [breach for each in {queue, other} for breach in mq.run(audit(each))] == []
+
+
+def three(shop: Any) -> Any:
+    return group(shop.add.s(previous(), 10), shop.far.s(previous(), 20), shop.add.s(previous(), 30))
+
+
+def test_a_chain_fans_out_and_in_again(mq: EchoMQ, queue: str, shop: Any) -> None:
+    sent = chain(shop.far.s(0, 1), three(shop), shop.collect.s(results())).enqueue()
+    assert [job.state() for job in sent].count(State.AWAITING_CHILDREN) == 4
+    assert not mq.run(audit(queue))
+    burst(mq)
+    assert (sent.get(10), shop.runs) == ([11, 21, 31], {1: 1, 10: 1, 20: 1, 30: 1})
+
+
+async def test_a_chain_that_ends_with_a_group_gives_a_handle_for_each(mq: EchoMQ, shop: Any, working: Any) -> None:
+    handles = await chain(shop.add.s(0, 1), shop.far.s(previous(), 2), three(shop)).aenqueue()
+    async with working():
+        assert [await job.result(30) for job in handles] == [13, 23, 33]
+
+
+def test_such_a_chain_is_a_group_like_any(mq: EchoMQ, shop: Any) -> None:
+    sent = chord(chain(shop.add.s(0, 1), three(shop)), shop.total.s(results())).enqueue()
+    burst(mq)
+    assert sent.get(10) == 63
+
+
+def test_a_death_takes_all_later_steps_and_a_retry_mends_them(mq: EchoMQ, shop: Any) -> None:
+    shop.broken.add(1)
+    middle = shop.total.options(queue=shop.far.queue).s(results())
+    sent = chain(shop.add.s(0, 1), three(shop), middle, three(shop), shop.total.s(results())).enqueue()
+    burst(mq)
+    assert ({job.state() for job in sent}, shop.runs) == ({State.DEAD}, {1: 1})
+    shop.broken.clear()
+    for job in sent:
+        mq.run(admin.reprocess_job(job.queue, job.id))
+    burst(mq)
+    assert sent.get(10) == 3 * 63 + 60
+
+
+def test_a_step_that_may_fail_gives_none_to_all(mq: EchoMQ, shop: Any) -> None:
+    shop.broken.add(2)
+    handles = chain(shop.add.s(0, 1), may_fail(shop.far.s(previous(), 2)), three(shop)).enqueue()
+    burst(mq)
+    assert [job.get(10) for job in handles] == [10, 20, 30]
+
+
+def test_a_retry_takes_back_the_notices_of_its_death(mq: EchoMQ, shop: Any) -> None:
+    first, _, _ = (sent := chain(shop.add.s(0, 1), three(shop), shop.total.s(results())).enqueue()).children
+    step = first.children[0].job
+    step.cancel()
+    assert len(mq.run(flows.outbox(step.queue))) == 2
+    for job in sent.job, first.job, step:
+        mq.run(admin.reprocess_job(job.queue, job.id))
+    burst(mq)
+    assert sent.get(10) == 63
+
+
+def test_obliterating_the_step_leaves_nobody_waiting(mq: EchoMQ, queue: str, shop: Any, server: Server) -> None:
+    _, far, _ = chain(shop.add.s(0, 1), three(shop)).enqueue()
+    mq.queue(queue).pause()
+    mq.run(admin.obliterate(queue))
+    assert far.state() is (State.ABSENT if far.queue == queue else State.DEAD)
+    with server.client() as raw:
+        assert raw.execute("KEYS", f"emq:{{{queue}}}:job:*") == []
+
+
+def test_a_wide_group_and_a_long_chain(mq: EchoMQ, shop: Any) -> None:
+    wide = group(shop.far.s(previous(), by) for by in range(1, 121))
+    sent = chain(shop.add.s(0, 0), *[shop.add.s(previous(), 1) for _ in range(97)], wide, shop.total.s(results()))
+    last = sent.enqueue()
+    burst(mq)
+    assert last.get(10) == 120 * 97 + sum(range(1, 121))
+
+
+@pytest.mark.parametrize("calls", range(3))
+def test_a_worker_adds_what_a_dead_sender_left_out(mq: EchoMQ, queue: str, server: Server, calls: int) -> None:
+    step = mq.job(name="step")(lambda number: number + 1)
+    far = step.options(queue=f"{queue}-other")
+    nodes = app_flows._checked_nodes(chain(far.s(1), group(step.s(previous()), far.s(previous()))).members)
+    plan, answer = flows.add_bulk(nodes), None
+    while mq.handle(nodes[0].id, queue=queue).state() is State.ABSENT or (calls := calls - 1) >= 0:
+        answer = mq.run(plan.send(answer))
+    with server.client() as raw:
+        (digest,) = raw.execute("ZRANGE", keys(queue).flow_backups, 0, -1)
+        raw.execute("ZADD", keys(queue).flow_backups, 0, digest)
+    mq.run(finish_interrupted(queue))
+    burst(mq)
+    assert [mq.handle(node.id, queue=node.queue).get(10) for node in nodes] == [3, 3]
+
+
+def test_what_cannot_work_is_refused_where_it_is_written(mq: EchoMQ) -> None:
+    step = mq.job(name="step")(lambda number=0: number)
+    with pytest.raises(InvalidInputError, match="a group of 1,001 follows a step of a chain; at most 1,000"):
+        chain(step.s(), group([step.s()] * 1_001))
+    with pytest.raises(InvalidInputError, match="is 101 levels deep; at most 100"):
+        chain(*[step.s()] * 101)
+    with pytest.raises(InvalidInputError, match="can only begin a chain"):
+        chain(step.s(), group(step.s(), chain(step.s(), step.s())))
+    with pytest.raises(InvalidInputError, match="2 jobs are before it"):
+        chain(step.s(), group(step.s(), step.s()), step.s(previous()))
