@@ -52,12 +52,12 @@ def _flow_add(scene: ScenarioQueue) -> None:
 
 
 @scenario(
-    "flow_bad", "A parent without a child, a repeated id and a ninth level are refused before anything is written."
+    "flow_bad", "A parent without a child, a repeated id and a 101st level are refused before anything is written."
 )
 def _flow_bad(scene: ScenarioQueue) -> None:
-    ids = scene.mint_many(9)
-    chain = Node(scene.queue, ids[8], b"p")
-    for job_id in ids[7::-1]:
+    ids = scene.mint_many(101)
+    chain = Node(scene.queue, ids[-1], b"p")
+    for job_id in ids[-2::-1]:
         chain = Node(scene.queue, job_id, b"p", (chain,))
     twice = Node(scene.queue, ids[1], b"p", (Node(scene.queue, ids[0], b"p"),))
     for root in (Node(scene.queue, ids[0], b"p"), Node(scene.queue, ids[0], b"p", (twice,)), chain):
