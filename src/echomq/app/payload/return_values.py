@@ -52,8 +52,8 @@ class ReturnValue:
             data = encode_value(sent) if why is None else b""
             if why is None and data.find(b"null") >= 0 and has_nan(sent):  # `in` is slower: it first tries an int
                 why = "it holds a NaN or an infinity, which have no form in JSON"
-            if why is None and checked and parameter.convert is not None:
-                why = _why_changed(value, data, parameter.convert)
+            if why is None and checked and parameter.parse is not None:
+                why = _why_changed(value, data, parameter.parse)
         except Exception as error:  # noqa: BLE001  (a value's own hooks may raise anything)
             why, data = reason_without_value(error), b""
         if why is None and (codec := self._codecs.first) is not None:
@@ -110,10 +110,10 @@ class ReturnValue:
             raise ResultError(f"it is done, but its result cannot be read: {full_reason(error)}") from error
 
 
-def _why_changed(value: object, data: bytes, convert: Callable[[object], object]) -> str | None:
+def _why_changed(value: object, data: bytes, parse: Callable[[bytes], object]) -> str | None:
     """Explain why `value` would come back changed. A type mismatch is reported to the reader instead."""
     try:
-        back = convert(_decode(data))
+        back = parse(data)
     except Exception:  # noqa: BLE001  (a model's own checks may raise anything)
         return None
     why = why_changed_by_json(value, back, WITHOUT_VALUES)

@@ -58,17 +58,19 @@ class UnresolvedError(JobDefinitionError):
 class Parameter:
     """Converts JSON values to one parameter's annotated type."""
 
-    __slots__ = ("adapted", "convert", "exact", "loose")
+    __slots__ = ("adapted", "convert", "exact", "loose", "parse")
 
     def __init__(self, annotation: Any) -> None:
         self.exact: Any = next((kind for kind in _EXACT if kind is annotation), None)
         self.loose = annotation is _EMPTY or leaves_type_open(annotation)
         self.convert: Callable[[object], object] | None = None
+        self.parse: Callable[[bytes], object] | None = None
+        """Like `convert`, straight from JSON."""
         self.adapted = Adapted(annotation)
         annotation = self.adapted.annotation
         if annotation is not _EMPTY and annotation is not Any and annotation is not object:
             # Building a decoder raises for a union whose members msgspec cannot tell apart.
-            msgspec.json.Decoder(annotation, dec_hook=dec_hook)
+            self.parse = msgspec.json.Decoder(annotation, dec_hook=dec_hook).decode
             self.convert = _converter(annotation)
 
     def decode(self, value: object) -> object:
