@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import io
 import logging
+import re
 import select
 import threading
+from collections.abc import Callable
+from functools import wraps
 
 import pytest
 
-from echomq.app.log_batch import BatchingHandler, log_batch
+from echomq.app.log_batch import BatchingHandler, LineFormatter, log_batch, only_reader
+from echomq.cli.log_format import JsonFormatter, TextFormatter
 
 
 class Writes(io.StringIO):
@@ -24,7 +28,9 @@ class Writes(io.StringIO):
 
 def logger() -> tuple[logging.Logger, list[str]]:
     log, stream = logging.Logger("batch"), Writes()  # noqa: LOG001  (outside the tree, so that nothing is left behind)
-    log.addHandler(BatchingHandler(stream))
+    handler = BatchingHandler(LineFormatter())
+    handler.setStream(stream)
+    log.addHandler(handler)
     return log, stream.each
 
 
@@ -64,3 +70,42 @@ def test_no_write_is_longer_than_a_pipe_takes_whole(letter: str) -> None:
             log.info(line)
     assert "".join(writes).splitlines() == lines
     assert max(len(text.encode()) for text in writes) <= select.PIPE_BUF
+
+
+@pytest.mark.parametrize("formatter", [TextFormatter(), JsonFormatter()])
+@pytest.mark.parametrize(
+    "extra", [{}, {"lane": "語\ud800", "duration_ms": 0.5, "traceback": "one\nredis://u:hush@h\x1b"}]
+)
+@pytest.mark.parametrize("message", ["100 %s done", "redis://user:hush@host", "two\nlines \x1b\u202e"])
+def test_a_line_is_the_same_without_a_record(formatter: LineFormatter, extra: dict[str, object], message: str) -> None:
+    record = logging.root.makeRecord("jobs", logging.WARNING, "", 0, "%s", (message,), None, extra=extra)
+    (line,) = formatter.lines("jobs", logging.WARNING, [(message, extra)])
+    assert re.sub(r"\d", "0", line) == re.sub(r"\d", "0", formatter.format(record))
+    assert "hush" not in line
+
+
+def patch_as_sentry_does(_: logging.Logger, patch: pytest.MonkeyPatch) -> None:
+    real = logging.Logger.callHandlers
+    patch.setattr(logging.Logger, "callHandlers", wraps(real)(lambda *given: real(*given)))
+
+
+CHANGES: dict[str, Callable[[logging.Logger, pytest.MonkeyPatch], object]] = {
+    "a handler": lambda log, _: log.addHandler(logging.Handler()),
+    "a handler above": lambda log, _: log.parent.addHandler(logging.Handler()),
+    "a filter": lambda log, _: log.addFilter(bool),
+    "a handler's filter": lambda log, _: log.parent.handlers[0].addFilter(bool),
+    "a handler's level": lambda log, _: log.parent.handlers[0].setLevel(logging.ERROR),
+    "a formatter": lambda log, _: log.parent.handlers[0].setFormatter(logging.Formatter()),
+    "no propagation": lambda log, patch: patch.setattr(log, "propagate", False),
+    "a factory": lambda _, patch: patch.setattr(logging, "_logRecordFactory", type("Own", (logging.LogRecord,), {})),
+    "a patch": patch_as_sentry_does,
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_records_are_needed_once_the_user_has_changed_anything(change: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    log = logging.Logger("batch.jobs")  # noqa: LOG001  (as above)
+    log.parent, _ = logger()
+    assert only_reader(log, logging.INFO) is log.parent.handlers[0]
+    CHANGES[change](log, monkeypatch)
+    assert only_reader(log, logging.INFO) is None

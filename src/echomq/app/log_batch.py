@@ -1,4 +1,7 @@
-"""Writes the log lines of one round trip together, because a write costs more than making a line."""
+"""Writes the log lines of one round trip together, because a write costs more than making a line.
+
+A `LogRecord` costs more still, so none need be made if only the worker's own handler would get it: see `only_reader`.
+"""
 
 from __future__ import annotations
 
@@ -6,10 +9,20 @@ import logging
 import select
 import threading
 from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from types import FunctionType
 from typing import Final, TextIO
 
 _ATOMIC_BYTES: Final[int] = getattr(select, "PIPE_BUF", 512)
 """The most that a pipe takes in one piece. A longer write could be torn by another process that shares the pipe."""
+
+
+class LineFormatter(logging.Formatter):
+    """A formatter that can do without records."""
+
+    def lines(self, logger: str, level: int, entries: Iterable[tuple[str, Mapping[str, object]]]) -> list[str]:
+        """Return what `format` would for records made now, given the message and the extra fields of each."""
+        raise NotImplementedError
 
 
 class _Batch(threading.local):
@@ -30,7 +43,12 @@ log_batch: Final = _Batch()
 
 
 class BatchingHandler(logging.StreamHandler[TextIO]):
-    """Writes each record at once, except inside `with log_batch`."""
+    """Writes each record at once, except inside `with log_batch`. `filters` must let all of EchoMQ's records pass."""
+
+    def __init__(self, formatter: LineFormatter, *filters: logging.Filter) -> None:
+        super().__init__()
+        self.formatter = self.own_formatter = formatter
+        self.filters, self.own_filters = [*filters], [*filters]
 
     def handle(self, record: logging.LogRecord) -> bool:
         held = log_batch.held
@@ -58,3 +76,24 @@ class BatchingHandler(logging.StreamHandler[TextIO]):
             self.handleError(logging.makeLogRecord({"msg": f"{len(lines)} lines"}))
         finally:
             self.release()
+
+
+def only_reader(logger: logging.Logger, level: int) -> BatchingHandler | None:
+    """Return the `BatchingHandler` that would write the logger's records, if no other code could notice them.
+
+    Such code is another handler, a filter, a formatter, a record factory, or a patch of `Logger`, as Sentry's is.
+    """
+    kind = type(logger)
+    for method in (kind.makeRecord, kind.handle, kind.callHandlers):
+        if type(method) is not FunctionType or method.__globals__ is not logging.__dict__:
+            return None
+    if logger.filters or logging.getLogRecordFactory() is not logging.LogRecord:
+        return None
+    handlers = logger.handlers
+    while logger.propagate and logger.parent is not None:
+        logger = logger.parent
+        handlers = handlers + logger.handlers
+    if len(handlers) != 1 or type(handler := handlers[0]) is not BatchingHandler:
+        return None
+    is_as_made = handler.formatter is handler.own_formatter and handler.filters == handler.own_filters
+    return handler if is_as_made and handler.level <= level else None

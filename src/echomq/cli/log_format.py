@@ -8,7 +8,7 @@ import re
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
 from functools import lru_cache
 from pathlib import Path
@@ -16,7 +16,7 @@ from types import TracebackType
 from typing import Final, TypeAlias
 
 from echomq.app.disabled_loggers import enable_loggers
-from echomq.app.log_batch import BatchingHandler
+from echomq.app.log_batch import BatchingHandler, LineFormatter
 from echomq.identity.text import escaped, escaped_json
 from echomq.identity.url_passwords import without_passwords
 
@@ -48,7 +48,7 @@ class Format(Enum):
     JSON = "json"
 
 
-class _Formatter(logging.Formatter):
+class _Formatter(LineFormatter):
     """A formatter that never raises: the fallback output of `logging` is not JSON and may contain passwords."""
 
     def formatException(self, ei: ExcInfo) -> str:  # noqa: N802  (overrides logging.Formatter)
@@ -74,11 +74,19 @@ class TextFormatter(_Formatter):
         if record.exc_text or record.stack_info:
             for more in filter(None, (record.exc_text, record.stack_info)):
                 text = text.removesuffix("\n") + f"\n{more}"
-        if trace := getattr(record, "traceback", None):
-            text = f"{text}\n{trace}"
-        if text.isprintable():
-            return without_passwords(text)
-        return _UNINDENTED.sub("\n  ", without_passwords(escaped(text)))
+        return _safe_text(text, getattr(record, "traceback", None))
+
+    def lines(self, logger: str, level: int, entries: Iterable[tuple[str, Mapping[str, object]]]) -> list[str]:
+        head = f"{_now(' ', ',')} {logging.getLevelName(level)} {logger}: "
+        return [head + _safe_text(message, extra.get("traceback")) for message, extra in entries]
+
+
+def _safe_text(text: str, trace: object) -> str:
+    if trace:
+        text = f"{text}\n{trace}"
+    if text.isprintable():
+        return without_passwords(text)
+    return _UNINDENTED.sub("\n  ", without_passwords(escaped(text)))
 
 
 class JsonFormatter(_Formatter):
@@ -106,6 +114,13 @@ class JsonFormatter(_Formatter):
             fields["traceback"] = self.formatException(record.exc_info)
         elif record.stack_info:
             fields["traceback"] = record.stack_info
+        return self._safe_json(fields)
+
+    def lines(self, logger: str, level: int, entries: Iterable[tuple[str, Mapping[str, object]]]) -> list[str]:
+        head = {"time": _now("T", "."), "level": logging.getLevelName(level).lower(), "logger": logger}
+        return [self._safe_json({**head, "message": message, **extra}) for message, extra in entries]
+
+    def _safe_json(self, fields: dict[str, object]) -> str:
         try:
             text = self._encode(fields).decode()
         except Exception:  # noqa: BLE001  (a user's record can contain anything)
@@ -129,7 +144,11 @@ def _message(record: logging.LogRecord) -> str:
         return f"{_safe_repr(record.msg)} with {_safe_repr(record.args)} (they do not fit: {type(error).__name__})"
 
 
-@lru_cache(maxsize=1)  # the lines of a round trip have the same time
+def _now(before_hour: str, before_ms: str) -> str:
+    now = time.time()
+    return _time(now, now % 1 * 1_000, before_hour, before_ms)
+
+
 def _time(unix_s: float, ms: float, before_hour: str, before_ms: str) -> str:
     return f"{_second(int(unix_s), before_hour)}{before_ms}{int(ms):03d}Z"
 
@@ -181,10 +200,9 @@ def configure(level: Level | None, form: Format | None = None, target: str = "")
     enable_loggers()
     if form is not None or all(isinstance(each, logging.NullHandler) for each in logging.root.handlers):
         level = level or Level.INFO
-        handler = BatchingHandler()
-        handler.setFormatter(JsonFormatter() if form is Format.JSON else TextFormatter())
-        logging.basicConfig(level="WARNING" if level is Level.ERROR else level.name, handlers=[handler], force=True)
-        handler.addFilter(_QuietLibraries(re.split("[.:]", target)[0]))
+        logging.basicConfig(level="WARNING" if level is Level.ERROR else level.name, handlers=[], force=True)
+        formatter = JsonFormatter() if form is Format.JSON else TextFormatter()
+        logging.root.addHandler(BatchingHandler(formatter, _QuietLibraries(re.split("[.:]", target)[0])))
         # Python would print these straight to stderr, unformatted and with any passwords.
         logging.captureWarnings(True)
         threading.excepthook = _log_thread_error

@@ -23,7 +23,7 @@ from echomq.app.client.server_clock import QueueClock, host_clock
 from echomq.app.disabled_loggers import enable_loggers
 from echomq.app.errors import split_traceback
 from echomq.app.jobs.job_function import JobFunction
-from echomq.app.log_batch import log_batch
+from echomq.app.log_batch import log_batch, only_reader
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.json_values import encode_value
 from echomq.identity.id_format import unix_ms
@@ -62,7 +62,6 @@ class JobLog(BatchReporter):
     def __init__(self, *, arguments: bool = False, now_ms: QueueClock = host_clock) -> None:
         self._now_ms = now_ms
         self._arguments = arguments
-        self._common: dict[str, Any] = {}
 
     def told(self, queue: str, active: ActiveJob, verdict: object) -> bool:
         """Log a job's outcome, given the server's verdict. Return False to leave the logging to the caller."""
@@ -85,46 +84,26 @@ class JobLog(BatchReporter):
             enable_loggers()
         if not log.isEnabledFor(level):
             return
-        now_ms, now, word = self._now_ms(queue), time.perf_counter(), end.value
-        common = self._common_fields(level)
+        now_ms, now, word, is_done = self._now_ms(queue), time.perf_counter(), str(end), end is End.DONE
+        entries: list[tuple[str, dict[str, object]]] = []
+        for active in ended:
+            if isinstance(run := active.run, LogEntry):
+                text, fields = run.describe(queue, word, run.lateness_ms(now_ms, now))
+                if not is_done:
+                    text += _describe_outcome(fields, end, active.outcome)
+                if self._arguments:
+                    fields["arguments"] = sent = run.arguments_text()
+                    text += f", called with {escaped(one_line(sent))}"
+                entries.append((text, fields))
+        if (handler := only_reader(log, level)) is not None:
+            handler.write(handler.own_formatter.lines(log.name, level, entries))
+            return
         with log_batch:
-            for active in ended:
-                if isinstance(run := active.run, LogEntry):
-                    fields = {} if common is None else common.copy()
-                    text = run.describe(fields, queue, word, run.lateness_ms(now_ms, now))
-                    if end is not End.DONE:
-                        text += _describe_outcome(fields, end, active.outcome)
-                    if self._arguments:
-                        fields["arguments"] = sent = run.arguments_text()
-                        text += f", called with {escaped(one_line(sent))}"
-                    if common is None:
-                        record = _record(level, text)
-                        vars(record).update(fields)
-                    else:
-                        fields["args"] = (text,)
-                        record = object.__new__(logging.LogRecord)
-                        record.__dict__ = fields
-                    log.handle(record)
-
-    def _common_fields(self, level: int) -> dict[str, Any] | None:
-        """Return the attributes that any record made now would have, since copying them is cheaper than making it.
-
-        Return None if the user has a record factory, which must see every record.
-        """
-        if logging.getLogRecordFactory() is not logging.LogRecord:
-            return None
-        now, fields = time.time(), self._common
-        if fields.get("levelno") != level or int(now) != int(fields["created"]):
-            self._common = dict(vars(_record(level, "")))
-            return self._common
-        fields["relativeCreated"] += (now - fields["created"]) * 1_000
-        fields["created"], fields["msecs"] = now, now % 1 * 1_000 // 1
-        return fields
-
-
-def _record(level: int, text: str) -> logging.LogRecord:
-    """Make a record as `log.log` does, without searching the stack for the caller."""
-    return log.makeRecord(log.name, level, __file__, 0, "%s", (text,), None, "write")
+            for text, fields in entries:
+                # As `log.log` does, without searching the stack for the caller.
+                record = log.makeRecord(log.name, level, __file__, 0, "%s", (text,), None, "write")
+                vars(record).update(fields)
+                log.handle(record)
 
 
 def _describe_outcome(fields: dict[str, object], end: End, outcome: Outcome | None) -> str:
@@ -159,23 +138,26 @@ class LogEntry(msgspec.Struct, eq=False):
         if self._took_s is None:
             self._took_s = time.perf_counter() - self._began
 
-    def describe(self, fields: dict[str, object], queue: str, end: str, late_ms: int | None) -> str:
-        """Add to a record's fields what every line has, and return it as text."""
+    def describe(self, queue: str, end: str, late_ms: int | None) -> tuple[str, dict[str, object]]:
+        """Return what every line has, as text and as a record's fields."""
         if self._took_s is None:
             self.stop_timer()
-        claimed, took_ms = self._claimed, (self._took_s or 0.0) * 1_000
-        fields["job_id"] = claimed.id
-        fields["job_name"] = name = self._job.name
-        fields["queue"] = queue
-        fields["attempt"] = attempt = claimed.failures + 1
-        fields["outcome"] = end
-        fields["duration_ms"] = round(took_ms * 1_000) / 1_000  # much faster than rounding to three digits
+        claimed, name, took_ms = self._claimed, self._job.name, (self._took_s or 0.0) * 1_000
+        attempt = claimed.failures + 1
+        fields: dict[str, object] = {
+            "job_id": claimed.id,
+            "job_name": name,
+            "queue": queue,
+            "attempt": attempt,
+            "outcome": end,
+            "duration_ms": (took_ms * 1_000 + 0.5) // 1 / 1_000,  # much faster than `round`
+        }
         if claimed.group is not None:
             fields["lane"] = claimed.group
         if late_ms is None:
-            return f"{claimed.id} {name} attempt {attempt} {end}, {took_ms:.1f} ms"
+            return f"{claimed.id} {name} attempt {attempt} {end}, {took_ms:.1f} ms", fields
         fields["lateness_ms"] = late_ms
-        return f"{claimed.id} {name} attempt {attempt} {end}, {took_ms:.1f} ms, {late_ms} ms late"
+        return f"{claimed.id} {name} attempt {attempt} {end}, {took_ms:.1f} ms, {late_ms} ms late", fields
 
     def lateness_ms(self, now_ms: int, now: float) -> int | None:
         """Return how late the run began, given the present by the server's clock and by `perf_counter`."""
