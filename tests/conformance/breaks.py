@@ -168,7 +168,7 @@ BREAKS = [
     Break(
         "a held parent counts the children that there are",
         ("audit_parent_links",),
-        r"out\[#out \+ 1\] = row\[1\]",
+        r"out\[#out \+ 1\] = parent",
         "out[#out] = nil",
         {"audit_held", "flow_late_stranger"},
     ),
