@@ -48,7 +48,8 @@ class BatchingHandler(logging.StreamHandler[TextIO]):
     def __init__(self, formatter: LineFormatter, *filters: logging.Filter) -> None:
         super().__init__()
         self.formatter = self.own_formatter = formatter
-        self.filters, self.own_filters = [*filters], [*filters]
+        self.own_filters = [*filters]
+        self.filters.extend(filters)
 
     def handle(self, record: logging.LogRecord) -> bool:
         held = log_batch.held

@@ -314,3 +314,24 @@ def test_members_that_this_client_does_not_know_are_borne() -> None:
 def test_every_refusal_is_an_invalid_input() -> None:
     assert issubclass(SerializationError, InvalidInputError)
     assert issubclass(PayloadTooLargeError, InvalidInputError)
+
+
+def test_each_shape_of_a_call_arrives_bound_and_converted_every_time() -> None:
+    def work(a: date, /, b: Colour = Colour.RED, c: float = 0, *more: Decimal, d: Point, **rest: date) -> None: ...
+
+    arguments, day, point = Arguments("work", work), date(2026, 1, 2), {"x": 1}
+    for _ in range(2):
+        assert arguments.decode_arguments(["2026-01-02"], {"d": point, "b": "red"}) == (
+            (day, Colour.RED),
+            {"d": Point(1)},
+        )
+        assert arguments.decode_arguments(["2026-01-02"], {"z": "2026-01-02", "d": point, "c": 2}) == (
+            (day,),
+            {"c": 2.0, "d": Point(1), "z": day},
+        )
+        assert arguments.decode_arguments(["2026-01-02", "red", 1, "2", "3"], {"d": point}) == (
+            (day, Colour.RED, 1.0, Decimal(2), Decimal(3)),
+            {"d": Point(1)},
+        )
+        with pytest.raises(EnvelopeError, match=r"argument 'd' does not fit .* at `\$\.x`"):
+            arguments.decode_arguments(["2026-01-02"], {"d": {"x": "one"}})

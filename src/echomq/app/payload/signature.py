@@ -43,7 +43,7 @@ _SHAPES: Final = 16
 _decode: Final = msgspec.json.Decoder().decode
 
 
-_Step: TypeAlias = tuple[int, str, object, Callable[[object], object] | None]
+_Step: TypeAlias = tuple[int, str, Any, Callable[[object], object] | None]
 """An argument's place among those received, its name in errors, and its parameter's `exact` and `convert`."""
 
 
