@@ -202,6 +202,8 @@ FLAT: dict[str, Verb] = {
             for at_ms, group in ((None, A), (5, A), (None, None))
         ],
     ),
+    "admit with an own id": lambda s: admission.admit(s.queue, s.mint(), b"p", own_id="o"),
+    "own id": lambda s: admission.holder_of(s.queue, "o"),
     "admit now": lambda s: admission.admit(s.queue, s.mint(), b"p", dedup=admission.Dedup("k", window_ms=HOUR)),
     "claim": lambda s: _then(enqueue(s, 3), lambda: jobs.claim_many(s.queue, 2)),
     "claim both": lambda s: _then((enqueue(s, 2), _two_lanes(s)), lambda: jobs.claim_many(s.queue, 3)),
@@ -382,6 +384,7 @@ def every_key(scene: Scene, call: Call[Any]) -> Iterator[str]:
     """The names, without base, of all keys that a call could write: those of the queue, and those of its jobs."""
     yield from ("pending", "active", "schedule", "dead", "ring", "paused", "glimit", "gactive", "gweight", "lanes")
     yield from ("wake", "meta", "limiter", "turn", "metrics:completed", "metrics:failed", "de:k", "owed", "flow:backup")
+    yield "id:o"
     yield from (f"g:{A}:pending", f"g:{B}:pending", "flow:outbox", "flow:rejected", "workers", "workers:info")
     yield from ("repeat", "repeat:n", "cron", "cron:n", "plans", "plans:n", "history", "history:n")
     rows = {key.decode() for key in scene.execute("KEYS", scene.keys.job("JOB*"))}

@@ -36,7 +36,7 @@ _OF_QUEUE: list[tuple[str, str, bool]] = [
     ("metrics:(completed|failed)", "hash", False),
     ("metrics:(completed|failed):data", "list", False),
     ("metrics:failing", "zset", True),
-    ("(de|last):.+", "string", False),
+    ("(de|last|id):.+", "string", False),
     ("by:.+", "string", True),
     ("(repeat|cron|plans)", "zset", False),
     ("(repeat|cron|plans):.+", "hash", False),

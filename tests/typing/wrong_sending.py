@@ -17,3 +17,4 @@ count.enqueue("seventeen")  # wrong
 count.options(on_success=count.s(17))  # wrong
 mq.remote("reports.make")(17)  # wrong
 count(17)  # wrong
+count.options(own_id=17)  # wrong

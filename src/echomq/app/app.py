@@ -29,6 +29,7 @@ from echomq.protocol.backoff import Policy
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.validation import check_job, flag, is_switched_on, name_of
+from echomq.protocol.verbs.admission import check_own_id
 from echomq.wire import Wire
 from echomq.wire.connector_options import FENCE
 from echomq.wire.server_choice import ServerChoice
@@ -246,6 +247,29 @@ class App(Client, HookMethods):
         if queue is None:
             return JobById(check_job(job_id), "", self.default_queue, False, self)
         return Job(check_job(job_id), "", self._queue_or_default(queue), False, self)
+
+    def find(self, own_id: str, *, queue: str | None = None) -> Job[object] | None:
+        """Return the handle of the job that was sent with this `own_id`, or None if it is gone and has no result.
+
+        Without `queue` all are searched. Raises `InvalidInputError` if several of them have such a job.
+        """
+        self.warn_on_a_loop("find")
+        return self.run(self._find(check_own_id("own_id", own_id), queue))
+
+    async def afind(self, own_id: str, *, queue: str | None = None) -> Job[object] | None:
+        """Async version of `find`."""
+        return await self.arun(self._find(check_own_id("own_id", own_id), queue))
+
+    def _find(self, own_id: str, queue: str | None) -> Plan[Job[object] | None]:
+        from echomq.app.inspect import own_ids
+
+        prefix, queues = self.scope()
+        if queue is not None:
+            queues = (self.queue_name(queue),)
+        elif self._backend.eager is None:
+            queues = yield from own_ids.possible_queues(prefix, queues)
+        found = yield from own_ids.find(own_id, queues)
+        return None if found is None else Job(found[1], "", found[0], False, self)
 
     def _result_ttl_ms(self, name: str) -> int:
         job = self.names.get(name)

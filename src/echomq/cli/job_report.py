@@ -25,10 +25,11 @@ _FORMATTED_FIELDS: Final = frozenset(
     (
         *("state", "attempts", "failures", "stalled", "payload", "group", "last_error", "died_ms", "cancel"),
         *("parent", "parent_policy", "parent_queue", "progress", "progress_number", "dedup"),
-        *("started", "tries", "finished_ms", "lane"),
+        *("started", "tries", "finished_ms", "lane", "own_id"),
     )
 )
 """Row fields with their own formatting. Any others are printed as stored."""
+_SHOWN: Final = ("own_id", "progress", "dedup", "cancel")
 
 
 def _envelope(details: JobDetails) -> Envelope | str | None:
@@ -94,7 +95,7 @@ def show_details(info: JobInfo, details: JobDetails, *, payload: bool) -> None:
         )
     elif holder:
         fields.append(("claimed by", holder))
-    fields += [(name, row[name].text) for name in ("progress", "dedup", "cancel") if name in row]
+    fields += [(name.replace("_", " "), row[name].text) for name in _SHOWN if name in row and row[name].text]
     fields += _envelope_fields(_envelope(details))
     fields += _flow(details, payload=payload)
     fields += [

@@ -47,6 +47,7 @@ class Minter:
 
     def __init__(self, node: int | None = None, clock_ms: Callable[[], int] = wall_clock_ms) -> None:
         self._node = _random_node() if node is None else check_node(node)
+        self._is_random = node is None
         self._clock_ms = clock_ms
         # Reentrant: a signal handler or a finalizer may mint while this thread is minting.
         self._lock = threading.RLock()
@@ -70,6 +71,7 @@ class Minter:
         check_node(node)
         notice_fork()
         with self._lock:
+            self._is_random = False
             if node != self._node:
                 self._move_to(node)
 
@@ -105,6 +107,8 @@ class Minter:
     def _begin_run(self, now_ms: int) -> str:
         """Reserve the next run, at `now_ms` or right after the last one, and return its first value."""
         floor = (now_ms - EPOCH_MS) << SEQUENCE_BITS
+        if self._is_random:  # another process may have drawn the same node, so begin anywhere in the millisecond
+            floor += int.from_bytes(os.urandom(2)) & MAX_SEQUENCE >> 1
         # Nothing is called between here and the store, so no signal handler can mint in between.
         tick = self._next_tick
         if floor > tick:
@@ -137,6 +141,7 @@ class Minter:
         """Switch to a different node than the parent's. Called automatically in every forked child."""
         # Another thread may have held the lock during the fork, and that thread does not exist in the child.
         self._lock = threading.RLock()
+        self._is_random = True
         self._move_to(_random_node(other_than=self._node))
 
 

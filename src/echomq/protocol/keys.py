@@ -120,6 +120,10 @@ class Keys:
         """The key that names the holder of a deduplication key."""
         return f"{self.base}de:{key}"
 
+    def own_id(self, text: str) -> str:
+        """The key that names the job with an own id."""
+        return f"{self.base}id:{text}"
+
     def repeat_record(self, name: str) -> str:
         """The key of a schedule's record in `repeat`."""
         return f"{self.repeat}:{name}"

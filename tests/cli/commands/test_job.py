@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from echomq.identity.minter import mint
-from echomq.protocol.verbs import admin, flows, jobs, lanes, workers
+from echomq.protocol.verbs import admin, admission, flows, jobs, lanes, workers
 
 
 def facts(result: Any) -> dict[str, str]:
@@ -29,6 +29,14 @@ def test_a_job_is_found_in_whichever_queue_has_it(run_cli: Any, open_queue: Call
     assert (result.code, "is in none of 3 queues" in result.err) == (2, True)
     assert run_cli("job", "JOB123").code == 2
     assert run_cli("job", "USR0NgWEfAEJfs").code == 2
+
+
+def test_a_job_is_found_by_its_own_id(run_cli: Any, shop: Any) -> None:
+    shop.run(admission.admit(shop.queue, job_id := mint(), b"p", own_id="order <17>"))
+    seen = facts(run_cli("job", "order <17>"))
+    assert (seen["job"], seen["own id"]) == (job_id, "order <17>")
+    result = run_cli("job", "order 18")
+    assert (result.code, "nor is it the own id of a job" in " ".join(result.err.split())) == (2, True)
 
 
 def test_the_options_of_its_send_are_shown(run_cli: Any, shop: Any) -> None:

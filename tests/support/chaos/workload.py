@@ -22,7 +22,7 @@ from support.chaos.processes import QUEUES, WORKERS
 
 _FOLDER = Path(os.environ["CHAOS_FOLDER"])
 _KINDS = {"plain": 30, "threaded": 5, "delayed": 15, "retried": 10, "doomed": 1, "laned": 20, "flow": 8, "bulk": 2}
-_KINDS |= {"fan": 5}
+_KINDS |= {"fan": 5, "own id": 5}
 _SENDERS = 5
 """Threads or tasks of a producer."""
 _RATE = 12
@@ -113,6 +113,8 @@ def _call(kind: str, send: str, dice: random.Random) -> Any:
             first = plain.options(queue=dice.choice(queues)).s(parts[0])
             members = [parent.options(queue=dice.choice(queues)).s(part, results(), parts[:1]) for part in parts[1:]]
             return chain(first, group(members), *[parent.s(send, results(), parts[1:])] * dice.randrange(2))
+        case "own id":
+            return [plain.options(own_id=send).s(send)] * 2
         case "bulk":
             return [plain.options(queue=dice.choice(QUEUES)).s(part) for part in parts]
         case _ if kind in WORKERS:

@@ -22,15 +22,15 @@ from echomq.app.did_you_mean import check_keywords
 from echomq.app.payload.json_values import encode_value, why_not_json
 from echomq.app.payload.value_errors import full_reason
 from echomq.app.times import Seconds, first_ms, limit_ms
-from echomq.identity.errors import InvalidInputError
+from echomq.identity.errors import IdError, InvalidInputError
 from echomq.protocol.call import Call
 from echomq.protocol.fast_values import Cached, Record
 from echomq.protocol.keys import check_queue
 from echomq.protocol.limits import MAX_KEY, within
 from echomq.protocol.replies import Admission
-from echomq.protocol.validation import MAX_MS, flag, integer, name_of, new_name
+from echomq.protocol.validation import MAX_MS, check_job, flag, integer, name_of, new_name
 from echomq.protocol.verbs import admission, jobs
-from echomq.protocol.verbs.admission import Admitted, Debounce, Throttle, admit, packed_options
+from echomq.protocol.verbs.admission import Admitted, Debounce, Throttle, admit, check_own_id, packed_options
 from echomq.protocol.verbs.lanes import lane_id
 
 
@@ -86,6 +86,10 @@ class SendOptionsDict(TypedDict, total=False):
     """How long its result is kept; zero: not at all."""
     meta: Mapping[str, object] | None
     """A mapping that travels with the job: `current_job().meta`."""
+    own_id: str | None
+    """Your own text for this job. While the job exists or has a result, another send under it returns that job."""
+    id: str | None
+    """An id from `mint()`, so that it is known before the send. A second send under it returns the first job."""
     on_success: JobOrName
     """A job, or its name, to run with a `Success` after this job's completion. It replaces the job's own."""
     on_failure: JobOrName
@@ -153,6 +157,15 @@ def _queue(_keyword: str, value: str) -> str:
     return check_queue(value)
 
 
+def _id(keyword: str, value: str) -> str:
+    try:
+        return check_job(value)
+    except IdError:
+        raise IdError(
+            f"{keyword} is {value!r:.200}, which is not from mint(): write own_id= for your own text"
+        ) from None
+
+
 def _dedup(keyword: str, value: str | Dedup) -> Dedup:
     if not isinstance(value, Dedup | str):
         raise InvalidInputError(f"{keyword} must be a key or a Dedup, not {type(value).__name__}: {value!r}")
@@ -183,6 +196,8 @@ OPTIONS: Final = (
     Option("queue", _queue, "queue", Place.KEYS, Use.CODE | _ANY_JOB),
     Option("lane", new_name, "lane", Place.ROW, Use.JOB | Use.SCHEDULE | Use.COPY, "a lane"),
     Option("dedup", _dedup, "dedup", Place.ROW, Use.SCHEDULE, "a deduplication key"),
+    Option("id", _id, "id", Place.KEYS, Use(0), "an id"),
+    Option("own_id", check_own_id, "own_id", Place.ENVELOPE, Use(0), "an own id"),
     Option("max_attempts", partial(integer, least=1), "max_attempts", Place.ENVELOPE, Use.CODE | _ANY_JOB),
     Option("timeout", limit_ms, "timeout_ms", Place.ENVELOPE, Use.CODE | _ANY_JOB),
     Option("expires", limit_ms, "expires_ms", Place.ENVELOPE_END, Use.JOB | Use.FLOW | Use.SCHEDULE),
@@ -242,6 +257,9 @@ class SendOptions(Record, frozen=True, dict=True):
     timeout_ms: int | None = None
     result_ttl_ms: int | None = None
     meta: msgspec.Raw | None = None
+    id: str | None = None
+    own_id: str | None = None
+    """It is in the job's row as well as in its envelope."""
     on_success: str | None = None
     on_failure: str | None = None
     send_on_dead: str | None = None
@@ -264,7 +282,15 @@ class SendOptions(Record, frozen=True, dict=True):
                 values[option.name] = option.check(keyword, value)
         if "dedup" in values and self.debounce_or_throttle is not None:
             raise _two_keys(self.debounce_or_throttle)
-        return replace(self, **values) if values else self
+        return replace(self, **values)._with_one_identity() if values else self  # noqa: SLF001  (of its own class)
+
+    def _with_one_identity(self) -> SendOptions:
+        if self.dedup is not None and (self.id or self.own_id):
+            raise InvalidInputError(
+                f"a send with {'id' if self.id else 'own_id'}= cannot have a deduplication, debounce or throttle key, "
+                "which may give it another job's id: leave one of them out"
+            )
+        return self
 
     def refusal(self, use: Use, where: str) -> str | None:
         """Say which option is not allowed in this use, if any: "a lane, which {where}: leave out ..."."""
@@ -296,7 +322,7 @@ class SendOptions(Record, frozen=True, dict=True):
             raise _two_keys(given)
         within(f"{type(given).__name__.lower()} key", given.key, MAX_KEY)
         dedup = Dedup(given.key, replace=isinstance(given, Debounce) or given.replace)
-        return replace(self, debounce_or_throttle=given, dedup=dedup)
+        return replace(self, debounce_or_throttle=given, dedup=dedup)._with_one_identity()  # noqa: SLF001
 
     @property
     def key(self) -> admission.Dedup | Debounce | Throttle | None:
@@ -336,16 +362,16 @@ class SendOptions(Record, frozen=True, dict=True):
     @property
     def _has_row_options(self) -> bool:
         """Leaves out the time, for which there are simpler verbs."""
-        return _row_options(self) != _NO_ROW_OPTIONS
+        return _row_options(self) != _NO_ROW_OPTIONS or self.own_id is not None
 
     @property
     def is_bulk(self) -> bool:
-        """Whether the job can go in a plain bulk call: it has no option for its row."""
-        return self is NO_OPTIONS or not (self.when.is_given or self._has_row_options)
+        """Whether the job can go in a plain bulk call: it has a fresh id, and no option for its row."""
+        return self is NO_OPTIONS or not (self.when.is_given or self._has_row_options or self.id)
 
     def packed(self) -> bytes | None:
-        """Return the options as `admit_many` takes them, or None if the job has a key and needs a call of its own."""
-        return None if self.dedup is not None else _packed(self.when.at_ms, self.when.delay_ms, self.lane)
+        """Return the options as `admit_many` takes them, or None if the job has a key or an id: it needs a call."""
+        return None if self.dedup or self.id or self.own_id else _packed(self.when.at_ms, self.when.delay_ms, self.lane)
 
     def admit(self, queue: str, job_id: str, payload: bytes) -> Call[Admission] | Call[Admitted]:
         """Return the call that enqueues the job, using the simplest verb that supports these options."""
@@ -368,6 +394,7 @@ class SendOptions(Record, frozen=True, dict=True):
             group=None if self.lane is None else _lane_id(self.lane),
             lane_text=self.lane or "",
             dedup=self.key,
+            own_id=self.own_id,
         )
         return (
             call if self.debounce_or_throttle is None else warning_of_sharer(call, payload, self.debounce_or_throttle)

@@ -71,7 +71,8 @@ def send(mq: Connected, job: Send, payload: bytes) -> Admitted:
     if backend.eager is not None:
         return backend.eager.admit(queue, payload, options)
     conn = backend.connections.blocking()
-    job_id, tries, admitted = mint(), None, None
+    minted, tries, admitted = mint(), None, None
+    job_id = options.id or minted
     while admitted is None:
         try:
             if options is NO_OPTIONS or options.is_bulk:
@@ -83,7 +84,7 @@ def send(mq: Connected, job: Send, payload: bytes) -> Admitted:
             answer = error
         admitted = Admitted(answer, job_id) if answer is _ADMITTED else accepted(answer, job_id)
         if admitted is None:
-            tries = tries or _Tries(mq, job, job_id)
+            tries = tries or _Tries(mq, job, minted)
             admitted, job_id = tries.outcome_or_raise(answer), tries.id
     if (mq.events or is_observed()) and (publication := announce_added(queue, admitted, events=mq.events)):
         with suppress(EchoMQError):  # the job is enqueued even if publishing fails
@@ -100,7 +101,8 @@ async def asend(mq: Connected, job: Send, payload: bytes) -> Admitted:
         return await backend.eager.aadmit(queue, payload, options)
     while (sends := backend.connections.concurrent_sends()) is None:
         await backend.connections.for_this_loop()
-    job_id, tries, admitted = mint(), None, None
+    minted, tries, admitted = mint(), None, None
+    job_id = options.id or minted
     while admitted is None:
         try:
             if options is NO_OPTIONS or options.is_bulk:
@@ -112,7 +114,7 @@ async def asend(mq: Connected, job: Send, payload: bytes) -> Admitted:
             answer = error
         admitted = Admitted(answer, job_id) if answer is _ADMITTED else accepted(answer, job_id)
         if admitted is None:
-            tries = tries or _Tries(mq, job, job_id)
+            tries = tries or _Tries(mq, job, minted)
             admitted, job_id = tries.outcome_or_raise(answer), tries.id
     if (mq.events or is_observed()) and (publication := announce_added(queue, admitted, events=mq.events)):
         with suppress(EchoMQError):
@@ -128,14 +130,17 @@ def may_have_run(answer: object) -> bool:
 class _Tries:
     """Decides what follows when the server has not accepted a job.
 
-    If the id is taken, the job gets another. If the reply was lost, the send is repeated under the same id, as long as
-    the server would still know that id. It does while the job exists, and afterwards while its result is kept (protocol
-    §3). So a repeat that arrives within `result_ttl` of the first try never makes a second job.
+    If the id is taken, the job gets another, unless the sender has chosen it. If the reply was lost, the send is
+    repeated under the same id, as long as the server would still know that id. It does while the job exists, and
+    afterwards while its result is kept (protocol §3). So a repeat that arrives within `result_ttl` of the first try
+    never makes a second job.
     """
 
-    def __init__(self, mq: Connected, job: Send, job_id: str) -> None:
-        self.id = job_id
+    def __init__(self, mq: Connected, job: Send, minted: str) -> None:
+        self.id = job.options.id or minted
         """The id of the next try."""
+        self._minted = minted
+        """An id from just before the first try under `id`, which tells its time."""
         self._mq = mq
         self._job = job
         self._other_ids = fresh_ids(f"job {job.name!r}", mint)
@@ -170,8 +175,10 @@ class _Tries:
     def _id_taken(self) -> Admitted | EchoMQError | None:
         if self._lost is not None:  # a repeat has found its own first try
             return Admitted(_SCHEDULED if self._job.options.when.is_given else _ADMITTED, self.id)
+        if self._job.options.id:
+            return Admitted(Admission.DUPLICATE, self.id)
         try:
-            self.id = next(self._other_ids)
+            self.id = self._minted = next(self._other_ids)
         except EchoMQError as error:
             return error
         return None
@@ -181,7 +188,7 @@ class _Tries:
         dedup, limits = self._job.options.dedup, self._mq.backend.connections.options()
         if dedup is not None and dedup.replace:  # replacing a payload stores no new id
             return False
-        age_s = max(0, wall_clock_ms() - unix_ms(self.id)) / 1_000
+        age_s = max(0, wall_clock_ms() - unix_ms(self._minted)) / 1_000
         if self._repeats and (age_s >= (limits.patience or 0) or self._repeats >= _MAX_REPEATS):
             return False
         known_ms = max(self._job.result_ttl_ms, REMEMBER_IDS_MS if limits.replicas else 0)
@@ -193,7 +200,8 @@ class _Batch:
 
     def __init__(self, mq: Connected, sends: list[Send], payloads: list[bytes]) -> None:
         self._sends = sends
-        self._ids = minter.mint_many(len(sends))
+        self._minted = minter.mint_many(len(sends))
+        self._ids = self._minted.copy()
         self._answers: list[Answer] = [_ADMITTED] * len(sends)
         self._mq = mq
         self._payloads = payloads
@@ -220,6 +228,7 @@ class _Batch:
             else:
                 if job.queue in with_options:
                     self._add_admissions(job.queue, with_options.pop(job.queue))
+                self._ids[at] = job.options.id or self._ids[at]
                 self._calls.append(((at,), job.options.admit(job.queue, self._ids[at], self._payloads[at])))
         for queue, options in with_options.items():
             self._add_admissions(queue, options)
@@ -251,7 +260,7 @@ class _Batch:
             for at, answer in self._by_job(replies):
                 outcome: Answer | None = answer if answer is _SCHEDULED else accepted(answer, self._ids[at])
                 if outcome is None:
-                    each = tries[at] = tries.get(at) or _Tries(self._mq, self._sends[at], self._ids[at])
+                    each = tries[at] = tries.get(at) or _Tries(self._mq, self._sends[at], self._minted[at])
                     outcome, self._ids[at] = each.outcome(answer), each.id
                 if outcome is None:
                     again.append(at)

@@ -68,6 +68,7 @@ class JobInfo:
     failed_attempts: tuple[AttemptInfo, ...] | None = field(default=None, repr=False)
     """The first and the latest 19, oldest first. None in lists."""
     result: Any = field(default=None, repr=False)
+    own_id: str | None = None
 
 
 @dataclass(slots=True)
@@ -166,4 +167,5 @@ def _info(job: JobView, around: _Surroundings) -> JobInfo:
         attempts=job.attempts,
         failures=job.failures,
         stalled=job.stalled,
+        own_id=job.own_id,
     )

@@ -85,6 +85,11 @@ class JobContext:
         return self._claimed.id
 
     @property
+    def own_id(self) -> str | None:
+        """The text that it was sent under with `options(own_id=...)`."""
+        return self._envelope.own_id
+
+    @property
     def name(self) -> str:
         """The job's registered name."""
         return self._envelope.job

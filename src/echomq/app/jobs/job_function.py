@@ -194,6 +194,7 @@ class TimedJob(Generic[P, R]):
         `timeout`: how long one run may take.
         `result_ttl`: how long the result is kept, zero for not at all.
         `meta`: a mapping sent with the job.
+        `own_id`: your own text for the job; `id`: one from `mint()`. A second send under either returns the first job.
         `on_success`, `on_failure`, `on_dead`: a job or its name, in the place of the job's own callback.
 
         Spans are seconds or timedeltas, and `math.inf` lifts a limit. Calls can be chained; later values win.

@@ -41,6 +41,7 @@ class Envelope(msgspec.Struct, frozen=True):
     body: str | None = None
     """`args` and `kwargs` as encoded by the codec, in base64."""
     meta: dict[str, Any] | None = None
+    own_id: str | None = None
     on_success: str | None = None
     on_failure: str | None = None
     send_on_dead: str | None = None

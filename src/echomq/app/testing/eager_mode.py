@@ -33,6 +33,7 @@ from echomq.identity.minter import mint, wall_clock_ms
 from echomq.identity.times import instant, utc_datetime
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.composition import one
+from echomq.protocol.keys import keys
 from echomq.protocol.replies import Admission, Claimed, State
 from echomq.protocol.validation import flag, payload_of
 from echomq.protocol.verbs.admin import Cancellation
@@ -99,6 +100,8 @@ class Eager(Trial):
         self._sent: list[Enqueued] = []
         self._throttles: dict[tuple[str, str], tuple[str, float]] = {}
         """By queue and key: the job that holds it, and until when."""
+        self._own_ids: dict[str, str] = {}
+        """Job ids, by the key that a server would have them in."""
         self._on_callers_loop = False
 
     # Test helpers
@@ -128,7 +131,7 @@ class Eager(Trial):
 
     def admit(self, queue: str, payload: bytes, options: SendOptions) -> Admitted:
         """Run a job and report it as admitted, whatever its outcome."""
-        if holder := self._throttled_by(queue, options):
+        if holder := self._held_id(queue, options) or self._throttled_by(queue, options):
             return Admitted(Admission.DUPLICATE, holder)
         job = self._add(queue, payload, options)
         with self._unblocked_loop() as loop:
@@ -137,7 +140,7 @@ class Eager(Trial):
 
     async def aadmit(self, queue: str, payload: bytes, options: SendOptions) -> Admitted:
         """Async version of `admit`."""
-        if holder := self._throttled_by(queue, options):
+        if holder := self._held_id(queue, options) or self._throttled_by(queue, options):
             return Admitted(Admission.DUPLICATE, holder)
         job = self._add(queue, payload, options)
         # Use a task, so that context variables set by the job do not leak to the caller.
@@ -169,6 +172,7 @@ class Eager(Trial):
             attempts=job.claims,
             failures=job.failures,
             stalled=0,
+            own_id=call.own_id,
         )
         return info if result is None else with_result(info, result, self.mq.return_value_of(call.job).value)
 
@@ -184,6 +188,8 @@ class Eager(Trial):
     def _reply_to(self, call: Call[Any]) -> Any:
         job = self._jobs.get(call.subject)
         match call.verb:
+            case "own id":
+                return self._if_known(self._own_ids.get(call.keys[0]))
             case "job payload":
                 return b"" if job is None else job.payload
             case "job state" if job is not None and job.ending.result is not None:
@@ -210,6 +216,15 @@ class Eager(Trial):
 
     # Running
 
+    def _held_id(self, queue: str, options: SendOptions) -> str | None:
+        """Return the job that has this send's id or own id."""
+        own = None if options.own_id is None else self._own_ids.get(keys(queue).own_id(options.own_id))
+        return next(filter(None, map(self._if_known, (options.id, own))), None)
+
+    def _if_known(self, job_id: str | None) -> str | None:
+        job = self._jobs.get(job_id or "")
+        return job.id if job and (job.ending.state is not State.ABSENT or job.ending.result is not None) else None
+
     def _throttled_by(self, queue: str, options: SendOptions) -> str | None:
         """Return the job whose throttle drops this send. With `replace` it is only delayed, and delays are skipped."""
         key = options.key
@@ -221,7 +236,9 @@ class Eager(Trial):
     def _add(self, queue: str, payload: bytes, options: SendOptions, job_id: str | None = None) -> _EagerJob:
         if (name := name_in(payload, len(payload))) in remotes_of(self.mq) and name not in self.mq.names:
             raise _no_server(f"the remote job {name!r}")
-        job = _EagerJob(job_id or mint(), queue, payload, None if options.lane is None else lane_id(options.lane))
+        job = _EagerJob(job_id or options.id or mint(), queue, payload, options.lane and lane_id(options.lane))
+        if options.own_id is not None:
+            self._own_ids[keys(queue).own_id(options.own_id)] = job.id
         self._jobs[job.id] = job
         if isinstance(key := options.key, Throttle):
             self._throttles[queue, key.key] = job.id, time.monotonic() + key.window_ms / 1_000

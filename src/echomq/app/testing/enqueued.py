@@ -136,6 +136,7 @@ class ExpectedJob:
         self._lane = None if lane is None else name_of("lane", lane)
         self._at_ms = None if at is None else instant_ms("at", at)
         self._delay_ms: int | None = None
+        self._id: str | None = None
         self._arguments_text = ""
         self._named: dict[str, object] | None = None
         self._options: dict[str, Any] = {}
@@ -167,7 +168,7 @@ class ExpectedJob:
 
     def _expect_options(self, options: SendOptions, defaults: SendOptions) -> None:
         """Expect the options that the test has given, but not the decorator's, which a send may override."""
-        own = sent_options.by_name(defaults)
+        self._id, own = options.id, sent_options.by_name(defaults)
         self._options = {name: value for name, value in sent_options.by_name(options).items() if value != own.get(name)}
         if options.meta is not None and options.meta is not defaults.meta:
             self._meta = msgspec.json.decode(options.meta)
@@ -194,6 +195,8 @@ class ExpectedJob:
         if job.name != self.name:
             return [f"it is {job.name or 'no job of an app'}"]
         found = self._other_arguments(job)
+        if self._id not in (None, job.id):
+            found.append(f"its id is {job.id}, not {self._id}")
         if self._queue is not None and job.queue != self._queue:
             found.append(f"it is in queue {job.queue}, not {self._queue}")
         if self._lane is not None and job.lane != self._lane:

@@ -12,7 +12,7 @@ from echomq.app.payload.encoding import decode
 from echomq.identity.id_format import unix_ms
 from echomq.protocol.views.job_view import JobView
 
-_COMPARED: Final = [each for keyword, each in BY_KEYWORD.items() if keyword not in ("queue", "lane", "meta")]
+_COMPARED: Final = [each for keyword, each in BY_KEYWORD.items() if keyword not in ("queue", "lane", "meta", "id")]
 
 
 def by_name(options: SendOptions) -> dict[str, Any]:

@@ -21,9 +21,9 @@ from echomq.cli.shared import (
     queue_name,
     report,
 )
-from echomq.identity.errors import InvalidInputError
+from echomq.identity.errors import IdError, InvalidInputError
 from echomq.identity.text import counted
-from echomq.protocol.limits import listed
+from echomq.protocol.limits import MAX_OWN_ID, listed
 
 if TYPE_CHECKING:
     from echomq.wire import Connector
@@ -49,7 +49,7 @@ _WORDS: Final = {
 
 
 def job(
-    job_id: Annotated[str, typer.Argument(metavar="ID", help="The job's id.", show_default=False)],
+    job_id: Annotated[str, typer.Argument(metavar="ID", help="The job's id, or its own id.", show_default=False)],
     queue: Annotated[
         str | None,
         typer.Option("--queue", "-q", metavar="QUEUE", help="Its queue. Default: search all.", callback=queue_name),
@@ -81,6 +81,7 @@ def job(
     \b
     Examples:
       echomq job JOB0NgWEfAEJfs
+      echomq job order-17
       echomq job JOB0NgWEfAEJfs --queue mail --payload --json
       echomq job JOB0NgWEfAEJfs --retry
       echomq job JOB0NgWEfAEJfs --promote
@@ -90,16 +91,14 @@ def job(
     from echomq.app.inspect.jobs import info_of_details
     from echomq.cli import output
     from echomq.cli.job_report import details_json, show_details
-    from echomq.identity.id_format import check_job
     from echomq.protocol.replies import State
     from echomq.protocol.views.job_details import details
 
     action = chosen_action({"--retry": retry, "--promote": promote, "--remove": remove, "--cancel": cancel})
     if reason is not None and action != "--cancel":
         raise InvalidInputError("--reason says why a job is cancelled: give --cancel, too")
-    check_job(job_id)
     with connected(url, fence, wire) as conn:
-        where = _find(conn, job_id) if queue is None else known_queue(conn, queue)
+        where, job_id = _locate(conn, job_id, queue)
         if action:
             outcome, sentence = _cancel(conn, where, job_id, reason) if cancel else _act(conn, where, job_id, action)
             report({"id": job_id, "queue": where, "action": action[2:], "outcome": outcome}, sentence, json=json)
@@ -114,6 +113,25 @@ def job(
             output.document(details_json(info, seen, payload=payload), whole=True)
         else:
             show_details(info, seen, payload=payload)
+
+
+def _locate(conn: Connector, text: str, queue: str | None) -> tuple[str, str]:
+    """Return the queue and the id of the job with this id, or else with this own id."""
+    from echomq.app.inspect import own_ids
+    from echomq.identity.id_format import check_job
+
+    try:
+        check_job(text)
+    except IdError as error:
+        queues = known_queues(conn, ()) if queue is None else (known_queue(conn, queue),)
+        if (
+            0 < len(text) <= MAX_OWN_ID
+            and text.isprintable()
+            and (found := conn.run(own_ids.find(text, queues, "--queue")))
+        ):
+            return found
+        raise IdError(f"{error}; nor is it the own id of a job here") from None
+    return _find(conn, text) if queue is None else known_queue(conn, queue), text
 
 
 def _find(conn: Connector, job_id: str) -> str:

@@ -43,6 +43,8 @@ def send(
     dedup: Annotated[
         str | None, typer.Option("--dedup", metavar="KEY", help="Add no job while one has this key.")
     ] = None,
+    own_id: Annotated[str | None, typer.Option(metavar="TEXT", help="Your own id; add no second job under it.")] = None,
+    id: Annotated[str | None, typer.Option(metavar="ID", help="The job's id. Default: a new one.")] = None,  # noqa: A002
     max_attempts: Annotated[
         int | None, typer.Option(metavar="N", parser=integer(1), help="How often it may fail.")
     ] = None,
@@ -121,6 +123,8 @@ def send(
             queue=queue,
             lane=lane,
             dedup=dedup,
+            own_id=own_id,
+            id=id,
             max_attempts=max_attempts,
             timeout=timeout,
             expires=expires,
@@ -143,11 +147,11 @@ def send(
                 output.warn("--every counts days of 24 hours: to keep a time of day when the clocks change, use --cron")
         elif at is not None:
             due = parse_instant("--at", at, now)
-            _report_job(job.at(due).enqueue(*args, **kwargs), due, now, json=json)
+            _report_job(job.at(due).enqueue(*args, **kwargs), due, now, held="id" if id or own_id else "key", json=json)
         else:
             sent = job.after(after or 0).enqueue(*args, **kwargs)
             due = utc_datetime(round((now.timestamp() + (after or 0)) * 1_000))
-            _report_job(sent, due, now, json=json)
+            _report_job(sent, due, now, held="id" if id or own_id else "key", json=json)
 
 
 def _check_flags(when: str, timing: dict[str, Any], period: dict[str, Any]) -> None:
@@ -195,7 +199,7 @@ def _job_named(mq: App, name: str) -> JobFunction[..., Any]:
     return names[fitting[0]]
 
 
-def _report_job(job: Job[Any], due: datetime, now: datetime, *, json: bool) -> None:
+def _report_job(job: Job[Any], due: datetime, now: datetime, *, held: str, json: bool) -> None:
     from echomq.app.times import instant_ms
     from echomq.cli import output
     from echomq.cli.schedule_report import run_text
@@ -214,7 +218,7 @@ def _report_job(job: Job[Any], due: datetime, now: datetime, *, json: bool) -> N
             }
         )
     elif job.duplicate:
-        output.line(f"nothing was sent: {job.id} of queue {job.queue} has that key")
+        output.line(f"nothing was sent: {job.id} of queue {job.queue} has that {held}")
     else:
         output.line(f"sent {job.name} to queue {job.queue} as {job.id}")
         if due > now:

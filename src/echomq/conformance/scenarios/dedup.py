@@ -36,6 +36,24 @@ def _dedup(scene: ScenarioQueue) -> None:
     scene.expect("under another key", admitted, Admitted(Admission.ADMITTED, other))
 
 
+@scenario("own_id", "An own id names one job of its queue, for as long as that has a row or a result.")
+def _own_id(scene: ScenarioQueue) -> None:
+    key = scene.key("id:order")
+
+    def send() -> Admitted:
+        return scene.run(admission.admit(scene.queue, scene.mint(), b"p", own_id="order"))
+
+    for result_ttl_ms in 0, FAR_MS:
+        first = send()
+        scene.expect("the first verdict", first.verdict, Admission.ADMITTED)
+        scene.expect("the second", send(), Admitted(Admission.DUPLICATE, first.id))
+        scene.run(jobs.complete(scene.queue, first.id, scene.claim().token, result=b"r", result_ttl_ms=result_ttl_ms))
+        kept = first.id if result_ttl_ms else None
+        scene.expect("who has it after the completion", scene.run(admission.holder_of(scene.queue, "order")), kept)
+        scene.expect("the key's end", scene.raw("PTTL", key) in (-1, -2), not kept)
+        scene.expect("the key", scene.raw("EXISTS", key), int(bool(kept)))
+
+
 @scenario("dedup_replace", "With replace, a waiting job gets the new payload, and an active one a follower.")
 def _dedup_replace(scene: ScenarioQueue) -> None:
     first, _ = _admit(scene, Dedup("k"), b"first")

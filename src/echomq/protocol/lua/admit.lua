@@ -3,9 +3,9 @@
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> payload   ARGV[3...] -> name, value ... of the options that are set:
 --   `in` or `at`, in ms; `group`, and `lane`, the text that it was named by; `dedup`, the deduplication key, with its
---   span `dedup_ms` and its `dedup_way` (dedup_debounce_throttle.lua)
+--   span `dedup_ms` and its `dedup_way` (dedup_debounce_throttle.lua); or, in the place of a key, `own_id`
 -- returns 1; 2 if it was sent for now and its key makes it wait; 0 if the id has a row or a stored result; the id of
---   the job that holds the deduplication key; {one of those, the name in JSON} if another function's job held the key
+--   the job that holds the deduplication key or the own id; {one of those, the name in JSON} if another function's job held the key
 --   of a debounce or throttle; ERR due, EMQKIND
 -- @include now
 -- @include check_job_id
@@ -21,6 +21,14 @@ end
 refused = refused or check_job_id(ARGV[1])
 if refused then return refused end
 if id_is_taken(ARGV[1]) then return 0 end
+if options.own_id then
+  -- @include own_id
+  local holder = own_id_holder(base .. 'id:' .. options.own_id)
+  if holder then return holder end
+  admit_job(ARGV[1], ARGV[2], options, due)
+  take_own_id(ARGV[1], options.own_id)
+  return 1
+end
 local added, scheduled, sharer = admit_job(ARGV[1], ARGV[2], options, due)
 local answer = scheduled and not due and 2 or added
 return sharer and { answer, sharer } or answer

@@ -29,7 +29,7 @@ local deleted = row[8] or (is_deletion(reason) and killer)
 if waits_for > 0 and deleted and redis.call('EXISTS', row_of(deleted)) == 0 then
   return redis.error_reply('EMQSTATE ' .. deleted .. ' is a deleted child')
 end
-local key = row[7]
+local key = row[7] ~= '' and row[7]
 local taken, _, window
 if key then taken, _, window = dedup_key_holder(key) end
 local function withdraw(queue, parent)

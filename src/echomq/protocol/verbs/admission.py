@@ -11,8 +11,8 @@ import msgspec
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.errors import EchoMQError, InvalidInputError, ServerError, WireError, from_reply
 from echomq.protocol.fast_values import Record
-from echomq.protocol.keys import keys_for_adding
-from echomq.protocol.limits import MAX_KEY, MAX_NAME, within
+from echomq.protocol.keys import keys, keys_for_adding
+from echomq.protocol.limits import MAX_KEY, MAX_NAME, MAX_OWN_ID, within
 from echomq.protocol.replies import Admission, as_bytes, as_int, as_list, as_text, unexpected
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import check_job, group_of, integer, moment, new_name, payload_of
@@ -20,6 +20,7 @@ from echomq.protocol.validation import check_job, group_of, integer, moment, new
 __all__ = ["Admitted", "Debounce", "Dedup", "Throttle", "admit", "admit_fresh"]
 
 _ADMIT = script("admit")
+_FIND = script("find_own_id")
 _ADMIT_MANY = script("admit_many")
 
 _PUT_OFF: Final = 2
@@ -90,12 +91,20 @@ def admit(
     group: str | None = None,
     lane_text: str = "",
     dedup: Dedup | Debounce | Throttle | None = None,
+    own_id: str | None = None,
 ) -> Call[Admitted]:
-    """Enqueue a job with options. `lane_text` is the lane's readable name, stored for display."""
+    """Enqueue a job with options. `lane_text` is the lane's readable name, stored for display.
+
+    While another job of the queue has `own_id`, and a row or a result, the reply is that job.
+    """
     has_time = at_ms is not None or delay_ms is not None
     options: tuple[Arg, ...] = moment(at_ms, delay_ms) if has_time else ()
     if lane_text and group is None:
         raise InvalidInputError(f"lane_text {lane_text!r:.200} needs the group that it names")
+    if own_id is not None:
+        if dedup is not None:
+            raise InvalidInputError("a job has an own id or a deduplication key, not both: leave one out")
+        options += ("own_id", check_own_id("own_id", own_id))
     if dedup is not None:
         key = new_name("deduplication key", dedup.key, MAX_KEY)
         span_ms, way = _span_and_way(dedup)
@@ -114,6 +123,19 @@ def admit(
 
     names = (keys_for_adding(queue).job(check_job(job_id)),)
     return Call("admit", names, (job_id, payload_of(payload), *options), decode, _ADMIT, subject=job_id)
+
+
+def check_own_id(what: str, text: str) -> str:
+    """Return an own id. Raises `InvalidInputError` unless it is printable text within the limit."""
+    if not new_name(what, text, MAX_OWN_ID).isprintable():
+        raise InvalidInputError(f"{what} must be printable text, not {text!r}")
+    return text
+
+
+def holder_of(queue: str, own_id: str) -> Call[str | None]:
+    """Return the id of the job with this own id, while it exists or has a result."""
+    names = (keys(queue).own_id(check_own_id("own_id", own_id)),)
+    return Call("own id", names, (), lambda reply: None if reply is None else as_text(reply), _FIND, subject=own_id)
 
 
 def packed_options(*, at_ms: int | None, delay_ms: int | None, group: str | None, lane_text: str) -> bytes:

@@ -54,6 +54,7 @@ class JobView(Record, frozen=True):
     parent: str | None
     parent_queue: str | None
     dedup: str | None
+    own_id: str | None
     progress: float | str | None
     behind: str | None
     started_ms: int | None
@@ -116,6 +117,7 @@ def from_row(
         parent=text_or_none(field(b"parent")),
         parent_queue=text_or_none(field(b"parent_queue")),
         dedup=text_or_none(field(b"dedup")),
+        own_id=text_or_none(field(b"own_id")),
         progress=progress_value(progress, number=b"progress_number" in row),
         behind=text_or_none(field(b"behind")),
         started_ms=started_ms,

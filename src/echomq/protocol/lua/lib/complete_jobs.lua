@@ -54,6 +54,10 @@ local function complete_batch(args, first, last, answers)
         to_delete[next_key], to_delete[next_key + 1], to_delete[next_key + 2] = row, row .. ':logs', row .. ':lock'
         completed = completed + 1
         parent_keys[completed] = row .. ':dependencies'
+        if stored[4] == '' then
+          -- @include own_id
+          release_own_id(id, args[at + 3])
+        end
         if stored[4] then free_dedup_key(id, stored[4]) end
         if args[at + 3] ~= '0' then
           redis.call('SET', row .. ':result', args[at + 2], 'PX', args[at + 3])

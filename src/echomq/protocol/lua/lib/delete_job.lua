@@ -8,6 +8,10 @@ local function delete_job(id, reason)
   local row = row_of(id)
   if reason then tell_parent_dead(id, reason) end
   local own = read_row(id, 'dedup', 'group')
+  if own and own[1] == '' then
+    -- @include own_id
+    release_own_id(id, '0')
+  end
   if own then free_dedup_key(id, own[1]) end
   if own and own[2] then uncount_lane_job(own[2]) end
   redis.call(
