@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from typing import Any
 
 from echomq.protocol import queue_index
 from echomq.protocol.call import Plan
@@ -20,10 +21,12 @@ def possible_queues(prefix: str, own: Sequence[str]) -> Plan[tuple[str, ...]]:
     return tuple(dict.fromkeys([*own, *listed]))
 
 
-def find(own_id: str, queues: Sequence[str], choose: str = "queue=") -> Plan[tuple[str, str] | None]:
+def find(
+    own_id: str, queues: Sequence[str], choose: str = "queue=", *, join: Callable[..., Plan[list[Any]]] = together
+) -> Plan[tuple[str, str] | None]:
     """Return the job's queue and id. Raises `InvalidInputError` if several of the queues have such a job."""
     plans = [one(holder_of(queue, own_id)) for queue in queues]
-    answers = yield from together(plans if len(plans) == 1 else map(or_refusal, plans))
+    answers = yield from join(plans if len(plans) == 1 else map(or_refusal, plans))
     found = {queue: answer for queue, answer in zip(queues, answers, strict=True) if isinstance(answer, str)}
     if len(found) > 1:
         where = ", ".join(sorted(found))
