@@ -1,5 +1,6 @@
 /* EMQ.PROMOTE 2 schedule pending base batch: makes due jobs pending, earliest first (protocol §5). Mirrors
- * lua/promote.lua, and falls back to it before any write if a job in the batch belongs to a lane or follows another. */
+ * lua/promote.lua, and falls back to it before any write if a job in the batch belongs to a lane, has a priority or
+ * follows another. */
 #include <math.h>
 
 #include "emq.h"
@@ -52,15 +53,16 @@ static void read_rows(const struct queue *queue, struct batch *batch) {
         RedisModuleString *row = emq_key(queue, "job:", emq_text(batch->ids[i]), "");
         RedisModuleKey *handle = RedisModule_OpenKey(queue->ctx, row, REDISMODULE_READ);
         if (handle && RedisModule_KeyType(handle) == REDISMODULE_KEYTYPE_HASH) {
-            int grouped = 0, follows = 0;
+            int grouped = 0, follows = 0, ranked = 0;
             RedisModuleString *state = NULL;
             RedisModule_HashGet(handle, REDISMODULE_HASH_CFIELDS | REDISMODULE_HASH_EXISTS, "group", &grouped, NULL);
-            /* Most rows have three fields, and a follower has more. */
+            /* Most rows have three fields, and a follower or a job with a priority has more. */
             if (RedisModule_ValueLength(handle) > 3)
-                RedisModule_HashGet(handle, REDISMODULE_HASH_CFIELDS | REDISMODULE_HASH_EXISTS, "behind", &follows, NULL);
+                RedisModule_HashGet(handle, REDISMODULE_HASH_CFIELDS | REDISMODULE_HASH_EXISTS, "behind", &follows,
+                                    "priority", &ranked, NULL);
             RedisModule_HashGet(handle, REDISMODULE_HASH_CFIELDS, "state", &state, NULL);
             if (!state || !is_elsewhere(queue, state, batch->ids[i])) {
-                batch->grouped = grouped || follows;
+                batch->grouped = grouped || follows || ranked;
                 batch->rows[i] = row;
                 batch->flat++;
             }

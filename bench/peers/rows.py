@@ -102,6 +102,7 @@ FEATURES = dict(
         feature("keep_info", "`keep_info` and a result", 15_000),
         feature("events", "`events=True`", 10_000),
         feature("lanes", "100 lanes", 10_000),
+        feature("priority", "10 priorities", 10_000),
         feature("dedup", "a deduplication key", 10_000),
         feature("delay", "a delay"),
         feature("plain", "a plain function"),

@@ -31,6 +31,7 @@ BREAKS = [
         "elseif false then",
         {"stale", "metrics"},
     ),
+    Break("promote keeps a priority", ("promote",), r"flat, 1, priorities\)", "flat, 1, {})", {"priority"}),
     Break("retry asks for the token", ("retry",), r"if row\[1\] ~= token then", "if false then", {"stale"}),
     Break(
         "a kept result makes a duplicate",

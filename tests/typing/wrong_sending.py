@@ -18,3 +18,4 @@ count.options(on_success=count.s(17))  # wrong
 mq.remote("reports.make")(17)  # wrong
 count(17)  # wrong
 count.options(own_id=17)  # wrong
+count.options(priority="high")  # wrong

@@ -170,9 +170,11 @@ def test_wire_6_refuses_a_server_without_the_module_at_once(start_server: StartS
         run_calls(server, [])
 
 
-def test_claims_of_a_module_that_ignores_plans_are_left_to_the_scripts() -> None:
+def test_commands_of_a_module_that_ignores_plans_or_priorities_are_left_to_the_scripts() -> None:
     used = native_scripts("host:1", 6, [[script.native.encode()] for script in twins()])
-    assert {script.name for script in set(twins()) - used} == {"claim", "complete_and_claim"}
+    assert {script.name for script in set(twins()) - used} == {"claim", "complete_and_claim", "promote"}
+    used = native_scripts("host:1", 6, [[script.native.encode(), [b"knows plans"]] for script in twins()])
+    assert {script.name for script in set(twins()) - used} == {"promote"}
 
 
 def test_of_an_older_module_the_commands_that_it_has_are_used() -> None:

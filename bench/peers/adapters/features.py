@@ -77,6 +77,8 @@ def call(argument: str) -> Any:
             return task.s(order(argument))
         case "lanes":
             return task.options(lane=f"tenant{argument[6:8]}").s(argument)
+        case "priority":
+            return task.options(priority=int(argument[7])).s(argument)
         case "dedup":
             return task.options(dedup=argument[:8]).s(argument)
         case "delay":

@@ -25,11 +25,11 @@ _FORMATTED_FIELDS: Final = frozenset(
     (
         *("state", "attempts", "failures", "stalled", "payload", "group", "last_error", "died_ms", "cancel"),
         *("parent", "parent_policy", "parent_queue", "progress", "progress_number", "dedup"),
-        *("started", "tries", "finished_ms", "lane", "own_id"),
+        *("started", "tries", "finished_ms", "lane", "own_id", "priority"),
     )
 )
 """Row fields with their own formatting. Any others are printed as stored."""
-_SHOWN: Final = ("own_id", "progress", "dedup", "cancel")
+_SHOWN: Final = ("priority", "own_id", "progress", "dedup", "cancel")
 
 
 def _envelope(details: JobDetails) -> Envelope | str | None:

@@ -13,6 +13,7 @@ from typing import Any, Final, cast
 
 from echomq.conformance.scenario_queue import ScenarioQueue
 from echomq.protocol.call import Arg
+from echomq.protocol.validation import priority_in
 
 ExecuteAll = Callable[[list[tuple[Arg, ...]]], list[Any]]
 """Sends commands in one round trip and returns their RESP2 or RESP3 replies. Raises if a reply is an error."""
@@ -149,13 +150,13 @@ def _place_breaches(snapshot: Snapshot) -> list[str]:
 
 
 def _score_breaches(snapshot: Snapshot) -> list[str]:
-    zero = {"pending": snapshot.places["pending"], "dead": snapshot.places["dead"]}
-    zero |= {f"lane {group}": members for group, members in snapshot.lanes.items()}
+    ordered = {"pending": snapshot.places["pending"], "dead": snapshot.places["dead"]}
+    ordered |= {f"lane {group}": members for group, members in snapshot.lanes.items()}
     out = [
-        f"{job_id} has score {score!r} in {name}, not 0"
-        for name, members in zero.items()
+        f"{job_id} has score {score!r} in {name}, not {right}"
+        for name, members in ordered.items()
         for job_id, score in members.items()
-        if score != 0
+        if score != (right := 0 if name == "dead" else -priority_in(snapshot.rows.get(job_id, {}).get("priority")))
     ]
     for name in ("active", "schedule"):
         out += [

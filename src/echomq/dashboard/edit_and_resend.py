@@ -34,7 +34,8 @@ def form(visit: Visit) -> Html:
     """Return the field in which the arguments are changed."""
     call, _ = _original(visit)
     return html(
-        "<p>A new job with a new id, in the same queue and lane but in no flow. This one stays as it is.</p><label>"
+        "<p>A new job with a new id, with the same queue, lane and priority but in no flow. This one stays as it is."
+        "</p><label>"
         '<span>Arguments, as JSON</span><textarea name="call" rows="12" spellcheck="false" autofocus>{}</textarea>'
         "</label>",
         _as_json(call),

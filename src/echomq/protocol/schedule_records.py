@@ -14,7 +14,7 @@ from echomq.identity.errors import InvalidInputError
 from echomq.identity.id_format import check
 from echomq.protocol.call import Reply
 from echomq.protocol.replies import as_list, as_pairs, as_text
-from echomq.protocol.validation import MAX_MS
+from echomq.protocol.validation import MAX_MS, priority_in
 
 MAX_CATCH_UP: Final = 1_000
 """The most missed slots that one `fire` can catch up on, limited by vector size in Lua (protocol §5)."""
@@ -41,6 +41,7 @@ class ScheduleDefinition:
     `jitter_ms`: the longest that an occurrence is delayed.
     `catch_up`: `skip`, `one`, or `all` with a limit. `overlap`: `allow`, `skip`, `wait` or `cancel`.
     `group`, `lane`, `dedup`, `dedup_ms` (0: until the job ends), `dedup_way` (`keep`, `replace`): send options.
+    `priority`: that of its occurrences.
     `expires_in_ms`: how long after its slot an occurrence may still start.
     `owner`: whose code declares the schedule.
     `exclude`: the days and lines that have no slots. `after_end`: the period counts from the end of the last run.
@@ -67,6 +68,7 @@ class ScheduleDefinition:
     owner: str = ""
     exclude: str = ""
     after_end: bool = False
+    priority: int = 0
 
     @property
     def is_plain(self) -> bool:
@@ -107,6 +109,8 @@ class ScheduleDefinition:
             out["dedup_way"] = self.dedup_way
         if self.after_end:
             out["after_end"] = "1"
+        if self.priority:
+            out["priority"] = str(self.priority)
         return out
 
 
@@ -256,6 +260,7 @@ def definition_of(fields: dict[bytes, bytes]) -> ScheduleDefinition | None:
         dedup_ms=record.number("dedup_ms") or 0,
         dedup_way=record.text("dedup_way", "keep", ("keep", "replace")),
         after_end=b"after_end" in fields and b"every_ms" in fields,
+        priority=priority_in(fields.get(b"priority")),
     )
     return found if record.valid and _is_group(found.group) else None
 

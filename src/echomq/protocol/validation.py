@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 
 from echomq.identity.id_format import check
 from echomq.identity.id_format import check_job as check_job
@@ -15,6 +16,7 @@ from echomq.protocol.limits import MAX_NAME, MAX_TEXT, within
 MAX_SPAN_MS = MAX_MS - 2**42
 """The longest span that can be added to the server's time without exceeding `MAX_MS`, until the year 2109."""
 
+MAX_PRIORITY = 100
 MAX_PAYLOAD = 512 * 1024 * 1024
 """A server's default `proto-max-bulk-len`: the longest string it takes."""
 
@@ -27,8 +29,17 @@ def integer(name: str, value: int, *, least: int, most: int = MAX_MS) -> int:
     return value
 
 
+def priority_of(name: str, value: int) -> int:
+    return integer(name, value, least=-MAX_PRIORITY, most=MAX_PRIORITY)
+
+
 def milliseconds(name: str, value: int) -> int:
     return value if type(value) is int and 0 <= value <= MAX_MS else integer(name, value, least=0)
+
+
+def priority_in(stored: bytes | None) -> int:
+    """Decode the field `priority` as the scripts do: what is absent or unreadable counts as 0."""
+    return int(stored) if stored and re.fullmatch(rb"-?[1-9][0-9]{0,2}", stored) else 0
 
 
 def span(name: str, value: int, *, least: int = 0) -> int:

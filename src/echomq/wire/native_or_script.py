@@ -22,6 +22,7 @@ DEFAULT: Final[Wire] = 4
 _WIRES: Final[dict[str, Wire]] = {"4": 4, "6": 6, "auto": "auto"}
 _MAY_DECLINE: Final = frozenset({"claim", "complete_many", "complete_and_claim", "delay", "promote"})
 _DECLINE_REPEATEDLY: Final = frozenset({"claim", "complete_many", "complete_and_claim"})
+_NOTES: Final = {"claim": "knows plans", "complete_and_claim": "knows plans", "promote": "knows priorities"}
 _CALLS_AS_SCRIPT: Final = 64
 _MAX_TRACKED: Final = 1_000
 
@@ -62,8 +63,8 @@ def native_scripts(address: str, wire: Wire, answer: Reply | ServerError) -> fro
 
 
 def _is_outdated(script: Script, info: Reply) -> bool:
-    """Whether this is the claim of an older module, which would never report a schedule in `plans` as due."""
-    return script.name in ("claim", "complete_and_claim") and "knows plans" not in repr(info)
+    """Whether the command lacks its note: it would never report a schedule in `plans` as due, or drop a priority."""
+    return _NOTES.get(script.name, "") not in repr(info)
 
 
 class ScriptPreference:

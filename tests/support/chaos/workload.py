@@ -22,7 +22,7 @@ from support.chaos.processes import QUEUES, WORKERS
 
 _FOLDER = Path(os.environ["CHAOS_FOLDER"])
 _KINDS = {"plain": 30, "threaded": 5, "delayed": 15, "retried": 10, "doomed": 1, "laned": 20, "flow": 8, "bulk": 2}
-_KINDS |= {"fan": 5, "own id": 5}
+_KINDS |= {"fan": 5, "own id": 5, "priority": 10}
 _SENDERS = 5
 """Threads or tasks of a producer."""
 _RATE = 12
@@ -105,7 +105,10 @@ def _call(kind: str, send: str, dice: random.Random) -> Any:
         case "laned":
             return plain.options(queue="lanes", lane=f"lane{dice.randrange(20)}").s(send)
         case "flow":
-            leaves = [plain.options(queue=dice.choice(["main", "children"])).s(part) for part in parts[1:]]
+            leaves = [
+                plain.options(queue=dice.choice(["main", "children"]), priority=dice.randrange(2)).s(part)
+                for part in parts[1:]
+            ]
             middle = flow(parent.options(queue="children").s(parts[0], results(), parts[1:]), leaves)
             return flow(parent.s(send, results(), parts[:1]), [middle])
         case "fan":
@@ -113,6 +116,11 @@ def _call(kind: str, send: str, dice: random.Random) -> Any:
             first = plain.options(queue=dice.choice(queues)).s(parts[0])
             members = [parent.options(queue=dice.choice(queues)).s(part, results(), parts[:1]) for part in parts[1:]]
             return chain(first, group(members), *[parent.s(send, results(), parts[1:])] * dice.randrange(2))
+        case "priority":
+            job = dice.choice([plain, retried])
+            if dice.randrange(2):
+                job = job.options(queue="lanes", lane=f"lane{dice.randrange(20)}")
+            return job.options(priority=dice.randint(-100, 100)).s(send)
         case "own id":
             return [plain.options(own_id=send).s(send)] * 2
         case "bulk":

@@ -55,6 +55,7 @@ class Row:
     dedup: str | None = None
     cancel: bytes | None = None
     deleted_child: str | None = None
+    priority: int | None = None
 
     def fields(self) -> dict[str, bytes]:
         """The row's fields, but for the instant of a death."""
@@ -72,6 +73,7 @@ class Row:
             "dedup": self.dedup,
             "cancel": self.cancel,
             "deleted_child": self.deleted_child,
+            "priority": self.priority,
         }
         return {
             name: value if isinstance(value, bytes) else str(value).encode()
@@ -87,6 +89,8 @@ class Model:
     now: Span = field(default_factory=lambda: Span.at(0))
     rows: dict[str, Row] = field(default_factory=dict)
     pending: set[str] = field(default_factory=set)
+    ranks: dict[str, float] = field(default_factory=dict)
+    """The scores of pending jobs, which an id keeps if it loses its row. The invariants judge them."""
     active: dict[str, Span] = field(default_factory=dict)
     schedule: dict[str, Span] = field(default_factory=dict)
     dead: set[str] = field(default_factory=set)
@@ -216,6 +220,11 @@ class Model:
             return Span.at(self.opened + head)
         return Span(max(self.claimable() - before, 0) + head, self.opened + self.freed + head)
 
+    def rank(self, job_id: str) -> tuple[float, str]:
+        """A pending job's place in its set."""
+        row = self.rows.get(job_id)
+        return -(row.priority or 0) if row else self.ranks.get(job_id, 0), job_id
+
     def settle(self, shot: Snapshot) -> list[str]:
         """Where the server's state is not the model's; instants that it decided are taken from it."""
         out: list[str] = []
@@ -224,6 +233,7 @@ class Model:
             if ours != theirs:
                 out.append(f"{what}: the model has {ours!r}, the server {theirs!r}")
 
+        self.ranks = {i: n for each in (shot.places["pending"], *shot.lanes.values()) for i, n in each.items()}
         same("pending", self.pending, set(shot.places["pending"]))
         same("dead", self.dead, set(shot.places["dead"]))
         same("lanes", {g: ids for g, ids in self.lanes.items() if ids}, {g: set(m) for g, m in shot.lanes.items()})

@@ -216,6 +216,7 @@ class AdminModel(FlowModel):
         key: str | None,
         windowed: bool,
         replace: bool,
+        priority: int,
     ) -> Admitted:
         if self.known(job_id):
             return Admitted(Admission.DUPLICATE, job_id)
@@ -226,7 +227,7 @@ class AdminModel(FlowModel):
                     self.replace_waiting(holder, payload, at or self.now)
                 return Admitted(Admission.DUPLICATE, holder)
             self.claims[key] = job_id, windowed
-        self.rows[job_id] = Row(payload, group=group, dedup=key)
+        self.rows[job_id] = Row(payload, group=group, dedup=key, priority=priority or None)
         if at is None:
             self.to_place(job_id)
             return Admitted(Admission.ADMITTED, job_id)
@@ -245,7 +246,7 @@ class AdminModel(FlowModel):
                 self.forget(job_id, b"drained")
             drained = len(order)
         while self.pending and drained < budget:
-            order = sorted(self.pending)[: budget - drained]
+            order = sorted(self.pending, key=self.rank)[: budget - drained]
             self.pending -= set(order)
             for job_id in order:
                 self.forget(job_id, b"drained")
@@ -253,7 +254,7 @@ class AdminModel(FlowModel):
         return drained
 
     def drain_lane(self, group: str, budget: int) -> int:
-        drained = sorted(self.lanes.get(group, ()))[:budget]
+        drained = sorted(self.lanes.get(group, ()), key=self.rank)[:budget]
         for job_id in drained:
             self.leave(job_id)
             self.forget(job_id, b"drained")

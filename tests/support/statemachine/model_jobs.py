@@ -78,7 +78,7 @@ class JobModel(Model):
     def take_flat(self, deadline: Span, out: list[Claimed]) -> bool:
         """The lowest flat id."""
         while self.pending:
-            if self.take(min(self.pending), deadline, out):
+            if self.take(min(self.pending, key=self.rank), deadline, out):
                 return True
         return False
 
@@ -90,7 +90,7 @@ class JobModel(Model):
             # To the end first: what the step does to the lane then takes it off or leaves it there.
             self.ring.append(self.ring.pop(0))
             while len(out) - before < share(group) and self.served(group):
-                self.take(min(self.lanes[group]), deadline, out)
+                self.take(min(self.lanes[group], key=self.rank), deadline, out)
         return len(out) > before
 
     def claim(self, n: int, lease_ms: int) -> tuple[list[Claimed], Idle | None]:

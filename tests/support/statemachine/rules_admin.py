@@ -105,6 +105,7 @@ class AdminRules(ModelMachine):
         windowed=st.booleans(),
         replace=st.booleans(),
         fresh=st.sampled_from([True, True, False]),
+        priority=st.sampled_from([0, 0, -100, 3, 20]),
     )
     def admit(
         self,
@@ -116,6 +117,7 @@ class AdminRules(ModelMachine):
         windowed: bool,
         replace: bool,
         fresh: bool,
+        priority: int,
     ) -> None:
         if fresh and self.model.known(self.ids[pick]):
             self.ids[pick] = MINTER.mint()
@@ -124,7 +126,9 @@ class AdminRules(ModelMachine):
             key = None
         dedup = None if key is None else Dedup(key, HOUR if windowed else None, replace)
         self.step(
-            admission.admit(self.queue, job_id, payload, delay_ms=delay_ms, group=group, dedup=dedup),
+            admission.admit(
+                self.queue, job_id, payload, delay_ms=delay_ms, group=group, dedup=dedup, priority=priority
+            ),
             lambda: model.admit(
                 job_id,
                 payload,
@@ -133,6 +137,7 @@ class AdminRules(ModelMachine):
                 key=key,
                 windowed=windowed,
                 replace=replace,
+                priority=priority,
             ),
         )
 

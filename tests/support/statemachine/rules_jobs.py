@@ -213,5 +213,7 @@ class JobRules(ModelMachine):
         self.step(metrics.counts(self.queue), model.counts)
         self.step(metrics.state(self.queue, job_id), lambda: model.state(job_id))
         self.step(jobs.pending_size(self.queue), lambda: len(model.pending))
-        self.step(jobs.browse(self.queue, limit=3), lambda: tuple(sorted(model.pending, reverse=True)[:3]))
+        self.step(
+            jobs.browse(self.queue, limit=3), lambda: tuple(sorted(model.pending, key=model.rank, reverse=True)[:3])
+        )
         self.step(jobs.browse_dead(self.queue, limit=3), lambda: tuple(sorted(model.dead, reverse=True)[:3]))

@@ -28,7 +28,7 @@ from echomq.protocol.fast_values import Cached, Record
 from echomq.protocol.keys import check_queue
 from echomq.protocol.limits import MAX_KEY, within
 from echomq.protocol.replies import Admission
-from echomq.protocol.validation import MAX_MS, check_job, flag, integer, name_of, new_name
+from echomq.protocol.validation import MAX_MS, check_job, flag, integer, name_of, new_name, priority_of
 from echomq.protocol.verbs import admission, jobs
 from echomq.protocol.verbs.admission import Admitted, Debounce, Throttle, admit, check_own_id, packed_options
 from echomq.protocol.verbs.lanes import lane_id
@@ -40,7 +40,7 @@ class Dedup:
 
     The key is released when its job ends, expires or is removed, or `window` after the enqueue, whichever comes
     first. With `replace`, a waiting job gets the new payload (name, arguments and the options stored in it) and the
-    earlier of the two times, and keeps its id and lane. If the job is running, one more run follows it.
+    earlier of the two times, and keeps its id, lane and priority. If the job is running, one more run follows it.
     """
 
     key: str
@@ -74,6 +74,8 @@ class SendOptionsDict(TypedDict, total=False):
     """Overrides the job's queue."""
     lane: str | None
     """Any text; each lane of a queue gets its share of the workers."""
+    priority: int | None
+    """From -100 to 100, by default 0. Among the jobs of one lane, a larger one goes first."""
     dedup: str | Dedup | None
     """A key or a `Dedup`. No job is added while another job in the queue holds the key."""
     max_attempts: int | None
@@ -195,6 +197,7 @@ OPTIONS: Final = (
     Option("", None, "when", Place.ROW, Use(0), "a time", "at(...) and after(...)"),
     Option("queue", _queue, "queue", Place.KEYS, Use.CODE | _ANY_JOB),
     Option("lane", new_name, "lane", Place.ROW, Use.JOB | Use.SCHEDULE | Use.COPY, "a lane"),
+    Option("priority", priority_of, "priority", Place.ROW, Use.JOB | _ANY_JOB),
     Option("dedup", _dedup, "dedup", Place.ROW, Use.SCHEDULE, "a deduplication key"),
     Option("id", _id, "id", Place.KEYS, Use(0), "an id"),
     Option("own_id", check_own_id, "own_id", Place.ENVELOPE, Use(0), "an own id"),
@@ -215,7 +218,6 @@ _NOT_ALLOWED: Final = {use: [each for each in OPTIONS if use not in each.uses] f
 _IN_ENVELOPE: Final = tuple(each.name for each in OPTIONS if each.place is Place.ENVELOPE)
 _IN_ROW: Final = tuple(each.name for each in OPTIONS if each.place is Place.ROW and each.name != "when")
 _row_options: Final = attrgetter(*_IN_ROW)
-_NO_ROW_OPTIONS: Final = (None,) * len(_IN_ROW)
 _EXPIRY: Final = re.compile(rb',"expires_ms":\d+}$')
 
 
@@ -257,6 +259,7 @@ class SendOptions(Record, frozen=True, dict=True):
     timeout_ms: int | None = None
     result_ttl_ms: int | None = None
     meta: msgspec.Raw | None = None
+    priority: int | None = None
     id: str | None = None
     own_id: str | None = None
     """It is in the job's row as well as in its envelope."""
@@ -362,7 +365,7 @@ class SendOptions(Record, frozen=True, dict=True):
     @property
     def _has_row_options(self) -> bool:
         """Leaves out the time, for which there are simpler verbs."""
-        return _row_options(self) != _NO_ROW_OPTIONS or self.own_id is not None
+        return any(_row_options(self)) or self.own_id is not None
 
     @property
     def is_bulk(self) -> bool:
@@ -371,7 +374,9 @@ class SendOptions(Record, frozen=True, dict=True):
 
     def packed(self) -> bytes | None:
         """Return the options as `admit_many` takes them, or None if the job has a key or an id: it needs a call."""
-        return None if self.dedup or self.id or self.own_id else _packed(self.when.at_ms, self.when.delay_ms, self.lane)
+        if self.dedup or self.id or self.own_id:
+            return None
+        return _packed(self.when.at_ms, self.when.delay_ms, self.lane, self.priority)
 
     def admit(self, queue: str, job_id: str, payload: bytes) -> Call[Admission] | Call[Admitted]:
         """Return the call that enqueues the job, using the simplest verb that supports these options."""
@@ -395,6 +400,7 @@ class SendOptions(Record, frozen=True, dict=True):
             lane_text=self.lane or "",
             dedup=self.key,
             own_id=self.own_id,
+            priority=self.priority or 0,
         )
         return (
             call if self.debounce_or_throttle is None else warning_of_sharer(call, payload, self.debounce_or_throttle)
@@ -410,6 +416,7 @@ class SendOptions(Record, frozen=True, dict=True):
             "dedup_ms": 0 if dedup is None else dedup.window_ms or 0,
             "dedup_way": "replace" if dedup is not None and dedup.replace else "keep",
             "expires_in_ms": self.expires_ms,
+            "priority": self.priority or 0,
         }
 
 
@@ -417,9 +424,9 @@ _lane_id: Final = lru_cache(maxsize=4_096)(lane_id)
 
 
 @lru_cache(maxsize=4_096)
-def _packed(at_ms: int | None, delay_ms: int | None, lane: str | None) -> bytes:
+def _packed(at_ms: int | None, delay_ms: int | None, lane: str | None, priority: int | None) -> bytes:
     group = None if lane is None else _lane_id(lane)
-    return packed_options(at_ms=at_ms, delay_ms=delay_ms, group=group, lane_text=lane or "")
+    return packed_options(at_ms=at_ms, delay_ms=delay_ms, group=group, lane_text=lane or "", priority=priority or 0)
 
 
 NO_OPTIONS: Final = SendOptions()

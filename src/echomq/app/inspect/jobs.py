@@ -69,6 +69,7 @@ class JobInfo:
     """The first and the latest 19, oldest first. None in lists."""
     result: Any = field(default=None, repr=False)
     own_id: str | None = None
+    priority: int | None = None
 
 
 @dataclass(slots=True)
@@ -168,4 +169,5 @@ def _info(job: JobView, around: _Surroundings) -> JobInfo:
         failures=job.failures,
         stalled=job.stalled,
         own_id=job.own_id,
+        priority=job.priority,
     )

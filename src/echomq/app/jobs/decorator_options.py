@@ -63,6 +63,8 @@ class JobOptionsDict(TypedDict, total=False):
     """The queue it is sent to: the app's default queue unless given."""
     lane: str | None
     """The lane it is sent to, unless `options(lane=...)` names another."""
+    priority: int | None
+    """From -100 to 100, by default 0. Among the jobs of one lane, a larger one goes first. A send can override it."""
     max_attempts: int | None
     """How many failed attempts make the job dead. The default is 13, or 3 if `backoff` is given."""
     backoff: Policy | Seconds | Sequence[Seconds] | None

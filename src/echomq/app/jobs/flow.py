@@ -158,7 +158,15 @@ def _nodes(siblings: Sequence[Flow[Any]], ids: Iterator[str]) -> tuple[Node, ...
     # Siblings get ascending ids, because their results are ordered by id.
     own = [(each, next(ids)) for each in siblings]
     return tuple(
-        Node(each.parent.queue, job_id, each.parent.payload, _nodes(each.children, ids), each.on_death, _shares(each))
+        Node(
+            each.parent.queue,
+            job_id,
+            each.parent.payload,
+            _nodes(each.children, ids),
+            each.on_death,
+            _shares(each),
+            each.parent.options.priority or 0,
+        )
         for each, job_id in own
     )
 

@@ -189,6 +189,7 @@ class TimedJob(Generic[P, R]):
 
         `queue`, `max_attempts`: override the job's own.
         `lane`: any text; each lane of a queue gets its share of the workers.
+        `priority`: from -100 to 100; among the jobs of one lane, a larger one goes first.
         `dedup`: a key or a `Dedup`; no job is added while another job in the queue holds the key.
         `expires`: how long after its due time the job may still start.
         `timeout`: how long one run may take.

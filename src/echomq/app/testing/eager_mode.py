@@ -157,6 +157,7 @@ class Eager(Trial):
         if (job := self._jobs.get(job_id)) is None:
             return JobInfo(job_id, queue, State.ABSENT)
         call, result = decode(job.payload), job.ending.result
+        sent = next(each for each in reversed(self._sent) if each.id == job.id)
         info = JobInfo(
             job.id,
             job.queue,
@@ -165,7 +166,7 @@ class Eager(Trial):
             args=None if call.codec else tuple(call.args),
             kwargs=None if call.codec else call.kwargs,
             meta=call.meta or {},
-            lane=next(each.lane for each in reversed(self._sent) if each.id == job.id),
+            lane=sent.lane,
             enqueued=instant(unix_ms(job.id)),
             progress=progress_value(job.progress, number=job.progress_is_number),
             error=job.ending.error or None,
@@ -173,6 +174,7 @@ class Eager(Trial):
             failures=job.failures,
             stalled=0,
             own_id=call.own_id,
+            priority=sent.options.get("priority", 0),
         )
         return info if result is None else with_result(info, result, self.mq.return_value_of(call.job).value)
 

@@ -32,6 +32,7 @@ def of_stored_job(job: JobView, sent: SendOptions | None) -> dict[str, Any]:
     except EnvelopeError:
         return {}
     stored = {each.name: getattr(job if each.place is Place.ROW else envelope, each.name) for each in _COMPARED}
+    stored["priority"] = job.priority or None
     if sent is not None:
         stored |= {
             "expires_ms": sent.expires_ms,
@@ -48,6 +49,7 @@ def of_stored_job(job: JobView, sent: SendOptions | None) -> dict[str, Any]:
 def differences(expected: Mapping[str, Any], actual: Mapping[str, Any], within: timedelta) -> list[str]:
     """Describe the expected options that a job lacks. `expires` is stored as an instant, so it may be `within`."""
     found: list[str] = []
+    actual = {"priority": 0, **actual}
     for name, wanted in expected.items():
         if name not in actual:
             found.append(f"it was sent without {name}")

@@ -93,8 +93,8 @@ def jobs(
 ) -> None:
     """List jobs, or act on all that match.
 
-    Lists each queue's active jobs (by end of lease), then pending (oldest first), scheduled (by run time) and dead
-    jobs. Flow parents are found only with --state awaiting_children, because finding them scans the server's keys.
+    Lists each queue's active jobs (by end of lease), then pending (by priority and age), scheduled (by run time)
+    and dead jobs. Flow parents are found only with --state awaiting_children, because that scans the server's keys.
     --state failing lists up to 200 jobs that have failed and are being retried, those that failed most often first.
 
     --retry, --cancel and --remove search to the end, and say how many jobs match before they change any.

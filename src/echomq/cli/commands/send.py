@@ -40,6 +40,9 @@ def send(
     tz: Zone = None,
     queue: Annotated[str | None, typer.Option("--queue", "-q", metavar="NAME", help="Default: the job's own.")] = None,
     lane: Annotated[str | None, typer.Option("--lane", metavar="NAME", help="The job's lane.")] = None,
+    priority: Annotated[
+        int | None, typer.Option(metavar="N", parser=integer(-100, 100), help="From -100 to 100; larger goes first.")
+    ] = None,
     dedup: Annotated[
         str | None, typer.Option("--dedup", metavar="KEY", help="Add no job while one has this key.")
     ] = None,
@@ -122,6 +125,7 @@ def send(
         job = function.options(
             queue=queue,
             lane=lane,
+            priority=priority,
             dedup=dedup,
             own_id=own_id,
             id=id,

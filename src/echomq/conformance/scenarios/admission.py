@@ -98,6 +98,20 @@ def _order(scene: ScenarioQueue) -> None:
     scene.expect("browse", list(scene.run(jobs.browse(scene.queue, limit=2))), ids[:2:-1])
 
 
+@scenario("priority", "A pending job scores minus its priority, also after a promotion or a release.")
+def _priority(scene: ScenarioQueue) -> None:
+    low, plain, high = scene.mint_many(3)
+    scene.run(admission.admit(scene.queue, low, b"p", priority=-3))
+    scene.run(admission.admit(scene.queue, plain, b"p"))
+    scene.run(admission.admit(scene.queue, high, b"p", priority=7, delay_ms=0))
+    scene.run(jobs.promote(scene.queue))
+    scene.expect("the rows", [scene.field(each, "priority") for each in (low, plain, high)], [b"-3", None, b"7"])
+    first = scene.claim()
+    scene.expect("the first claim", first.id, high)
+    scene.run(jobs.release(scene.queue, high, first.token))
+    scene.expect("the scores", [scene.score("pending", each) for each in (low, plain, high)], [3, 0, -7])
+
+
 @scenario(
     "pool_enqueue", "A batch is enqueued in one call with one answer per job, in order; a repeated id is a duplicate."
 )

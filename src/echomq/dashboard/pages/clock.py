@@ -30,8 +30,8 @@ _PICTURE: Final = """<div id="clock" data-keep hidden>
 <label><input type="radio" name="zoom" value="3600" checked><b>1 h</b></label>
 <label><input type="radio" name="zoom" value="21600"><b>6 h</b></label>
 <label><input type="radio" name="zoom" value="86400"><b>24 h</b></label></fieldset>
-<p class="soft hint">Pull the clock: what is due by then joins the pending jobs, oldest id first, as if no worker took
-any. Nothing is changed. The counts cover the next 24 hours.</p>
+<p class="soft hint">Pull the clock: what is due by then joins the pending jobs, by priority and age, as if no worker
+took any. Nothing is changed. The counts cover the next 24 hours.</p>
 </div>
 <svg id="line" height="222" role="group" aria-label="Time line; the table below has the same"></svg>
 <div class="beside">
@@ -58,6 +58,7 @@ class _Mark:
     score: int | None
     clock: str
     in_lane: bool
+    priority: int
     id: str = ""
 
 
@@ -95,7 +96,7 @@ def _queue_field(queue: str, queues: tuple[str, ...]) -> Html:
 
 def _table(visit: Visit, queue: str, line: Timeline) -> Html:
     marks = [*map(_of_job, line.jobs), *(_of_occurrence(each, line.now_ms) for each in line.occurrences)]
-    in_claim_order = sorted(marks, key=lambda mark: (mark.created_ms, mark.id))
+    in_claim_order = sorted(marks, key=lambda mark: (-mark.priority, mark.created_ms, mark.id))
     rows = sorted(enumerate(in_claim_order), key=lambda ranked: ranked[1].score or 0)
     pending = sum(mark.score is None for mark in marks)
     return html(
@@ -129,7 +130,7 @@ def _row(visit: Visit, queue: str, mark: _Mark, rank: int, now_ms: int) -> Html:
         mark.name,
         _KINDS[mark.kind],
         moment(utc_datetime(at_ms)),
-        mark.score or 0,
+        -mark.priority if mark.score is None else mark.score,
         mark.clock,
         html('<a id="{0}" href="{1}"><code>{0}</code></a>', mark.id, link) if mark.id else "made when it fires",
     )
@@ -143,6 +144,7 @@ def _of_job(job: JobView) -> _Mark:
         score=job.at_ms if job.state is State.SCHEDULED else None,
         clock=_which_clock(job),
         in_lane=bool(job.lane_id),
+        priority=job.priority,
         id=job.id,
     )
 
@@ -170,4 +172,5 @@ def _of_occurrence(run: ComingRun, now_ms: int) -> _Mark:
         score=run.due_ms,
         clock=f"server: {cut(when, 100)}{', with jitter' if timing.jitter_ms else ''}",
         in_lane=bool(timing.group),
+        priority=timing.priority,
     )

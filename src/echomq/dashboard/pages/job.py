@@ -151,6 +151,7 @@ def _facts(visit: Visit, job: JobInfo) -> Html:
         "Name": job.name and job.name != page_parts.short(job.name) and _box(listed(job.name)),
         "Queue": link(visit.url("jobs", queue=job.queue), listed(job.queue)),
         "Lane": job.lane and link(visit.url("lanes", queue=job.queue, lane=job.lane), listed(job.lane)),
+        "Priority": str(job.priority) if job.priority else None,
         "Sent": moment(job.enqueued),
         "Due": moment(job.due),
         "Started": moment(job.started),

@@ -37,7 +37,7 @@ local function new_kind(text)
   return { options = options, lane = lane, due = due and string.format('%.0f', due) }
 end
 local any_taken = any_id_is_taken(1, #ARGV, 3)
-local answers, seen, filled, timed = {}, {}, {}, {}
+local answers, seen, filled, timed, priorities = {}, {}, {}, {}, {}
 for i = 1, #ARGV, 3 do
   local id, text, answer = ARGV[i], ARGV[i + 2], 0
   if not kinds[text] then
@@ -51,6 +51,7 @@ for i = 1, #ARGV, 3 do
     local lane = kind.lane
     answer, seen[id], lane.count = kind.due and 2 or 1, true, lane.count + 1
     new_row(id, ARGV[i + 1], kind.due and 'scheduled' or 'pending', kind.options)
+    if kind.options.priority then priorities[id] = kind.options.priority end
     if kind.due then
       timed[#timed + 1], timed[#timed + 2] = kind.due, id
     elseif lane.ids then
@@ -63,7 +64,7 @@ for i = 1, #ARGV, 3 do
 end
 -- Lanes join the ring in the order of their first jobs.
 local wakes = 0
-for _, lane in ipairs(filled) do wakes = wakes + add_many_pending(lane.ids, lane.group, lane.before) end
+for _, lane in ipairs(filled) do wakes = wakes + add_many_pending(lane.ids, lane.group, priorities, lane.before) end
 for _, lane in pairs(lanes) do
   if lane.group and lane.count > 0 then count_lane_job(lane.group, lane.name, lane.count) end
 end

@@ -33,21 +33,22 @@ local function breach(id, text)
   out[#out + 1] = id
   out[#out + 1] = text
 end
--- Return the sets that contain an id, the state that the last one implies, and any score that should be 0 but is not.
-local function found(id, groups)
-  local places, name, off = {}, nil, nil
+-- Return the sets that contain an id, the state that the last one implies, and a wrong score with the right one.
+local function found(id, groups, priority)
+  local places, name, off, right = {}, nil, nil, nil
   local function look(set, place, state, scored)
     local score = read('ZSCORE', set, id)
     if not score then return end
     places[#places + 1], name = place, state
-    if not scored and tonumber(score) ~= 0 then off = score end
+    local wanted = state == 'pending' and 0 - (tonumber(priority or nil) or 0) or 0
+    if not scored and tonumber(score) ~= wanted then off, right = score, wanted end
   end
   for _, set in ipairs({ 'pending', 'active', 'schedule', 'dead' }) do
     look(base .. set, set, NAMES[set], set == 'active' or set == 'schedule')
   end
   for _, group in ipairs(groups) do look(lane_of(group), 'lane ' .. group, 'pending', false) end
   if #places == 0 then look(base .. 'flow:held', 'pending', 'pending', false) end
-  return places, name, off
+  return places, name, off, right
 end
 -- Whether a parent's subkeys have the right types. Reports a breach for each that does not.
 local function parent_keys_readable(id)
@@ -64,7 +65,7 @@ end
 local i = 1
 while i <= #ARGV do
   local id, groups, seen = ARGV[i], {}, {}
-  local row = read_row(id, 'state', 'group', 'parent', 'parent_queue', 'parent_policy')
+  local row = read_row(id, 'state', 'group', 'parent', 'parent_queue', 'parent_policy', 'priority')
   local function note(group)
     if not seen[group] then groups[#groups + 1] = group end
     seen[group] = true
@@ -72,7 +73,7 @@ while i <= #ARGV do
   for n = i + 2, i + 1 + tonumber(ARGV[i + 1]) do note(ARGV[n]) end
   if row and row[2] then note(row[2]) end
   i = i + 2 + tonumber(ARGV[i + 1])
-  local places, name, off = found(id, groups)
+  local places, name, off, right = found(id, groups, row and row[6])
   local where = table.concat(places, ', ')
   local state = row and row[1] or 'missing'
   if not row then
@@ -113,6 +114,6 @@ while i <= #ARGV do
   if where == 'dead' and row and row[3] and not row[4] and row[5] ~= 'id' and missed_death(id, row[3]) then
     breach(row[3], 'held, and was never told that its child ' .. id .. ' is dead')
   end
-  if row and off then breach(id, 'scores ' .. off .. ' in ' .. where .. ', not 0') end
+  if row and off then breach(id, 'scores ' .. off .. ' in ' .. where .. ', not ' .. right) end
 end
 return { out, waiting_parents, awaiting_parents }

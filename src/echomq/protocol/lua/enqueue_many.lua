@@ -34,7 +34,7 @@ for first = 1, #ARGV, 2000 do
       answers[#answers + 1] = 1
     end
   end
-  add_all_pending(base .. 'pending', added)
+  add_all_pending(base .. 'pending', added, 1, {})
   admitted = admitted + #added
 end
 wake(admitted)

@@ -12,7 +12,11 @@ local function unfinished()
   return redis.call('LPOS', KEYS[1], ARGV[1]) and 1 or 0
 end
 local function move_some(from, to)
-  add_all_pending(to, redis.call('ZRANGE', from, 0, MOVE - 1))
+  local ids, priorities = redis.call('ZRANGE', from, 0, MOVE - 1), {}
+  if redis.call('ZCOUNT', from, 0, 0) < redis.call('ZCARD', from) then
+    for i, score in ipairs(redis.call('ZMSCORE', from, unpack(ids))) do priorities[ids[i]] = negated(score) end
+  end
+  add_all_pending(to, ids, 1, priorities)
   redis.call('ZREMRANGEBYRANK', from, 0, MOVE - 1)
 end
 if unfinished() == 0 then return 0 end

@@ -1,5 +1,6 @@
 #!lua flags=allow-oom
--- promote: make due scheduled jobs pending, earliest first (protocol §5). Twin: EMQ.PROMOTE, for flat jobs.
+-- promote: make due scheduled jobs pending, earliest first (protocol §5). Twin: EMQ.PROMOTE, for flat jobs
+-- without a priority.
 -- KEYS[1] -> schedule   KEYS[2] -> pending
 -- ARGV[1] -> base       ARGV[2] -> batch
 -- Skips up to 1,000 jobs whose lane has a key of the wrong type, and returns that error if nothing else was due.
@@ -23,29 +24,30 @@ local selected, claimable, passed, lane_error = 0, 0, 0, nil
 while left > 0 and passed < 1000 do
   local ids = redis.call('ZRANGEBYSCORE', schedule, '-inf', now, 'LIMIT', passed, math.min(left, 1000))
   if #ids == 0 then break end
-  local flat, grouped, gone = {}, {}, {}
+  local flat, grouped, gone, priorities = {}, {}, {}, {}
   for i = 1, #ids do
-    local row = read_row(ids[i], 'group', 'state', 'behind')
+    local row = read_row(ids[i], 'group', 'state', 'behind', 'priority')
     if row and is_misplaced(ids[i], row[2], 'schedule') then row = nil end
     if row and row[3] and hold_follower(ids[i]) then
       selected, left = selected + 1, left - 1
     elseif row and row[1] then
       local readable, why = pcall(check_lane_types, row[1])
       if readable then
-        grouped[#grouped + 1] = { ids[i], row[1] }
+        grouped[#grouped + 1] = { ids[i], row[1], row[4] }
         gone[#gone + 1] = ids[i]
       else
         passed, lane_error = passed + 1, why
       end
     else
       if row then flat[#flat + 1] = ids[i] end
+      if row and row[4] then priorities[ids[i]] = row[4] end
       gone[#gone + 1] = ids[i]
     end
   end
-  add_all_pending(pending, flat)
+  add_all_pending(pending, flat, 1, priorities)
   if #gone > 0 then redis.call('ZREM', schedule, unpack(gone)) end
   for i = 1, #flat do redis.call('HSET', row_of(flat[i]), 'state', 'pending') end
-  for _, job in ipairs(grouped) do claimable = claimable + make_pending(job[1], job[2]) end
+  for _, job in ipairs(grouped) do claimable = claimable + make_pending(job[1], job[2], job[3]) end
   claimable = claimable + #flat
   selected = selected + #gone
   left = left - #gone

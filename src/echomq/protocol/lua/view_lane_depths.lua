@@ -5,6 +5,7 @@
 -- ARGV -> group ...
 -- returns a list per lane that has pending jobs, as view_lanes does
 -- @include key_prefix
+-- @include priority_runs
 local active, limits = redis.call('HMGET', base .. 'gactive', unpack(ARGV)), redis.call('HMGET', base .. 'glimit', unpack(ARGV))
 local paused = redis.call('SMISMEMBER', base .. 'paused', unpack(ARGV))
 local out = {}
@@ -14,7 +15,8 @@ for i, group in ipairs(ARGV) do
   if depth > 0 then
     local room = (tonumber(limits[i] or nil) or math.huge) - (tonumber(active[i] or nil) or 0)
     local claimable = paused[i] == 1 and 0 or math.max(math.min(depth, room), 0)
-    out[#out + 1] = { group, depth, redis.call('ZRANGE', lane, '0', '0')[1], active[i], limits[i], false, false, paused[i], claimable }
+    local _, oldest = priority_runs(lane, depth)
+    out[#out + 1] = { group, depth, oldest, active[i], limits[i], false, false, paused[i], claimable }
   end
 end
 return out

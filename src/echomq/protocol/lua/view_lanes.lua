@@ -9,11 +9,12 @@
 local out = {}
 for i, group in ipairs(ARGV) do
   local lane = lane_of(group)
+  local times, oldest = head_times(lane, 5)
   out[i] = {
-    group, redis.call('ZCARD', lane), redis.call('ZRANGE', lane, 0, 0)[1] or '',
+    group, redis.call('ZCARD', lane), oldest,
     redis.call('HGET', base .. 'gactive', group), redis.call('HGET', base .. 'glimit', group),
     redis.call('HGET', base .. 'gweight', group), redis.call('HGET', base .. 'lanes', group),
-    redis.call('SISMEMBER', base .. 'paused', group), lane_claimable(group), head_times(lane, 5),
+    redis.call('SISMEMBER', base .. 'paused', group), lane_claimable(group), times,
   }
 end
 return out

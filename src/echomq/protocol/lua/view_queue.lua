@@ -53,14 +53,16 @@ add(redis.call('ZCARD', base .. 'workers'))
 add(redis.call('ZCOUNT', base .. 'active', '-inf', now))
 add(tonumber(redis.call('GET', base .. 'limiter') or nil) or 0)
 add(math.max(redis.call('PTTL', base .. 'limiter'), 0))
-for _, name in ipairs({ 'pending', 'schedule' }) do add(redis.call('ZRANGE', base .. name, 0, 0)[1] or '') end
+local times, oldest = head_times(base .. 'pending', 50)
+add(oldest)
+add(redis.call('ZRANGE', base .. 'schedule', 0, 0)[1] or '')
 for _, name in ipairs({ 'active', 'schedule', 'repeat', 'cron' }) do
   add(redis.call('ZRANGE', base .. name, 0, 0, 'WITHSCORES')[2] or '')
 end
 local plan = redis.call('ZRANGE', base .. 'plans', 0, 0, 'WITHSCORES')[2]
 if plan and (out[#out] == '' or tonumber(plan) < tonumber(out[#out])) then out[#out] = plan end
 add(best_effort('ZCARD', base .. 'metrics:failing') or 0)
-add(head_times(base .. 'pending', 50))
+add(times)
 add(all_stuck() and 1 or 0)
 for _, each in ipairs(redis.call('HGETALL', base .. 'meta')) do add(each) end
 return out

@@ -15,7 +15,7 @@ from echomq.protocol.keys import keys, keys_for_adding
 from echomq.protocol.limits import MAX_KEY, MAX_NAME, MAX_OWN_ID, within
 from echomq.protocol.replies import Admission, as_bytes, as_int, as_list, as_text, unexpected
 from echomq.protocol.scripts import script
-from echomq.protocol.validation import check_job, group_of, integer, moment, new_name, payload_of
+from echomq.protocol.validation import check_job, group_of, integer, moment, new_name, payload_of, priority_of
 
 __all__ = ["Admitted", "Debounce", "Dedup", "Throttle", "admit", "admit_fresh"]
 
@@ -92,6 +92,7 @@ def admit(
     lane_text: str = "",
     dedup: Dedup | Debounce | Throttle | None = None,
     own_id: str | None = None,
+    priority: int = 0,
 ) -> Call[Admitted]:
     """Enqueue a job with options. `lane_text` is the lane's readable name, stored for display.
 
@@ -101,6 +102,8 @@ def admit(
     options: tuple[Arg, ...] = moment(at_ms, delay_ms) if has_time else ()
     if lane_text and group is None:
         raise InvalidInputError(f"lane_text {lane_text!r:.200} needs the group that it names")
+    if priority != 0:
+        options += ("priority", priority_of("priority", priority))
     if own_id is not None:
         if dedup is not None:
             raise InvalidInputError("a job has an own id or a deduplication key, not both: leave one out")
@@ -138,7 +141,9 @@ def holder_of(queue: str, own_id: str) -> Call[str | None]:
     return Call("own id", names, (), lambda reply: None if reply is None else as_text(reply), _FIND, subject=own_id)
 
 
-def packed_options(*, at_ms: int | None, delay_ms: int | None, group: str | None, lane_text: str) -> bytes:
+def packed_options(
+    *, at_ms: int | None, delay_ms: int | None, group: str | None, lane_text: str, priority: int = 0
+) -> bytes:
     """Check these options of `admit`, and return them as `admit_many` takes them."""
     options: dict[str, str] = {}
     if at_ms is not None or delay_ms is not None:
@@ -146,6 +151,8 @@ def packed_options(*, at_ms: int | None, delay_ms: int | None, group: str | None
         options[mode] = str(value)
     if group is not None:
         options.update(group=group_of(group), lane=within("lane", lane_text, MAX_NAME))
+    if priority != 0:
+        options["priority"] = str(priority_of("priority", priority))
     return msgspec.json.encode(options)
 
 

@@ -55,7 +55,7 @@ from echomq.protocol.replies import (
 )
 from echomq.protocol.scanning import scan_pairs
 from echomq.protocol.scripts import Script, script
-from echomq.protocol.validation import check_job, integer, payload_of
+from echomq.protocol.validation import check_job, integer, payload_of, priority_in, priority_of
 
 __all__ = [
     "MAX_LEVELS",
@@ -118,6 +118,7 @@ class Node:
     on_death: OnDeath = field(default=OnDeath.FAIL_PARENT)
     shares_child: bool = False
     """It has no children, and waits for the only child of the last sibling before it that has its own."""
+    priority: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,6 +137,8 @@ def _checked(node: Node) -> Node:
     check_queue(node.queue)
     check_job(node.id)
     payload_of(node.payload)
+    if node.priority != 0:
+        priority_of("priority", node.priority)
     if not isinstance(node.children, tuple):
         raise InvalidInputError(f"children of {node.id} must be a tuple of Nodes, not {type(node.children).__name__}")
     if not isinstance(node.on_death, OnDeath):
@@ -161,7 +164,9 @@ def _linked(siblings: Sequence[Node]) -> list[Node]:
             )
         elif sharing:
             child, also = _checked(node.children[0]), "\0".join(f"{each.queue}\0{each.id}" for each in sharing[::-1])
-            shared = _SharedChild(child.queue, child.id, child.payload, child.children, child.on_death, also=also)
+            shared = _SharedChild(
+                child.queue, child.id, child.payload, child.children, child.on_death, priority=child.priority, also=also
+            )
             linked += [*sharing, replace(node, children=(shared,))]
             sharing = []
         else:
@@ -229,7 +234,9 @@ def _node_args(node: Node, parent: Node | None) -> NodeArgs:
     link = ""
     if parent:
         link = node.on_death.value + (parent.queue if parent.queue != node.queue else "")
-    options = (("also", node.also),) if isinstance(node, _SharedChild) else ()
+    options: tuple[tuple[str, str], ...] = (("also", node.also),) if isinstance(node, _SharedChild) else ()
+    if node.priority:
+        options += (("priority", str(node.priority)),)
     return NodeArgs(node.id, payload_of(node.payload), parent.id if parent else "", link, _waits_for(node), options)
 
 
@@ -420,14 +427,15 @@ class _Packed(msgspec.Struct, array_like=True):
 
 
 def _packed(nodes: Iterable[_NodeAndParent]) -> bytes:
-    # The last value is left out where it is false, since older workers take exactly five.
-    return msgspec.msgpack.encode(
-        [
-            (node.queue, node.id, payload_of(node.payload), node.on_death, parent and parent.id)
-            + (True,) * node.shares_child
-            for node, parent in nodes
-        ]
-    )
+    # Older workers take exactly five values, and drop a copy that has more. So the last is left out where it is false,
+    # and a priority follows its node as an entry of its own, below a parent that they never look for.
+    entries: list[tuple[object, ...]] = []
+    for node, parent in nodes:
+        values = (node.queue, node.id, payload_of(node.payload), node.on_death, parent and parent.id)
+        entries.append(values + (True,) * node.shares_child)
+        if node.priority:
+            entries.append(("", "", b"%d" % node.priority, node.on_death, f"priority {node.id}"))
+    return msgspec.msgpack.encode(entries)
 
 
 def _unpacked(parts: Sequence[bytes]) -> list[Node]:
@@ -435,7 +443,9 @@ def _unpacked(parts: Sequence[bytes]) -> list[Node]:
     for part in reversed(parts):
         for each in reversed(msgspec.msgpack.decode(part, type=list[_Packed])):
             below = tuple(reversed(children.pop(each.id, [])))
-            node = Node(each.queue, each.id, each.payload, below, each.on_death, each.shares_child)
+            stated = children.pop(f"priority {each.id}", None)
+            priority = priority_in(payload_of(stated[0].payload)) if stated else 0
+            node = Node(each.queue, each.id, each.payload, below, each.on_death, each.shares_child, priority)
             children.setdefault(each.parent, []).append(node)
     return children[None][::-1]
 

@@ -428,14 +428,13 @@ def extend_many(queue: str, jobs: Sequence[tuple[str, Token]], *, lease_ms: int 
 
 
 def _browse(key: str, verb: str, queue: str, limit: int, newest_first: bool) -> Call[tuple[str, ...]]:
-    low, high = (b"+", b"-") if newest_first else (b"-", b"+")
     order = (b"REV",) if newest_first else ()
-    args = (low, high, b"BYLEX", *order, b"LIMIT", 0, integer("limit", limit, least=1))
+    args = (0, integer("limit", limit, least=1) - 1, *order)
     return Call(verb, (key,), args, as_texts, command="ZRANGE", subject=queue)
 
 
 def browse(queue: str, *, limit: int = 100, newest_first: bool = True) -> Call[tuple[str, ...]]:
-    """Return the ids of pending jobs without a lane, ordered by when they were minted."""
+    """Return the ids of pending jobs without a lane, in the order of claims; with `newest_first`, in reverse."""
     return _browse(keys(queue).pending, "browse", queue, limit, newest_first)
 
 

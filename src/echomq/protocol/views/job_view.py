@@ -11,7 +11,7 @@ from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import State, as_int, as_list, text_of
 from echomq.protocol.scripts import script
-from echomq.protocol.validation import MAX_PAYLOAD
+from echomq.protocol.validation import MAX_PAYLOAD, priority_in
 from echomq.protocol.views.handle_view import progress_value
 from echomq.protocol.views.queue_view import minted_ms, number, score_ms, text_or_none
 
@@ -60,6 +60,7 @@ class JobView(Record, frozen=True):
     started_ms: int | None
     worker: str | None
     """With `started_ms`: those of its latest run, unless it waits for another."""
+    priority: int = 0
 
     @property
     def created_ms(self) -> int | None:
@@ -122,6 +123,7 @@ def from_row(
         behind=text_or_none(field(b"behind")),
         started_ms=started_ms,
         worker=worker,
+        priority=priority_in(field(b"priority")),
     )
 
 

@@ -66,7 +66,7 @@ local function add_flow_nodes(args, options, accepted)
       return redis.error_reply('EMQSTATE flow add ' .. args[i] .. ' has other children')
     end
   end
-  local answers, leaves = {}, {}
+  local answers, leaves, priorities = {}, {}, {}
   for i = 1, #args, 5 do
     local id, payload, parent, children = args[i], args[i + 1], args[i + 2], tonumber(args[i + 4])
     local policy, queue = string.sub(args[i + 3], 1, 2), string.sub(args[i + 3], 3)
@@ -90,11 +90,11 @@ local function add_flow_nodes(args, options, accepted)
         redis.call('SET', row .. ':dependencies', children)
       else
         new_row(id, payload, 'pending', options[id])
-        leaves[#leaves + 1] = id
+        leaves[#leaves + 1], priorities[id] = id, options[id] and options[id].priority
       end
     end
   end
-  add_all_pending(base .. (accepted and 'flow:held' or 'pending'), leaves)
+  add_all_pending(base .. (accepted and 'flow:held' or 'pending'), leaves, 1, priorities)
   if not accepted then wake(#leaves) end
   return answers
 end

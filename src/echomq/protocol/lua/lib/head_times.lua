@@ -1,5 +1,7 @@
--- Say when the first jobs of a pending set were due (protocol §7): id, due ms, delay ms of each, 0 where unknown. It
--- stops at a job that was due when it was minted, since all later ids are younger. One call reads 1 MiB of payloads.
+-- Say when the first jobs of a pending set were due (protocol §7): id, due ms, delay ms of each, 0 where unknown. In each
+-- priority it stops at a job that was due when it was minted, since all later ids are younger. One call reads 1 MiB of
+-- payloads. The second result is the oldest id or ''.
+-- @include priority_runs
 -- @include read_row
 -- @include best_effort
 local payload_budget = 1048576
@@ -17,11 +19,13 @@ local function due_and_delay(id)
   return whole_ms(envelope.at_ms), whole_ms(envelope.delay_ms)
 end
 local function head_times(key, most)
-  local times = {}
-  for _, id in ipairs(redis.call('ZRANGE', key, 0, most - 1)) do
-    local due, delay = due_and_delay(id)
-    times[#times + 1] = { id, due, delay }
-    if due + delay == 0 then break end
+  local times, runs, oldest = {}, priority_runs(key, redis.call('ZCARD', key))
+  for _, run in ipairs(runs) do
+    for _, id in ipairs(redis.call('ZRANGE', key, run[1], math.min(run[1] + math.ceil(most / #runs) - 1, run[2]))) do
+      local due, delay = due_and_delay(id)
+      times[#times + 1] = { id, due, delay }
+      if due + delay == 0 then break end
+    end
   end
-  return times
+  return times, oldest
 end

@@ -1,33 +1,43 @@
--- The one way into `pending`, a lane or `flow:held` (protocol §5, §6). All jobs there have one score, so they go by id.
--- The caller pushes the wakes.
+-- The one way into `pending`, a lane or `flow:held` (protocol §5, §6). A job's score there is minus its priority, so
+-- jobs go by priority and then by id. The caller pushes the wakes.
 -- @include read_row
 -- @include lane_counts
-local SCORE = '0'
+-- Turn a priority into a score, or a score into a priority. What is absent or unreadable counts as 0.
+local function negated(text)
+  if type(text) ~= 'string' then return '0' end
+  local sign, digits = string.match(text, '^(%-?)([1-9]%d?%d?)$')
+  return not digits and '0' or sign == '' and '-' .. digits or digits
+end
 -- Add an id to its lane, or else to `pending`. Returns how many jobs became claimable. `before` is the lane's
 -- lane_claimable, if the caller has it.
-local function add_pending(id, group, before)
-  if not group then return redis.call('ZADD', base .. 'pending', SCORE, id) end
+local function add_pending(id, group, priority, before)
+  local score = priority and negated(priority) or '0'
+  if not group then return redis.call('ZADD', base .. 'pending', score, id) end
   before = before or lane_claimable(group)
-  redis.call('ZADD', lane_of(group), SCORE, id)
+  redis.call('ZADD', lane_of(group), score, id)
   return update_ring(group, before)
 end
--- Add up to 1,000 ids to a set, beginning with ids[first]. For a lane, the caller updates the ring.
-local function add_all_pending(set, ids, first)
+-- Add up to 1,000 ids to a set, beginning with ids[first]. For a lane, the caller updates the ring. `priorities` has
+-- those that are not 0, by id; without it, they are read from the rows.
+local function add_all_pending(set, ids, first, priorities)
   local members, n = {}, 0
   for i = first or 1, #ids do
-    members[n + 1], members[n + 2] = SCORE, ids[i]
+    local id, priority = ids[i], nil
+    if priorities then priority = priorities[id] else priority = redis.pcall('HGET', row_of(id), 'priority') end
+    members[n + 1], members[n + 2] = priority and negated(priority) or '0', id
     n = n + 2
   end
   if n > 0 then redis.call('ZADD', set, unpack(members)) end
 end
 -- add_pending for up to 1,000 new ids. A lane without a limit that was open needs no second look.
-local function add_many_pending(ids, group, before)
-  add_all_pending(group and lane_of(group) or base .. 'pending', ids)
+local function add_many_pending(ids, group, priorities, before)
+  add_all_pending(group and lane_of(group) or base .. 'pending', ids, 1, priorities)
   if not group or (before > 0 and not any_limit) then return #ids end
   return update_ring(group, before)
 end
--- add_pending for a job that had another state.
-local function make_pending(id, group)
+-- add_pending for a job that had another state. Its priority is read, unless the caller has that, or false for none.
+local function make_pending(id, group, priority)
+  if priority == nil then priority = redis.call('HGET', row_of(id), 'priority') end
   redis.call('HSET', row_of(id), 'state', 'pending')
-  return add_pending(id, group)
+  return add_pending(id, group, priority)
 end

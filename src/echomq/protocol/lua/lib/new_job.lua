@@ -2,7 +2,10 @@
 -- that row_options returns. The caller has checked the id, and pushes the wakes.
 -- @include read_row
 local function row_options(options)
-  if options and options.group then return 'group', options.group end
+  if not options then return end
+  local group, priority = options.group, options.priority
+  if group and priority then return 'group', group, 'priority', priority end
+  if group or priority then return group and 'group' or 'priority', group or priority end
 end
 -- For a job that is in no set, or that the caller adds to one.
 local function new_row(id, payload, state, options)
@@ -17,7 +20,7 @@ local function new_job(id, payload, options, due, before)
   else
     -- Included here so that scheduling a job does not create the functions of lanes.
     -- @include make_pending
-    claimable = add_pending(id, options and options.group, before)
+    claimable = add_pending(id, options and options.group, options and options.priority, before)
   end
   new_row(id, payload, due and 'scheduled' or 'pending', options)
   return claimable

@@ -31,9 +31,10 @@ local function count_down(parent)
   local left = (tonumber(redis.call('GET', row .. ':dependencies') or nil) or 0) - 1
   if left < 0 then return end
   redis.call('SET', row .. ':dependencies', string.format('%.0f', left), 'KEEPTTL')
-  if left == 0 and redis.call('HGET', row, 'state') == 'awaiting_children' then
+  local stored = left == 0 and redis.call('HMGET', row, 'state', 'priority')
+  if stored and stored[1] == 'awaiting_children' then
     redis.call('HSET', row, 'state', 'pending', 'due_ms', string.format('%.0f', now))
-    add_pending(parent)
+    add_pending(parent, nil, stored[2])
     wake(1)
   end
 end
