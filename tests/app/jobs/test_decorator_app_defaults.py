@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import math
 from collections import Counter
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from echomq import EchoMQ, Failure, InvalidInputError
+from echomq import Discard, EchoMQ, Failure, InvalidInputError
 from support.servers import Server
 
 
@@ -41,6 +42,19 @@ def test_on_dead_hears_of_every_death_but_its_own(server: Server) -> None:
         mq.drain_blocking(retries=True)
     assert runs == {"app": 2, "send": 3}
     assert sorted(told) == [("work", ["app"]), ("work", ["cancelled"]), ("work", ["send"])]
+
+
+def fails_to_alert(failure: Failure) -> None:
+    raise Discard(failure.name)
+
+
+def test_on_dead_skips_the_job_that_it_names_by_another_path(server: Server) -> None:
+    mq = EchoMQ(on_dead=f"{'.'.join(Path(__file__).with_suffix('').parts[-4:])}.fails_to_alert")
+    alert = mq.job(fails_to_alert)
+    assert alert.defaults.callbacks.on_dead is None
+    with mq.testing(server.url):
+        mq.job(name="work")(lambda: None).enqueue().cancel()
+        assert [run.name for run in mq.drain_blocking().runs] == [alert.name]
 
 
 @pytest.mark.parametrize(

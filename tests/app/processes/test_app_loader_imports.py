@@ -51,6 +51,16 @@ with mq.testing(os.environ["URL"]):
     assert done.stdout == "ran shop.mail\n", done.stderr
 
 
+def test_eager_mode_imports_them(shop: dict[str, Any]) -> None:
+    program = """
+from shop.app import mq
+with mq.eager():
+    mq.remote("shop.mail.run").enqueue()
+"""
+    done = python("-c", program, **shop)
+    assert done.stdout == "ran shop.mail\n", done.stderr
+
+
 def test_a_module_that_is_missing_stops_the_worker_from_starting() -> None:
     with pytest.raises(InvalidInputError, match="no module named 'no_such_shop'"):
         Worker(EchoMQ("valkey://127.0.0.1", imports=["no_such_shop.mail"]))

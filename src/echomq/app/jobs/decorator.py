@@ -18,7 +18,7 @@ from echomq.app.jobs.decorator_options import (
     checked_options,
 )
 from echomq.app.jobs.job_function import CoroutineJob, JobFunction, PlainJob, callback_name, read_signature
-from echomq.app.jobs.job_names import job_name
+from echomq.app.jobs.job_names import job_name, names_by_path
 from echomq.app.schedules.declared import check_arguments
 from echomq.app.schedules.job_schedule import check_options
 from echomq.protocol.validation import name_of
@@ -66,8 +66,10 @@ class JobDecorator:
         name = self._name or name_for(function)
         check_arguments(name, function, self._options.schedules)
         on_success, on_failure, on_dead = self._callbacks
-        if not self._own_on_dead and _name("on_dead", on_dead) in (name, *self._options.aliases):
-            on_dead = None  # this is the app's `on_dead` itself
+        if on_dead is not None and not self._own_on_dead:
+            paths = () if self._name else names_by_path(function)
+            if on_dead in (name, *self._options.aliases, *paths):
+                on_dead = None  # this is the app's `on_dead` itself
         callbacks = callbacks_of(name, on_success, on_failure, on_dead)
         sends = self._options.sends.with_on_dead(callbacks.on_dead)
         schedules = tuple(each.for_job(self._mq, self._options.queue, sends) for each in self._options.schedules)

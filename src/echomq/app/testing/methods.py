@@ -64,8 +64,10 @@ class MethodsForTests(App):
         failed job uses its retries at once. With `raise_errors`, `enqueue` raises the final error. Features that need a
         server, such as flows, schedules and lane limits, raise `EagerError`.
         """
+        from echomq.app.processes.app_loader import load_imports
         from echomq.app.testing.eager_mode import Eager
 
+        load_imports(self)
         return Eager(self, raise_errors=raise_errors)
 
     @property
