@@ -16,7 +16,7 @@ from urllib.parse import parse_qs, urlencode
 
 import pytest
 
-from echomq import Depends, EchoMQ, Every, Worker, flow, jobs, mint, workers
+from echomq import Depends, EchoMQ, Every, Worker, chain, flow, group, jobs, mint, workers
 from echomq.app.inspect.queues import queue_infos
 from echomq.dashboard.request_response import Request
 from echomq.dashboard.routes import PAGES
@@ -179,6 +179,24 @@ def test_a_child_runs_again_with_the_parents_that_it_failed(mq: EchoMQ, send: An
     assert "3 jobs will run again" in show(mq, f"job?id={child}").press("Run again, with its parents").text
     Worker(mq, burst=True).run()
     assert mq.queue(mq.default_queue).info().completed == 3
+
+
+def test_a_step_runs_again_with_the_whole_group_after_it(mq: EchoMQ, send: Any) -> None:
+    chain(send.s("step"), group(send.s("one"), send.s("two")), send.s("last")).enqueue()
+    step = kill_next(mq, "Refused")
+    Worker(mq, burst=True).run()
+    assert "4 jobs will run again" in show(mq, f"job?id={step}").press("Run again, with its parents").text
+    Worker(mq, burst=True).run()
+    assert mq.queue(mq.default_queue).info().completed == 4
+
+
+def test_an_own_id_is_shown_as_text_and_a_copy_has_none(mq: EchoMQ, send: Any) -> None:
+    job = send.options(own_id="<b>17</b>").enqueue("ada")
+    kill_next(mq, "Refused")
+    page = show(mq, f"job?id={job.id}")
+    assert "Own id<b>17</b>" in page.text
+    page.press("Run a changed copy").press("Run the copy", call=["{}"])
+    assert [copy.own_id for copy in mq.inspect.jobs(state="pending")] == [None]
 
 
 def test_a_changed_copy_keeps_the_rest_of_the_job(mq: EchoMQ, queue: str, send: Any) -> None:

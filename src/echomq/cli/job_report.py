@@ -14,7 +14,7 @@ from echomq.cli.job_rows import as_json, payload_json, payload_text, relative_ti
 from echomq.identity.text import counted, first_line, printable
 from echomq.identity.times import format_duration, local_and_utc, utc_text
 from echomq.protocol.replies import State
-from echomq.protocol.views.job_details import Children, FailedAttempt, JobDetails
+from echomq.protocol.views.job_details import Children, FailedAttempt, JobDetails, parents_of
 
 _SHOWN_OPTIONS: Final = [
     each for each in BY_KEYWORD.values() if each.place in (Place.ENVELOPE, Place.ENVELOPE_END) and each.name != "meta"
@@ -24,7 +24,7 @@ _SHOWN_OPTIONS: Final = [
 _FORMATTED_FIELDS: Final = frozenset(
     (
         *("state", "attempts", "failures", "stalled", "payload", "group", "last_error", "died_ms", "cancel"),
-        *("parent", "parent_policy", "parent_queue", "progress", "progress_number", "dedup"),
+        *("parent", "parent_policy", "parent_queue", "also", "progress", "progress_number", "dedup"),
         *("started", "tries", "finished_ms", "lane", "own_id", "priority"),
     )
 )
@@ -59,7 +59,7 @@ def _envelope_fields(envelope: Envelope | str | None) -> list[tuple[str, str]]:
     fields += [
         (option.keyword.replace("_", " "), _option_text(option, value))
         for option in _SHOWN_OPTIONS
-        if (value := getattr(envelope, option.name)) is not None
+        if option.name not in _SHOWN and (value := getattr(envelope, option.name)) is not None
     ]
     if envelope.slot_ms is not None:
         fields.append(("slot", local_and_utc(envelope.slot_ms)))
@@ -148,6 +148,8 @@ def _flow(details: JobDetails, *, payload: bool) -> list[tuple[str, str]]:
         where = f" in queue {queue}" if (queue := details.job.parent_queue) else ""
         policy = "ignores its death" if details.may_fail else "dies with it"
         fields.append(("parent", f"{parent}{where}, which {policy}"))
+    if others := parents_of(details)[1:]:
+        fields.append(("further parents", ", ".join(f"{other} in queue {queue}" for queue, other in others)))
     if details.outstanding is not None:
         fields.append(("children outstanding", f"{details.outstanding:,}"))
     ends: tuple[tuple[str, Children, bool], ...] = (

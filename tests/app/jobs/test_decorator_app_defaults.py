@@ -44,6 +44,11 @@ def test_on_dead_hears_of_every_death_but_its_own(server: Server) -> None:
     assert sorted(told) == [("work", ["app"]), ("work", ["cancelled"]), ("work", ["send"])]
 
 
+def test_a_refusal_says_that_a_default_may_be_its_cause() -> None:
+    with pytest.raises(InvalidInputError, match="the app's default"):
+        EchoMQ("valkey://127.0.0.1", max_attempts=1).job(retry_on=OSError)
+
+
 def fails_to_alert(failure: Failure) -> None:
     raise Discard(failure.name)
 

@@ -32,11 +32,22 @@ def test_a_job_is_found_in_whichever_queue_has_it(run_cli: Any, open_queue: Call
 
 
 def test_a_job_is_found_by_its_own_id(run_cli: Any, shop: Any) -> None:
-    shop.run(admission.admit(shop.queue, job_id := mint(), b"p", own_id="order <17>"))
-    seen = facts(run_cli("job", "order <17>"))
+    payload = json.dumps({"v": 1, "job": "ship", "own_id": "order <17>"})
+    shop.run(admission.admit(shop.queue, job_id := mint(), payload, own_id="order <17>"))
+    seen = facts(shown := run_cli("job", "order <17>"))
+    assert sum("order <17>" in line for line in shown.lines) == 1
+    assert run_cli("job", "order <17>", "--json").json["own_id"] == "order <17>"
     assert (seen["job"], seen["own id"]) == (job_id, "order <17>")
     result = run_cli("job", "order 18")
     assert (result.code, "nor is it the own id of a job" in " ".join(result.err.split())) == (2, True)
+
+
+def test_a_shared_child_names_all_its_parents(run_cli: Any, shop: Any) -> None:
+    first, second, child = mint(), mint(), mint()
+    leader = flows.Node(shop.queue, first, b"p", (flows.Node(shop.queue, child, b"c"),))
+    shop.run(flows.add_bulk([leader, flows.Node(shop.queue, second, b"p", shares_child=True)]))
+    seen = facts(run_cli("job", child))
+    assert (seen["further parents"], "also" in seen) == (f"{second} in queue {shop.queue}", False)
 
 
 def test_the_options_of_its_send_are_shown(run_cli: Any, shop: Any) -> None:

@@ -140,7 +140,10 @@ def checked_options(mq: Client, options: JobOptionsDict) -> JobOptions:
                 f"retry_on and discard_on both speak of {kind.__qualname__}: an error is tried again or it is not"
             )
     if retry_on and max_attempts == 1:
-        raise JobDefinitionError("max_attempts=1 lets nothing be tried again, so retry_on has no use: leave one out")
+        raise JobDefinitionError(
+            "max_attempts=1 lets nothing be tried again, so retry_on has no use: leave it out, or give the job more "
+            "attempts, also if that 1 is the app's default"
+        )
     return JobOptions(
         name="",
         queue=mq.own_default_queue if own.queue is None else mq.app_queue_name(own.queue),

@@ -15,13 +15,13 @@ from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import dot, duration, link, moment, section
 from echomq.identity.text import counted, cut, cut_to, first_line
 from echomq.protocol.call import Plan
-from echomq.protocol.composition import together
+from echomq.protocol.composition import one, together
 from echomq.protocol.limits import MAX_LOG_LINE, MAX_TEXT, listed
 from echomq.protocol.replies import State
-from echomq.protocol.views.job_details import LONG, JobDetails, details
+from echomq.protocol.views.job_details import LONG, JobDetails, details, parents_of
 
 _CHILDREN: Final = 20
-_ANCESTORS: Final = 50
+_ANCESTORS: Final = 100
 _LARGEST: Final = 4 << 20
 """Of a payload or result with more bytes, only the size is shown."""
 _FOLDED: Final = 5_000
@@ -82,7 +82,7 @@ def _verdict(visit: Visit, job: JobInfo) -> Html:
 def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
     if job.state is State.DEAD:
         prefix = visit.mq.scope()[0]
-        if above := visit.read(("dead above", job.queue, job.id), lambda: _dead_above(job.queue, seen, prefix)):
+        if above := visit.read(("dead above", job.queue, job.id), lambda: _dead_above(seen, prefix)):
             text = f"Run again, with its {'parents' if above[1:] else 'parent'}"
             yield page_parts.button(visit, text, job.name, "act", "retry", job=[*above, page_parts.job_key(job)])
         yield page_parts.job_button(visit, "Run again", "act", "retry", job)
@@ -96,17 +96,19 @@ def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
         yield page_parts.job_button(visit, "Delete", "ask", "remove", job)
 
 
-def _dead_above(queue: str, seen: JobDetails, prefix: str) -> Plan[list[str]]:
-    """Name a job's dead ancestors from the top down, so that each waits again before its child can end."""
+def _dead_above(seen: JobDetails, prefix: str) -> Plan[list[str]]:
+    """Name a job's dead ancestors from the top down, so that each waits again before its child can end.
+
+    If they are too many for an address, name none: retrying only some would leave the flow stuck.
+    """
     found: list[str] = []
-    while len(found) < _ANCESTORS and (parent := seen.job.parent):
-        queue = seen.job.parent_queue or queue
-        if not queue.startswith(prefix):
-            break
-        seen = yield details(queue, parent, logs=1, children=1)
-        if seen.job.state is not State.DEAD:
-            break
-        found.insert(0, page_parts.job_key(JobInfo(parent, queue, seen.job.state)))
+    level = [seen]
+    while above := {place: None for each in level for place in parents_of(each) if place[0].startswith(prefix)}:
+        if len(found) + len(above) > _ANCESTORS:
+            return []
+        read = yield from together(one(details(*place, logs=1, children=1)) for place in above)
+        level = [each for each in read if each.job.state is State.DEAD]
+        found[:0] = (page_parts.job_key(JobInfo(each.job.id, each.job.queue, State.DEAD)) for each in level)
     return found
 
 
@@ -148,6 +150,7 @@ def _attempts(job: JobInfo) -> Html:
 def _facts(visit: Visit, job: JobInfo) -> Html:
     facts: dict[str, object] = {
         "Id": html("<code>{}</code>", job.id),
+        "Own id": job.own_id and html("<code>{}</code>", job.own_id),
         "Name": job.name and job.name != page_parts.short(job.name) and _box(listed(job.name)),
         "Queue": link(visit.url("jobs", queue=job.queue), listed(job.queue)),
         "Lane": job.lane and link(visit.url("lanes", queue=job.queue, lane=job.lane), listed(job.lane)),

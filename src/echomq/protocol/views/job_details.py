@@ -92,6 +92,15 @@ class JobDetails:
         return "parent_policy" in self.row and self.row["parent_policy"].value == b"id"
 
 
+def parents_of(seen: JobDetails) -> list[tuple[str, str]]:
+    """Return the queue and id of each job that waits for this one: its parent, then those that share it."""
+    job = seen.job
+    also = seen.row["also"].text.split("\0") if "also" in seen.row else []
+    return (
+        [(job.parent_queue or job.queue, job.parent), *zip(also[::2], also[1::2], strict=False)] if job.parent else []
+    )
+
+
 def _ttl(reply: Reply) -> int | None:
     ms = as_int(reply)
     return None if ms == -2 else max(ms, 0)
