@@ -91,7 +91,8 @@ def test_a_job_whose_payload_is_replaced_keeps_it(mq: EchoMQ, queue: str, step: 
 
 def test_occurrences_have_their_schedules(mq: EchoMQ, queue: str, step: Any) -> None:
     less = step.enqueue()
-    schedule = step.options(priority=9).every(hours=1, name="hourly").enqueue()
+    schedule = step.options(priority=9).every(hours=1, name="hourly")
+    schedule.register()
     more = schedule.run_now()
     assert claimed(mq, queue) == [more.id, less.id]
 

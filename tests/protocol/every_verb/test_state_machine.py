@@ -70,7 +70,7 @@ class Limits(WorkRules, AdminRules, DeadRules):
     def keys_are_taken(self, waiting: list[tuple[int, str]], n: int) -> None:
         """Jobs with deduplication keys wait and are active, and a keeper holds one of them."""
         for pick, key in waiting:
-            self.admit(pick, b"p", None, None, key, False, False, True)
+            self.admit(pick, b"p", None, None, key, False, False, True, 0)
             self.bring(11 - pick, b"p")
         self.shift([("stays", (b"", 0))] * n, elsewhere=False)
         self.keep([("in hand", 0, 0)])
