@@ -1,40 +1,56 @@
--- The lanes' part in completing many jobs (protocol §6): as leave_place and uncount_lane_job would for each, in order.
+-- The lanes' part in completing up to 1,000 jobs (protocol §6): as leave_place and uncount_lane_job would for each.
+-- Lanes join the ring in the order in which they open, so closed lanes are updated job by job, and open ones together.
 -- The caller removes the jobs from `active`.
 -- @include check_types
 -- @include lane_names
 -- @include rare_paths
 skip_absent_settings()
-local claimable, ending, leaving = {}, {}, {}
+local claimable, open_lanes, ending, in_order = {}, {}, {}, {}
 -- Call for each job before its first write. Returns false if a key of its lane has the wrong type.
 local function is_writable(group)
   if claimable[group] then return true end
   local readable, count = pcall(check_lane_types, group)
-  if readable then claimable[group], ending[group] = count, 0 end
+  if readable then claimable[group] = count end
   return readable
 end
 -- Note a job that is completed. `pending_id` is its id if it is not active.
 local function note_leaving(group, pending_id)
-  leaving[#leaving + 1] = pending_id and { pending_id, group } or group
-  if not pending_id then ending[group] = ending[group] + 1 end
+  if pending_id or claimable[group] == 0 then
+    in_order[#in_order + 1] = { group, pending_id }
+  else
+    if not ending[group] then open_lanes[#open_lanes + 1] = group end
+    ending[group] = (ending[group] or 0) + 1
+  end
 end
--- Returns how many jobs became claimable. Lanes join the ring in the order in which they open, so a closed lane is
--- updated job by job, and an open one once for all its jobs.
+-- Call after a lane's count has gone down by n. Returns how many of its jobs became claimable.
+local function after_leaving(group, n)
+  local before = claimable[group]
+  local opened = (before == 0 or any_limit) and update_ring(group, before) or 0
+  claimable[group] = before + opened
+  uncount_lane_job(group, n, before + opened > 0)
+  return opened
+end
+local function leave_open_lanes()
+  local active, emptied, opened = best_effort('HMGET', base .. 'gactive', unpack(open_lanes)) or {}, {}, 0
+  for i, group in ipairs(open_lanes) do
+    if active[i] == '1' then emptied[#emptied + 1] = group else decrement_lane_active(group, ending[group]) end
+  end
+  if #emptied > 0 then redis.call('HDEL', base .. 'gactive', unpack(emptied)) end
+  for _, group in ipairs(open_lanes) do opened = opened + after_leaving(group, ending[group]) end
+  return opened
+end
+-- Returns how many jobs became claimable.
 local function leave_lanes()
-  local opened = 0
-  for _, group in ipairs(leaving) do
-    if type(group) == 'table' then
-      local id, lane = unpack(group)
-      opened = opened + rare_paths().leave_place(id, lane, 'pending')
-      claimable[lane] = lane_claimable(lane)
-      uncount_lane_job(lane)
-    elseif ending[group] > 0 then
-      local before = claimable[group]
-      local n = before > 0 and ending[group] or 1
-      ending[group] = ending[group] - n
-      decrement_lane_active(group, n)
-      local more = (before == 0 or any_limit) and update_ring(group, before) or 0
-      opened, claimable[group] = opened + more, before + more
-      uncount_lane_job(group, n, before + more > 0)
+  local opened = #open_lanes > 0 and leave_open_lanes() or 0
+  for _, job in ipairs(in_order) do
+    local group, pending_id = job[1], job[2]
+    if pending_id then
+      opened = opened + rare_paths().leave_place(pending_id, group, 'pending')
+      claimable[group] = lane_claimable(group)
+      uncount_lane_job(group)
+    else
+      decrement_lane_active(group)
+      opened = opened + after_leaving(group)
     end
   end
   return opened
