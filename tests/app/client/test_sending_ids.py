@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from echomq import Dedup, EchoMQ, InvalidInputError, State, chain, current_job, mint
+from echomq import Dedup, EchoMQ, InvalidInputError, State, chain, current_job, group, mint
 from echomq.identity.minter import Minter
 from support.apps import burst
 from support.servers import Server
@@ -116,6 +116,7 @@ def test_in_a_test(mq: EchoMQ, ship: Any, server: Server, under: dict[str, str],
         (lambda job: job.options(dedup=Dedup("k")).options(id=mint()), "cannot have a deduplication"),
         (lambda job: job.options(own_id="a").debounce("k", 1), "cannot have a deduplication"),
         (lambda job: chain(job.s(1), job.options(own_id="a").s(2)), "an own id, which no job of a flow"),
+        (lambda job: group(job.options(own_id="a").s(2)), "no job of a flow or group can have: leave out own_id"),
         (lambda job: job.options(id=mint()).every(60, name="n"), "an id, which no occurrence"),
     ],
 )

@@ -359,9 +359,7 @@ def _bound(call: Bound[R]) -> Bound[R]:
         raise InvalidInputError(
             f"a flow is made of calls such as send.s(...), not {type(call).__name__}: {call!r:.200}"
         )
-    if refusal := call.options.refusal(
-        Use.FLOW, "no job of a flow can have, for it runs once those before it are done"
-    ):
+    if refusal := call.options.refusal(Use.FLOW, "no job of a flow or group can have"):
         raise InvalidInputError(f"{call_text(call)} has {refusal}")
     return call
 
