@@ -67,7 +67,7 @@ DO_NOT_WAIT = {
     "upkeep, which the next primary does again": """check_queues cron_due cron_scan cron_set_aside flow_backup_drop
         flow_backup_take flow_reject flow_withdraw lapsed_requeue_one_lane lapsed_requeue_or_dead
         lapsed_requeue_uncounted node_renew promote queue_index_add queue_index_forget queue_index_scanned
-        repeat_advance repeat_due take_wakes trim_dead worker_heartbeat""",
+        repeat_advance repeat_due take_wakes trim_dead worker_heartbeat announce_upkeep""",
     "leaves no data: a flow that it concerns is not accepted": "flow_abandon flow_room",
     "only shown to people": "add_log history_add record_run_info update_progress",
     "acts on a whole queue or lane, which must work while a replica is away": """audit_lane_counts audit_lane_names

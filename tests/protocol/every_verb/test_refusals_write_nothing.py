@@ -28,6 +28,7 @@ ELSEWHERE = {
     "node_renew",
     "check_queues",
     "take_wakes",
+    "announce_upkeep",
     "queue_index_add",
     "queue_index_forget",
     "queue_index_scanned",
