@@ -110,6 +110,16 @@ def test_steps_of_flows_keep_it(mq: EchoMQ, queue: str, step: Any, leaves: int) 
     assert claimed(mq, queue) == [sent.job.id, less.id]
 
 
+def test_jobs_that_a_claim_puts_back_keep_it(mq: EchoMQ, server: Server, queue: str, step: Any) -> None:
+    less, more = (step.options(priority=each).enqueue() for each in (1, 3))
+    child = Node(queue, mint(), b"p", on_death=flows.OnDeath.IGNORE, priority=9)
+    parent = Node(queue, mint(), b"p", (child,), priority=2)
+    mq.run(flows.add(parent))
+    with server.client() as raw:  # so the child dies in the claim, and releases its parent
+        raw.execute("HSET", f"emq:{{{queue}}}:job:{child.id}", "cancel", "cancelled")
+    assert [job.id for job in mq.run(jobs.claim_many(queue, 3)).jobs] == [more.id, parent.id, less.id]
+
+
 def test_the_copy_of_a_flow_keeps_it_in_entries_that_older_workers_can_read() -> None:
     root = Node("a", mint(), b"p", (Node("b", mint(), b"p", priority=-3), Node("b", mint(), b"p")), priority=9)
     part = flows._packed([(root, None), *((child, root) for child in root.children)])
