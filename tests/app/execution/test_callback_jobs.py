@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from echomq import Discard, EchoMQ, Failure, Snooze, Success, Worker, jobs
+from echomq import Discard, EchoMQ, Every, Failure, Snooze, Success, Worker, jobs
 from echomq.errors import JobDefinitionError
 from support.apps import burst, envelope
 from support.consumer_scene import until
@@ -287,6 +287,14 @@ def test_a_sends_on_dead_counts_for_a_death_outside_a_worker(mq: EchoMQ, receive
     job.cancel()
     burst(mq)
     assert [(each.id, each.dead) for each in received] == [(job.id, True)]
+
+
+def test_a_declared_schedule_takes_a_job_as_its_callback(mq: EchoMQ, received: list[Any]) -> None:
+    mq.job(name="work", schedule=Every(days=1, on_success=mq.jobs["success"]))(lambda: None)
+    burst(mq)
+    occurrence = mq.schedule("work").run_now()
+    burst(mq)
+    assert [each.id for each in received] == [occurrence.id]
 
 
 def test_a_sends_callback_that_cannot_work_is_refused_at_once(mq: EchoMQ) -> None:

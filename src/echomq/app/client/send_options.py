@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import Enum, Flag, auto
 from functools import lru_cache, partial
 from operator import attrgetter
-from typing import Any, Final, Protocol, TypeAlias, TypedDict
+from typing import Any, Final, Protocol, TypeAlias, TypedDict, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -168,6 +168,10 @@ def _id(keyword: str, value: str) -> str:
         ) from None
 
 
+def _callback(keyword: str, value: NamedJob | str) -> str:
+    return name_of(keyword, cast("str", getattr(value, "name", value)))
+
+
 def _dedup(keyword: str, value: str | Dedup) -> Dedup:
     if not isinstance(value, Dedup | str):
         raise InvalidInputError(f"{keyword} must be a key or a Dedup, not {type(value).__name__}: {value!r}")
@@ -206,9 +210,9 @@ OPTIONS: Final = (
     Option("expires", limit_ms, "expires_ms", Place.ENVELOPE_END, Use.JOB | Use.FLOW | Use.SCHEDULE),
     Option("result_ttl", first_ms, "result_ttl_ms", Place.ENVELOPE, Use.CODE | _ANY_JOB),
     Option("meta", _meta, "meta", Place.ENVELOPE, Use.JOB | _ANY_JOB),
-    Option("on_success", name_of, "on_success", Place.ENVELOPE, _ANY_JOB),
-    Option("on_failure", name_of, "on_failure", Place.ENVELOPE, _ANY_JOB),
-    Option("on_dead", name_of, "send_on_dead", Place.ENVELOPE, _ANY_JOB),
+    Option("on_success", _callback, "on_success", Place.ENVELOPE, _ANY_JOB),
+    Option("on_failure", _callback, "on_failure", Place.ENVELOPE, _ANY_JOB),
+    Option("on_dead", _callback, "send_on_dead", Place.ENVELOPE, _ANY_JOB),
     Option("", None, "on_dead", Place.ENVELOPE, _ANY_JOB),
 )
 BY_KEYWORD: Final = {each.keyword: each for each in OPTIONS if each.keyword}
