@@ -290,7 +290,7 @@ def test_a_sends_on_dead_counts_for_a_death_outside_a_worker(mq: EchoMQ, receive
 
 
 def test_a_declared_schedule_takes_a_job_as_its_callback(mq: EchoMQ, received: list[Any]) -> None:
-    mq.job(name="work", schedule=Every(days=1, on_success=mq.jobs["success"]))(lambda: None)
+    mq.job(name="work", schedule=Every(days=1, first_in=86_400, on_success=mq.jobs["success"]))(lambda: None)
     burst(mq)
     occurrence = mq.schedule("work").run_now()
     burst(mq)
