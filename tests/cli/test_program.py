@@ -47,7 +47,7 @@ def test_a_name_that_no_queue_can_have(command: tuple[str, ...], name: str, alon
     [
         ("jobs", "mail", "--state", "no"),
         ("jobs", "mail", "--limit", "0"),
-        ("job", "JOB123"),
+        ("job", "JOB\t123"),
         ("job", JOB, "--retry", "--cancel"),
         ("job", JOB, "--reason", "x"),
         ("dead", "mail", "--older-than", "7"),

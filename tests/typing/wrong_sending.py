@@ -16,6 +16,6 @@ def count(report: int) -> int:
 count.enqueue("seventeen")  # wrong
 count.options(on_success=count.s(17))  # wrong
 mq.remote("reports.make")(17)  # wrong
-count(17)  # wrong
 count.options(own_id=17)  # wrong
 count.options(priority="high")  # wrong
+count(17)  # wrong

@@ -16,6 +16,7 @@ from echomq.protocol.errors import InvalidInputError
 MAX_NAME: Final = 4_096
 """The name of a queue, job, lane, schedule or worker. Refused."""
 MAX_OWN_ID: Final = 200
+"""An own id. Refused."""
 MAX_KEY: Final = 16_384
 """A deduplication, debounce or throttle key. Refused."""
 MAX_CALENDAR: Final = 262_144

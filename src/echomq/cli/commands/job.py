@@ -97,6 +97,8 @@ def job(
     action = chosen_action({"--retry": retry, "--promote": promote, "--remove": remove, "--cancel": cancel})
     if reason is not None and action != "--cancel":
         raise InvalidInputError("--reason says why a job is cancelled: give --cancel, too")
+    if not (0 < len(job_id) <= MAX_OWN_ID and job_id.isprintable()):
+        raise InvalidInputError(f"{job_id!r:.200} is neither a job's id nor an own id, which is short printable text")
     with connected(url, fence, wire) as conn:
         where, job_id = _locate(conn, job_id, queue)
         if action:
@@ -124,11 +126,7 @@ def _locate(conn: Connector, text: str, queue: str | None) -> tuple[str, str]:
         check_job(text)
     except IdError as error:
         queues = known_queues(conn, ()) if queue is None else (known_queue(conn, queue),)
-        if (
-            0 < len(text) <= MAX_OWN_ID
-            and text.isprintable()
-            and (found := conn.run(own_ids.find(text, queues, "--queue")))
-        ):
+        if found := conn.run(own_ids.find(text, queues, "--queue")):
             return found
         raise IdError(f"{error}; nor is it the own id of a job here") from None
     return _find(conn, text) if queue is None else known_queue(conn, queue), text
