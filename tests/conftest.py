@@ -29,6 +29,7 @@ from support.deployments.nodes import Deployment
 from support.deployments.sentinel import SentinelServers
 from support.invariants import check_queue_invariants, queues_on
 from support.known_keys import databases, strays
+from support.postgres import Database, Postgres, find_programs
 from support.servers import Kind, Server, chosen, wire_6
 
 DEADLINE_S = 60.0
@@ -56,9 +57,11 @@ def pytest_configure() -> None:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """A test that is repeated for each kind of server is `extra` on all but the package's own."""
+    """A test that is repeated for each kind of server is `extra` on all but the package's own. So is one that
+    uses PostgreSQL."""
     given = item.callspec.params.values() if hasattr(item, "callspec") else ()
-    if any(isinstance(value, Kind) and value is not Kind.VALKEY for value in given):
+    other_kind = any(isinstance(value, Kind) and value is not Kind.VALKEY for value in given)
+    if other_kind or "running_postgres" in getattr(item, "fixturenames", ()):
         item.add_marker(pytest.mark.extra)
 
 
@@ -309,6 +312,24 @@ def start_cluster(request: pytest.FixtureRequest) -> Iterator[Callable[..., Clus
 def start_sentinels(request: pytest.FixtureRequest) -> Iterator[Callable[..., SentinelServers]]:
     """Starts Sentinel set-ups of the test's own (arguments of `SentinelServers`), checked and stopped after it."""
     yield from _own(SentinelServers, request.node)
+
+
+@pytest.fixture(scope="session")
+def running_postgres() -> Iterator[Postgres]:
+    if find_programs() is None:
+        pytest.skip("PostgreSQL is not installed")
+    with Postgres() as running:
+        yield running
+
+
+@pytest.fixture
+def postgres(running_postgres: Postgres) -> Iterator[Database]:
+    """An empty database in this run's PostgreSQL, which a test may crash and restart."""
+    database = running_postgres.create_database()
+    yield database
+    if not running_postgres.running:
+        running_postgres.start()
+    running_postgres.drop_database(database)
 
 
 @pytest.fixture
