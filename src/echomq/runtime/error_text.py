@@ -49,6 +49,11 @@ def failure_text(error: BaseException, message_limit: int = _MAX_MESSAGE) -> str
     return with_traceback(shortened(f"{name}: {message}" if message else name, message_limit), error)
 
 
+def class_path(error: BaseException) -> str:
+    """Return the module and name of an error's class, such as `builtins.KeyError`."""
+    return f"{_read(lambda: _plain(type(error).__module__), 'module')}.{_name(error)}"
+
+
 def with_traceback(head: str, error: BaseException) -> str:
     """Return `head`, and below it the error's calls, causes, notes and sub-exceptions."""
     head = shortened(head, _MAX_MESSAGE)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from echomq.identity.errors import InvalidInputError
@@ -47,6 +47,7 @@ class Retry(Outcome):
     max_attempts: int | None = None
     then: Callback | None = None
     at_death: Callback | None = None
+    error_class: str = field(default="", compare=False, repr=False)
 
     def __post_init__(self) -> None:
         _text("Retry", self.error)
@@ -80,6 +81,7 @@ class Bury(Outcome):
 
     error: str
     at_death: Callback | None = None
+    error_class: str = field(default="", compare=False, repr=False)
 
     def __post_init__(self) -> None:
         _text("Bury", self.error)

@@ -158,3 +158,19 @@ def test_keep_info_of_app_and_job(server: Server, queue: str, app: bool | None, 
 def test_the_options_are_flags(option: str) -> None:
     with pytest.raises(InvalidInputError, match=option):
         EchoMQ(**{option: "no"})
+
+
+class ShopError(Exception):
+    pass
+
+
+def test_a_failed_attempt_names_its_class_with_the_module(mq: EchoMQ, queue: str) -> None:
+    errors = [KeyError("a"), ShopError("b")]
+
+    @mq.job(name="fails", max_attempts=2, backoff=0)
+    async def fails() -> None:
+        raise errors.pop(0)
+
+    job = fails.enqueue()
+    work_off(mq, queue)
+    assert [each.error_class for each in job.info().failed_attempts] == ["builtins.KeyError", f"{__name__}.ShopError"]

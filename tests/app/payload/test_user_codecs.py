@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from echomq import Codec, EchoMQ, Failure, InvalidInputError, Job, State, jobs, metrics, mint
-from echomq.errors import PayloadTooLargeError, SerializationError
+from echomq.errors import EnvelopeError, PayloadTooLargeError, SerializationError
 from echomq.protocol.views import job_walk
 from support.apps import burst
 from support.servers import Server
@@ -270,3 +270,19 @@ def test_a_callback_that_only_another_worker_knows_is_no_larger_than_others(serv
         ((_, waits),) = mq.run(job_walk.read(queue, "scheduled", count=100)).jobs
     (told,) = json.loads(waits.payload)["args"]
     assert (told["error"], told["args"]) == (f"cancelled: {'y' * 600}", None)
+
+
+def test_info_decodes_arguments_only_on_request(server: Server, queue: str) -> None:
+    with app(server, queue, Zip()) as mq, app(server, queue) as without:
+
+        @mq.job(name="pay", keep_info=True)
+        def pay(card: str, *, cents: int) -> None: ...
+
+        job = pay.enqueue("4111", cents=5)
+        assert job.info().args is None
+        burst(mq)
+        assert (job.info(decode=True).args, job.info(decode=True).kwargs) == (("4111",), {"cents": 5})
+        with pytest.raises(EnvelopeError, match="need the codec 'zlib'"):
+            without.handle(job.id, queue=queue).info(decode=True)
+        with mq.eager():
+            assert pay.enqueue("5500", cents=1).info(decode=True).args == ("5500",)

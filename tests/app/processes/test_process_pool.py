@@ -44,6 +44,10 @@ def who(word: str = "") -> None:
 def gives(n: int) -> dict[str, int]:
     return {"own": n}
 
+@mq.job(name="whose", process=True, keep_info=True)
+def whose() -> str | None:
+    return current_job().worker
+
 @mq.job(name="fails", process=True, max_attempts=1)
 def fails() -> None:
     raise ValueError("so not")
@@ -116,6 +120,13 @@ def tasks(tmp_path: Path, server: Server, queue: str, monkeypatch: pytest.Monkey
 
 def pids(tmp_path: Path) -> list[tuple[int, int]]:
     return [(int(own), int(parent)) for own, parent in map(str.split, (tmp_path / "who").read_text().splitlines())]
+
+
+def test_they_know_their_worker_and_name_their_errors(tasks: ModuleType) -> None:
+    whose, fails = tasks.whose.enqueue(), tasks.fails.enqueue()
+    burst(tasks.mq, pool=1)
+    assert whose.get() == whose.info().worker is not None
+    assert fails.info().failed_attempts[0].error_class == "builtins.ValueError"
 
 
 def test_they_run_in_a_few_processes_that_are_used_again(tasks: ModuleType, tmp_path: Path, queue: str) -> None:

@@ -15,6 +15,7 @@ from echomq.wire import Wire
 
 if TYPE_CHECKING:
     from echomq.app.inspect.jobs import JobInfo
+    from echomq.app.payload.user_codecs import Codecs
 
 T = TypeVar("T")
 
@@ -28,7 +29,7 @@ class ServerStandIn(Protocol):
 
     def ending(self, job_id: str) -> JobStatus: ...
 
-    def info(self, queue: str, job_id: str) -> JobInfo: ...
+    def info(self, queue: str, job_id: str, codecs: Codecs | None = None) -> JobInfo: ...
 
     def answer(self, work: Call[T] | Plan[T]) -> T: ...
 

@@ -144,22 +144,29 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         """Async version of `cancel`."""
         return await self.mq.arun(admin.cancel_job(await self._aqueue(), self.id, reason=reason))
 
-    def info(self) -> JobInfo:
-        """Return all that is known about the job, including why it waits."""
+    def info(self, *, decode: bool = False) -> JobInfo:
+        """Return all that is known about the job, including why it waits.
+
+        Arguments that a codec has encoded are left out, unless `decode` is set.
+        """
         from echomq.app.inspect.jobs import job_info
 
+        codecs = self.mq.codecs if decode else None
         if eager := self.mq.backend.eager:
-            return eager.info(self.queue, self.id)
+            return eager.info(self.queue, self.id, codecs)
         self.mq.warn_on_a_loop("info")
-        return self.mq.run(job_info(self._queue(), self.id, self.mq.return_value_of(self.name).value))
+        return self.mq.run(job_info(self._queue(), self.id, self.mq.return_value_of(self.name).value, codecs))
 
-    async def ainfo(self) -> JobInfo:
+    async def ainfo(self, *, decode: bool = False) -> JobInfo:
         """Async version of `info`."""
         from echomq.app.inspect.jobs import job_info
 
+        codecs = self.mq.codecs if decode else None
         if eager := self.mq.backend.eager:
-            return eager.info(self.queue, self.id)
-        return await self.mq.arun(job_info(await self._aqueue(), self.id, self.mq.return_value_of(self.name).value))
+            return eager.info(self.queue, self.id, codecs)
+        return await self.mq.arun(
+            job_info(await self._aqueue(), self.id, self.mq.return_value_of(self.name).value, codecs)
+        )
 
     def retry(self) -> bool:
         """Run a dead job again. Return False if it is not dead; raise `StateError` if a child of it is deleted."""

@@ -66,6 +66,8 @@ class Dispatcher:
         self._layers = layers or []
         self._in_job_process = in_job_process
         self.callback_factory = CallbackFactory(jobs, now_ms)
+        self.worker: str | None = None
+        """The name of the worker that claims the jobs."""
         self.pool: ProcessPool | None = None
         """Runs jobs with `process=True`, and jobs whose lease has lapsed twice."""
         self.isolation: Isolation | None = None
@@ -191,6 +193,7 @@ class Dispatcher:
             job,
             envelope,
             queue=queue,
+            worker=self.worker,
             lifespan_state=self._lifespan.state,
             timeout_ms=envelope.timeout_ms or job.defaults.timeout_ms,
             callback_factory=None if no_callbacks else self.callback_factory,

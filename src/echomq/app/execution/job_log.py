@@ -4,10 +4,7 @@ For formatters and filters, each record has the attributes `job_id`, `job_name`,
 `duration_ms` and, when known, `lane`, `lateness_ms`, `retry_in_ms`, `error` and `traceback`. Arguments are included
 only on request. Above INFO, a round trip's completed jobs cost just a level check.
 
-`lateness_ms` is the time, by the server's clock, from when the job was due to the start of its first run. A job is due
-at its schedule's slot, at the time given to `.at(...)`, or when its id was minted plus any `.after(...)` delay. It is
-omitted if the due time is unknown: after an earlier claim, or if the payload may have replaced that of a job due at
-another time.
+`lateness_ms` is the time, by the server's clock, from when the job was due (`due_ms`) to the start of its first run.
 """
 
 from __future__ import annotations
@@ -22,11 +19,11 @@ import msgspec
 from echomq.app.client.server_clock import QueueClock, host_clock
 from echomq.app.disabled_loggers import enable_loggers
 from echomq.app.errors import split_traceback
+from echomq.app.jobs.job_context import due_ms
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.log_batch import log_batch, only_reader
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.json_values import encode_value
-from echomq.identity.id_format import unix_ms
 from echomq.identity.text import escaped
 from echomq.protocol.errors import is_cancellation
 from echomq.protocol.replies import Claimed, RetryReply
@@ -161,18 +158,8 @@ class LogEntry(msgspec.Struct, eq=False):
 
     def lateness_ms(self, now_ms: int, now: float) -> int | None:
         """Return how late the run began, given the present by the server's clock and by `perf_counter`."""
-        claimed, sent = self._claimed, self._envelope
-        if claimed.attempts != 1 or sent.at_ms is False:
-            return None
-        due_ms = unix_ms(claimed.id)
-        if isinstance(sent.slot_ms, int):
-            due_ms = sent.slot_ms
-        elif isinstance(sent.at_ms, int):
-            due_ms = max(due_ms, sent.at_ms)
-        elif isinstance(sent.delay_ms, int):
-            due_ms += sent.delay_ms
-        late_ms = now_ms - round((now - self._began) * 1_000) - due_ms
-        return max(0, late_ms)
+        due = due_ms(self._claimed, self._envelope)
+        return None if due is None else max(0, now_ms - round((now - self._began) * 1_000) - due)
 
     def arguments_text(self) -> str:
         sent = self._envelope

@@ -48,6 +48,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
     """
 
     queue: str
+    worker: str | None
     lifespan_state: Mapping[str, object]
     timeout_ms: int | None
     """The timeout it was sent with, or else the job's default."""
@@ -64,7 +65,10 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         """See `ContextSource`."""
         if self.state is None:
             self.state = dict(self.lifespan_state)
-        return JobContext(self._job.mq, self.queue, self._claimed, self._envelope, token, self.state)
+        job = self._job
+        return JobContext(
+            job.mq, self.queue, self._claimed, self._envelope, token, self.state, job.defaults, self.worker
+        )
 
     async def run_async(
         self,

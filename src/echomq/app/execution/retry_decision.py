@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import Any, Final
 
-from echomq.app.jobs.decorator_options import BACKOFF_WITH_OWN_ATTEMPTS, default_backoff
+from echomq.app.jobs.decorator_options import BACKOFF_WITH_OWN_ATTEMPTS, attempts_allowed, default_backoff
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Snooze, retry_in
 from echomq.app.payload.encoding import Envelope
@@ -13,7 +13,7 @@ from echomq.protocol.backoff import Exponential, Fixed, Jitter, delay_ms
 from echomq.protocol.errors import JobCancelledError, as_cancellation
 from echomq.protocol.replies import Claimed
 from echomq.runtime.cancellation import LOST, current
-from echomq.runtime.error_text import failure_text, traceback_of, with_traceback
+from echomq.runtime.error_text import class_path, failure_text, traceback_of, with_traceback
 from echomq.runtime.outcomes import RELEASED, Bury, Later, Outcome, Retry
 
 log: Final = logging.getLogger("echomq.worker")
@@ -33,16 +33,15 @@ def outcome_of_error(error: BaseException, job: JobFunction[..., Any], claimed: 
     if requested is not None:
         return requested
     failures = claimed.failures + 1
-    max_attempts = envelope.max_attempts or job.defaults.max_attempts
+    max_attempts = attempts_allowed(job.defaults, envelope.max_attempts, error, failures)
     if (trace := traceback_of(error)) is not None:
         BaseException.with_traceback(error, trace.tb_next)  # hide our own frame
     again = retry_in(error)
-    if again is None and not job.defaults.retries(error):
-        max_attempts = failures
     wait_ms = None if again is None else again.delay_ms
     if wait_ms is None:
         wait_ms = 0 if failures >= max_attempts else _backoff_ms(job, envelope, failures)
-    return Retry(failure_text(error if again is None else again.about), delay_ms=wait_ms, max_attempts=max_attempts)
+    about = error if again is None else again.about
+    return Retry(failure_text(about), delay_ms=wait_ms, max_attempts=max_attempts, error_class=class_path(about))
 
 
 def _requested_outcome(error: BaseException) -> Outcome | None:
@@ -64,7 +63,7 @@ def _cancelled(error: Exception) -> Outcome:
 
 def _buried(reason: str, error: Exception) -> Bury:
     """A job that ends itself stores just its reason, unless it names a cause with `from`."""
-    return Bury(reason if error.__cause__ is None else with_traceback(reason, error))
+    return Bury(reason if error.__cause__ is None else with_traceback(reason, error), error_class=class_path(error))
 
 
 def _backoff_ms(job: JobFunction[..., Any], envelope: Envelope, failures: int) -> int:

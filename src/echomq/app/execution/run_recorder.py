@@ -101,7 +101,9 @@ class RunRecorder:
                 if outcome.result_ttl_ms and isinstance(run, Run) and run._job.name in self.kept:
                     notes.append(RunNote(active.job, age_ms, keep_ms=outcome.result_ttl_ms))
             elif isinstance(outcome, Retry | Bury | Lapsed):
-                notes.append(RunNote(active.job, age_ms, split_traceback(outcome.error)[0].strip() or "failed"))
+                error = split_traceback(outcome.error)[0].strip() or "failed"
+                error_class = "" if isinstance(outcome, Lapsed) else outcome.error_class
+                notes.append(RunNote(active.job, age_ms, error, error_class=error_class))
         return record_run_info(self._queue, self._worker, notes)
 
     def completed(self, done: list[ActiveJob]) -> None:

@@ -8,13 +8,15 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any
 
-from echomq.app.errors import ResultError
+from echomq.app.errors import EnvelopeError, ResultError
 from echomq.app.inspect.overview import envelope_of, job_name
 from echomq.app.inspect.search import Query, Search
 from echomq.app.inspect.server_memory import is_full
 from echomq.app.inspect.why import why_job
 from echomq.app.inspect.workers import WorkerInfo, workers_of
-from echomq.app.payload.encoding import Envelope
+from echomq.app.payload.encoding import Envelope, decode_body
+from echomq.app.payload.user_codecs import Codecs
+from echomq.identity.text import cut
 from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
@@ -36,6 +38,8 @@ class AttemptInfo:
     finished: datetime | None
     worker: str | None
     error: str
+    error_class: str | None = None
+    """The exception's class with its module, such as `builtins.KeyError`. None if the job raised nothing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,11 +103,25 @@ def described(found: Sequence[JobView]) -> Plan[list[JobInfo]]:
     return [_info(job, around[job.queue]) for job in found]
 
 
-def job_info(queue: str, job_id: str, decode_result: Callable[[bytes], object]) -> Plan[JobInfo]:
-    """Read everything about one job."""
+def job_info(
+    queue: str, job_id: str, decode_result: Callable[[bytes], object], codecs: Codecs | None = None
+) -> Plan[JobInfo]:
+    """Read everything about one job. With `codecs`, also arguments that one of them has encoded."""
     seen: JobDetails = yield details(queue, job_id, logs=1, children=1, whole=True)
-    info = yield from info_of_details(seen)
+    info = with_arguments((yield from info_of_details(seen)), seen.job.payload, codecs)
     return with_result(info, seen.result.value, decode_result) if info.state is State.COMPLETED else info
+
+
+def with_arguments(info: JobInfo, payload: bytes, codecs: Codecs | None) -> JobInfo:
+    """Add the arguments that a codec has encoded. Raises `EnvelopeError` if `codecs` cannot read them."""
+    if codecs is None or not isinstance(envelope := envelope_of(payload), Envelope) or envelope.codec is None:
+        return info
+    if (codec := codecs.get(envelope.codec)) is None:
+        raise EnvelopeError(
+            f"the arguments of {info.id} need the codec {cut(envelope.codec)!r}; this app has {codecs.known()}"
+        )
+    call = decode_body(envelope, codec)
+    return replace(info, args=tuple(call.args), kwargs=call.kwargs)
 
 
 def with_result(info: JobInfo, stored: bytes, decode_result: Callable[[bytes], object]) -> JobInfo:
@@ -124,7 +142,8 @@ def info_of_details(seen: JobDetails) -> Plan[JobInfo]:
     if job.state is State.COMPLETED:
         info = replace(info, finished=instant(seen.finished_ms), lane=seen.lane_name or info.lane)
     failed = (
-        AttemptInfo(instant(run.started_ms), instant(run.failed_ms), run.worker, run.error) for run in seen.attempts
+        AttemptInfo(instant(run.started_ms), instant(run.failed_ms), run.worker, run.error, run.error_class)
+        for run in seen.attempts
     )
     return replace(info, failed_attempts=tuple(failed))
 

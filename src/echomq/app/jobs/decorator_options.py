@@ -12,7 +12,7 @@ from typing import Final, TypeAlias, TypedDict, cast
 from echomq.app.client.client import Client
 from echomq.app.client.send_options import BY_KEYWORD, NO_OPTIONS, JobOrName, SendOptions, SendOptionsDict, Use
 from echomq.app.errors import JobDefinitionError
-from echomq.app.jobs.retry_snooze_discard import Instruction
+from echomq.app.jobs.retry_snooze_discard import Instruction, retry_in
 from echomq.app.schedules.declared import DeclaredSchedule, ScheduleOption, declared
 from echomq.app.times import Seconds, wait_ms
 from echomq.protocol.backoff import Exponential, Fixed, Policy, check_policy, delay_ms
@@ -122,6 +122,13 @@ class JobOptions:
         # Not isinstance(): an exception can override `__class__`.
         kind = type(error)
         return not issubclass(kind, self.discard_on) and (not self.retry_on or issubclass(kind, self.retry_on))
+
+
+def attempts_allowed(defaults: JobOptions, sent_with: int | None, error: BaseException, failures: int) -> int:
+    """Return how many attempts a job has in all, now that `error` is its failure number `failures`."""
+    if retry_in(error) is None and not defaults.retries(error):
+        return failures
+    return sent_with or defaults.max_attempts
 
 
 def checked_options(mq: Client, options: JobOptionsDict) -> JobOptions:

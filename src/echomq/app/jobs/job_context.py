@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import math
 import time
@@ -13,14 +14,16 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, Unpack
 
 from echomq.app.client.client import Client
-from echomq.app.jobs.retry_snooze_discard import Cancelled
+from echomq.app.jobs.decorator_options import JobOptions, attempts_allowed
+from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Snooze
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.placeholders import Child, read_children
 from echomq.app.times import Seconds, SpanDict, duration, first_ms
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.id_format import unix_ms
 from echomq.identity.times import utc_datetime
 from echomq.protocol.call import Call
-from echomq.protocol.errors import EchoMQError, ServerFullError
+from echomq.protocol.errors import EchoMQError, JobCancelledError, ServerFullError
 from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import admin
 from echomq.wire.outage import is_outage
@@ -46,6 +49,7 @@ class JobContext:
 
     __slots__ = (
         "_claimed",
+        "_defaults",
         "_envelope",
         "_has_dropped",
         "_limit_ms",
@@ -55,6 +59,7 @@ class JobContext:
         "_state",
         "_token",
         "queue",
+        "worker",
     )
 
     def __init__(
@@ -65,7 +70,12 @@ class JobContext:
         envelope: Envelope,
         token: CancelToken | None,
         state: dict[str, object],
+        defaults: JobOptions,
+        worker: str | None,
     ) -> None:
+        self._defaults = defaults
+        self.worker = worker
+        """The worker's name, as `echomq workers` lists it. None in eager mode."""
         self._state = state
         self._mq = mq
         self.queue = queue
@@ -119,6 +129,32 @@ class JobContext:
             return None
 
         return utc_datetime(self._envelope.slot_ms)
+
+    @property
+    def enqueued(self) -> datetime:
+        """When the job was sent, or made by its schedule, in UTC."""
+        return utc_datetime(unix_ms(self._claimed.id))
+
+    @property
+    def due(self) -> datetime | None:
+        """When this run could first have started, in UTC. None if that isn't known, as for any run but the first."""
+        known_ms = due_ms(self._claimed, self._envelope)
+        return None if known_ms is None else utc_datetime(known_ms)
+
+    def will_retry(self, error: BaseException) -> bool:
+        """Return whether the job runs again if this run ends with `error`."""
+        from echomq.runtime.cancellation import LOST  # here: a program that only sends needs no runtime
+
+        kind = type(error)  # not isinstance(): an exception can override `__class__`
+        if (deadline := self.deadline) is not None and deadline <= datetime.now(UTC):
+            error = TimeoutError()  # whatever it raises now, that is its failure
+        elif self.reason is not None:
+            return self.reason == LOST
+        elif issubclass(kind, Snooze) or (issubclass(kind, asyncio.CancelledError) and _is_handed_back()):
+            return True
+        elif issubclass(kind, Discard | Cancelled | JobCancelledError):
+            return False
+        return self.attempt < attempts_allowed(self._defaults, self._envelope.max_attempts, error, self.attempt)
 
     @property
     def meta(self) -> Mapping[str, object]:
@@ -261,6 +297,30 @@ class JobContext:
         if isinstance(value, float) and not math.isfinite(value):
             raise InvalidInputError(f"progress must be a finite number or text, not {value!r}")
         return admin.update_progress(self.queue, self.id, str(value), number=not isinstance(value, str))
+
+
+def due_ms(claimed: Claimed, sent: Envelope) -> int | None:
+    """Return when a job's first run was due: at its slot, its `at`, or when its id was minted plus its delay.
+
+    It is unknown after an earlier claim, or if the payload may have replaced that of a job due at another time.
+    """
+    if claimed.attempts != 1 or sent.at_ms is False:
+        return None
+    if isinstance(sent.slot_ms, int):
+        return sent.slot_ms
+    minted_ms = unix_ms(claimed.id)
+    if isinstance(sent.at_ms, int):
+        return max(minted_ms, sent.at_ms)
+    return minted_ms + sent.delay_ms if isinstance(sent.delay_ms, int) else minted_ms
+
+
+def _is_handed_back() -> bool:
+    """Whether the calling task is being cancelled from outside, as a worker that stops does."""
+    try:
+        task = asyncio.current_task()
+    except RuntimeError:
+        return False
+    return task is not None and task.cancelling() > 0
 
 
 def _too_late(_: int) -> None:

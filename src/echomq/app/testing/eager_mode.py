@@ -19,10 +19,11 @@ from echomq.app.execution.dispatcher import Dispatcher
 from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.side_threads import ExecutorThreads
 from echomq.app.execution.unknown_jobs import UnknownJobs
-from echomq.app.inspect.jobs import JobInfo, with_result
+from echomq.app.inspect.jobs import JobInfo, with_arguments, with_result
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.encoding import decode, name_in
+from echomq.app.payload.user_codecs import Codecs
 from echomq.app.testing.clock import Clock
 from echomq.app.testing.drain import Drained, DrainOptions
 from echomq.app.testing.enqueued import Enqueued, read_payload
@@ -152,7 +153,7 @@ class Eager(Trial):
         job = self._jobs.get(job_id)
         return JobStatus(State.ABSENT) if job is None else job.ending
 
-    def info(self, queue: str, job_id: str) -> JobInfo:
+    def info(self, queue: str, job_id: str, codecs: Codecs | None = None) -> JobInfo:
         """Describe a job, without a worker and the times of its runs."""
         if (job := self._jobs.get(job_id)) is None:
             return JobInfo(job_id, queue, State.ABSENT)
@@ -176,6 +177,7 @@ class Eager(Trial):
             own_id=call.own_id,
             priority=sent.options.get("priority", 0),
         )
+        info = with_arguments(info, job.payload, codecs)
         return info if result is None else with_result(info, result, self.mq.return_value_of(call.job).value)
 
     def answer(self, work: Call[T] | Plan[T]) -> T:

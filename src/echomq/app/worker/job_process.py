@@ -46,7 +46,7 @@ _RESTORED_SIGNALS: Final = (*STOP_SIGNALS, signal.SIGCHLD, signal.SIGPIPE)
 _TIMERS: Final = (signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF)
 
 
-def run_job_process(address: Address, cancels_fd: int, link: ProcessLink) -> int:
+def run_job_process(address: Address, cancels_fd: int, link: ProcessLink, *, worker: str | None = None) -> int:
     """The main function of a job process (a `JobProcessMain`)."""
     cancels = ProcessLink.inherited(cancels_fd)
     _raise_oom_score()
@@ -58,7 +58,7 @@ def run_job_process(address: Address, cancels_fd: int, link: ProcessLink) -> int
             mq = address.load()
             # With a factory, the loop does not become the thread's default, which a plain function may want to run.
             runner = new_runner(asyncio.new_event_loop)
-            _JobLoop(mq, link, cancels, MainThread(runner.get_loop())).serve()
+            _JobLoop(mq, link, cancels, MainThread(runner.get_loop()), worker).serve()
         runner.close()
     except asyncio.CancelledError:
         link.send("broken", "its job has cancelled the tasks that run it")
@@ -92,7 +92,9 @@ class _ProcessState:
 
 
 class _JobLoop:
-    def __init__(self, mq: App, link: ProcessLink, cancels: ProcessLink, main_thread: MainThread) -> None:
+    def __init__(
+        self, mq: App, link: ProcessLink, cancels: ProcessLink, main_thread: MainThread, worker: str | None
+    ) -> None:
         self._mq = mq
         self._link = link
         self._cancels = cancels
@@ -101,6 +103,7 @@ class _JobLoop:
         self._dispatcher = Dispatcher(
             mq.names, UnknownJobs(), self._lifespan, mq.middleware_stack.around, in_job_process=True
         )
+        self._dispatcher.worker = worker
         self._dispatcher.side_threads = SideThreads(main_thread.loop)
         self._active: ActiveJob | None = None
         self._runner: Runner | None = None

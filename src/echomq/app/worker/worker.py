@@ -336,8 +336,12 @@ class Worker:
         server = ServerWait(self._mq.connection_factory(), patient=not self._burst)
         await server.start_hooks(partial(self._lifespan.start, self._mq.lifespan_hooks))
         stack.push_async_callback(abandoned_tasks.cancel_again)
+        schedules = ScheduleSync(self._mq, self._queues, prune=self._prune)
+        who = schedules.identity()
+        self._dispatcher.worker = who.name
         if address is not None:
-            pool = self._dispatcher.pool = ProcessPool(run_job_process, address, self._pool_size, self._should_recycle)
+            main = partial(run_job_process, worker=who.name)
+            pool = self._dispatcher.pool = ProcessPool(main, address, self._pool_size, self._should_recycle)
             stack.push_async_callback(pool.close)
         self._isolation = Isolation(self._concurrency, 0 if address is None else self._pool_size)
         self._dispatcher.isolation = self._isolation
@@ -351,8 +355,6 @@ class Worker:
         shared = self._shared_concurrency if len(self._queues) > 1 or self._max_jobs is not None else None
         if self._max_rss is not None:
             check_max_rss(self._max_rss)
-        schedules = ScheduleSync(self._mq, self._queues, prune=self._prune)
-        who = schedules.identity()
         await server.retry(partial(self._sync_schedules, stack, schedules, who))
         await stack.enter_async_context(scanning_for_queues(self._mq.connection_factory()))
         threads, slots = ThreadPool(self._concurrency, "echomq queues"), self._shared_concurrency

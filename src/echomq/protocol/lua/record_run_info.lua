@@ -2,12 +2,12 @@
 -- record run info: record who runs these jobs and since when (protocol §3). Sent just before a settlement, it also
 -- records a failed attempt, or copies the row to `:info`. A job that is settled or claimed again is skipped.
 -- KEYS[1] -> active
--- ARGV[1] -> worker   then id, token, ms since the start, error or '', TTL ms of the copy or 0, per job
+-- ARGV[1] -> worker   then id, token, ms since the start, error or '', its class or '', TTL ms of the copy or 0, per job
 -- returns how many were noted; ERR arity
 -- @include check_shape
 -- @include best_effort
 -- @include failed_attempts
-local wrong = check_list_shape('record_run_info', 1, 5)
+local wrong = check_list_shape('record_run_info', 1, 6)
 if wrong then return wrong end
 local function keep_info(id, group, ttl)
   local info = row_of(id) .. ':info'
@@ -19,14 +19,14 @@ local function keep_info(id, group, ttl)
   if lane then redis.call('HSET', info, 'lane', lane) end
 end
 local noted = 0
-for i = 2, #ARGV, 5 do
-  local id, token, age, reason, ttl = unpack(ARGV, i, i + 4)
+for i = 2, #ARGV, 6 do
+  local id, token, age, reason, class, ttl = unpack(ARGV, i, i + 5)
   local row = read_row(id, 'attempts', 'state', 'group', 'started')
   if row and row[1] == token and (row[2] == 'active' or row[2] == 'pending') then
     if string.match(row[4] or '', '^%d+') ~= token then
       redis.call('HSET', row_of(id), 'started', token .. string.format(' %.0f ', now - age) .. ARGV[1])
     end
-    if reason ~= '' then add_failed_attempt(id, token, reason) end
+    if reason ~= '' then add_failed_attempt(id, token, reason, class) end
     if ttl ~= '0' then keep_info(id, row[3], ttl) end
     noted = noted + 1
   end

@@ -24,6 +24,7 @@ class RunNote(NamedTuple):
     age_ms: int
     error: str = ""
     keep_ms: int = 0
+    error_class: str = ""
 
 
 def record_run_info(queue: str, worker: str, notes: Sequence[RunNote]) -> list[Call[int]]:
@@ -31,9 +32,13 @@ def record_run_info(queue: str, worker: str, notes: Sequence[RunNote]) -> list[C
     calls: list[Call[int]] = []
     for first in range(0, len(notes), _PER_CALL):
         args: list[Arg] = [worker]
-        for job, age_ms, error, keep_ms in notes[first : first + _PER_CALL]:
-            args += (job.id, job.attempts, age_ms, error[:MAX_ERROR].encode("utf-8", "backslashreplace"), keep_ms)
+        for job, age_ms, error, keep_ms, error_class in notes[first : first + _PER_CALL]:
+            args += (job.id, job.attempts, age_ms, _kept(error), _kept(error_class), keep_ms)
         calls.append(
             Call("record_run_info", (keys(queue).active,), tuple(args), as_int, _RECORD_RUN_INFO, subject=queue)
         )
     return calls
+
+
+def _kept(text: str) -> bytes:
+    return text[:MAX_ERROR].encode("utf-8", "backslashreplace")

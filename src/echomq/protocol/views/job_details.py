@@ -55,6 +55,7 @@ class FailedAttempt:
     failed_ms: int
     worker: str | None
     error: str
+    error_class: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,9 +120,10 @@ def _attempts(tries: Reply) -> tuple[FailedAttempt, ...]:
     found: list[FailedAttempt] = []
     for line in (text_or_none(tries) or "").split("\n"):
         with suppress(ValueError, RecursionError):
-            run, failed_ms, error = line.split("\t")[:3]
+            run, failed_ms, error, *more = line.split("\t")
             started_ms, worker = run_of(run, int(run.partition(" ")[0]))
-            found.append(FailedAttempt(started_ms, int(failed_ms), worker, str(json.loads(error))))
+            error_class = str(json.loads(more[0])) if more else None
+            found.append(FailedAttempt(started_ms, int(failed_ms), worker, str(json.loads(error)), error_class))
     return tuple(found)
 
 

@@ -2,7 +2,7 @@
 -- entry however often it is reported. Without a `reason` its lease has lapsed, which replaces no earlier report.
 -- @include now
 -- @include read_row
-local function add_failed_attempt(id, token, reason)
+local function add_failed_attempt(id, token, reason, class)
   local row, lines, most = read_row(id, 'tries', 'started'), {}, 20
   for line in string.gmatch(row[1] or '', '[^\n]+') do lines[#lines + 1] = line end
   if string.match(lines[#lines] or '', '^%d+') == token then
@@ -12,5 +12,6 @@ local function add_failed_attempt(id, token, reason)
   if #lines >= most then table.remove(lines, 2) end
   local run = string.match(row[2] or '', '^%d+') == token and row[2] or token
   lines[#lines + 1] = run .. '\t' .. string.format('%.0f', now) .. '\t' .. cjson.encode(reason or 'stalled')
+  if class and class ~= '' then lines[#lines] = lines[#lines] .. '\t' .. cjson.encode(class) end
   redis.call('HSET', row_of(id), 'tries', table.concat(lines, '\n'))
 end

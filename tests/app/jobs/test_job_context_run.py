@@ -1,0 +1,94 @@
+"""What a run knows about itself: its worker, its times, and whether an error would be retried."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from echomq import Cancel, Discard, EchoMQ, Middleware, Retry, Snooze, State, current_job
+from support.apps import burst
+from support.consumer_scene import until
+
+
+class Foresight(Middleware):
+    def __init__(self):
+        self.said = []
+
+    @contextmanager
+    def around(self, job):
+        try:
+            yield
+        except BaseException as error:
+            self.said.append(job.will_retry(error))
+            raise
+
+
+@pytest.mark.parametrize(
+    ("error", "options", "again"),
+    [
+        (KeyError(), {"max_attempts": 2}, True),
+        (KeyError(), {"max_attempts": 1}, False),
+        (KeyError(), {"max_attempts": 2, "discard_on": KeyError}, False),
+        (KeyError(), {"max_attempts": 2, "retry_on": OSError}, False),
+        (Retry("later"), {"max_attempts": 2, "retry_on": OSError}, True),
+        (Retry("later"), {"max_attempts": 1}, False),
+        (Snooze(3_600), {"max_attempts": 1}, True),
+        (Discard("no"), {"max_attempts": 2}, False),
+        (Cancel("no"), {"max_attempts": 2}, False),
+        (asyncio.CancelledError(), {"max_attempts": 1}, False),
+        (None, {"max_attempts": 2, "timeout": 0.01}, True),
+        (None, {"max_attempts": 2, "timeout": 0.01, "discard_on": TimeoutError}, False),
+    ],
+)
+def test_will_retry_says_what_then_happens(mq: EchoMQ, error, options, again) -> None:
+    mq.middleware(foresight := Foresight())
+
+    @mq.job(name="fails", backoff=3_600, **options)
+    async def fails() -> None:
+        if error is None:
+            await asyncio.Event().wait()
+        raise error
+
+    job = fails.enqueue()
+    burst(mq)
+    assert (foresight.said, job.state()) == ([again], State.SCHEDULED if again else State.DEAD)
+
+
+async def test_a_cancelled_job_will_not_retry_but_one_that_is_handed_back_will(mq: EchoMQ, working) -> None:
+    mq.middleware(foresight := Foresight())
+    started = []
+
+    @mq.job(name="waits")
+    async def waits() -> None:
+        started.append(current_job().id)
+        await asyncio.Event().wait()
+
+    async with working(grace=timedelta(0)):
+        cancelled, handed_back = await waits.aenqueue(), await waits.options(max_attempts=1).aenqueue()
+        await until(lambda: len(started) == 2)
+        await cancelled.acancel()
+        await until(lambda: foresight.said)
+    assert foresight.said == [False, True]
+    assert (await cancelled.astate(), await handed_back.astate()) == (State.DEAD, State.PENDING)
+
+
+def test_a_run_knows_its_worker_and_its_times(mq: EchoMQ) -> None:
+    seen = []
+
+    @mq.job(name="twice", max_attempts=2, backoff=0, keep_info=True)
+    def twice() -> None:
+        job = current_job()
+        seen.append((job.worker, job.enqueued, job.due))
+        if job.attempt == 1:
+            raise KeyError
+
+    at = (datetime.now(UTC) + timedelta(hours=1)).replace(microsecond=0)
+    job = twice.at(at).enqueue()
+    job.promote()
+    while len(seen) < 2:
+        burst(mq)
+    info = job.info()
+    assert seen == [(info.failed_attempts[0].worker, info.enqueued, at), (info.worker, info.enqueued, None)]
