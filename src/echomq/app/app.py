@@ -112,6 +112,7 @@ class App(Client, HookMethods):
             on_dead=None if on_dead is None else callback_name("on_dead", on_dead),
         )
         checked_options(self, self._job_defaults)
+        self._periodic_tasks: list[Callable[[], object]] = []
 
     def __repr__(self) -> str:
         return f"<EchoMQ on {self._backend.connections!r}, job functions: {len(self.jobs)}>"
@@ -285,6 +286,11 @@ class App(Client, HookMethods):
 def remotes_of(mq: App) -> Mapping[str, JobFunction[..., Any]]:
     """Return the jobs of `mq.remote(...)` by name."""
     return mq._registry.remotes  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+
+
+def periodic_tasks_of(mq: App) -> list[Callable[[], object]]:
+    """Return the list of functions that the app's workers call before their first claim, and then every few seconds."""
+    return mq._periodic_tasks  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
 
 
 def aliases_of(job: JobFunction[..., Any]) -> tuple[str, ...]:

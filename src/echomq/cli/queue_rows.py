@@ -41,7 +41,7 @@ def notes(each: QueueOverview) -> str:
     if each.failing.jobs:
         parts.append(failing_note(each))
     if seen.outbox:
-        parts.append(f"{seen.outbox:,} in the outbox")
+        parts.append(f"{seen.outbox:,} parent {'notice' if seen.outbox == 1 else 'notices'} to deliver")
     if seen.rejected:
         parts.append(f"{seen.rejected:,} malformed parent notices set aside")
     if each.dead_warning:

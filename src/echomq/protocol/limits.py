@@ -17,6 +17,8 @@ MAX_NAME: Final = 4_096
 """The name of a queue, job, lane, schedule or worker. Refused."""
 MAX_OWN_ID: Final = 200
 """An own id. Refused."""
+MAX_ONCE_KEY: Final = 200
+"""A key of the outbox's `once`. Refused."""
 MAX_KEY: Final = 16_384
 """A deduplication, debounce or throttle key. Refused."""
 MAX_CALENDAR: Final = 262_144

@@ -194,6 +194,7 @@ class _DrainWorker(Worker):
         self._queues = tuple(self._weights)
         self._job_log = job_log
         self._schedules = schedules
+        self._periodic_tasks = []  # an outbox's database may be the real one, whose jobs a test must not take
         layers = [*mq.middleware_stack.around, job_log.layer]
         dispatcher = _DrainDispatcher(mq.names, UnknownJobs(0), self._lifespan, layers)
         dispatcher.elsewhere = elsewhere

@@ -11,7 +11,7 @@ from datetime import timedelta
 from functools import partial
 from typing import Any, Final, TypedDict
 
-from echomq.app.app import App
+from echomq.app.app import App, periodic_tasks_of
 from echomq.app.execution.dispatcher import Dispatcher
 from echomq.app.execution.job_log import JobLog
 from echomq.app.execution.lapsed_jobs import Isolation, lapse_rules, max_stalled
@@ -23,7 +23,7 @@ from echomq.app.jobs.registry import check_callbacks
 from echomq.app.processes.app_loader import Address, address_of, load_imports
 from echomq.app.processes.process_pool import JobProcess, ProcessPool
 from echomq.app.times import Seconds, first_ms, span_ms
-from echomq.app.worker import own_process
+from echomq.app.worker import own_process, periodic_tasks
 from echomq.app.worker.job_process import run_job_process
 from echomq.app.worker.main_guard import line_imported_by_child, missing_guard, unguarded_line
 from echomq.app.worker.queue_scan import scanning_for_queues
@@ -160,6 +160,7 @@ class Worker:
         self._prune = flag("prune_schedules", prune_schedules)
         self._pool_size = integer("pool", pool_size, least=1, most=MAX_CONCURRENCY)
         self._address = address
+        self._periodic_tasks = periodic_tasks_of(mq)
         self.supervised = False
         """Whether a supervisor controls it. If so, repeated signals do not shorten the grace period."""
         self.tell: Callable[..., None] = lambda *_: None
@@ -357,6 +358,7 @@ class Worker:
             check_max_rss(self._max_rss)
         await server.retry(partial(self._sync_schedules, stack, schedules, who))
         await stack.enter_async_context(scanning_for_queues(self._mq.connection_factory()))
+        await stack.enter_async_context(periodic_tasks.running(self._periodic_tasks, burst=self._burst))
         threads, slots = ThreadPool(self._concurrency, "echomq queues"), self._shared_concurrency
         stack.callback(threads.close)
         bundles = bundle_queues(

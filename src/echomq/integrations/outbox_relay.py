@@ -1,0 +1,165 @@
+"""Moves jobs from an outbox's table to the server, whichever library reaches the database (protocol §14).
+
+It reads, sends and deletes without locks. Several processes may send one row: the server takes its id once.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager, nullcontext
+from datetime import datetime, timedelta
+from typing import Final, TypeVar
+
+from msgspec.structs import replace
+
+from echomq.app.app import App
+from echomq.app.client.job_handle import Job
+from echomq.app.client.sending import Chunk, Send, Sent, send_batches
+from echomq.app.client.stored_call import load_call, store_call
+from echomq.app.jobs.job_function import Bound, call_text, send_of
+from echomq.app.times import Seconds, first_ms
+from echomq.identity.text import cut
+from echomq.protocol.errors import EchoMQError, InvalidInputError, ServerFullError, WireError
+from echomq.protocol.limits import MAX_ONCE_KEY
+from echomq.protocol.validation import new_name
+from echomq.wire.outage import is_outage
+
+R = TypeVar("R")
+log: Final = logging.getLogger("echomq.outbox")
+
+BATCH_SIZE: Final = 100
+_REMIND_S: Final = 60.0
+_DATABASES: Final = ("postgresql", "sqlite")
+
+
+class Table(ABC):
+    """The committed rows of `echomq_outbox`. No connection is held from one call to the next."""
+
+    @abstractmethod
+    def ids_after(self, job_id: str, limit: int) -> Sequence[str]:
+        """Return the next ids, in the database's own order."""
+
+    @abstractmethod
+    def read(self, ids: Sequence[str]) -> dict[str, str]:
+        """Return the stored calls of those that are there."""
+
+    @abstractmethod
+    def delete(self, ids: Sequence[str]) -> None:
+        """Delete these rows, and commit."""
+
+    def send(self, mq: App, chunks: list[Chunk], record: Callable[[Sent], None]) -> None:
+        """Send batches. A table that is awaited awaits this too."""
+        send_batches(mq, chunks, record)
+
+
+class Relay:
+    """Makes the rows of an app's outbox, and sends those that were committed."""
+
+    def __init__(self, mq: App) -> None:
+        self._mq = mq
+        self._refused = set[str]()
+        """The rows that have been logged."""
+        self._remind_at = 0.0
+
+    def row_of(self, call: Bound[R]) -> tuple[Job[R], str]:
+        """Return the handle and the stored text of a call."""
+        if not isinstance(call, Bound):
+            raise InvalidInputError(
+                f"the outbox takes one call such as send.s(...), and no flow; not {type(call).__name__}: {call!r:.200}"
+            )
+        if call.job.mq is not self._mq:
+            raise InvalidInputError(f"{call_text(call)} belongs to another EchoMQ: add it to that one's outbox")
+        call.check_complete()
+        job, text = store_call(send_of(call.job, call.options, call.queue), call.encoded)
+        return Job(job.options.id or "", job.name, job.queue, False, self._mq), text
+
+    def flush(self, table: Table) -> int:
+        """Send every row, and return how many were sent. Raises if the database or the server is away."""
+        count, last = 0, ""
+        # Every pass starts over: rows appear in the order of their commits, not of their ids.
+        while ids := table.ids_after(last, BATCH_SIZE):
+            count, last = count + self._send(table, ids), ids[-1]
+            if len(ids) < BATCH_SIZE:  # or busy senders could keep it going for ever
+                break
+        return count
+
+    def sweep(self, table: Table) -> None:
+        """Flush for a worker, which goes on whatever happens."""
+        with self._logging_errors():
+            self.flush(table)
+
+    def send_committed(self, table: Table, ids: Sequence[str]) -> None:
+        """Send what an ended transaction has added. The table knows what was rolled back, also by a savepoint."""
+        # In eager mode an error is a job's, which the test has asked for.
+        with nullcontext() if self._mq.backend.eager else self._logging_errors():
+            for start in range(0, len(ids), BATCH_SIZE):
+                self._send(table, ids[start : start + BATCH_SIZE])
+
+    def _send(self, table: Table, ids: Sequence[str]) -> int:
+        mq, calls = self._mq, self._load(table.read(ids))
+        if not calls:
+            return 0
+        if mq.backend.eager:  # sending runs the job, which may raise
+            for job_id, (job, payload) in calls.items():
+                table.delete([job_id])
+                table.send(mq, [([job], [payload])], lambda _: None)
+            return len(calls)
+        batches: list[Sent] = []
+        table.send(mq, [([job for job, _ in calls.values()], [each for _, each in calls.values()])], batches.append)
+        answers = zip(calls, (answer for _, _, part in batches for answer in part), strict=True)
+        errors = {job_id: answer for job_id, answer in answers if isinstance(answer, EchoMQError)}
+        if sent := [job_id for job_id in calls if job_id not in errors]:
+            table.delete(sent)
+        for job_id, error in errors.items():
+            if isinstance(error, WireError | ServerFullError) or is_outage(error):  # no fault of this row
+                raise error
+            self._log_refusal(job_id, error)
+        return len(sent)
+
+    def _load(self, rows: dict[str, str]) -> dict[str, tuple[Send, bytes]]:
+        calls: dict[str, tuple[Send, bytes]] = {}
+        for job_id, text in sorted(rows.items()):
+            try:
+                job, payload = load_call(text)
+                calls[job_id] = replace(job, queue=self._mq.full_queue_name(job.queue)), payload
+            except InvalidInputError as error:
+                self._log_refusal(job_id, error)
+        return calls
+
+    def _log_refusal(self, job_id: str, error: EchoMQError) -> None:
+        if job_id not in self._refused:
+            self._refused.add(job_id)
+            log.error("%s stays in echomq_outbox until it can be sent or you delete it: %s", job_id, _line(error))
+
+    @contextmanager
+    def _logging_errors(self) -> Generator[None]:
+        try:
+            yield
+        except Exception as error:  # noqa: BLE001  (of any database driver)
+            if time.monotonic() >= self._remind_at:
+                self._remind_at = time.monotonic() + _REMIND_S
+                log.warning("the outbox cannot be emptied now, and workers will try again: %s", _line(error))
+
+
+def _line(error: Exception) -> str:
+    """A database's error goes on with the statement."""
+    return cut(f"{type(error).__name__}: {error}".partition("\n")[0], 500)
+
+
+def check_database(kind: str) -> None:
+    """Refuse a database that the outbox was not made for."""
+    if kind not in _DATABASES:
+        raise InvalidInputError(f"the outbox works with PostgreSQL and SQLite, not with {kind}")
+
+
+def once_key(key: str) -> str:
+    """Check a key of `once`."""
+    return new_name("the key of once", key, MAX_ONCE_KEY)
+
+
+def forget_before(now: datetime, older_than: Seconds) -> datetime:
+    """Return the instant before which `forget` deletes keys."""
+    return now - timedelta(milliseconds=min(first_ms("older_than", older_than), int(now.timestamp() * 1_000)))

@@ -1,0 +1,8 @@
+"""A job and its data in one transaction of SQLAlchemy. It needs `pip install 'echomq[outbox]'`."""
+
+from echomq.integrations.extras import needs
+
+with needs("outbox"):
+    from echomq.integrations.sqlalchemy_outbox import Outbox, metadata
+
+__all__ = ["Outbox", "metadata"]

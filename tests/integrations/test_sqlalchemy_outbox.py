@@ -1,0 +1,388 @@
+"""A job is sent if and only if its transaction commits, and `once` is true for one committed transaction."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncGenerator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+import sqlalchemy as sa
+from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, create_async_engine
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
+
+from echomq import EchoMQ, InvalidInputError, Job, State, Worker, chain, mint, previous
+from echomq.app.worker import periodic_tasks
+from echomq.errors import WireError
+from echomq.integrations.outbox_relay import BATCH_SIZE
+from echomq.outbox import Outbox, metadata
+from support.apps import ahead, burst
+from support.postgres import Database
+from support.proxy import Proxy
+from support.servers import Server, wait_until
+from support.subprocesses import python
+
+ONE_CONNECTION = {"pool_size": 1, "max_overflow": 0, "pool_timeout": 20}
+
+
+class Shop:
+    """An app with one job, and its outbox."""
+
+    def __init__(self, mq: EchoMQ, engine: Any) -> None:
+        self.mq, self.engine, self.ran = mq, engine, []
+        self.outbox = Outbox(mq, engine)
+
+        @mq.job(name="mail", max_attempts=1)
+        def mail(to: str) -> str:
+            self.ran.append(to)
+            return to
+
+        self.mail = mail
+
+    def commit(self, *calls: Any) -> list[Job[Any]]:
+        with Session(self.engine) as session, session.begin():
+            return [self.outbox.add(session, call) for call in calls]
+
+    def leave_behind(self, *calls: Any) -> list[Job[Any]]:
+        """Commit without sending, as a sender does that is killed just then."""
+        with self.engine.begin() as connection, Session(connection) as session:
+            jobs = [self.outbox.add(session, call) for call in calls]
+            session.info.clear()
+            session.commit()
+        return jobs
+
+    def sql(self, statement: str) -> list[Any]:
+        with self.engine.begin() as connection:
+            result = connection.exec_driver_sql(statement)
+            return list(result.scalars()) if result.returns_rows else []
+
+    def rows(self) -> set[str]:
+        return set(self.sql("select id from echomq_outbox"))
+
+
+@pytest.fixture
+def mq(server: Server, queue: str) -> Iterator[EchoMQ]:
+    with EchoMQ(server.url, default_queue=queue) as mq:
+        yield mq
+
+
+@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.extra)])
+def url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
+    return f"sqlite:///{tmp_path}/db" if request.param == "sqlite" else request.getfixturevalue("postgres").url
+
+
+@contextmanager
+def opened(mq: EchoMQ, url: str, **options: Any) -> Iterator[Shop]:
+    engine = sa.create_engine(url, **(ONE_CONNECTION | options))
+    if engine.dialect.name == "sqlite":
+        sa.event.listen(engine, "connect", lambda db, _: db.execute("pragma synchronous=off"))
+    try:
+        shop = Shop(mq, engine)
+        shop.outbox.create_tables()
+        yield shop
+    finally:
+        engine.dispose()
+
+
+@pytest.fixture
+def shop(mq: EchoMQ, url: str) -> Iterator[Shop]:
+    with opened(mq, url) as shop:
+        yield shop
+
+
+@pytest.fixture
+def lite(mq: EchoMQ, tmp_path: Path) -> Iterator[Shop]:
+    """For what does not depend on the database."""
+    with opened(mq, f"sqlite:///{tmp_path}/db") as shop:
+        yield shop
+
+
+@asynccontextmanager
+async def async_engine(url: str) -> AsyncGenerator[AsyncEngine]:
+    engine = create_async_engine(url.replace("sqlite:", "sqlite+aiosqlite:"), **ONE_CONNECTION)
+    try:
+        yield engine
+    finally:
+        await engine.dispose()
+
+
+# Sending
+
+
+def test_only_what_commits_is_sent_and_not_before(shop: Shop, queue: str) -> None:
+    with Session(shop.engine) as session:
+
+        def add(to: str) -> Job[str]:
+            return shop.outbox.add(session, shop.mail.s(to))
+
+        add("rolled back")
+        with session.begin_nested():
+            add("released, then rolled back")
+        session.rollback()
+        first = add("first")
+        savepoint = session.begin_nested()
+        add("savepoint rolled back")
+        savepoint.rollback()
+        with session.begin_nested():
+            add("released")
+        assert (first.state(), ahead(shop.mq, queue)) == (State.ABSENT, (0, 0))
+        session.commit()
+        assert (first.state(), shop.rows()) == (State.PENDING, set())
+        add("second transaction")
+        session.commit()
+        add("closed without a commit")
+    burst(shop.mq, concurrency=1)
+    assert shop.ran == ["first", "released", "second transaction"]
+    assert first.get(0) == "first"
+
+
+async def test_awaited_only_what_commits_is_sent(mq: EchoMQ, url: str) -> None:
+    async with async_engine(url) as engine, mq:
+        shop = Shop(mq, engine)
+        outbox = shop.outbox
+        await outbox.acreate_tables()
+        async with AsyncSession(engine) as session:
+            lost = await outbox.aadd(session, shop.mail.s("rolled back"))
+            assert await outbox.aonce(session, "key")
+            await session.rollback()
+            job = await outbox.aadd(session, shop.mail.s("ada"))
+            assert [await outbox.aonce(session, "key") for _ in range(2)] == [True, False]
+            await session.commit()
+            assert (await lost.astate(), await job.astate()) == (State.ABSENT, State.PENDING)
+            assert mq.backend.connections._blocking is None  # nothing has blocked the loop
+            for to in ("flushed", "swept"):
+                await outbox.aadd(session, shop.mail.s(to))
+                session.info.clear()
+                await session.commit()
+                if to == "flushed":
+                    assert await outbox.aflush() == 1
+        await Worker(mq, burst=True, concurrency=1).serve()
+        assert shop.ran == ["ada", "flushed", "swept"]
+        assert (await outbox.aflush(), await outbox.aforget(3_600), await outbox.aforget(0)) == (0, 0, 1)
+        with pytest.raises(InvalidInputError, match=r"await aflush\(\) instead"):
+            outbox.flush()
+
+
+async def test_a_session_may_be_of_the_other_kind_than_the_engine(lite: Shop) -> None:
+    async with async_engine(str(lite.engine.url)) as engine, lite.mq, AsyncSession(engine) as session:
+        job = await lite.outbox.aadd(session, lite.mail.s("ada"))
+        with pytest.raises(InvalidInputError, match=r"await aadd\(...\)"):
+            lite.outbox.add(session, lite.mail.s("ada"))
+        await session.commit()
+        assert (await job.astate(), await lite.outbox.aflush()) == (State.PENDING, 0)
+
+
+def test_a_scoped_session_will_do_and_a_flush_may_add(lite: Shop) -> None:
+    class Base(sa.orm.DeclarativeBase): ...
+
+    class Order(Base):
+        __tablename__ = "orders"
+        id = sa.Column(sa.Integer, primary_key=True)
+
+    Base.metadata.create_all(lite.engine)
+    session, jobs = scoped_session(sessionmaker(lite.engine)), []
+    sa.event.listen(Order, "after_insert", lambda *_: jobs.append(lite.outbox.add(session, lite.mail.s("ada"))))
+    session.add(Order())
+    session.commit()
+    assert [job.state() for job in jobs] == [State.PENDING]
+
+
+def test_a_session_within_a_connections_transaction_leaves_sending_to_workers(shop: Shop) -> None:
+    def commit_inside(connection: sa.Connection) -> Job[str]:
+        with Session(connection) as session, session.begin():
+            return shop.outbox.add(session, shop.mail.s("ada"))
+
+    with shop.engine.connect() as connection:
+        assert commit_inside(connection).state() is State.PENDING
+        connection.begin()
+        assert commit_inside(connection).state() is State.ABSENT
+        with shop.mq.testing():  # where that transaction is the test's own
+            assert commit_inside(connection).state() is State.PENDING
+        connection.rollback()
+    assert shop.outbox.flush() == 0
+
+
+def test_an_id_that_is_added_twice_makes_one_job(shop: Shop, queue: str) -> None:
+    call = shop.mail.options(id=mint()).s("ada")
+    assert len({job.id for job in shop.commit(call, call) + shop.commit(call)}) == 1
+    assert (ahead(shop.mq, queue), shop.rows()) == ((1, 0), set())
+
+
+def test_what_cannot_be_added_is_refused_at_once(lite: Shop) -> None:
+    other = EchoMQ("valkey://127.0.0.1").job(name="other")(lambda: None)
+    wrong = {
+        "and no flow": chain(lite.mail.s("a"), lite.mail.s("b")),
+        "one call such as": lite.mail,
+        "another EchoMQ": other.s(),
+        "only the jobs before it": lite.mail.s(previous()),
+        "deduplication key": lite.mail.options(dedup="k").s("a"),
+    }
+    with Session(lite.engine) as session, session.begin():
+        for text, call in wrong.items():
+            with pytest.raises(InvalidInputError, match=text):
+                lite.outbox.add(session, call)
+        for key in ("", "a\x00", "\ud800", "k" * 201, 17):
+            with pytest.raises(InvalidInputError, match="the key of once"):
+                lite.outbox.once(session, key)
+        with pytest.raises(InvalidInputError, match="takes a Session first, not Engine"):
+            lite.outbox.add(lite.engine, lite.mail.s("a"))
+        with pytest.raises(InvalidInputError, match="takes an Engine"):
+            Outbox(lite.mq, session)
+    assert lite.rows() == set()
+
+
+# What a sender leaves behind
+
+
+def test_a_commit_succeeds_without_the_server_and_a_burst_sends_the_job(
+    start_server: Callable[..., Server], tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    server = start_server()
+    with EchoMQ(server.url, patience=0) as mq, opened(mq, f"sqlite:///{tmp_path}/db") as shop:
+        shop.commit(shop.mail.s("before"))
+        server.kill9()
+        jobs = shop.commit(shop.mail.s("ada")) + shop.commit(shop.mail.options(expires=600).s("bob"))
+        assert shop.rows() == {job.id for job in jobs}
+        assert caplog.text.count("workers will try again") == 1
+        with pytest.raises(WireError):
+            shop.outbox.flush()
+        server.start()
+        wait_until(lambda: burst(mq) or not shop.rows())
+        assert [job.get(0) for job in jobs] == ["ada", "bob"]
+
+
+def test_a_send_whose_reply_is_lost_is_repeated(server: Server, tmp_path: Path) -> None:
+    with Proxy(server) as proxy, EchoMQ(proxy.url) as mq, opened(mq, f"sqlite:///{tmp_path}/db") as shop:
+        shop.commit(shop.mail.s("first"))
+        proxy.lose_next_reply()
+        shop.commit(shop.mail.options(result_ttl=0).s("ada"))
+        assert (ahead(mq, "default"), shop.rows()) == ((2, 0), set())
+
+
+def test_a_row_that_outlives_its_job_makes_no_second_one(lite: Shop) -> None:
+    lite.leave_behind(lite.mail.options(result_ttl=0).s("ada"))
+    lite.sql("create table backup as select * from echomq_outbox")
+    burst(lite.mq)
+    lite.sql("insert into echomq_outbox select * from backup")
+    burst(lite.mq)
+    assert (lite.ran, lite.rows()) == (["ada"], set())
+
+
+@pytest.mark.leaves_unsound("a key of the wrong type makes the server refuse a queue's jobs")
+def test_rows_that_cannot_be_sent_are_logged_once_and_block_no_other(
+    shop: Shop, server: Server, queue: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with server.client() as client:
+        client.execute("SET", "emq:{broken}:pending", "text")
+    refused = shop.leave_behind(*[shop.mq.remote("far", queue="broken").s()] * (BATCH_SIZE + 1))
+    shop.sql("insert into echomq_outbox values ('JOB00000000000', 'garbage', '2026-01-01')")
+    shop.leave_behind(*[shop.mail.s("ada")] * (BATCH_SIZE + 1))
+    assert [shop.outbox.flush(), shop.outbox.flush()] == [BATCH_SIZE + 1, 0]
+    assert ahead(shop.mq, queue) == (BATCH_SIZE + 1, 0)
+    logged = [record.args[0] for record in caplog.records if record.levelno == logging.ERROR]
+    assert sorted(logged) == sorted(shop.rows()) == ["JOB00000000000", *(job.id for job in refused)]
+    with server.client() as client:
+        client.execute("DEL", "emq:{broken}:pending")
+    assert shop.outbox.flush() == BATCH_SIZE + 1
+
+
+async def test_a_running_worker_sends_again_after_a_restart_of_the_database(
+    mq: EchoMQ, postgres: Database, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(periodic_tasks, "INTERVAL_S", 0.01)
+    with opened(mq, postgres.url) as shop:
+        worker = Worker(mq)
+        serving = asyncio.ensure_future(worker.serve())
+        try:
+            await asyncio.to_thread(postgres.postgres.crash)
+            await asyncio.to_thread(wait_until, lambda: "workers will try again" in caplog.text)
+            await asyncio.to_thread(postgres.postgres.start)
+            await asyncio.to_thread(shop.leave_behind, shop.mail.s("ada"))
+            await asyncio.to_thread(wait_until, lambda: shop.ran == ["ada"] and not shop.rows())
+        finally:
+            worker.stop()
+            await serving
+
+
+# In tests
+
+
+def test_in_eager_mode_the_commit_runs_the_job_and_raises_its_error(lite: Shop) -> None:
+    broken = lite.mq.job(name="broken", max_attempts=1)(lambda: 1 / 0)
+    with lite.mq.eager(raise_errors=True):
+        (job,) = lite.commit(lite.mail.options(timeout=5, expires=60).after(hours=1).s("ada"))
+        assert job.get(0) == "ada"
+        lite.mq.assert_enqueued(lite.mail.options(timeout=5, expires=60).after(hours=1).s("ada"))
+        with pytest.raises(ZeroDivisionError):
+            lite.commit(broken.s())
+    assert lite.rows() == set()
+
+
+def test_a_test_sends_only_to_its_own_queues(lite: Shop, server: Server, queue: str) -> None:
+    lite.leave_behind(lite.mail.s("before"))
+    with lite.mq.testing(server.url):
+        lite.commit(lite.mail.s("ada"))
+        assert lite.mq.drain_blocking().completed == 1
+        assert lite.outbox.flush() == 1
+        assert lite.mq.drain_blocking().completed == 1
+    assert (lite.ran, ahead(lite.mq, queue)) == (["ada", "before"], (0, 0))
+
+
+# Once
+
+
+def test_once_is_true_until_it_commits_and_again_when_it_is_forgotten(shop: Shop) -> None:
+    key = "paid:'ü' %s :a " + "😀" * 185
+    with Session(shop.engine) as session:
+        assert shop.outbox.once(session, key)
+        session.rollback()
+        assert [shop.outbox.once(session, each) for each in (key, key, key.upper())] == [True, False, True]
+        session.commit()
+        assert [shop.outbox.forget(older_than) for older_than in (3_600, float("inf"))] == [0, 0]
+        assert not shop.outbox.once(session, key)
+        session.commit()
+        assert shop.outbox.forget(0) == 2
+        assert shop.outbox.once(session, key)
+
+
+@pytest.mark.parametrize("commits", [True, False])
+def test_a_second_run_waits_for_the_first(mq: EchoMQ, postgres: Database, commits: bool) -> None:
+    with opened(mq, postgres.url, pool_size=2) as shop, ThreadPoolExecutor() as threads:  # noqa: SIM117
+        with Session(shop.engine) as second, Session(shop.engine) as first:
+            assert shop.outbox.once(first, "paid")
+            answer = threads.submit(shop.outbox.once, second, "paid")
+            wait_until(lambda: postgres.sql("select 1 from pg_locks where not granted"))
+            first.commit() if commits else first.rollback()
+            assert answer.result() is not commits
+
+
+# Setting up
+
+
+def test_many_may_create_the_tables_at_once(mq: EchoMQ, url: str) -> None:
+    engine = sa.create_engine(url)
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(Outbox.create_tables, [Outbox(mq, engine)] * 4))
+    found = sa.MetaData()
+    found.reflect(engine)
+    engine.dispose()
+    assert found.tables.keys() == metadata.tables.keys() == {"echomq_outbox", "echomq_once"}
+    assert [index.name for index in found.tables["echomq_once"].indexes] == ["ix_echomq_once_added_at"]
+
+
+def test_it_loads_no_runtime_and_names_its_extra() -> None:
+    program = """
+import sys
+sys.modules["sqlalchemy"] = None
+try:
+    import echomq.outbox
+except ImportError as error:
+    print(error)
+import echomq.integrations.outbox_relay
+print("echomq.runtime" in sys.modules)
+"""
+    assert python("-c", program).stdout.endswith("pip install 'echomq[outbox]'\nFalse\n")
