@@ -18,6 +18,7 @@ from functools import reduce
 from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Final
+from weakref import WeakKeyDictionary
 
 from echomq.app.app import App
 from echomq.app.did_you_mean import nearest
@@ -28,6 +29,9 @@ if TYPE_CHECKING:
     from echomq.wire import Wire
 
 _PACKAGE: Final = str(Path(__file__).parents[2]) + os.sep
+
+TARGETS: Final = WeakKeyDictionary[App, str]()
+"""The `MODULE:OBJECT` of apps that must be loaded by this one of their names, because it sets a framework up."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,21 +79,22 @@ def address_of(mq: App) -> Address | None:
     job_modules = [
         module for job in mq.jobs.values() if (module := sys.modules.get(job.function.__module__)) is not None
     ]
-    for module in dict.fromkeys([*job_modules, *sys.modules.values()]):
-        name = _importable(module)
-        if name is None:
-            continue
-        for path in _names(module, mq):
-            others = (other for job_module in job_modules if (other := _importable(job_module)) is not None)
-            modules = tuple(other for other in dict.fromkeys(others) if other != name)
-            return Address(
-                f"{name}:{path}",
-                modules,
-                mq.server_override,
-                test_prefix=mq.backend.test_prefix,
-                under_test=mq.backend.test is not None,
-            )
-    return None
+    targets = (
+        f"{name}:{path}"
+        for module in dict.fromkeys([*job_modules, *sys.modules.values()])
+        if (name := _importable(module)) is not None
+        for path in _names(module, mq)
+    )
+    if (target := TARGETS.get(mq) or next(targets, None)) is None:
+        return None
+    others = (other for module in job_modules if (other := _importable(module)) is not None)
+    return Address(
+        target,
+        tuple(other for other in dict.fromkeys(others) if other != target.partition(":")[0]),
+        mq.server_override,
+        test_prefix=mq.backend.test_prefix,
+        under_test=mq.backend.test is not None,
+    )
 
 
 def _names(module: ModuleType, mq: App) -> Iterator[str]:
@@ -127,8 +132,10 @@ def load_app(target: str) -> App:
         raise InvalidInputError(f"{target!r} names no object of its module; {_suggestion(module)}")
     try:
         found: object = reduce(getattr, path.split("."), module)
-    except AttributeError:
-        raise InvalidInputError(f"module {name!r} has no {path!r}; {_suggestion(module, path)}") from None
+    except Exception as error:  # noqa: BLE001  (a module may load its names on first use)
+        if isinstance(error, AttributeError) and error.name in path.split("."):
+            raise InvalidInputError(f"module {name!r} has no {path!r}; {_suggestion(module, path)}") from None
+        raise InvalidInputError(_import_error_text(name, error)) from None
     if not isinstance(found, App):
         kind = type(found).__name__
         raise InvalidInputError(f"{target} is not an EchoMQ but of type {kind}; {_suggestion(module, path)}")

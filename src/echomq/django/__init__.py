@@ -1,0 +1,33 @@
+"""EchoMQ in a Django project: the app `mq`, a backend for `django.tasks`, and `drain` for tests (docs/django.md).
+
+Django imports this package before it is set up, so the names load on first use.
+"""
+
+from __future__ import annotations
+
+from importlib import import_module
+from typing import TYPE_CHECKING, Final
+
+from echomq.integrations.extras import needs
+
+with needs("django"):
+    import django
+    from django.apps import apps as _registry
+
+if TYPE_CHECKING:
+    from echomq.django._app import drain, mq
+    from echomq.django._backend import Backend
+
+__all__ = ["Backend", "drain", "mq"]
+
+_MODULES: Final = {"Backend": "_backend", "drain": "_app", "mq": "_app"}
+
+if not TYPE_CHECKING:  # hidden from type checkers, so that they report a misspelt name
+
+    def __getattr__(name: str) -> object:
+        if name not in _MODULES:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        # Nobody else sets Django up for `echomq worker echomq.django:mq`, or for a worker's child process.
+        if name != "Backend" and not (_registry.ready or _registry.loading):
+            django.setup()
+        return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)

@@ -1,0 +1,59 @@
+"""The dashboard, behind the admin's login and Django's permissions."""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import TYPE_CHECKING, Any
+
+from django.contrib import admin
+from django.http import HttpRequest, HttpResponse
+from django.urls import URLPattern, path
+from django.views.decorators.csrf import csrf_exempt
+
+from echomq.django._app import mq
+from echomq.django.models import Dashboard
+
+if TYPE_CHECKING:
+    from echomq.dashboard.access_control import AccessControl
+    from echomq.dashboard.visitor import Access, Visitor
+
+    _ModelAdmin = admin.ModelAdmin[Dashboard]
+else:
+    _ModelAdmin = admin.ModelAdmin
+
+
+def _allow(visitor: Visitor) -> Access:
+    has = visitor.scope["user"].has_perm
+    return "write" if has("echomq.change_dashboard") else "read" if has("echomq.view_dashboard") else None
+
+
+@cache
+def _control() -> AccessControl:
+    from echomq.dashboard.access_control import AccessControl  # here: every process of the project loads this module
+
+    return AccessControl(mq, _allow, mask=None, decode=False, hosts=None, prefix=None)
+
+
+@csrf_exempt  # its forms have no token; it refuses the requests of other sites by their origin
+def _view(request: HttpRequest, rest: str = "") -> HttpResponse:
+    from echomq.dashboard.visitor import Headers, Visitor
+
+    visitor = Visitor(Headers(request.headers.items()), request.META.get("REMOTE_ADDR", ""), {"user": request.user})
+    access, method = _allow(visitor), request.method or ""
+    prefix, query = request.path.removesuffix(rest), request.GET.urlencode().encode()
+    answer = _control().refusal(visitor, access, method) or _control().answer(
+        visitor, access, method, prefix, f"/{rest}", query, request.body
+    )
+    return HttpResponse(answer.body, status=answer.status, headers=answer.headers)
+
+
+@admin.register(Dashboard)
+class DashboardAdmin(_ModelAdmin):
+    """Puts the dashboard in the place of a model's pages."""
+
+    def has_add_permission(self, request: HttpRequest) -> bool:  # noqa: ARG002
+        return False
+
+    def get_urls(self) -> list[URLPattern]:
+        view: Any = self.admin_site.admin_view(_view, cacheable=True)  # the dashboard says what may be cached
+        return [path("", view, name="echomq_dashboard_changelist"), path("<path:rest>", view)]
