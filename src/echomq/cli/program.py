@@ -22,6 +22,7 @@ COMMANDS: Final = {
     "server": "server.server",
     "demo": "demo.demo",
     "dash": "dash.dash",
+    "prometheus": "prometheus.prometheus",
     "conformance": "conformance.conformance",
     "queues": "queues.queues",
     "stats": "queues.stats",

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import logging
+import os
 import sys
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
 from math import isfinite
-from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Final, TypeAlias, cast
 
 import typer
 
@@ -17,6 +18,7 @@ from echomq.identity.url_passwords import without_passwords
 from echomq.protocol.errors import EchoMQError, EmbeddedServerError
 
 if TYPE_CHECKING:
+    from echomq.app.echomq import EchoMQ
     from echomq.app.inspect.lanes import LaneInfo
     from echomq.wire import Connector, Source
     from echomq.wire.native_or_script import Wire
@@ -26,6 +28,10 @@ Url: TypeAlias = Annotated[
     typer.Option(
         "--url", metavar="URL", envvar="ECHOMQ_URL", help="The server. Default: the embedded one.", show_default=False
     ),
+]
+AppUrl: TypeAlias = Annotated[
+    str | None,
+    typer.Option(metavar="URL", help="The server. Default: the app's, else $ECHOMQ_URL, else the embedded one."),
 ]
 Json: TypeAlias = Annotated[bool, typer.Option("--json", help="Print one JSON document and nothing else.")]
 Fence: TypeAlias = Annotated[
@@ -79,6 +85,10 @@ def integer(least: int, most: int = MAX_MS) -> Callable[[str], int]:
         return number
 
     return parse
+
+
+Host: TypeAlias = Annotated[str, typer.Option(metavar="ADDRESS", help="Where to listen.")]
+Port: TypeAlias = Annotated[int, typer.Option(parser=integer(0, 65_535), metavar="N", help="0 picks a free port.")]
 
 
 def seconds(least: float) -> Callable[[str], float]:
@@ -160,6 +170,22 @@ def embedded_server(*, creates: bool) -> Source:
         )
     print(server_choice.describe(source), file=sys.stderr)
     return source
+
+
+def app_or_server(target: str | None, url: str | None, fence: str | None) -> EchoMQ:
+    """Load the app `target`, or make one without jobs for a server. Does not connect."""
+    from echomq.app.echomq import EchoMQ
+    from echomq.app.processes.app_loader import Address
+    from echomq.wire import FENCE
+
+    if target is not None:
+        if fence is not None:
+            raise InvalidInputError(f"the app {target!r:.200} has its own fence: leave out --fence")
+        return cast("EchoMQ", Address(target, server=None if url is None else (url, None)).load())
+    if url or os.environ.get("ECHOMQ_URL"):
+        return EchoMQ(url or None, fence=fence or FENCE)
+    embedded_server(creates=False)
+    return EchoMQ(embedded=True, fence=fence or FENCE)
 
 
 @contextmanager

@@ -71,10 +71,22 @@ def test_a_full_history_is_small_and_old_periods_are_overwritten(mq: EchoMQ, ser
             raw.execute("HSET", key, *(word for n in range(ring.size) for word in (f"{ring.letter}{n}", old)))
         mq.run(history.add(queue, [("work", history.Totals(2, run_us=2**40, max_run_us=7))]))
         mq.run(history.add(queue, [("work", history.Totals(3, run_us=1, max_run_us=5))]))
-        assert raw.execute("HLEN", key) == 60 + 24 + 31
+        assert raw.execute("HLEN", key) == 60 + 24 + 31 + 1
         assert raw.execute("MEMORY", "USAGE", key, "SAMPLES", 0) < 20_000
     for period in history.RINGS:
         assert totals(mq, queue, "work", period) == history.Totals(5, run_us=2**40 + 1, max_run_us=7)
+
+
+def test_running_totals_outlast_every_period(mq: EchoMQ, server: Server, queue: str) -> None:
+    mq.run(history.add(queue, [("work", history.Totals(2, 1, run_us=2**40, max_run_us=7))]))
+    with server.client() as raw:
+        for ring in history.RINGS.values():
+            long_ago = (word for n in range(ring.size) for word in (f"{ring.letter}{n}", b"\x92\x01\x09"))
+            raw.execute("HSET", keys(queue).job_history("work"), *long_ago)
+    mq.run(history.add(queue, [("work", history.Totals(3, run_us=1, max_run_us=5))]))
+    assert totals(mq, queue, "work", "month").completed == 3
+    assert mq.run(history.running_totals(queue, "work")) == history.Totals(5, 1, run_us=2**40 + 1, max_run_us=7)
+    assert mq.run(history.running_totals(queue, "other")) == history.Totals()
 
 
 def test_a_refused_record_costs_no_job(mq: EchoMQ, server: Server, queue: str) -> None:

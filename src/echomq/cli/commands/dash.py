@@ -3,20 +3,16 @@
 from __future__ import annotations
 
 import codecs
-import os
 import signal
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final, cast
+from typing import Annotated, Final
 
 import typer
 
-from echomq.cli.shared import Fence, integer
+from echomq.cli.shared import AppUrl, Fence, Host, Port, app_or_server
 from echomq.identity.errors import InvalidInputError
-
-if TYPE_CHECKING:
-    from echomq.app.echomq import EchoMQ
 
 _MAX_FILE_BYTES: Final = 16_384
 _ENCODINGS: Final = (
@@ -30,17 +26,14 @@ def dash(
         str | None,
         typer.Argument(metavar="[APP]", help="The app, as in tasks:mq, for its server, prefix and backoffs."),
     ] = None,
-    port: Annotated[int, typer.Option(parser=integer(0, 65_535), metavar="N", help="0 picks a free port.")] = 8377,
-    host: Annotated[str, typer.Option(metavar="ADDRESS", help="Where to listen.")] = "127.0.0.1",
+    port: Port = 8377,
+    host: Host = "127.0.0.1",
     password_file: Annotated[
         Path | None, typer.Option(metavar="FILE", help="Ask visitors for the password in this file.")
     ] = None,
     read_only: Annotated[bool, typer.Option("--read-only", help="Refuse every change.")] = False,
     open_browser: Annotated[bool, typer.Option("--open", help="Open it in your browser.")] = False,
-    url: Annotated[
-        str | None,
-        typer.Option(metavar="URL", help="The server. Default: the app's, else $ECHOMQ_URL, else the embedded one."),
-    ] = None,
+    url: AppUrl = None,
     fence: Fence = None,
 ) -> None:
     """Serve the web dashboard.
@@ -68,7 +61,7 @@ def dash(
             f"--host {host!r:.200} would let other machines in: add --password-file FILE, or leave out --host"
         )
     password = None if password_file is None else _password(password_file)
-    with _app(target, url, fence) as mq:
+    with app_or_server(target, url, fence) as mq:
         configure(Level.INFO, target=target or "")
         mq.connection()
         pages = dashboard_wsgi(mq, allow=lambda _: "read" if read_only else "write")
@@ -80,22 +73,6 @@ def dash(
                 Thread(target=webbrowser.open, args=(address,), daemon=True).start()  # some browsers never return
             while True:
                 time.sleep(1)  # other threads serve until a signal comes
-
-
-def _app(target: str | None, url: str | None, fence: str | None) -> EchoMQ:
-    from echomq.app.echomq import EchoMQ
-    from echomq.app.processes.app_loader import Address
-    from echomq.cli.shared import embedded_server
-    from echomq.wire import FENCE
-
-    if target is not None:
-        if fence is not None:
-            raise InvalidInputError(f"the app {target!r:.200} has its own fence: leave out --fence")
-        return cast("EchoMQ", Address(target, server=None if url is None else (url, None)).load())
-    if url or os.environ.get("ECHOMQ_URL"):
-        return EchoMQ(url or None, fence=fence or FENCE)
-    embedded_server(creates=False)
-    return EchoMQ(embedded=True, fence=fence or FENCE)
 
 
 def _password(file: Path) -> bytes:

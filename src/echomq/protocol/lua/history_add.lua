@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
--- history add: add a worker's totals to the current minute, hour and day of each job name (protocol §2). A field
--- that holds an earlier period, or is unreadable, is overwritten.
+-- history add: add a worker's totals to the current minute, hour and day of each job name, and to `all`, whose period
+-- never ends (protocol §2). A field that holds an earlier period, or is unreadable, is overwritten.
 -- KEYS[1] -> history
 -- ARGV -> per name: the name, then 7 numbers to add and 2 maxima, in the order of `Totals` in verbs/history.py
 -- returns 1; ERR arity
@@ -11,8 +11,8 @@
 local wrong = check_list_shape('history_add', 0, 10)
 if wrong then return wrong end
 local keep_ms = 31 * 86400000
-local periods = { math.floor(now / 60000), math.floor(now / 3600000), math.floor(now / 86400000) }
-local fields = { 'm' .. periods[1] % 60, 'h' .. periods[2] % 24, 'd' .. periods[3] % 31 }
+local periods = { math.floor(now / 60000), math.floor(now / 3600000), math.floor(now / 86400000), 0 }
+local fields = { 'm' .. periods[1] % 60, 'h' .. periods[2] % 24, 'd' .. periods[3] % 31, 'all' }
 local function added(stored, period, at)
   local readable, old = pcall(cmsgpack.unpack, stored or '\144')
   if not readable or type(old) ~= 'table' or old[1] ~= period then old = {} end
@@ -30,7 +30,7 @@ for at = 1, #ARGV, 10 do
   local stored = best_effort('HMGET', key, unpack(fields))
   if stored then
     local values = {}
-    for n = 1, 3 do values[2 * n - 1], values[2 * n] = fields[n], added(stored[n], periods[n], at) end
+    for n = 1, #fields do values[2 * n - 1], values[2 * n] = fields[n], added(stored[n], periods[n], at) end
     redis.call('HSET', key, unpack(values))
     redis.call('PEXPIRE', key, keep_ms)
     redis.call('ZADD', KEYS[1], now, ARGV[at])

@@ -50,7 +50,7 @@ def combined(parts: Iterable[Totals]) -> Totals:
 
 
 def add(queue: str, by_name: Sequence[tuple[str, Totals]]) -> Call[int]:
-    """Add totals to the current periods. Sending it again would count them twice."""
+    """Add totals to the current periods and the running totals. Sending it again would count them twice."""
     args = tuple(word for name, totals in by_name for word in (name, *totals))
     return Call("history_add", (keys(queue).history,), args, as_int, _ADD, subject=queue)
 
@@ -75,6 +75,12 @@ def read(queue: str, name: str, ring: Ring, now_ms: int) -> Call[dict[int, Total
 
     fields = tuple(f"{ring.letter}{n % ring.size}" for n in periods)
     return Call("history", (keys(queue).job_history(name),), fields, decode, command="HMGET", subject=queue)
+
+
+def running_totals(queue: str, name: str) -> Call[Totals]:
+    """Read the totals of all runs since the name's history began."""
+    key = keys(queue).job_history(name)
+    return Call("history", (key,), ("all",), lambda reply: _totals(reply, 0), command="HGET", subject=queue)
 
 
 def _totals(stored: Reply, period: int) -> Totals:

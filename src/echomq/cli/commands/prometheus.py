@@ -1,0 +1,56 @@
+"""`echomq prometheus`: serve the queues' metrics."""
+
+from __future__ import annotations
+
+import signal
+import time
+from contextlib import suppress
+from typing import Annotated
+
+import typer
+
+from echomq.cli.shared import AppUrl, Fence, Host, Port, app_or_server
+from echomq.identity.errors import InvalidInputError
+
+
+def prometheus(
+    target: Annotated[
+        str | None, typer.Argument(metavar="[APP]", help="The app, as in tasks:mq, for its server and prefix.")
+    ] = None,
+    port: Port = 8378,
+    host: Host = "127.0.0.1",
+    url: AppUrl = None,
+    fence: Fence = None,
+) -> None:
+    """Serve the queues' metrics to Prometheus.
+
+    One exporter covers all workers. It runs on while the server is away, and then reports echomq_up 0. It asks for no
+    password, and shows only counts, times and the names of queues and jobs. Needs echomq[prometheus].
+
+    Exit codes: 0 stopped by Ctrl-C or SIGTERM; 1 cannot listen; 2 invalid arguments.
+
+    \b
+    Examples:
+      echomq prometheus tasks:mq
+      echomq prometheus --url valkey://localhost:6379/0 --host 0.0.0.0 --port 8378
+    """
+    from echomq.cli.log_format import Level, configure
+    from echomq.dashboard.server import serving
+    from echomq.integrations.extras import needs
+
+    try:
+        with needs("prometheus"):
+            from prometheus_client import CollectorRegistry, make_wsgi_app
+    except ModuleNotFoundError as error:
+        raise InvalidInputError(str(error)) from None
+    from echomq.integrations.prometheus import Collector
+
+    with app_or_server(target, url, fence) as mq:
+        configure(Level.INFO, target=target or "")
+        registry = CollectorRegistry()
+        registry.register(Collector(mq))
+        signal.signal(signal.SIGTERM, signal.default_int_handler)
+        with suppress(KeyboardInterrupt), serving(make_wsgi_app(registry), host, port) as address:
+            print(f"The metrics are at {address}metrics (Ctrl-C stops it)", flush=True)
+            while True:
+                time.sleep(1)  # other threads serve until a signal comes

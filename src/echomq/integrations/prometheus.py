@@ -1,0 +1,132 @@
+"""The Prometheus collector. Every figure comes from the server, so one collector covers all workers."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import Final, TypeAlias
+
+from echomq.app.client.client import Client
+from echomq.app.inspect.overview import QueueOverview
+from echomq.app.inspect.queue_names import all_queues
+from echomq.app.inspect.queues import overviews
+from echomq.identity.errors import EchoMQError, InvalidInputError
+from echomq.integrations.extras import needs
+from echomq.protocol.call import Plan
+from echomq.protocol.composition import one, or_refusal, together
+from echomq.protocol.errors import ServerError
+from echomq.protocol.verbs import history
+from echomq.wire import Connector
+
+with needs("prometheus"):
+    from prometheus_client import Metric, registry
+    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, SummaryMetricFamily
+
+log: Final = logging.getLogger("echomq.prometheus")
+
+NameTotals: TypeAlias = tuple[str, str, history.Totals]
+"""A queue, a job name, and its running totals."""
+
+_Family: TypeAlias = type[GaugeMetricFamily | CounterMetricFamily]
+
+_BY_QUEUE: Final[tuple[tuple[_Family, str, str, Callable[[QueueOverview], float]], ...]] = (
+    (GaugeMetricFamily, "claimable_jobs", "Pending jobs that may start now.", lambda q: q.claimable),
+    (
+        GaugeMetricFamily,
+        "oldest_age_seconds",
+        "How long ago the oldest claimable job was due.",
+        lambda q: (q.oldest_age_ms or 0) / 1e3,
+    ),
+    (GaugeMetricFamily, "late_seconds", "How long scheduled work has been overdue.", lambda q: q.late_ms / 1e3),
+    (GaugeMetricFamily, "workers", "Live workers that serve the queue.", lambda q: q.seen.workers_alive),
+    (GaugeMetricFamily, "paused", "1 while the queue is paused.", lambda q: q.seen.paused),
+    (CounterMetricFamily, "completed_total", "Jobs that have completed.", lambda q: q.seen.completed),
+    (CounterMetricFamily, "deaths_total", "Jobs that have become dead.", lambda q: q.seen.failed),
+)
+
+
+class Collector(registry.Collector):
+    """Reads the queues that have the app's prefix at each scrape. Register it in one process, not in every worker.
+
+    Each scrape has a connection of its own, so it neither delays the app's sends nor waits out its `patience`.
+    """
+
+    def __init__(self, mq: Client) -> None:
+        if not isinstance(mq, Client):
+            raise InvalidInputError(f"Collector takes an app, as in Collector(EchoMQ(url)), not a {type(mq).__name__}")
+        self._mq = mq
+        self._is_down = False
+        self._unreadable: set[str] = set()
+
+    def describe(self) -> Iterable[Metric]:
+        """Name the metrics, without asking the server."""
+        return [_up(None), *_by_queue(()), *_by_name(())]
+
+    def collect(self) -> Iterable[Metric]:
+        """Read the server. If that fails, give only `echomq_up 0`."""
+        try:
+            with self._connector() as conn:
+                queues, names = conn.run(self._read())
+        except EchoMQError as error:
+            if not self._is_down:
+                log.warning("echomq_up is 0 until the server can be read: %s", error)
+            self._is_down = True
+            return [_up(0)]
+        self._is_down = False
+        return [_up(1), *_by_queue(queues), *_by_name(names)]
+
+    def _connector(self) -> Connector:
+        backend = self._mq.backend
+        if backend.eager is not None:
+            backend.eager.refuse("a scrape")
+        options = replace(backend.connections.options(), patience=0, lease_node=False)
+        return Connector(backend.connections.server.source(), options)
+
+    def _read(self) -> Plan[tuple[list[QueueOverview], list[NameTotals]]]:
+        queues, refusals = yield from overviews((yield from all_queues(*self._mq.scope())))
+        if refusals and not queues:
+            raise EchoMQError(refusals[0][1])
+        for queue, why in refusals:
+            if queue not in self._unreadable:
+                log.warning("queue %s is left out until it can be read: %s", queue, why)
+        self._unreadable = {queue for queue, _ in refusals}
+        names = yield from together(or_refusal(_running_totals(each.queue)) for each in queues)
+        return queues, [each for some in names if not isinstance(some, ServerError) for each in some]
+
+
+def _running_totals(queue: str) -> Plan[list[NameTotals]]:
+    names = yield from history.names(queue)
+    found = yield from together(one(history.running_totals(queue, name)) for name in names)
+    return [(queue, name, totals) for name, totals in zip(names, found, strict=True) if any(totals)]
+
+
+def _up(value: int | None) -> Metric:
+    return GaugeMetricFamily("echomq_up", "1 if the server could be read.", value)
+
+
+def _by_queue(queues: Sequence[QueueOverview]) -> Iterator[Metric]:
+    jobs = GaugeMetricFamily("echomq_jobs", "Jobs by state.", labels=["queue", "state"])
+    for each in queues:
+        seen = each.seen
+        counts = {"pending": each.pending, "active": seen.active, "scheduled": seen.scheduled, "dead": seen.dead}
+        for state, count in counts.items():
+            jobs.add_metric([each.queue, state], count)
+    yield jobs
+    for kind, name, meaning, value in _BY_QUEUE:
+        family = kind(f"echomq_{name}", meaning, labels=["queue"])
+        for each in queues:
+            family.add_metric([each.queue], float(value(each)))
+        yield family
+
+
+def _by_name(names: Sequence[NameTotals]) -> Iterator[Metric]:
+    labels = ["queue", "name"]  # `job` is Prometheus' own
+    failed = CounterMetricFamily("echomq_failed_attempts_total", "Attempts that have failed.", labels=labels)
+    runs = SummaryMetricFamily("echomq_run_seconds", "How long completed and failed runs took.", labels=labels)
+    waits = SummaryMetricFamily("echomq_wait_seconds", "From when a job was due to its first start.", labels=labels)
+    for queue, name, totals in names:
+        failed.add_metric([queue, name], totals.failed)
+        runs.add_metric([queue, name], totals.runs, totals.run_us / 1e6)
+        waits.add_metric([queue, name], totals.waits, totals.wait_ms / 1e3)
+    yield from (failed, runs, waits)

@@ -1,0 +1,134 @@
+"""The alerts and the Grafana dashboard of examples/monitoring, with a real Prometheus that scrapes the exporter."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode
+
+import pytest
+
+from echomq import EchoMQ
+from echomq.prometheus import Collector
+from support.apps import burst
+from support.examples import ROOT
+from support.servers import Server, free_port, wait_until
+from support.subprocesses import Process
+from support.web import over_http
+
+FOLDER = ROOT / "examples" / "monitoring"
+CASES = Path(__file__).with_name("monitoring_alerts.yml")
+DASHBOARD = json.loads((FOLDER / "grafana.json").read_text())
+QUERIES = {panel["title"]: target["expr"] for panel in DASHBOARD["panels"] for target in panel["targets"]}
+ODD_QUEUE, ODD_NAME = 'a"b\\né', 'x"} 1\\ <b>é'
+
+
+def program(name: str) -> str:
+    found = shutil.which(name, path=f"{ROOT / 'build/prometheus/usr/bin'}{os.pathsep}{os.environ['PATH']}")
+    return found or pytest.skip(f"{name} is not installed: `sh .ci/packages` fetches it")
+
+
+def promtool(*words: str | Path, given: str = "") -> str:
+    done = subprocess.run([program("promtool"), *words], input=given, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_the_files_name_only_metrics_that_exist_and_the_dashboard_shows_them_all() -> None:
+    def named(file: str) -> set[str]:
+        return set(re.findall(r"\b(echomq_\w+?)(?:_total|_sum|_count)?\b", (FOLDER / file).read_text()))
+
+    assert named("alerts.yml") <= named("grafana.json") == {each.name for each in Collector(EchoMQ()).describe()}
+
+
+@pytest.mark.extra
+def test_each_alert_fires_when_it_should_and_not_otherwise() -> None:
+    promtool("check", "config", FOLDER / "prometheus.yml")
+    promtool("check", "rules", FOLDER / "alerts.yml")
+    promtool("test", "rules", CASES)
+    fired = re.findall(r"alertname: (\w+)\n +exp_alerts", CASES.read_text())
+    assert set(fired) == set(re.findall(r"alert: (\w+)", (FOLDER / "alerts.yml").read_text()))
+
+
+@contextmanager
+def scraping(exporter: str, folder: Path) -> Iterator[Callable[..., Any]]:
+    """Run Prometheus with the example's configuration, only faster, and yield a function that asks its API."""
+    config = (FOLDER / "prometheus.yml").read_text().replace("127.0.0.1:8378", exporter)
+    config = config.replace("alerts.yml", str(FOLDER / "alerts.yml")).replace("15s", "1s")
+    (folder / "prometheus.yml").write_text(config + "global:\n  evaluation_interval: 1s\n")
+    address = f"127.0.0.1:{free_port()}"
+
+    def ask(path: str, **parameters: str) -> Any:
+        reply = over_http(f"http://{address}", f"/api/v1/{path}?{urlencode(parameters)}")
+        assert reply.status == 200, reply.body
+        return json.loads(reply.body)["data"]
+
+    def is_ready() -> bool:
+        assert prometheus.poll() is None
+        try:
+            return over_http(f"http://{address}", "/-/ready").status == 200
+        except ConnectionError:
+            return False
+
+    flags = ["--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address={address}"]
+    with subprocess.Popen([program("prometheus"), *flags], cwd=folder) as prometheus:
+        try:
+            wait_until(is_ready, what="Prometheus is ready")
+            yield ask
+        finally:
+            prometheus.kill()
+
+
+def filled_in(query: str) -> str:
+    """Put in the variables, as Grafana does when all queues are chosen."""
+    return query.replace("$job", "echomq").replace("$queue", ".*").replace("$__rate_interval", "1m")
+
+
+@pytest.mark.extra
+@pytest.mark.deadline(120)
+def test_every_query_of_the_dashboard_has_an_answer(server: Server, queue: str, tmp_path: Path) -> None:
+    command = ("-m", "echomq.cli", "prometheus", "--port", "0")
+    with (
+        EchoMQ(server.url, default_queue=ODD_QUEUE, queues=[queue]) as mq,
+        closing(Process(tmp_path, "", server, queue, command=command)) as exporter,
+    ):
+        divide = mq.job(name=ODD_NAME, max_attempts=1)(lambda by: 1 / by)
+
+        def work() -> None:
+            divide.enqueue(1), divide.enqueue(0)
+            burst(mq, queues=[ODD_QUEUE])
+
+        def answers(query: str) -> list[Any]:
+            return ask("query", query=filled_in(query))["result"]
+
+        mq.enqueue_many([divide.options(queue=queue).s(1)] * 3 + [divide.after(hours=1).s(1)])
+        work()
+        address = exporter.line().split("/")[2]
+        promtool("check", "metrics", given=over_http(f"http://{address}", "/metrics").body.decode())
+        with scraping(address, tmp_path) as ask:
+            wait_until(lambda: answers("echomq_run_seconds_count"), what="the first scrape")
+            work()
+            wait_until(lambda: answers("echomq_run_seconds_count == 4"), what="a scrape after the second runs")
+            found = {title: answers(query) for title, query in QUERIES.items()}
+            choices = {}
+            for variable in DASHBOARD["templating"]["list"][1:]:
+                series, label = re.fullmatch(r"label_values\((.+), (\w+)\)", filled_in(variable["query"])).groups()
+                choices[variable["name"]] = set(ask(f"label/{label}/values", **{"match[]": series}))
+            wait_until(lambda: answers(f'ALERTS{{alertname="EchoMQNoWorker", queue="{queue}"}}'), what="one alert")
+            wait_until(lambda: answers('ALERTS{alertname="EchoMQJobsDie", alertstate="firing"}'), what="another")
+
+    assert choices == {"job": {"echomq"}, "queue": {queue, ODD_QUEUE}}
+    assert [title for title, series in found.items() if not series] == []
+    most = {title: max(float(each["value"][1]) for each in series) for title, series in found.items()}
+    right = {"Server": 1, "Pending": 3, "Active": 0, "Scheduled": 1, "Dead": 2, "Paused queues": 0, "Claimable jobs": 3}
+    assert {title: most[title] for title in right} == right
+    for title in ("Oldest claimable job", "Completed jobs", "Failed attempts", "Deaths", "Mean run time"):
+        assert most[title] > 0, title
+    assert [each["metric"] for each in found["Mean wait"]] == [{"queue": ODD_QUEUE, "name": ODD_NAME}]
