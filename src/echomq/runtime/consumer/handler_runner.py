@@ -148,6 +148,7 @@ class Runner:
             "job %s goes on %g s after its %s: its coroutine catches CancelledError or is slow to clean up; "
             "the job is settled and gives its place back",
             *(active.job.id, abandoned_tasks.UNWIND_S, after),
+            extra={"job_id": active.job.id},
         )
         abandoned_tasks.add(active.task)
         self._end(active, outcome)
@@ -247,6 +248,7 @@ class Runner:
         log.error(
             "job %s goes on past its time, in a thread that nothing can stop; %d such jobs use up concurrency",
             *(active.job.id, self.timed_out.count),
+            extra={"job_id": active.job.id},
         )
         if self.timed_out.hold_every_slot:
             log.error("timed-out threads hold every slot: no job starts until one returns or the process is restarted")

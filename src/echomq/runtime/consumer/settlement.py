@@ -321,8 +321,9 @@ class Settler:
             self.has_deliveries = True
             self.parent_deaths.child_died(job.id)
             if not reported:
-                write = log.error if active.reason is None else log.info
-                write("job %s of %s is dead: %s", job.id, self._queue, _error_line(outcome))
+                write, end = (log.error, "dead") if active.reason is None else (log.info, "cancelled")
+                fields = {"job_id": job.id, "queue": self._queue, "outcome": end, "error": _error_line(outcome)}
+                write("job %s of %s is dead: %s", job.id, self._queue, fields["error"], extra=fields)
         elif verdict is RetryReply.SCHEDULED:
             self.counts.retried += 1
             if not reported:

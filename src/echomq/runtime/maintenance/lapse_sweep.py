@@ -85,7 +85,8 @@ class LapseSweep:
         if swept.recovered:
             log.warning("queue %s: %d lapsed leases recovered: %s", queue, len(swept.recovered), _some(swept.recovered))
         if stalled := tuple(job_id for job_id in swept.dead if job_id not in swept.cancelled):
-            log.error("queue %s: %d stalled jobs are dead: %s", queue, len(stalled), _some(stalled))
+            fields = {"queue": queue, "outcome": "dead", "error": "stalled"}
+            log.error("queue %s: %d stalled jobs are dead: %s", queue, len(stalled), _some(stalled), extra=fields)
         if gone := tuple(swept.cancelled):
             log.info("queue %s: %d cancelled jobs with lapsed leases are dead: %s", queue, len(gone), _some(gone))
         if watch.observers:

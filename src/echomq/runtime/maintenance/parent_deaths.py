@@ -129,7 +129,8 @@ class ParentDeaths:
         if lookup.cause is not None:
             text = (error or b"").decode("utf-8", "replace")
             self.watch.emit(Dead(lookup.queue, lookup.job, text))
-            log.error("job %s of %s is dead: %s", lookup.job, lookup.queue, one_line(first_line(text)))
+            why = one_line(first_line(text))
+            log.error("job %s of %s is dead: %s", lookup.job, lookup.queue, why, extra={"job_id": lookup.job})
         if lookup.notice is not None:
             queue, above, notice_error = lookup.notice
             self._waiting.append(_Lookup(queue, above, lookup.level + 1, _Cause(lookup.job, died_ms, notice_error)))
