@@ -64,6 +64,13 @@ static long long is_paused(const struct queue *queue, RedisModuleString *group) 
     return answer;
 }
 
+static bool is_resting(const struct queue *queue, RedisModuleString *group) {
+    RedisModuleString *resting = emq_key_named(queue, "resting");
+    bool rests = emq_type_ok(queue, resting, REDISMODULE_KEYTYPE_ZSET) && emq_member(queue, resting, group);
+    emq_free(queue, resting);
+    return rests;
+}
+
 /* Returns how many of a lane's jobs can be claimed now, or -1 if a key has the wrong type. */
 static double lane_served(const struct queue *queue, RedisModuleString *group) {
     RedisModuleString *lane = emq_key(queue, "g:", emq_text(group), ":pending");
@@ -72,6 +79,7 @@ static double lane_served(const struct queue *queue, RedisModuleString *group) {
     if (depth <= 0) return depth;
     long long paused = is_paused(queue, group);
     if (paused != 0) return paused < 0 ? -1 : 0;
+    if (is_resting(queue, group)) return 0;
     switch (hash_number(queue, "glimit", group, &limit)) {
         case READ_WRONG: return -1;
         case READ_NONE: return depth;

@@ -59,9 +59,9 @@ static bool is_clustered(RedisModuleCtx *ctx) {
 
 static bool describe(RedisModuleCtx *ctx, const struct command *command) {
     static const RedisModuleCommandInfoVersion version = {1, 2 * sizeof(char *), sizeof(RedisModuleCommandKeySpec), 0};
-    /* By this note, clients tell that claims report the due times in `plans`, and that promote keeps priorities
-     * (native_or_script.py). */
-    RedisModuleCommandKeySpec keys[2] = {{.notes = "knows plans, knows priorities"}, {.notes = NULL}};
+    /* By this note, clients tell that claims report the due times in `plans`, that promote keeps priorities, and
+     * that both mind the rests of lanes (native_or_script.py). */
+    RedisModuleCommandKeySpec keys[2] = {{.notes = "knows plans, knows priorities, knows rests"}, {.notes = NULL}};
     keys[0].flags = REDISMODULE_CMD_KEY_RW | REDISMODULE_CMD_KEY_ACCESS | REDISMODULE_CMD_KEY_UPDATE;
     keys[0].begin_search_type = REDISMODULE_KSPEC_BS_INDEX;
     keys[0].bs.index.pos = 2;

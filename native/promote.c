@@ -1,6 +1,6 @@
 /* EMQ.PROMOTE 2 schedule pending base batch: makes due jobs pending, earliest first (protocol §5). Mirrors
  * lua/promote.lua, and falls back to it before any write if a job in the batch belongs to a lane, has a priority or
- * follows another. */
+ * follows another, or if a lane's rest is over. */
 #include <math.h>
 
 #include "emq.h"
@@ -91,6 +91,20 @@ static void move(const struct queue *queue, RedisModuleString *schedule, RedisMo
     }
 }
 
+static bool is_rest_over(const struct queue *queue) {
+    RedisModuleString *resting = emq_key_named(queue, "resting");
+    RedisModuleKey *handle = RedisModule_OpenKey(queue->ctx, resting, REDISMODULE_READ);
+    bool over = false;
+    if (handle && RedisModule_KeyType(handle) == REDISMODULE_KEYTYPE_ZSET) {
+        over = RedisModule_ZsetFirstInScoreRange(handle, -INFINITY, (double)emq_now(), 0, 0) == REDISMODULE_OK &&
+               !RedisModule_ZsetRangeEndReached(handle);
+        RedisModule_ZsetRangeStop(handle);
+    }
+    if (handle) RedisModule_CloseKey(handle);
+    emq_free(queue, resting);
+    return over;
+}
+
 static void promote(const struct queue *queue, RedisModuleString *schedule, RedisModuleString *pending, long long most) {
     if (!emq_type_ok(queue, schedule, REDISMODULE_KEYTYPE_ZSET) || !emq_type_ok(queue, pending, REDISMODULE_KEYTYPE_ZSET)) {
         RedisModule_ReplyWithError(queue->ctx, EMQ_WRONGTYPE);
@@ -99,7 +113,7 @@ static void promote(const struct queue *queue, RedisModuleString *schedule, Redi
     struct batch batch = {NULL, NULL, 0, 0, 0, false};
     read_due(queue, schedule, most, &batch);
     read_rows(queue, &batch);
-    if (batch.grouped) {
+    if (batch.grouped || is_rest_over(queue)) {
         RedisModule_ReplyWithError(queue->ctx, "EMQSTATE promote lane not native");
     } else {
         move(queue, schedule, pending, &batch);

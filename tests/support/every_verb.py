@@ -5,6 +5,7 @@ Whatever a test holds to all verbs, it holds to these. The setup of a call uses 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -34,6 +35,7 @@ from support.job_scenes import A, dead, enqueue, in_lane, later, make_active
 from support.schedule_scenes import LINE, entry, look, occurrence, put
 
 HOUR = 3_600_000
+RULE = f"2 1 {HOUR}"
 B = lanes.lane_id("b")
 Verb = Callable[[Scene], Call[Any]]
 
@@ -87,6 +89,25 @@ def _paused(scene: Scene) -> str:
     job_id = _limited(scene)
     scene.run(lanes.pause(scene.queue, A))
     return job_id
+
+
+def _with_rule(scene: Scene) -> Call[admission.Admitted]:
+    return admission.with_lane_rule(admission.admit(scene.queue, scene.mint(), b"p", group=A, lane_text="a"), RULE)
+
+
+def _ruled(scene: Scene) -> str:
+    return scene.run(_with_rule(scene)).id
+
+
+def _active_ruled_job(scene: Scene) -> str:
+    job_id = _ruled(scene)
+    scene.run(jobs.claim(scene.queue))
+    return job_id
+
+
+def _resting(scene: Scene, span_ms: int) -> None:
+    _ruled(scene)
+    scene.run(lanes.pause_for(scene.queue, A, span_ms))
 
 
 def _due(scene: Scene, group: str | None = None) -> str:
@@ -266,6 +287,21 @@ LANES: dict[str, Verb] = {
     "first lane limit": lambda s: _then(in_lane(s), lambda: lanes.limit(s.queue, A, 3)),
     "limit of an empty lane": lambda s: lanes.limit(s.queue, A, 3),
     "lane limit lifted": lambda s: _then(_limited(s), lambda: lanes.limit(s.queue, A, None)),
+    "lane exempt": lambda s: _then(_ruled(s), lambda: lanes.limit(s.queue, A, math.inf)),
+    "lane rate": lambda s: _then(_ruled(s), lambda: lanes.rate(s.queue, A, "5/1h")),
+    "lane rate lifted": lambda s: _then(s.run(lanes.rate(s.queue, A, "5/1h")), lambda: lanes.rate(s.queue, A, None)),
+    "lane pause for": lambda s: _then(_ruled(s), lambda: lanes.pause_for(s.queue, A, HOUR)),
+    "lane resume early": lambda s: _then(_resting(s, HOUR), lambda: lanes.resume(s.queue, A)),
+    "promote of a rest": lambda s: _then(_resting(s, 0), lambda: jobs.promote(s.queue)),
+    "admit with a rule": _with_rule,
+    "admit many with a rule": lambda s: admission.admit_many(
+        s.queue,
+        [s.mint()],
+        [b"p"],
+        [admission.packed_options(at_ms=None, delay_ms=None, group=A, lane_text="a", lane_rule=RULE)],
+    ),
+    "claim within a rule": lambda s: _then((_ruled(s), _ruled(s)), lambda: jobs.claim_many(s.queue, 2)),
+    "complete of a rule's last job": lambda s: jobs.complete(s.queue, _active_ruled_job(s), 1),
     "lane weight": lambda s: lanes.weight(s.queue, A, 3),
     "lane reassign": lambda s: lanes.reassign(s.queue, _two_lanes(s), B),
     "lane drain": lambda s: _then(_two_lanes(s), lambda: next(lanes.drain(s.queue, A))),

@@ -170,19 +170,19 @@ def test_wire_6_refuses_a_server_without_the_module_at_once(start_server: StartS
         run_calls(server, [])
 
 
-def test_commands_of_a_module_that_ignores_plans_or_priorities_are_left_to_the_scripts() -> None:
+def test_commands_of_a_module_that_ignores_plans_priorities_or_rests_are_left_to_the_scripts() -> None:
     used = native_scripts("host:1", 6, [[script.native.encode()] for script in twins()])
     assert {script.name for script in set(twins()) - used} == {"claim", "complete_and_claim", "promote"}
-    used = native_scripts("host:1", 6, [[script.native.encode(), [b"knows plans"]] for script in twins()])
-    assert {script.name for script in set(twins()) - used} == {"promote"}
+    for older in (b"knows plans", b"knows plans, knows priorities"):
+        assert native_scripts("host:1", 6, [[script.native.encode(), [older]] for script in twins()]) == used
 
 
 def test_of_an_older_module_the_commands_that_it_has_are_used() -> None:
     schedule, *others = twins()
-    some: list[Any] = [[b"emq.schedule"], None, [b"emq.completeandclaim", [b"knows plans"]]]
+    some: list[Any] = [[b"emq.schedule"], None, [b"emq.completeandclaim", [b"knows rests"]]]
     for wire in (6, "auto"):
         assert native_scripts("host:1", wire, some) == {schedule, others[1]}
-    without: list[Any] = [None, [b"emq.claim", [b"knows plans"]]]
+    without: list[Any] = [None, [b"emq.claim", [b"knows rests"]]]
     assert native_scripts("host:1", "auto", without) == {others[0]}
     with pytest.raises(NativeMissingError, match="host:1 has no native commands"):
         native_scripts("host:1", 6, without)

@@ -153,14 +153,26 @@ class App(Client, HookMethods):
         decorate = JobDecorator(self, self.add, options, self._job_defaults)
         return decorate if function is None else decorate(function)
 
-    def remote(self, name: str, /, *, queue: str | None = None) -> UntypedRemoteJob:
+    def remote(
+        self,
+        name: str,
+        /,
+        *,
+        queue: str | None = None,
+        lane: str | None = None,
+        lane_by: str | None = None,
+        lane_limit: float | None = None,
+        lane_rate: str | float | None = None,
+    ) -> UntypedRemoteJob:
         """Return a job whose code is in another program: `mq.remote("reports.make", queue="reports").enqueue(17)`.
 
         To type it, decorate a stub with it. This app's workers neither run it nor serve its queue, and the app's
-        defaults for jobs do not apply. Raises `InvalidInputError` for an invalid name.
+        defaults for jobs do not apply. Lanes and their limits travel with the send, so repeat here those that the job
+        has in `@mq.job`. Raises `InvalidInputError` for an invalid name.
         """
         queue = self.own_default_queue if queue is None else self.app_queue_name(queue)
-        job = UntypedRemoteJob(self, name_of("the name of a job", name), queue, self._registry.add_remote)
+        lanes = {"lane": lane, "lane_by": lane_by, "lane_limit": lane_limit, "lane_rate": lane_rate}
+        job = UntypedRemoteJob(self, name_of("the name of a job", name), queue, self._registry.add_remote, lanes)
         self._registry.add_remote(job)
         return job
 

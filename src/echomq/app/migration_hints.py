@@ -40,7 +40,7 @@ _KEYWORDS: Final = {
     "time_limit soft_time_limit job_timeout": "write timeout, in seconds",
     "ignore_result store_results keep_result": "write result_ttl, in seconds; 0 keeps no result",
     "acks_late": "leave it out, since a job always stays on the server until it has ended",
-    "rate_limit": "write mq.queue(name).set(rate='10/s')",
+    "rate_limit": "write lane='name', lane_rate='10/s' in @mq.job(...), which holds across all workers",
 }
 
 

@@ -58,10 +58,12 @@ def blocked_notes(each: QueueOverview) -> list[str]:
 
 
 def _blocked_by(hold: Backlog, seen: QueueView) -> str:
-    if hold.why is HoldReason.LANE_PAUSED:
+    if hold.why in (HoldReason.LANE_PAUSED, HoldReason.LANE_TIMED_PAUSE):
         return f"in {counted(hold.lanes, 'paused lane')}"
     if hold.why is HoldReason.LANE_LIMIT:
         return f"in {counted(hold.lanes, 'lane')} at {'its' if hold.lanes == 1 else 'their'} limit"
+    if hold.why is HoldReason.LANE_RATE:
+        return f"in {counted(hold.lanes, 'lane')} at {'its' if hold.lanes == 1 else 'their'} rate"
     if hold.why is HoldReason.CEILING:
         return f"by the ceiling of {seen.settings.ceiling:,}"
     if hold.why is HoldReason.RATE:

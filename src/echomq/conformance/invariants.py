@@ -24,6 +24,7 @@ HELD: Final = b"awaiting_children"
 """The state of a parent that waits for its children, and is therefore in no set."""
 
 _STATE_OF: Final = {"pending": b"pending", "active": b"active", "schedule": b"scheduled", "dead": b"dead"}
+_NO_LIMIT: Final = (b"none", b"exempt")
 _COUNT: Final = re.compile(rb"0|[1-9][0-9]*")
 
 
@@ -40,6 +41,8 @@ class Snapshot:
     gactive: dict[str, bytes] = field(default_factory=dict)
     wake: list[bytes] = field(default_factory=list)
     stale: dict[str, bytes] = field(default_factory=dict)
+    resting: dict[str, float] = field(default_factory=dict)
+    rules: dict[str, bytes] = field(default_factory=dict)
 
     def holding(self, job_id: str) -> list[str]:
         """Return the names of the sets that contain the id. Lanes are named by their key."""
@@ -58,6 +61,7 @@ def read(queue: str, ids: Iterable[str], groups: Iterable[str], execute_all: Exe
                 *(("ZRANGE", f"{base}g:{group}:pending", 0, -1, "WITHSCORES") for group in groups),
                 *(("LRANGE", base + "ring", 0, -1), ("LRANGE", base + "wake", 0, -1), ("SMEMBERS", base + "paused")),
                 *(("HGETALL", base + "glimit"), ("HGETALL", base + "gactive"), ("HGETALL", base + "ring:stale")),
+                *(("ZRANGE", base + "resting", 0, -1, "WITHSCORES"), ("HGETALL", base + "lanes:rules")),
             ]
         )
     )
@@ -71,6 +75,8 @@ def read(queue: str, ids: Iterable[str], groups: Iterable[str], execute_all: Exe
         glimit=_hash(next(replies)),
         gactive=_hash(next(replies)),
         stale=_hash(next(replies)),
+        resting=_zset(next(replies)),
+        rules=_hash(next(replies)),
     )
 
 
@@ -108,6 +114,7 @@ def breaches_in_queue(scene: ScenarioQueue) -> list[str]:
 def breaches(snapshot: Snapshot) -> list[str]:
     """Return one sentence for each breach of protocol §12.1 in the snapshot."""
     out = _place_breaches(snapshot) + _score_breaches(snapshot) + _count_breaches(snapshot) + _lane_breaches(snapshot)
+    out += _rule_breaches(snapshot)
     if len(snapshot.wake) > MAX_WAKES:
         out.append(f"wake holds {len(snapshot.wake)} tokens, more than {MAX_WAKES}")
     if set(snapshot.wake) - {b"1"}:
@@ -179,6 +186,20 @@ def _count_breaches(snapshot: Snapshot) -> list[str]:
     return out
 
 
+def _rule_breaches(snapshot: Snapshot) -> list[str]:
+    ruled = {name.partition(":")[0] for name in snapshot.rules}
+    in_use = {row["group"].decode(errors="replace") for row in snapshot.rows.values() if "group" in row}
+    unlisted = sorted((ruled | snapshot.resting.keys()) - snapshot.glimit.keys())
+    out = [f"lane {group} has a rule or rests, and is not in glimit" for group in unlisted]
+    for group in sorted(ruled):
+        if group in snapshot.rules and group not in in_use:
+            out.append(f"lane {group} has the rule of a send, and no job")
+        if f"{group}:pause" in snapshot.rules and group not in snapshot.resting:
+            out.append(f"lane {group} has a pause with an end, and does not rest")
+    idle = sorted(group for group, limit in snapshot.glimit.items() if limit == b"none" and group not in ruled)
+    return out + [f"lane {group} is in glimit without a limit, a rule or a pause" for group in idle]
+
+
 def _lane_breaches(snapshot: Snapshot) -> list[str]:
     out: list[str] = []
     active = Counter(
@@ -195,7 +216,8 @@ def _lane_breaches(snapshot: Snapshot) -> list[str]:
         for group, members in snapshot.lanes.items()
         if members
         and group not in snapshot.paused
-        and (group not in snapshot.glimit or active[group] < int(snapshot.glimit[group]))
+        and group not in snapshot.resting
+        and (snapshot.glimit.get(group, b"none") in _NO_LIMIT or active[group] < int(snapshot.glimit[group]))
     }
     entries = Counter(snapshot.ring) - Counter({group: int(note.split()[0]) for group, note in snapshot.stale.items()})
     for group, times in sorted(entries.items()):

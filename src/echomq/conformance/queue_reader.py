@@ -12,7 +12,7 @@ from echomq.protocol.keys import keys
 
 QUEUE_KEYS = (
     *("pending", "active", "schedule", "dead", "ring", "paused", "glimit", "gactive", "gweight", "lanes", "wake"),
-    *("lanes:jobs", "ring:stale", "ring:mended"),
+    *("lanes:jobs", "lanes:rules", "resting", "turn:lane", "ring:stale", "ring:mended"),
     *("meta", "limiter", "turn", "metrics:completed", "metrics:failed", "metrics:failing", "metrics:completed:data"),
     *(
         "metrics:failed:data",
@@ -120,6 +120,7 @@ class QueueReader:
         return [
             *(self.keys.base + name for name in QUEUE_KEYS),
             *(self.keys.lane(group) for group in self.groups),
+            *(self.keys.lane_starts(group) for group in self.groups),
             *(self.keys.job(job_id) + subkey for job_id in self.ids for subkey in ROW_SUFFIXES),
             *self._tracked,
         ]

@@ -72,12 +72,15 @@ class Keys:
     ring_stale = _Fixed("ring:stale", "hash")
     ring_mended = _Fixed("ring:mended", "string")
     turn = _Fixed("turn", "string")
+    turn_lane = _Fixed("turn:lane", "string")
+    resting = _Fixed("resting", "zset")
     paused = _Fixed("paused", "set")
     glimit = _Fixed("glimit", "hash")
     gactive = _Fixed("gactive", "hash")
     gweight = _Fixed("gweight", "hash")
     lanes = _Fixed("lanes", "hash")
     lanes_jobs = _Fixed("lanes:jobs", "hash")
+    lanes_rules = _Fixed("lanes:rules", "hash")
 
     repeat = _Fixed("repeat", "zset")
     cron = _Fixed("cron", "zset")
@@ -112,9 +115,17 @@ class Keys:
         """One of the keys beside a job's row."""
         return f"{self.job_prefix}{job_id}:{name}"
 
+    def of_lane(self, rest: str) -> str:
+        """A key of one lane, from its group on."""
+        return f"{self.base}g:{rest}"
+
     def lane(self, group: str) -> str:
         """The key of a lane's pending jobs."""
         return f"{self.base}g:{group}:pending"
+
+    def lane_starts(self, group: str) -> str:
+        """The key of the times at which a lane with a rate was last served."""
+        return f"{self.base}g:{group}:starts"
 
     def dedup(self, key: str) -> str:
         """The key that names the holder of a deduplication key."""

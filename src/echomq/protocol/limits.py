@@ -29,6 +29,8 @@ MAX_LOG_LINE: Final = 16_384
 """A line of a job's log. Cut."""
 MAX_LOG_LINES: Final = 100_000
 """The number of lines in a job's log. The oldest are dropped."""
+MAX_LANE_RATE: Final = 100_000
+"""The number of starts in a lane's rate, each of which the server remembers. Refused."""
 
 
 def within(what: str, text: str, limit: int, error: type[InvalidInputError] = InvalidInputError) -> str:

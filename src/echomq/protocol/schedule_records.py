@@ -21,7 +21,7 @@ MAX_CATCH_UP: Final = 1_000
 
 _NUMBERS: Final = {"every_ms": 1, "anchor_ms": 0, "start_ms": 0, "end_ms": 0, "max_runs": 1, "expires_in_ms": 0}
 """The optional numbers of a definition, each with its least value."""
-_TEXTS: Final = ("line", "tz", "group", "lane", "dedup", "owner", "exclude")
+_TEXTS: Final = ("line", "tz", "group", "lane", "lane_rule", "dedup", "owner", "exclude")
 
 
 class ScheduleKind(StrEnum):
@@ -41,7 +41,7 @@ class ScheduleDefinition:
     `jitter_ms`: the longest that an occurrence is delayed.
     `catch_up`: `skip`, `one`, or `all` with a limit. `overlap`: `allow`, `skip`, `wait` or `cancel`.
     `group`, `lane`, `dedup`, `dedup_ms` (0: until the job ends), `dedup_way` (`keep`, `replace`): send options.
-    `priority`: that of its occurrences.
+    `priority`: that of its occurrences. `lane_rule`: the limits that each gives its lane (protocol §6).
     `expires_in_ms`: how long after its slot an occurrence may still start.
     `owner`: whose code declares the schedule.
     `exclude`: the days and lines that have no slots. `after_end`: the period counts from the end of the last run.
@@ -69,6 +69,7 @@ class ScheduleDefinition:
     exclude: str = ""
     after_end: bool = False
     priority: int = 0
+    lane_rule: str = ""
 
     @property
     def is_plain(self) -> bool:

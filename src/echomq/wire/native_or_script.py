@@ -22,7 +22,8 @@ DEFAULT: Final[Wire] = 4
 _WIRES: Final[dict[str, Wire]] = {"4": 4, "6": 6, "auto": "auto"}
 _MAY_DECLINE: Final = frozenset({"claim", "complete_many", "complete_and_claim", "delay", "promote"})
 _DECLINE_REPEATEDLY: Final = frozenset({"claim", "complete_many", "complete_and_claim"})
-_NOTES: Final = {"claim": "knows plans", "complete_and_claim": "knows plans", "promote": "knows priorities"}
+_NEED_NOTE: Final = frozenset({"claim", "complete_and_claim", "promote"})
+_NOTE: Final = "knows rests"
 _CALLS_AS_SCRIPT: Final = 64
 _MAX_TRACKED: Final = 1_000
 
@@ -63,8 +64,8 @@ def native_scripts(address: str, wire: Wire, answer: Reply | ServerError) -> fro
 
 
 def _is_outdated(script: Script, info: Reply) -> bool:
-    """Whether the command lacks its note: it would never report a schedule in `plans` as due, or drop a priority."""
-    return _NOTES.get(script.name, "") not in repr(info)
+    """Whether the command lacks the newest note: it would miss a lane's rest, and perhaps `plans` or a priority."""
+    return script.name in _NEED_NOTE and _NOTE not in repr(info)
 
 
 class ScriptPreference:

@@ -1,8 +1,12 @@
-"""`Lane`: pause, limit or weight one tenant's share of a queue."""
+"""`Lane`: pause, limit, pace or weight one tenant's share of a queue."""
 
 from __future__ import annotations
 
+from typing import Unpack
+
 from echomq.app.client.client import Client
+from echomq.app.times import Seconds, SpanDict, wait_ms
+from echomq.protocol.call import Call
 from echomq.protocol.keys import check_queue
 from echomq.protocol.verbs import lanes
 
@@ -28,17 +32,26 @@ class Lane:
     def __repr__(self) -> str:
         return f"<lane {self.name} of {self.queue}>"
 
-    def pause(self) -> None:
-        """Start no more of the lane's jobs until `resume`. Active jobs continue."""
-        self._mq.warn_on_a_loop("pause")
-        self._mq.run(lanes.pause(self._mq.checked_queue(self.queue), self.id, name=self.name))
+    def pause(self, span: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> None:
+        """Start no more of the lane's jobs until `resume`, or for a span: `pause(seconds=30)`. Active jobs continue.
 
-    async def apause(self) -> None:
+        Of two pauses the later end counts, and one without an end outlasts any.
+        """
+        call = self._pause(self._mq.checked_queue(self.queue), span, parts)
+        self._mq.warn_on_a_loop("pause")
+        self._mq.run(call)
+
+    async def apause(self, span: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> None:
         """Async version of `pause`."""
-        await self._mq.arun(lanes.pause(self._mq.checked_queue(self.queue), self.id, name=self.name))
+        await self._mq.arun(self._pause(self._mq.checked_queue(self.queue), span, parts))
+
+    def _pause(self, queue: str, span: Seconds | None, parts: SpanDict) -> Call[None]:
+        if span is None and not parts:
+            return lanes.pause(queue, self.id, name=self.name)
+        return lanes.pause_for(queue, self.id, wait_ms("pause", span, parts), name=self.name)
 
     def resume(self) -> None:
-        """Let the lane's jobs start again."""
+        """End a pause of either kind. A spent rate stays spent."""
         self._mq.warn_on_a_loop("resume")
         self._mq.run(lanes.resume(self._mq.checked_queue(self.queue), self.id))
 
@@ -46,18 +59,34 @@ class Lane:
         """Async version of `resume`."""
         await self._mq.arun(lanes.resume(self._mq.checked_queue(self.queue), self.id))
 
-    def limit(self, n: int | None) -> None:
-        """Run at most `n` of the lane's jobs at once, across all workers. None removes the limit."""
+    def limit(self, n: float | None) -> None:
+        """Run at most `n` of the lane's jobs at once, across all workers, whatever their `lane_limit` says.
+
+        None returns to the `lane_limit`, if there is one. `math.inf` exempts the lane from it.
+        """
         call = lanes.limit(self._mq.checked_queue(self.queue), self.id, n, name=self.name)
         self._mq.warn_on_a_loop("limit")
         self._mq.run(call)
 
-    async def alimit(self, n: int | None) -> None:
+    async def alimit(self, n: float | None) -> None:
         """Async version of `limit`."""
         await self._mq.arun(lanes.limit(self._mq.checked_queue(self.queue), self.id, n, name=self.name))
 
+    def rate(self, rate: str | float | None) -> None:
+        """Start the lane's jobs no faster than "10/s" or "100/1m", across all workers, whatever their `lane_rate` says.
+
+        None returns to the `lane_rate`, if there is one. `math.inf` exempts the lane from it.
+        """
+        call = lanes.rate(self._mq.checked_queue(self.queue), self.id, rate, name=self.name)
+        self._mq.warn_on_a_loop("rate")
+        self._mq.run(call)
+
+    async def arate(self, rate: str | float | None) -> None:
+        """Async version of `rate`."""
+        await self._mq.arun(lanes.rate(self._mq.checked_queue(self.queue), self.id, rate, name=self.name))
+
     def weight(self, w: int | None) -> None:
-        """Set how many jobs (1 or more) the lane gets from `echomq.lanes.claim_weighted`. None removes the weight."""
+        """Set how many jobs (1 or more) in a row the lane gets in its turn. None removes the weight."""
         call = lanes.weight(self._mq.checked_queue(self.queue), self.id, w, name=self.name)
         self._mq.warn_on_a_loop("weight")
         self._mq.run(call)

@@ -200,6 +200,16 @@ OPTIONS: Final = (
     ),
     Option("", None, "when", Place.ROW, Use(0), "a time", "at(...) and after(...)"),
     Option("queue", _queue, "queue", Place.KEYS, Use.CODE | _ANY_JOB),
+    Option("", None, "lane_by", Place.ROW, Use.SCHEDULE, "a lane", "lane_by=... in @mq.job(...)"),
+    Option(
+        "",
+        None,
+        "lane_rule",
+        Place.ROW,
+        Use.SCHEDULE,
+        "limits for a lane",
+        "lane, lane_limit and lane_rate in @mq.job(...)",
+    ),
     Option("lane", new_name, "lane", Place.ROW, Use.JOB | Use.SCHEDULE | Use.COPY, "a lane"),
     Option("priority", priority_of, "priority", Place.ROW, Use.JOB | _ANY_JOB),
     Option("dedup", _dedup, "dedup", Place.ROW, Use.SCHEDULE, "a deduplication key"),
@@ -275,6 +285,10 @@ class SendOptions(Record, frozen=True, dict=True):
     """The name of the job's `on_dead` callback, for a death outside a worker."""
     debounce_or_throttle: Debounce | Throttle | None = None
     """Set by `debounce(...)` and `throttle(...)`, which put their key in `dedup` too."""
+    lane_by: str | None = None
+    """The parameter whose value names the lane. Until `in_lane` has seen a call, `lane` is only what goes before it."""
+    lane_rule: str | None = None
+    """The job's `lane_limit` and `lane_rate`, as the server stores them."""
     before_hooks: SendOptions | None = None
     """The options as the sender gave them, if middleware has seen to `meta` since."""
 
@@ -287,6 +301,8 @@ class SendOptions(Record, frozen=True, dict=True):
             option = BY_KEYWORD[keyword]
             if value is not None and option.check is not None:
                 values[option.name] = option.check(keyword, value)
+        if "lane" in values:
+            values["lane_by"] = None
         if "dedup" in values and self.debounce_or_throttle is not None:
             raise _two_keys(self.debounce_or_throttle)
         return replace(self, **values)._with_one_identity() if values else self  # noqa: SLF001  (of its own class)
@@ -380,7 +396,7 @@ class SendOptions(Record, frozen=True, dict=True):
         """Return the options as `admit_many` takes them, or None if the job has a key or an id: it needs a call."""
         if self.dedup or self.id or self.own_id:
             return None
-        return _packed(self.when.at_ms, self.when.delay_ms, self.lane, self.priority)
+        return _packed(self.when.at_ms, self.when.delay_ms, self.lane, self.priority, self.lane_rule)
 
     def admit(self, queue: str, job_id: str, payload: bytes) -> Call[Admission] | Call[Admitted]:
         """Return the call that enqueues the job, using the simplest verb that supports these options."""
@@ -406,6 +422,8 @@ class SendOptions(Record, frozen=True, dict=True):
             own_id=self.own_id,
             priority=self.priority or 0,
         )
+        if self.lane_rule is not None:
+            call = admission.with_lane_rule(call, self.lane_rule)
         return (
             call if self.debounce_or_throttle is None else warning_of_sharer(call, payload, self.debounce_or_throttle)
         )
@@ -416,6 +434,7 @@ class SendOptions(Record, frozen=True, dict=True):
         return {
             "group": "" if self.lane is None else _lane_id(self.lane),
             "lane": self.lane or "",
+            "lane_rule": self.lane_rule or "",
             "dedup": "" if dedup is None else dedup.key,
             "dedup_ms": 0 if dedup is None else dedup.window_ms or 0,
             "dedup_way": "replace" if dedup is not None and dedup.replace else "keep",
@@ -428,9 +447,11 @@ _lane_id: Final = lru_cache(maxsize=4_096)(lane_id)
 
 
 @lru_cache(maxsize=4_096)
-def _packed(at_ms: int | None, delay_ms: int | None, lane: str | None, priority: int | None) -> bytes:
+def _packed(at_ms: int | None, delay_ms: int | None, lane: str | None, priority: int | None, rule: str | None) -> bytes:
     group = None if lane is None else _lane_id(lane)
-    return packed_options(at_ms=at_ms, delay_ms=delay_ms, group=group, lane_text=lane or "", priority=priority or 0)
+    return packed_options(
+        at_ms=at_ms, delay_ms=delay_ms, group=group, lane_text=lane or "", priority=priority or 0, lane_rule=rule
+    )
 
 
 NO_OPTIONS: Final = SendOptions()

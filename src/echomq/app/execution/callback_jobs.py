@@ -13,7 +13,7 @@ import msgspec
 from echomq.app.client.server_clock import QueueClock, host_clock
 from echomq.app.errors import EnvelopeError
 from echomq.app.jobs.callback_arguments import Failure, Success
-from echomq.app.jobs.job_function import JobFunction
+from echomq.app.jobs.job_function import JobFunction, check_needs_no_lane
 from echomq.app.payload.encoding import Envelope, decode, decode_body, write_envelope
 from echomq.app.payload.value_errors import reason_without_value
 from echomq.identity.minter import mint
@@ -94,6 +94,7 @@ class CallbackFactory:
         job = self._jobs.get(name)
         args = (msgspec.to_builtins(record),)
         if job is not None:
+            check_needs_no_lane(job, "the send")
             options = job.with_hook_meta(job.defaults.sends, (record,))
             return options.with_expiry(job.encoded(args, {}, options), self._now_ms(job.queue))
         # Another worker may know this job, as in a rolling deploy. Any of our jobs leads to the app.

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from echomq.app.inspect.why import why_lane
 from echomq.identity.id_format import check
-from echomq.identity.times import span
+from echomq.identity.times import instant, span
 from echomq.protocol import discovery
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import InvalidInputError
+from echomq.protocol.lane_rules import written_rate
 from echomq.protocol.verbs.lanes import lane_id
 from echomq.protocol.views import lane_view
-from echomq.protocol.views.lane_view import LaneView
+from echomq.protocol.views.lane_view import LaneView, SetBy
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,8 +33,17 @@ class LaneInfo:
     limit: int | None
     weight: int | None
     paused: bool
+    """Whether it is paused, with or without an end."""
     why: str | None
     """Why it holds its jobs back, in words."""
+    rate: str | None = None
+    """The rate in force, as `Lane.rate` takes it."""
+    opens: datetime | None = None
+    """When its spent rate or its pause allows the next job. None if neither holds it back, or the pause has no end."""
+    limit_from: SetBy | None = None
+    """Who has set the limit: "code" or "operator". An operator's with `limit` None exempts the lane."""
+    rate_from: SetBy | None = None
+    """The same for the rate."""
 
 
 def id_of_lane(lane: str) -> str:
@@ -65,6 +75,10 @@ def _info(queue: str, lane: LaneView, now_ms: int) -> LaneInfo:
         oldest_age=None if due_ms is None else span(max(0, now_ms - due_ms)),
         limit=lane.limit,
         weight=lane.weight,
-        paused=lane.paused,
+        paused=lane.paused or lane.opens_after_pause,
         why=why_lane(lane),
+        rate=lane.rate and written_rate(*lane.rate),
+        opens=None if lane.paused else instant(lane.opens_ms),
+        limit_from=lane.limit_from,
+        rate_from=lane.rate_from,
     )

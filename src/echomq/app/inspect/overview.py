@@ -49,6 +49,8 @@ class HoldReason(Enum):
     RATE = "rate"
     LANE_PAUSED = "lane_paused"
     LANE_LIMIT = "lane_limit"
+    LANE_RATE = "lane_rate"
+    LANE_TIMED_PAUSE = "lane_timed_pause"
 
 
 def room(seen: QueueView) -> dict[HoldReason, int]:
@@ -71,6 +73,8 @@ def lane_hold(lane: LaneView) -> HoldReason | None:
     """Return what keeps a lane from starting a job now."""
     if lane.paused:
         return HoldReason.LANE_PAUSED
+    if lane.opens_ms is not None:
+        return HoldReason.LANE_TIMED_PAUSE if lane.opens_after_pause else HoldReason.LANE_RATE
     full = not lane.servable if lane.depth else lane.limit is not None and lane.active >= lane.limit
     return HoldReason.LANE_LIMIT if full else None
 
@@ -89,6 +93,8 @@ class Backlog:
     """How many of them their lanes' limits allow to start."""
     names: tuple[str, ...] = ()
     """Some of the lanes, those with the oldest jobs first."""
+    opens_ms: int | None = None
+    """When the first of the lanes opens, if they rest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,7 +204,7 @@ class QueueOverview:
 def _all_lanes(queue: str) -> Plan[list[LaneSample]]:
     """Read all lanes with pending jobs, as samples that stand only for themselves."""
     found = yield from lane_view.depths(queue, (yield from lane_view.lane_ids(queue, waiting=True)))
-    reasons = (None, HoldReason.LANE_PAUSED, HoldReason.LANE_LIMIT)
+    reasons = (None, HoldReason.LANE_PAUSED, HoldReason.LANE_LIMIT, HoldReason.LANE_RATE, HoldReason.LANE_TIMED_PAUSE)
     kinds = (tuple(lane for lane in found if lane_hold(lane) is why) for why in reasons)
     return [LaneSample(lanes, len(lanes)) for lanes in kinds if lanes]
 
@@ -216,6 +222,7 @@ def _backlog(queue: str, sample: LaneSample) -> Plan[Backlog]:
         lanes=sample.of,
         servable=_total([lane.servable for lane in sample.lanes], sample.of),
         names=tuple(lane.name or lane.id for lane in read),
+        opens_ms=min((lane.opens_ms for lane in sample.lanes if lane.opens_ms), default=None),
     )
 
 

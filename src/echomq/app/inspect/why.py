@@ -17,6 +17,13 @@ from echomq.protocol.views.queue_view import QueueSettings, QueueView
 WORKERS_STUCK: Final = "every slot of its workers is held by a thread that has timed out and still runs"
 SERVER_FULL: Final = "the server is full (maxmemory), so it takes no new job and schedules cannot fire"
 
+_LANE_STATES: Final[dict[HoldReason | None, tuple[str, str]]] = {
+    HoldReason.LANE_PAUSED: ("is paused", "are paused"),
+    HoldReason.LANE_TIMED_PAUSE: ("is paused", "are paused for a while"),
+    HoldReason.LANE_LIMIT: ("is full", "are full"),
+    HoldReason.LANE_RATE: ("has spent its rate,", "have spent their rates"),
+}
+
 
 def why_job(
     job: JobView, seen: QueueView, lane: LaneView | None, workers: Sequence[WorkerInfo], *, server_full: bool
@@ -35,7 +42,8 @@ def why_job(
     elif job.at_ms is not None and ahead:
         reasons.append(f"{'its retry is ' if job.failures else ''}not due {_before(job.at_ms, seen)}")
     reasons += _stopped(seen, [job_name(job)], workers)
-    if lane is not None and (lane.paused or not ahead) and (held := why_lane(lane)):
+    outlasts = lane is not None and (lane.paused or (lane.opens_ms or 0) > (job.at_ms or 0))
+    if lane is not None and (outlasts or not ahead) and (held := why_lane(lane)):
         reasons.append(held)
     if not ahead:
         reasons += _limited(seen)
@@ -47,6 +55,11 @@ def why_lane(lane: LaneView) -> str | None:
     name = lane.name or lane.id
     if (why := lane_hold(lane)) is HoldReason.LANE_LIMIT:
         return f"lane {name} is full, at its limit of {lane.limit or 0:,}"
+    if why is HoldReason.LANE_TIMED_PAUSE:
+        return f"lane {name} is paused until {utc_text(lane.opens_ms or 0)}"
+    if why is HoldReason.LANE_RATE:
+        rate = f" of {lane.rate[0]:,} in {format_duration(lane.rate[1])}" if lane.rate else ""
+        return f"lane {name} has spent its rate{rate}, until {utc_text(lane.opens_ms or 0)}"
     return f"lane {name} is paused" if why else None
 
 
@@ -91,11 +104,11 @@ def _joined(reasons: list[str], *, server_full: bool) -> str:
 
 
 def _held_lanes(hold: Backlog) -> str:
-    state, names = "paused" if hold.why is HoldReason.LANE_PAUSED else "full", hold.names[:3]
+    (of_one, of_many), names = _LANE_STATES[hold.why], hold.names[:3]
     listed = ", ".join(cut(name, 60) for name in names)
     if hold.lanes == 1:
-        return f"lane {listed} is {state}"
-    return f"{hold.lanes:,} lanes are {state} ({listed}{', ...' if hold.lanes > len(names) else ''})"
+        return f"lane {listed} {of_one}{'' if hold.opens_ms is None else f' until {utc_text(hold.opens_ms)}'}"
+    return f"{hold.lanes:,} lanes {of_many} ({listed}{', ...' if hold.lanes > len(names) else ''})"
 
 
 def _stopped(seen: QueueView, names: Iterable[str | None], workers: Sequence[WorkerInfo]) -> Iterator[str]:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any, Final, ParamSpec, TypeVar, cast, overload
 
 from echomq.app.client.client import Client
+from echomq.app.client.lane_options import check_lane_by, in_lane
 from echomq.app.client.send_options import JobOrName
 from echomq.app.did_you_mean import check_keywords
 from echomq.app.errors import JobDefinitionError, SerializationError
@@ -21,6 +22,7 @@ from echomq.app.jobs.job_function import CoroutineJob, JobFunction, PlainJob, ca
 from echomq.app.jobs.job_names import job_name, names_by_path
 from echomq.app.schedules.declared import check_arguments
 from echomq.app.schedules.job_schedule import check_options
+from echomq.identity.errors import InvalidInputError
 from echomq.protocol.validation import name_of
 
 P = ParamSpec("P")
@@ -64,6 +66,7 @@ class JobDecorator:
 
         check_function(function)
         name = self._name or name_for(function)
+        check_lane_by(name, function, self._options.sends.lane_by)
         check_arguments(name, function, self._options.schedules)
         on_success, on_failure, on_dead = self._callbacks
         if on_dead is not None and not self._own_on_dead:
@@ -99,7 +102,8 @@ def check_values(job: JobFunction[..., Any]) -> None:
     for each in job.defaults.schedules:
         try:
             job.arguments.encode_arguments(each.args, each.kwargs)
-        except (TypeError, SerializationError) as error:
+            in_lane(each.sends, job.arguments, each.args, each.kwargs)
+        except (TypeError, InvalidInputError, SerializationError) as error:
             raise JobDefinitionError(
                 f"job {job.name!r} cannot run by schedule={each!r}: {error}; its args and kwargs are those of an "
                 "enqueue(...)"

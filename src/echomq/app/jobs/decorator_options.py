@@ -10,6 +10,7 @@ from datetime import timedelta
 from typing import Final, TypeAlias, TypedDict, cast
 
 from echomq.app.client.client import Client
+from echomq.app.client.lane_options import with_lane_options
 from echomq.app.client.send_options import BY_KEYWORD, NO_OPTIONS, JobOrName, SendOptions, SendOptionsDict, Use
 from echomq.app.errors import JobDefinitionError
 from echomq.app.jobs.retry_snooze_discard import Instruction, retry_in
@@ -63,6 +64,12 @@ class JobOptionsDict(TypedDict, total=False):
     """The queue it is sent to: the app's default queue unless given."""
     lane: str | None
     """The lane it is sent to, unless `options(lane=...)` names another."""
+    lane_by: str | None
+    """The parameter whose value names its lane: text, an integer, a UUID or an enum. With `lane`: "lane:value"."""
+    lane_limit: float | None
+    """How many jobs of its lane may run at once, across all workers. `math.inf` lifts the limit of earlier sends."""
+    lane_rate: str | float | None
+    """How many jobs of its lane may start in any period, across all workers: "10/s", "100/1m" or `math.inf`."""
     priority: int | None
     """From -100 to 100, by default 0. Among the jobs of one lane, a larger one goes first. A send can override it."""
     max_attempts: int | None
@@ -164,7 +171,7 @@ def checked_options(mq: Client, options: JobOptionsDict) -> JobOptions:
         schedules=declared(options.get("schedule")),
         retry_on=retry_on,
         discard_on=discard_on,
-        sends=_send_options(options, Use.JOB),
+        sends=with_lane_options(_send_options(options, Use.JOB), options),
     )
 
 

@@ -18,14 +18,14 @@ from echomq.app.jobs.decorator_options import JobOptions, attempts_allowed
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Snooze
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.placeholders import Child, read_children
-from echomq.app.times import Seconds, SpanDict, duration, first_ms
+from echomq.app.times import Seconds, SpanDict, duration, first_ms, wait_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.id_format import unix_ms
 from echomq.identity.times import utc_datetime
 from echomq.protocol.call import Call
 from echomq.protocol.errors import EchoMQError, JobCancelledError, ServerFullError
 from echomq.protocol.replies import Claimed
-from echomq.protocol.verbs import admin
+from echomq.protocol.verbs import admin, lanes
 from echomq.wire.outage import is_outage
 
 if TYPE_CHECKING:
@@ -228,6 +228,28 @@ class JobContext:
     async def achildren(self) -> tuple[Child, ...]:
         """Async version of `children`."""
         return await self._mq.arun(read_children(self.queue, self.id, self._mq.codecs))
+
+    def pause_lane(self, span: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> None:
+        """Start no job of this job's lane for a span, on any worker: `job.pause_lane(seconds=30)`.
+
+        Of two pauses the later end counts. This job goes on; `raise Snooze(0)` puts it back into the lane. Raises
+        `InvalidInputError` if it is in no lane, and like `mq.run`.
+        """
+        call = self._pause_lane(span, parts)
+        self._mq.warn_on_a_loop("pause_lane")
+        self._mq.run(call)
+
+    async def apause_lane(self, span: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> None:
+        """Async version of `pause_lane`."""
+        await self._mq.arun(self._pause_lane(span, parts))
+
+    def _pause_lane(self, span: Seconds | None, parts: SpanDict) -> Call[None]:
+        if self.lane is None:
+            raise InvalidInputError(
+                f"pause_lane: job {self.name!r} is in no lane: give it lane=... or lane_by=... in @mq.job(...); "
+                "jobs of flows and callbacks have none"
+            )
+        return lanes.pause_for(self.queue, self.lane, wait_ms("pause_lane", span, parts))
 
     def progress(self, value: float | str) -> None:
         """Report progress as a number or text. It is published, and stored as long as the job exists."""

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from echomq.app import migration_hints
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
+from echomq.app.client.lane_options import in_lane
 from echomq.app.client.send_options import NO_OPTIONS, RunAt, SendOptions, SendOptionsDict
 from echomq.app.client.sending import Send, asend, new_send, send
 from echomq.app.errors import JobDefinitionError
@@ -129,12 +130,23 @@ def callback_name(option: str, given: object) -> str:
             f"{option} is the remote job {given.name!r}, but a callback runs in the queue of the job that it follows: "
             f"write {option}={given.name!r} if that queue's workers know it"
         )
+    check_needs_no_lane(given, option)
     return given.name
+
+
+def check_needs_no_lane(callback: JobFunction[..., Any], option: str) -> None:
+    """Raise `JobDefinitionError` if a job has `lane_by` or limits, which it would not keep as a callback."""
+    if callback.defaults.sends.lane_by or callback.defaults.sends.lane_rule:
+        raise JobDefinitionError(
+            f"{option} names job {callback.name!r}, which has lane_by, lane_limit or lane_rate, but a callback runs in "
+            "no lane: name a job without these, which sends that one"
+        )
 
 
 def check_takes_record(callback: JobFunction[..., Any], option: str, name: str) -> None:
     """Raise `JobDefinitionError` if `callback` cannot be that option of the job `name`."""
     record = RECORDS[option]
+    check_needs_no_lane(callback, option)
     try:
         callback.arguments.encode_arguments((msgspec.to_builtins(record),), {})
     except Exception as error:
@@ -188,7 +200,7 @@ class TimedJob(Generic[P, R]):
         """Set options for this send: `send.options(lane="acme", dedup="k").enqueue(...)`.
 
         `queue`, `max_attempts`: override the job's own.
-        `lane`: any text; each lane of a queue gets its share of the workers.
+        `lane`: any text; each lane of a queue gets its share of the workers. It gets the job's limits for a lane.
         `priority`: from -100 to 100; among the jobs of one lane, a larger one goes first.
         `dedup`: a key or a `Dedup`; no job is added while another job in the queue holds the key.
         `expires`: how long after its due time the job may still start.
@@ -212,13 +224,18 @@ class TimedJob(Generic[P, R]):
         merged = self._options.updated(options)
         return merged if merged.queue is None else replace(merged, queue=self._job.mq.queue_name(merged.queue))
 
+    def _options_of_call(self, args: tuple[object, ...], kwargs: dict[str, object]) -> SendOptions:
+        job = self._job
+        return job.with_hook_meta(in_lane(self._options, job.arguments, args, kwargs), args, kwargs)
+
     def s(self, /, *args: P.args, **kwargs: P.kwargs) -> Bound[R]:
         """Bind arguments without sending: `mq.enqueue_many(send.s(to) for to in everybody)`.
 
         The arguments are validated as in `enqueue`.
         """
-        job = self._job
-        options = job.with_hook_meta(self._options, args, kwargs) if job.mq.send_hooks else self._options
+        job, options = self._job, self._options
+        if options.lane_by or job.mq.send_hooks:
+            options = self._options_of_call(args, kwargs)
         if (payload := job.fast_payload(args, kwargs, options)) is not None:
             return Bound(job, options, payload)
         if has_placeholder(args) or (kwargs and has_placeholder(kwargs.values())):
@@ -235,8 +252,9 @@ class TimedJob(Generic[P, R]):
         Before sending, raises `TypeError` for arguments that the function does not take and `InvalidInputError` for
         values that cannot be sent. Warns once if called on a running event loop: use `aenqueue` there.
         """
-        job = self._job
-        options = job.with_hook_meta(self._options, args, kwargs) if job.mq.send_hooks else self._options
+        job, options = self._job, self._options
+        if options.lane_by or job.mq.send_hooks:
+            options = self._options_of_call(args, kwargs)
         payload = job.fast_payload(args, kwargs, options) or job.encoded(args, kwargs, options)
         job.mq.warn_on_a_loop("enqueue")
         sent = send_of(job, options, job.queue if options is NO_OPTIONS else self._target_queue())
@@ -244,8 +262,9 @@ class TimedJob(Generic[P, R]):
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> Job[R]:
         """Async version of `enqueue`. Concurrent sends share a round trip."""
-        job = self._job
-        options = job.with_hook_meta(self._options, args, kwargs) if job.mq.send_hooks else self._options
+        job, options = self._job, self._options
+        if options.lane_by or job.mq.send_hooks:
+            options = self._options_of_call(args, kwargs)
         payload = job.fast_payload(args, kwargs, options) or job.encoded(args, kwargs, options)
         sent = send_of(job, options, job.queue if options is NO_OPTIONS else self._target_queue())
         return handle_of(job.mq, sent, await asend(job.mq, sent, payload))

@@ -16,6 +16,7 @@ from echomq.app.jobs.decorator_options import Callbacks
 from echomq.app.jobs.job_function import JobFunction, check_takes_record
 from echomq.app.jobs.job_names import job_name, names_by_path
 from echomq.app.jobs.remote import RemoteJob
+from echomq.protocol.lane_rules import written_rule
 
 
 class _Names(dict[str, JobFunction[..., Any]]):
@@ -54,7 +55,11 @@ class Registry:
         return tuple(dict.fromkeys([*(job.queue for job in jobs), *scheduled, *self._queues]))
 
     def add(self, job: JobFunction[..., Any]) -> None:
-        """Register a job. Raises `JobDefinitionError` if its name, an alias or a schedule's name is taken."""
+        """Register a job. Raises `JobDefinitionError` if its name, an alias or a schedule's name is taken.
+
+        So it does if the job's lanes are those of another job, which gives them other limits.
+        """
+        self._check_limits(job)
         names = (job.name, *job.defaults.aliases)
         for name in names:
             self._check(name, job)
@@ -71,6 +76,7 @@ class Registry:
 
     def add_remote(self, job: JobFunction[..., Any]) -> None:
         """Note a job that is sent from here and runs elsewhere."""
+        self._check_limits(job)
         self.all_jobs.add(job)
         if self._paths and job.name in self._paths:
             self._paths = None
@@ -106,6 +112,18 @@ class Registry:
             f"{job.name!r}, {_location_of(job.function)}: a payload with that name can mean one of them only"
         )
 
+    def _check_limits(self, job: JobFunction[..., Any]) -> None:
+        if not (rule := job.defaults.sends.lane_rule):
+            return
+        for other in (*self._jobs.values(), *self.remotes.values()):
+            theirs = other.defaults.sends.lane_rule or rule
+            if theirs != rule and other.name != job.name and _lanes_of(other) == _lanes_of(job):
+                raise JobDefinitionError(
+                    f"the jobs {other.name!r} ({written_rule(theirs)}) and {job.name!r} ({written_rule(rule)}) share "
+                    f"lanes in queue {job.defaults.queue!r}, and a lane has one limit and one rate: give both the "
+                    "same, or give one of them another lane=..., which with lane_by goes before each lane's name"
+                )
+
     def _check_schedules(self, job: JobFunction[..., Any]) -> None:
         others = [each for each in self._jobs.values() if each.name != job.name]
         taken = {key: each for each in others for key in _schedules(each)}
@@ -124,6 +142,11 @@ class Registry:
                     f"formerly={former!r} names a schedule that job {taken[former].name!r} still declares: give the "
                     "queue and name that it had before, or leave formerly out"
                 )
+
+
+def _lanes_of(job: JobFunction[..., Any]) -> tuple[object, ...]:
+    """What jobs have in common if they can meet in a lane: customer 17 and order 17 do."""
+    return job.defaults.queue, job.defaults.sends.lane, job.defaults.sends.lane_by is None
 
 
 def _schedules(job: JobFunction[..., Any]) -> list[tuple[str, str]]:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, Final, NoReturn, ParamSpec, TypeVar, overload
 
 from echomq.app.client.client import Client
+from echomq.app.client.lane_options import check_lane_by, with_lane_options
+from echomq.app.client.send_options import NO_OPTIONS
 from echomq.app.jobs.decorator import check_function
 from echomq.app.jobs.decorator_options import JobOptions
 from echomq.app.jobs.job_function import JobFunction, read_signature
+from echomq.app.payload.encoding import NOTHING
 from echomq.identity.errors import InvalidInputError
 
 P = ParamSpec("P")
@@ -33,8 +36,16 @@ class UntypedRemoteJob(JobFunction[..., Any]):
 
     _runs_elsewhere = True
 
-    def __init__(self, mq: Client, name: str, queue: str, add: Callable[[JobFunction[..., Any]], None]) -> None:
-        super().__init__(mq, _any_call, JobOptions(name, queue, result_ttl_ms=_UNKNOWN_TTL_MS))
+    def __init__(
+        self,
+        mq: Client,
+        name: str,
+        queue: str,
+        add: Callable[[JobFunction[..., Any]], None],
+        lanes: Mapping[str, Any] = NOTHING,
+    ) -> None:
+        sends = with_lane_options(NO_OPTIONS.updated({"lane": lanes.get("lane")}), lanes)
+        super().__init__(mq, _any_call, JobOptions(name, queue, result_ttl_ms=_UNKNOWN_TTL_MS, sends=sends))
         self._add = add
 
     # A coroutine function is also a function that returns some R; the first overload that fits is the right one.
@@ -49,6 +60,7 @@ class UntypedRemoteJob(JobFunction[..., Any]):
         if kwargs or len(args) != 1 or not callable(args[0]):  # no function is ever a job's argument
             raise _no_code(self.name)
         check_function(args[0])
+        check_lane_by(self.name, args[0], self.defaults.sends.lane_by)
         job = RemoteJob[..., Any](self.mq, args[0], self.defaults)
         read_signature(job)
         self._add(job)

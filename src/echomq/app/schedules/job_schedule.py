@@ -8,7 +8,9 @@ from typing import Generic, ParamSpec, Protocol, TypeVar, cast
 
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
+from echomq.app.client.lane_options import in_lane
 from echomq.app.client.send_options import SendOptions, Use
+from echomq.app.payload.signature import Arguments
 from echomq.app.schedules.registration import Registered, register
 from echomq.app.schedules.schedule_handle import Schedule
 from echomq.app.schedules.schedule_options import Timing
@@ -30,6 +32,9 @@ class ScheduledJob(Protocol):
     mq: Client
     name: str
     queue: str
+
+    @property
+    def arguments(self) -> Arguments: ...
 
     def encoded(self, args: tuple[object, ...], kwargs: dict[str, object], options: SendOptions) -> bytes: ...
 
@@ -123,6 +128,7 @@ def definition_for(
     from echomq.app.schedules.preview import read_calendars
 
     within("the name of a job", job.name, MAX_NAME)
+    options = in_lane(options, job.arguments, args, kwargs)
     template = job.encoded(args, kwargs, options)
     timing = read_calendars(timing, _now_ms(job))
     return replace(timing.definition, template=template, owner=owner, **options.schedule_fields()), timing

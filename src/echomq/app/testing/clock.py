@@ -9,7 +9,7 @@ from echomq.app.client.client import Client
 from echomq.app.times import Seconds, SpanDict, duration, first_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.call import Plan
-from echomq.protocol.verbs.for_tests import MAX_SHIFT_MS, MovedTimes, dedup_keys, make_due
+from echomq.protocol.verbs.for_tests import MAX_SHIFT_MS, MovedTimes, keys_with_windows, make_due
 
 
 class TestedQueues(Protocol):
@@ -24,8 +24,9 @@ class TestedQueues(Protocol):
 class Clock:
     """Fast-forwards time on a test's server.
 
-    The server's clock cannot be set, so the due times of all scheduled jobs and schedules are moved earlier instead. A
-    schedule's current and future slots keep their values: they are times on a clock that is `ahead` of the server's.
+    The server's clock cannot be set, so the due times of all scheduled jobs and schedules are moved earlier instead,
+    and so are the rates and pauses of lanes. A schedule's current and future slots keep their values: they are times
+    on a clock that is `ahead` of the server's.
     """
 
     def __init__(self, trial: TestedQueues) -> None:
@@ -78,7 +79,7 @@ class Clock:
         queues: tuple[str, ...] = (yield from self._queues()) if more_ms else ()
         self._moving = True
         for queue in queues:
-            held = yield from dedup_keys(queue)
+            held = yield from keys_with_windows(queue)
             moved: MovedTimes = yield make_due(queue, more_ms, held)
             jobs += moved.jobs
             recurrences += moved.recurrences

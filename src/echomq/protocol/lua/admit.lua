@@ -2,8 +2,8 @@
 -- admit: add one job with any options, such as a lane, a run-at time or a deduplication key (protocol §5, §6, §7).
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> payload   ARGV[3...] -> name, value ... of the options that are set:
---   `in` or `at`, in ms; `priority`; `group`, and `lane`, the text that it was named by; `dedup`, the deduplication key, with its
---   span `dedup_ms` and its `dedup_way` (dedup_debounce_throttle.lua); or, in the place of a key, `own_id`
+--   `in` or `at`, in ms; `priority`; `group`, and `lane`, the text that it was named by, and `lane_rule` (lane_rules.lua);
+--   `dedup`, the deduplication key, with its span `dedup_ms` and its `dedup_way` (dedup_debounce_throttle.lua); or, in the place of a key, `own_id`
 -- returns 1; 2 if it was sent for now and its key makes it wait; 0 if the id has a row or a stored result; the id of
 --   the job that holds the deduplication key or the own id; {one of those, the name in JSON} if another function's job held the key
 --   of a debounce or throttle; ERR due, EMQKIND

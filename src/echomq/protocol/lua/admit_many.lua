@@ -24,7 +24,7 @@ end
 skip_absent_settings()
 -- Jobs with the same options are of one kind, which is read and checked once. Those of one lane share a `lane`, in which
 -- the flat jobs count as the lane ''.
-local kinds, lanes = {}, {}
+local kinds, lanes, apply_rule = {}, {}, nil
 local function new_kind(text)
   local options = cjson.decode(text)
   local group, mode = options.group, options.at and 'at' or options['in'] and 'in'
@@ -32,6 +32,12 @@ local function new_kind(text)
   if mode then due, refused = parse_due('EMQ.SCHEDULE', mode, options[mode]) end
   if refused then error(refused) end
   if due or not group then check_types(due and 'schedule' or 'pending') end
+  if group and options.lane_rule and not apply_rule then
+    -- Included here so that sends without a rule do not create these functions.
+    -- @include lane_rules
+    check_rule_types()
+    apply_rule = take_rule
+  end
   local lane = lanes[group or ''] or { group = group, name = options.lane, before = check_lane_types(group), count = 0 }
   lanes[group or ''] = lane
   return { options = options, lane = lane, due = due and string.format('%.0f', due) }
@@ -51,6 +57,7 @@ for i = 1, #ARGV, 3 do
     local lane = kind.lane
     answer, seen[id], lane.count = kind.due and 2 or 1, true, lane.count + 1
     new_row(id, ARGV[i + 1], kind.due and 'scheduled' or 'pending', kind.options)
+    if apply_rule then lane.rule = kind.options.lane_rule or lane.rule end
     if kind.options.priority then priorities[id] = kind.options.priority end
     if kind.due then
       timed[#timed + 1], timed[#timed + 2] = kind.due, id
@@ -66,7 +73,10 @@ end
 local wakes = 0
 for _, lane in ipairs(filled) do wakes = wakes + add_many_pending(lane.ids, lane.group, priorities, lane.before) end
 for _, lane in pairs(lanes) do
-  if lane.group and lane.count > 0 then count_lane_job(lane.group, lane.name, lane.count) end
+  if lane.group and lane.count > 0 then
+    count_lane_job(lane.group, lane.name, lane.count)
+    if lane.rule then wakes = wakes + apply_rule(lane.group, lane.rule) end
+  end
 end
 if #timed > 0 then
   redis.call('ZADD', base .. 'schedule', unpack(timed))

@@ -5,9 +5,13 @@
 -- returns 1
 -- @include collect_garbage
 -- @include lane_names
+-- @include lane_rules
 collect_garbage(12)
 for i = 1, #ARGV, 2 do
   local group = ARGV[i]
-  if lane_idle(group) and (redis.call('HGET', base .. 'lanes:jobs', group) or '') == ARGV[i + 1] then forget_lane(group) end
+  if lane_idle(group) and (redis.call('HGET', base .. 'lanes:jobs', group) or '') == ARGV[i + 1] then
+    write_rule(group, group, nil) -- also if an older version has taken the lane out of `glimit`
+    forget_lane(group)
+  end
 end
 return 1

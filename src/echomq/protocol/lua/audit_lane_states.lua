@@ -3,7 +3,8 @@
 -- KEYS[1] -> any key of the queue
 -- ARGV[1] -> open, active or unused   then groups
 -- returns group, value pairs. open: the state of each open lane. active: each lane's state, a space and its `gactive`.
---   unused: the job count, or '', of each lane without pending or active jobs that has a count or no setting.
+--   unused: the job count, or '', of each lane without pending or active jobs that has a count, a sent rule or no
+--   setting.
 -- @include collect_garbage
 -- @include lane_state
 -- @include lane_names
@@ -15,7 +16,9 @@ function read.open(group)
 end
 function read.active(group) return lane_state(group) .. ' ' .. (redis.call('HGET', base .. 'gactive', group) or '0') end
 function read.unused(group)
-  return lane_idle(group) and (redis.call('HGET', base .. 'lanes:jobs', group) or not lane_has_setting(group) and '')
+  if not lane_idle(group) then return false end
+  return redis.call('HGET', base .. 'lanes:jobs', group)
+    or (redis.call('HEXISTS', base .. 'lanes:rules', group) == 1 or not lane_has_setting(group)) and ''
 end
 local out = {}
 for i = 2, #ARGV do

@@ -24,7 +24,10 @@ local function check(index, base)
   if dead >= 1000 or (dead > 0 and redis.call('EXISTS', base .. 'meta') == 1) then needs(index, 'retention') end
   local pending, ring = base .. 'pending', base .. 'ring'
   local outbox, owed, adding = base .. 'flow:outbox', base .. 'owed', base .. 'flow:adding'
-  local timed = { base .. 'active', base .. 'schedule', base .. 'repeat', base .. 'cron', base .. 'plans', base .. 'flow:backup' }
+  local timed = {
+    base .. 'active', base .. 'schedule', base .. 'repeat', base .. 'cron', base .. 'plans', base .. 'flow:backup',
+    base .. 'resting',
+  }
   if redis.call('EXISTS', pending, ring, outbox, owed, adding, unpack(timed)) == 0 then return end
   for _, key in ipairs(timed) do
     if has_score_until(key, now_text) then return needs(index, 'beat') end

@@ -14,14 +14,11 @@ local refused
 deadline, refused = lease_until('lane claim', ARGV[2])
 if not deadline then return refused end
 local room, why = allowed_claims(100000)
-local function share(group)
-  local weight = 1
-  if ARGV[3] == 'weighted' then weight = tonumber(best_effort('HGET', base .. 'gweight', group) or nil) or 1 end
-  return math.min(math.max(weight, 1), room)
-end
+local function share(group) return ARGV[3] == 'weighted' and math.min(weight_of(group), room) or 1 end
 if room > 0 then
   why = ''
   check_claim_types()
+  read_settings()
   local served, found = pcall(from_lanes, share)
   put_back()
   if not served and taken == 0 then return caught_error(found) end

@@ -1,14 +1,16 @@
 #!lua flags=allow-oom
--- make due for tests: atomically move all scheduled jobs and schedules earlier by a span (protocol §9).
+-- make due for tests: atomically move all scheduled jobs, schedules and rests of lanes earlier by a span
+-- (protocol §9).
 -- KEYS[1] -> schedule   KEYS[2] -> repeat   KEYS[3] -> cron
--- ARGV[1] -> span ms   ARGV[2...] -> deduplication keys in full; those of throttles end earlier too
--- returns how many moved in each set
+-- ARGV[1] -> span ms   ARGV[2...] -> keys in full: of deduplication, of which throttles end earlier too, and of lanes'
+--   starts, which move too
+-- returns how many moved in each set of jobs or schedules
 -- invariant: order is kept, and paused or ended schedules stay so. Of a record only `ended_ms` changes, and of a row
 --   only `due` and `latest`.
 -- @include key_prefix
 -- @include wake
 local span, moved = tonumber(ARGV[1]), {}
-local waiting = { base .. 'schedule', base .. 'repeat', base .. 'cron', base .. 'plans' }
+local waiting = { base .. 'schedule', base .. 'repeat', base .. 'cron', base .. 'plans', base .. 'resting' }
 for _, key in ipairs(waiting) do redis.call('ZCARD', key) end
 for place, key in ipairs(waiting) do
   local members = redis.call('ZRANGE', key, 0, -1, 'WITHSCORES')
@@ -32,10 +34,16 @@ for place, key in ipairs(waiting) do
   end
   moved[place] = count
 end
+local function move_starts(key)
+  local starts = best_effort('LRANGE', key, 0, -1) or {}
+  for _, start in ipairs(starts) do redis.call('RPUSH', key, string.format('%.0f', (tonumber(start) or 0) - span)) end
+  return starts[1] and redis.call('LTRIM', key, #starts, -1)
+end
 for i = 2, #ARGV do
-  if string.find(best_effort('GET', ARGV[i]) or '', ':%d+$') then
+  if move_starts(ARGV[i]) or string.find(best_effort('GET', ARGV[i]) or '', ':%d+$') then
     redis.call('PEXPIRE', ARGV[i], string.format('%.0f', redis.call('PTTL', ARGV[i]) - span))
   end
 end
-if moved[1] + moved[2] + moved[3] + moved[4] > 0 then wake(1) end
+local rests = table.remove(moved)
+if rests + moved[1] + moved[2] + moved[3] + moved[4] > 0 then wake(1) end
 return moved

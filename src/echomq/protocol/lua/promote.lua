@@ -1,10 +1,11 @@
 #!lua flags=allow-oom
--- promote: make due scheduled jobs pending, earliest first (protocol §5). Twin: EMQ.PROMOTE, for flat jobs
--- without a priority.
+-- promote: make due scheduled jobs pending, earliest first, and end as many due rests of lanes, at most 1,000
+-- (protocol §5, §6). Twin: EMQ.PROMOTE, for flat jobs without a priority.
 -- KEYS[1] -> schedule   KEYS[2] -> pending
 -- ARGV[1] -> base       ARGV[2] -> batch
 -- Skips up to 1,000 jobs whose lane has a key of the wrong type, and returns that error if nothing else was due.
--- returns how many ids it handled, including ghosts, misplaced ones and followers put off; ERR arity, ERR batch
+-- returns how many ids and rests it handled, including ghosts, misplaced ids and followers put off; ERR arity,
+--   ERR batch
 -- @include check_shape
 local wrong = check_shape('EMQ.PROMOTE', 2, 2)
 if wrong then return wrong end
@@ -18,11 +19,12 @@ if wrong then return wrong end
 -- @include dedup_follower
 local left = parse_number(ARGV[2])
 if not left or left < 1 then return redis.error_reply('ERR EMQ.PROMOTE batch must be a positive integer') end
-check_types('schedule', 'pending')
+check_types('pending')
+local most_rests, now_text = left < 1000 and ARGV[2] or '1000', string.format('%.0f', now)
 local schedule, pending = base .. 'schedule', base .. 'pending'
 local selected, claimable, passed, lane_error = 0, 0, 0, nil
 while left > 0 and passed < 1000 do
-  local ids = redis.call('ZRANGEBYSCORE', schedule, '-inf', now, 'LIMIT', passed, math.min(left, 1000))
+  local ids = redis.call('ZRANGEBYSCORE', schedule, '-inf', now_text, 'LIMIT', passed, math.min(left, 1000))
   if #ids == 0 then break end
   local flat, grouped, gone, priorities = {}, {}, {}, {}
   for i = 1, #ids do
@@ -51,6 +53,12 @@ while left > 0 and passed < 1000 do
   claimable = claimable + #flat
   selected = selected + #gone
   left = left - #gone
+end
+local rested = best_effort('ZRANGEBYSCORE', base .. 'resting', '-inf', now_text, 'LIMIT', '0', most_rests)
+if rested and rested[1] then
+  -- Included here so that other queues do not create these functions.
+  -- @include end_rests
+  selected, claimable = selected + #rested, claimable + end_rests(rested)
 end
 if lane_error and selected == 0 then return caught_error(lane_error) end
 wake(claimable)

@@ -1,22 +1,26 @@
 #!lua flags=no-writes
--- view lane depths: view_lanes for a summary, at a third of its cost. Leaves out empty lanes, weights and names
--- (protocol §6).
+-- view lane depths: view_lanes for a summary, at a third of its cost. Leaves out empty lanes, weights, names and
+-- rates, of which it sees only the rests (protocol §6).
 -- KEYS[1] -> any key of the queue
 -- ARGV -> group ...
--- returns a list per lane that has pending jobs, as view_lanes does
+-- returns a list per lane that has pending jobs, as view_lanes does up to the head_times
+-- @include now
 -- @include key_prefix
 -- @include priority_runs
 local active, limits = redis.call('HMGET', base .. 'gactive', unpack(ARGV)), redis.call('HMGET', base .. 'glimit', unpack(ARGV))
 local paused = redis.call('SMISMEMBER', base .. 'paused', unpack(ARGV))
+local rests = redis.call('ZMSCORE', base .. 'resting', unpack(ARGV))
 local out = {}
 for i, group in ipairs(ARGV) do
   local lane = base .. 'g:' .. group .. ':pending'
   local depth = redis.call('ZCARD', lane)
   if depth > 0 then
     local room = (tonumber(limits[i] or nil) or math.huge) - (tonumber(active[i] or nil) or 0)
-    local claimable = paused[i] == 1 and 0 or math.max(math.min(depth, room), 0)
+    local opens = rests[i] and tonumber(rests[i]) > now and tonumber(rests[i])
+    local is_pause = opens and redis.call('HEXISTS', base .. 'lanes:rules', group .. ':pause') or 0
+    local claimable = (paused[i] == 1 or opens) and 0 or math.max(math.min(depth, room), 0)
     local _, oldest = priority_runs(lane, depth)
-    out[#out + 1] = { group, depth, oldest, active[i], limits[i], false, false, paused[i], claimable }
+    out[#out + 1] = { group, depth, oldest, active[i], limits[i], false, false, paused[i], claimable, opens, is_pause }
   end
 end
 return out

@@ -3,18 +3,31 @@
 -- KEYS[1] -> any key of the queue
 -- ARGV -> group ...
 -- returns a list per lane: group, depth, its oldest id or '', active, limit, weight, text (nil when absent), 1 paused or
---   0, how many could be claimed now, its head_times
--- @include lane_counts
+--   0, how many could be claimed now, when it opens or nil, 1 if that is the end of a pause or 0, its head_times, its
+--   rate's n and period ms, and who has set its limit and its rate: code or operator (nil when absent)
+-- A rest that is over does not count, so that the jobs are seen to wait for a worker.
+-- @include lane_rules
+-- @include lane_rate
 -- @include head_times
+any_resting = false
 local out = {}
 for i, group in ipairs(ARGV) do
   local lane = lane_of(group)
   local times, oldest = head_times(lane, 5)
+  local limit = redis.call('HGET', base .. 'glimit', group)
+  local said = redis.call('HMGET', rules, group, group .. ':by_code', group .. ':rate', group .. ':pause')
+  local rate = rate_in_force(group, said[3], said[1])
+  local rest = tonumber(redis.call('ZSCORE', base .. 'resting', group) or nil) or 0
+  local opens = math.max(rest, rate and spent_until(rate) or 0)
   out[i] = {
     group, redis.call('ZCARD', lane), oldest,
-    redis.call('HGET', base .. 'gactive', group), redis.call('HGET', base .. 'glimit', group),
+    redis.call('HGET', base .. 'gactive', group), limit,
     redis.call('HGET', base .. 'gweight', group), redis.call('HGET', base .. 'lanes', group),
-    redis.call('SISMEMBER', base .. 'paused', group), lane_claimable(group), times,
+    redis.call('SISMEMBER', base .. 'paused', group), opens > now and 0 or lane_claimable(group),
+    opens > now and opens, said[4] and rest == opens and 1 or 0, times,
+    rate and rate.most or false, rate and rate.period or false,
+    is_operators(limit, said[2]) and 'operator' or tonumber(limit or nil) and 'code' or false,
+    said[3] and 'operator' or rate and 'code' or false,
   }
 end
 return out

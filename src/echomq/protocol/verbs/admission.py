@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.errors import EchoMQError, InvalidInputError, ServerError, WireError, from_reply
@@ -128,6 +129,11 @@ def admit(
     return Call("admit", names, (job_id, payload_of(payload), *options), decode, _ADMIT, subject=job_id)
 
 
+def with_lane_rule(call: Call[Admitted], rule: str) -> Call[Admitted]:
+    """Make a call of `admit` give the job's lane a rule from `lane_rules.rule_of`."""
+    return replace(call, args=(*call.args, "lane_rule", rule))
+
+
 def check_own_id(what: str, text: str) -> str:
     """Return an own id. Raises `InvalidInputError` unless it is printable text within the limit."""
     if not new_name(what, text, MAX_OWN_ID).isprintable():
@@ -142,7 +148,13 @@ def holder_of(queue: str, own_id: str) -> Call[str | None]:
 
 
 def packed_options(
-    *, at_ms: int | None, delay_ms: int | None, group: str | None, lane_text: str, priority: int = 0
+    *,
+    at_ms: int | None,
+    delay_ms: int | None,
+    group: str | None,
+    lane_text: str,
+    priority: int = 0,
+    lane_rule: str | None = None,
 ) -> bytes:
     """Check these options of `admit`, and return them as `admit_many` takes them."""
     options: dict[str, str] = {}
@@ -151,6 +163,8 @@ def packed_options(
         options[mode] = str(value)
     if group is not None:
         options.update(group=group_of(group), lane=within("lane", lane_text, MAX_NAME))
+    if lane_rule:
+        options["lane_rule"] = lane_rule
     if priority != 0:
         options["priority"] = str(priority_of("priority", priority))
     return msgspec.json.encode(options)

@@ -30,6 +30,8 @@ _WAITING_PARENT = script("audit_waiting_parent")
 _MAX_WAKES = 64
 _PLACES = (b"pending", b"active", b"schedule", b"dead")
 _RING_NEEDS = frozenset((b"ring", b"ring:stale", b"ring:mended", b"paused", b"glimit", b"gactive"))
+_FORGETTING_NEEDS = frozenset((b"lanes", b"lanes:jobs", b"lanes:rules", b"resting", b"glimit", b"schedule", b"dead"))
+_OF_A_LANE = {b"pending": "zset", b"starts": "list"}
 
 _ANY_ID = "JOB" + 11 * "?"
 _ROWS = ANY_QUEUE.job(_ANY_ID)
@@ -118,8 +120,8 @@ def audit(queue: str, *, mend: bool = False) -> Plan[tuple[Breach, ...]]:
     """Return every breach of protocol §12.1. Each is confirmed atomically, so the queue may be in use.
 
     A key of the wrong type is reported and then ignored, so its jobs appear to be in no set. `mend` repairs `gactive`
-    and the ring, and deletes the names of unused lanes. The audit reads every row and scans the keyspace, in small
-    steps. It can be interrupted, and several can run at once.
+    and the ring, and deletes the names and rules of unused lanes. The audit reads every row and scans the keyspace, in
+    small steps. It can be interrupted, and several can run at once.
 
     If a parent waits for children in other queues, the rows and outboxes of all queues are read too. It is a breach if
     it waits for more children than this server has (protocol §8), or missed the death of a child in this queue. The
@@ -142,10 +144,11 @@ def _audit(k: Keys, of_queue: list[str], *, mend: bool) -> Plan[tuple[Breach, ..
     groups: list[bytes] = []
     base, cursor = k.base.encode(), None
     while cursor != b"0":
-        cursor, page = yield scan(k, k.lane("*"), cursor)
-        lanes: list[bytes] = [key.removeprefix(base) for key in page]
-        wrong |= yield from _wrong_types(k, ((lane, "zset") for lane in lanes))
-        lanes = [lane for lane in lanes if lane not in wrong]
+        cursor, page = yield scan(k, k.of_lane("*"), cursor)
+        names: list[bytes] = [key.removeprefix(base) for key in page]
+        kinds = {name: kind for name in names if (kind := _OF_A_LANE.get(name.rpartition(b":")[2]))}
+        wrong |= yield from _wrong_types(k, kinds.items())
+        lanes = [name for name, kind in kinds.items() if kind == "zset" and name not in wrong]
         yield from each_member(k, lanes, "odd", note_odd)
         groups += (lane.partition(b":")[2].rpartition(b":")[0] for lane in lanes if ring_readable)
         if cursor == b"0" or len(groups) >= IN_MEMORY:
@@ -153,7 +156,7 @@ def _audit(k: Keys, of_queue: list[str], *, mend: bool) -> Plan[tuple[Breach, ..
             groups.clear()
     if wrong.keys().isdisjoint((b"active", b"gactive")):
         of_queue += yield from audit_lanes.wrong_counts(k, mend=mend)
-    if mend and wrong.keys().isdisjoint((b"lanes", b"lanes:jobs", b"schedule", b"dead")):
+    if mend and wrong.keys().isdisjoint(_FORGETTING_NEEDS):
         yield from audit_lanes.forget_unused(k)
     if b"wake" not in wrong and (wakes := (yield Call("audit", (k.wake,), (), as_int, command="LLEN"))) > _MAX_WAKES:
         of_queue.append(f"wake holds {wakes} tokens")

@@ -1,4 +1,4 @@
-"""The audit of a queue's lanes: the ring, `gactive` and leftover names (protocol §6, §12.1).
+"""The audit of a queue's lanes: the ring, `gactive` and leftover names and rules (protocol §6, §12.1).
 
 Reading in steps yields only suspects, because workers go on meanwhile. A script confirms each and mends it in one call.
 """
@@ -142,7 +142,12 @@ def wrong_counts(k: Keys, *, mend: bool) -> Plan[list[str]]:
 
 
 def forget_unused(k: Keys) -> Plan[None]:
-    """Delete the names that older versions left of lanes without jobs or settings."""
+    """Delete the names and rules that older versions left of lanes without jobs."""
+    for key in (k.lanes, k.lanes_rules):
+        yield from _forget_unused_in(k, key)
+
+
+def _forget_unused_in(k: Keys, key: str) -> Plan[None]:
     unused: dict[bytes, bytes] = {}
 
     def keep_those_with_jobs() -> Plan[None]:
@@ -150,8 +155,8 @@ def forget_unused(k: Keys) -> Plan[None]:
 
     cursor = None
     while cursor != b"0":
-        cursor, fields = yield scan_pairs("audit lanes", "HSCAN", k.lanes, cursor, _PAGE)
-        unused.update((yield from _states(k, "unused", (group for group, _ in fields))))
+        cursor, fields = yield scan_pairs("audit lanes", "HSCAN", key, cursor, _PAGE)
+        unused.update((yield from _states(k, "unused", (group for group, _ in fields if b":" not in group))))
         if unused and (cursor == b"0" or len(unused) >= IN_MEMORY):
             yield from repeat_if_moved(k.base, keep_those_with_jobs)
             for batch in batches(unused.items()):

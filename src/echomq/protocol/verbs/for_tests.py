@@ -34,17 +34,19 @@ def _moved_times(reply: Reply) -> MovedTimes:
     return MovedTimes(as_int(schedule), sum(map(as_int, registries)))
 
 
-def dedup_keys(queue: str) -> Plan[set[bytes]]:
-    """Return the full names of a queue's deduplication keys."""
-    k, names, cursor = keys(queue), set[bytes](), None
-    while cursor != b"0":
-        cursor, found = yield scan(k, k.dedup("*"), cursor)
-        names.update(found)
+def keys_with_windows(queue: str) -> Plan[set[bytes]]:
+    """Return the full names of a queue's deduplication keys and of its lanes' starts."""
+    k, names = keys(queue), set[bytes]()
+    for pattern in (k.dedup("*"), k.lane_starts("*")):
+        cursor = None
+        while cursor != b"0":
+            cursor, found = yield scan(k, pattern, cursor)
+            names.update(found)
     return names
 
 
 def make_due(queue: str, span_ms: int, held_keys: Iterable[bytes] = ()) -> Call[MovedTimes]:
-    """Atomically move every scheduled job and schedule `span_ms` earlier, and the throttles among `held_keys`."""
+    """Atomically move every scheduled job, schedule and rest `span_ms` earlier, and the windows of `held_keys`."""
     k = keys(queue)
     args: tuple[Arg, ...] = (integer("span_ms", span_ms, least=1, most=MAX_SHIFT_MS), *held_keys)
     return fitted(

@@ -6,12 +6,15 @@ the queue, so every client keeps them. A setting that is given the lane's `name`
 
 from __future__ import annotations
 
+import math
 from hashlib import sha256
+from typing import cast
 
 from echomq.identity.id_format import encode
 from echomq.identity.text import cut_to
-from echomq.protocol.call import Call, Plan
+from echomq.protocol.call import Arg, Call, Plan
 from echomq.protocol.keys import keys, keys_for_adding
+from echomq.protocol.lane_rules import stored_rate
 from echomq.protocol.limits import MAX_NAME
 from echomq.protocol.replies import Admission, Claimed, Claims, admitted, as_done, as_int, claims_of, first_claim
 from echomq.protocol.scanning import DELETE_STEP, repeat_until_empty
@@ -37,8 +40,10 @@ __all__ = [
 _ADMIT = script("admit")
 _CLAIM = script("low_level_lane_claim")
 _PAUSE = script("lane_pause")
+_PAUSE_FOR = script("lane_pause_for")
 _RESUME = script("lane_resume")
 _LIMIT = script("lane_limit")
+_SET_RATE = script("lane_set_rate")
 _WEIGHT = script("lane_weight")
 _REASSIGN = script("lane_reassign")
 _DRAIN = script("lane_drain")
@@ -83,23 +88,35 @@ def pause(queue: str, group: str, *, name: str | None = None) -> Call[None]:
     return Call("pause lane", (k.paused, k.ring), (group_of(group), *_name(name)), as_done, _PAUSE, subject=group)
 
 
+def pause_for(queue: str, group: str, span_ms: int, *, name: str | None = None) -> Call[None]:
+    """Stop claims from a lane for a span. Of two such pauses, the later end counts."""
+    args: tuple[Arg, ...] = (group_of(group), span("a pause", span_ms), *_name(name))
+    return Call("pause lane for", (keys(queue).resting,), args, as_done, _PAUSE_FOR, subject=group)
+
+
 def resume(queue: str, group: str) -> Call[None]:
-    """Allow claims from a paused lane again."""
+    """Allow claims from a paused lane again, whether or not the pause has an end."""
     k = keys(queue)
     names = (k.paused, k.ring, k.glimit, k.gactive, k.wake)
     return Call("resume lane", names, (k.base, group_of(group)), as_done, _RESUME, subject=group)
 
 
-def limit(queue: str, group: str, n: int | None, *, name: str | None = None) -> Call[None]:
-    """Allow at most `n` (1 or more) active jobs in the lane. None removes the limit."""
+def limit(queue: str, group: str, n: float | None, *, name: str | None = None) -> Call[None]:
+    """Allow at most `n` (1 or more, or `math.inf`) active jobs in the lane. None leaves only the code's limit."""
     k = keys(queue)
-    most = 0 if n is None else integer("limit", n, least=1)
+    most = 0 if n is None else "exempt" if n == math.inf else integer("limit", cast("int", n), least=1)
     names = (k.glimit, k.gactive, k.ring, k.paused, k.wake)
     return Call("limit lane", names, (k.base, group_of(group), most, *_name(name)), as_done, _LIMIT, subject=group)
 
 
+def rate(queue: str, group: str, given: str | float | None, *, name: str | None = None) -> Call[None]:
+    """Give the lane a rate such as "10/s", or `math.inf`. None or "none" leaves only the code's rate."""
+    args = (group_of(group), "" if given in (None, "none") else stored_rate("rate", given), *_name(name))
+    return Call("rate lane", (keys(queue).lanes_rules,), args, as_done, _SET_RATE, subject=group)
+
+
 def weight(queue: str, group: str, w: int | None, *, name: str | None = None) -> Call[None]:
-    """Set how many jobs (1 or more) `claim_weighted` takes from the lane. None removes the weight."""
+    """Set how many jobs (1 or more) the lane gets in its turn, except from `claim`. None removes the weight."""
     k = keys(queue)
     args = (group_of(group), "none" if w is None else integer("weight", w, least=1), *_name(name))
     return Call("weight lane", (k.gweight,), args, as_done, _WEIGHT, subject=group)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import Literal, TypeAlias, cast
 
 from echomq.identity.id_format import check
 from echomq.protocol.call import Call, Plan, Reply
@@ -19,6 +20,8 @@ _VIEW_LANE_DEPTHS = script("view_lane_depths")
 
 _STEP = 1_000
 _LANES_PER_CALL = 250
+
+SetBy: TypeAlias = Literal["code", "operator"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +39,13 @@ class LaneView:
     servable: int
     oldest_due_ms: int | None = None
     """When the job that has waited longest was due. `depths` does not read it."""
+    opens_ms: int | None = None
+    """When its spent rate or its pause with an end allows the next claim; None if neither holds it back."""
+    opens_after_pause: bool = False
+    rate: tuple[int, int] | None = None
+    """So many claims in so many ms. `depths` reads neither this nor who has set what."""
+    limit_from: SetBy | None = None
+    rate_from: SetBy | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,8 +57,8 @@ class LaneSample:
 
 
 def _lane(reply: Reply) -> LaneView:
-    lane_id, depth, oldest, active, limit, weight, text, paused, servable, *times = as_list(reply)
-    return LaneView(
+    lane_id, depth, oldest, active, limit, weight, text, paused, servable, opens, is_pause, *more = as_list(reply)
+    lane = LaneView(
         text_of(lane_id),
         as_int(depth),
         text_or_none(oldest),
@@ -58,7 +68,18 @@ def _lane(reply: Reply) -> LaneView:
         text_or_none(text),
         as_int(paused) == 1,
         as_int(servable),
-        earliest_due_ms(times[0]) if times else None,
+        opens_ms=None if opens is None else as_int(opens),
+        opens_after_pause=opens is not None and is_pause == 1,
+    )
+    if not more:
+        return lane
+    times, most, period_ms, limit_from, rate_from = more
+    return replace(
+        lane,
+        oldest_due_ms=earliest_due_ms(times),
+        rate=None if most is None else (as_int(most), as_int(period_ms)),
+        limit_from=cast("SetBy | None", text_or_none(limit_from)),
+        rate_from=cast("SetBy | None", text_or_none(rate_from)),
     )
 
 
@@ -72,7 +93,7 @@ def lanes(name: str, ids: Sequence[str]) -> Plan[list[LaneView]]:
 
 
 def depths(name: str, ids: Sequence[str]) -> Plan[list[LaneView]]:
-    """Like `lanes` for valid ids, but cheaper: it leaves out empty lanes, weights and names."""
+    """Like `lanes` for valid ids, but cheaper: it leaves out empty lanes, weights, names and rates."""
     return _in_steps(name, _VIEW_LANE_DEPTHS, ids)
 
 
@@ -91,7 +112,7 @@ def any_in_use(name: str) -> Call[bool]:
 
 
 def samples(name: str, size: int) -> Plan[tuple[LaneSample, ...]]:
-    """Sample up to `size` lanes of each kind: those next in turn, the paused, and those at their limit."""
+    """Sample up to `size` lanes of each kind: those next in turn, the paused, the resting, those at their limit."""
     k = keys(name)
 
     def sample(
@@ -118,7 +139,17 @@ def samples(name: str, size: int) -> Plan[tuple[LaneSample, ...]]:
         held = yield from sample(key, total, pick, (size,), fits)
         # If the sample has none, they are rare. Look for them rather than report that no job is held.
         found.append(held if held.lanes or total <= size else (yield from _search(name, key, scan, fits)))
+    if resting := (yield Call("survey lanes", (k.resting,), (), as_int, command="ZCARD")):
+        found += _by_kind((yield from sample(k.resting, resting, "ZRANDMEMBER", (size,), _is_resting)))
     return tuple(each for each in found if each.lanes)
+
+
+def _by_kind(resting: LaneSample) -> list[LaneSample]:
+    """Split resting lanes into those with a spent rate, with a pause, and whose rest is over."""
+    kinds: dict[tuple[bool, bool], list[LaneView]] = {}
+    for lane in resting.lanes:
+        kinds.setdefault((lane.opens_ms is None, lane.opens_after_pause), []).append(lane)
+    return [LaneSample(tuple(some), resting.of * len(some) // len(resting.lanes)) for some in kinds.values()]
 
 
 def _search(name: str, key: str, scan: str, fits: Callable[[LaneView], bool]) -> Plan[LaneSample]:
@@ -137,7 +168,11 @@ def _is_paused(lane: LaneView) -> bool:
 
 
 def _is_at_limit(lane: LaneView) -> bool:
-    return not lane.servable and not lane.paused
+    return not lane.servable and not lane.paused and lane.opens_ms is None
+
+
+def _is_resting(lane: LaneView) -> bool:
+    return not lane.paused and not _is_at_limit(lane)
 
 
 def _valid(items: list[Reply]) -> list[str]:
@@ -165,7 +200,7 @@ def _scan(key: str, command: str) -> Plan[list[str]]:
 def lane_ids(name: str, *, waiting: bool = False) -> Plan[tuple[str, ...]]:
     """List the queue's lane ids in steps; with `waiting`, only lanes that may have pending jobs.
 
-    A lane with jobs is on the ring, is paused or has a limit (protocol §12.1).
+    A lane with jobs is on the ring, is paused or is listed in `glimit` (protocol §12.1).
     """
     k = keys(name)
     found: dict[str, None] = {}

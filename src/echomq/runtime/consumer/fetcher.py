@@ -88,9 +88,10 @@ class Fetcher:
         self.promote_by = 0.0
         """Until when the promotion that is due waits for a slot; 0 if it does not."""
         self._promote = jobs.promote(queue, batch)
-        self._next_due_calls = next_due_calls(queue)[: None if fires_schedules else 1]
+        self._next_due_calls = next_due_calls(queue)[: None if fires_schedules else 2]
         self._fires_schedules = fires_schedules
-        """If not, it reads the due time of jobs by itself: in a claim's reply, an overdue schedule would hide that."""
+        self._is_hidden = False
+        """An overdue schedule that is left to others may hide the due times of jobs and lanes in a claim's reply."""
         self._clock = clock(queue)
         self._claims: dict[int, Call[Claims]] = {}
         self._jobs_per_trip = (
@@ -283,7 +284,7 @@ class Fetcher:
             calls[0] = join_complete_and_claim(calls[0], claim)
         else:
             calls.append(claim)
-        if not self._fires_schedules:
+        if self._is_hidden:
             calls += self._next_due_calls
 
     def receive(self, trip: RoundTrip, now: float, take: Callable[[tuple[Claimed, ...], float], None]) -> bool:
@@ -342,12 +343,18 @@ class Fetcher:
             self.may_find_jobs = self.due_time_unknown = True
             raise failure
         if trip.asked and not self._fires_schedules:
-            timer.pass_over_schedules(now, next(left))
+            self._pass_over_schedules(list(left), now)
         if isinstance(swept, Recovery):
             self.beat_at = min(now + self._source.beat_s, self._sweep.answered(swept, trip.sent_at, now))
             self.lapsing = self._sweep.reprieve_ends is not None
             timer.on_duty |= timer.due(now)  # overdue at a beat, so the one on duty is gone
         return isinstance(promoted, int) and self._is_still_due(trip, promoted, now)
+
+    def _pass_over_schedules(self, heads: list[int | None], now: float) -> None:
+        """If something is overdue, wait for the next job or lane instead. The next claim reads them, if none has."""
+        self._is_hidden = self.timer.is_overdue(now)
+        if self._is_hidden and heads:
+            self.timer.next_ms = min((head for head in heads if head is not None), default=None)
 
     def _claim_returned(self, shared: SharedConcurrency, trip: RoundTrip, claims: object) -> None:
         claimed = len(claims.jobs) if isinstance(claims, Claims) else 0

@@ -1,4 +1,4 @@
-"""Wakes a parked consumer when the next scheduled job or schedule is due by the server's clock.
+"""Wakes a parked consumer when the next scheduled job, schedule or resting lane is due by the server's clock.
 
 Only one of a queue's parked consumers is *on duty* and runs this timer, so that a due time does not wake them all.
 
@@ -51,10 +51,9 @@ class DueTimer:
         if self.next_ms != self.stuck_ms:
             self.stuck_ms = None
 
-    def pass_over_schedules(self, at: float, next_job_ms: int | None) -> None:
-        """If something is overdue, wait for the next scheduled job instead."""
-        if self.next_ms is not None and self.next_ms <= self.server_ms(at) + 1:
-            self.next_ms = next_job_ms
+    def is_overdue(self, at: float) -> bool:
+        """Return whether the next due time may have passed, whoever waits for it."""
+        return self.next_ms is not None and self.next_ms <= self.server_ms(at) + 1
 
     def set_clock(self, now_ms: int, sent_at: float, received_at: float) -> None:
         """Update the estimate of the server's clock from a reply.
@@ -93,11 +92,11 @@ class DueTimer:
 
 
 def next_due_calls(queue: str) -> list[Call[int | None]]:
-    """Return calls that read the earliest due times of scheduled jobs and schedules, without claiming."""
+    """Return calls that read the earliest due times, without claiming: of jobs, lanes' rests, and then schedules."""
     k = keys(queue)
     return [
         Call("head", (key,), (0, 0, "WITHSCORES"), _head, command="ZRANGE", subject=queue)
-        for key in (k.schedule, k.repeat, k.cron, k.plans)
+        for key in (k.schedule, k.resting, k.repeat, k.cron, k.plans)
     ]
 
 

@@ -20,7 +20,7 @@ from echomq.wire import AsyncConnector
 
 async def advance(conn: AsyncConnector, queue: str, batch: int, schedules: ScheduleRunner) -> tuple[int, int]:
     """Promote all due jobs, `batch` per call, and fire due schedules. Return the server's time, and how many fired."""
-    while await conn.run(jobs.promote(queue, batch)) == batch:
+    while await conn.run(jobs.promote(queue, batch)) >= batch:
         pass
     now_ms = await conn.run(clock(queue))
     return now_ms, await schedules.fire(conn, now_ms)

@@ -1,5 +1,6 @@
 -- Build a claim's reply (protocol §12.2): {now ms, why, next ms or -1, then per job: id, payload, attempts, failures,
--- stalled, group or ''}. `next` is the earliest scheduled job, schedule or end of a rate window.
+-- stalled, group or ''}. `next` is the earliest scheduled job, schedule, end of a lane's rest or end
+-- of a rate window.
 -- A claim that found nothing deletes `wake`, unless flat jobs are pending after all: a lane claim ignores them, and a
 -- death can release a parent. Jobs are already active by now, so a set of the wrong type is treated as empty.
 -- If it stopped among stale ring entries, `why` is '': the caller should claim again.
@@ -14,12 +15,15 @@ local function claim_reply(why)
     redis.call('DEL', base .. 'wake')
   end
   local nearest = why == 'rate' and window_end() or -1
-  local timed = { base .. 'schedule', base .. 'repeat', base .. 'cron', base .. 'plans' }
-  for i = 1, redis.call('EXISTS', unpack(timed, 2)) > 0 and 4 or 1 do
+  local timed = { base .. 'schedule', base .. 'repeat', base .. 'cron', base .. 'plans', base .. 'resting' }
+  local others = redis.call('EXISTS', unpack(timed, 2))
+  for i = 1, 5 do
     local first = best_effort('ZRANGE', timed[i], 0, 0, 'WITHSCORES')
     local head = first and first[2]
     local score = head and math.max(math.ceil(tonumber(head)), 0)
     if score and score < 9007199254740992 and (nearest < 0 or score < nearest) then nearest = score end
+    if head and i > 1 then others = others - 1 end
+    if others == 0 then break end
   end
   jobs[1], jobs[2], jobs[3] = now, why, nearest
   return jobs

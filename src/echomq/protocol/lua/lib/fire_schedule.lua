@@ -27,7 +27,9 @@ end
 -- A paused lane collects one occurrence, unless every missed slot is wanted.
 local function is_held_in_lane(record, last)
   if not last or not record.group or string.find(record.catch_up or '', '^all') then return false end
-  return redis.call('SISMEMBER', base .. 'paused', record.group) == 1 and redis.call('ZSCORE', lane_of(record.group), last)
+  if not best_effort('ZSCORE', lane_of(record.group), last) then return false end
+  return redis.call('SISMEMBER', base .. 'paused', record.group) == 1
+    or best_effort('HEXISTS', base .. 'lanes:rules', record.group .. ':pause') == 1
 end
 local function admit(id, payload, record)
   if record.group or record.dedup then return admit_job(id, payload, record) == 1 end

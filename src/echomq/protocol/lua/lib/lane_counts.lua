@@ -1,21 +1,27 @@
--- Lane bookkeeping (protocol §6). The ring lists, once each, exactly the lanes that have jobs, are not paused and are
--- below their limit; a long ring may also have stale entries. `gactive` counts each lane's active jobs.
+-- Lane bookkeeping (protocol §6). The ring lists, once each, exactly the lanes that have jobs, are neither paused nor
+-- resting and are below their limit; a long ring may also have stale entries. `gactive` counts each lane's
+-- active jobs.
 -- @include key_prefix
 -- @include best_effort
 -- @include stale_entries
 local function lane_of(group) return base .. 'g:' .. group .. ':pending' end
--- For a script that reads many lanes, and pauses or limits none: after this, a setting that no lane has is not read.
-local any_paused, any_limit = true, true
+-- For a script that reads many lanes: after this, a setting that no lane has is not read. What writes one sets its flag.
+local any_paused, any_limit, any_resting = true, true, true
 local function skip_absent_settings()
   -- A key counts as often as it is named.
   local found = redis.call('EXISTS', base .. 'paused', base .. 'glimit', base .. 'glimit')
   any_paused, any_limit = found % 2 == 1, found >= 2
+  any_resting = any_limit and redis.call('EXISTS', base .. 'resting') == 1
 end
--- Return how many of a lane's jobs could be claimed now.
+-- Return how many of a lane's jobs could be claimed now, were it not for its rate. It never reads the clock, because
+-- update_ring trusts an earlier answer: a rest lasts until `promote` ends it. Every resting lane is in `glimit`.
 local function lane_claimable(group)
   local depth = redis.call('ZCARD', lane_of(group))
   if depth == 0 or (any_paused and redis.call('SISMEMBER', base .. 'paused', group) == 1) then return 0 end
-  local limit = any_limit and tonumber(redis.call('HGET', base .. 'glimit', group) or nil)
+  local limit = any_limit and redis.call('HGET', base .. 'glimit', group)
+  if not limit then return depth end
+  if any_resting and best_effort('ZSCORE', base .. 'resting', group) then return 0 end
+  limit = tonumber(limit)
   if not limit then return depth end
   local active = tonumber(redis.call('HGET', base .. 'gactive', group) or nil) or 0
   return math.max(math.min(depth, limit - active), 0)

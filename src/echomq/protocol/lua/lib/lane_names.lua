@@ -2,8 +2,9 @@
 -- `lanes:jobs` counts the jobs of named lanes, because scheduled and dead ones cannot be found by lane. Older versions
 -- don't count, so a name that they stored, or whose jobs they deleted, may stay until `audit` mends the queue.
 -- @include lane_counts
-local function lane_has_setting(group)
-  return (any_limit and best_effort('HEXISTS', base .. 'glimit', group) ~= 0)
+-- `is_listed` spares the look at `glimit`.
+local function lane_has_setting(group, is_listed)
+  return (is_listed or (is_listed == nil and any_limit and best_effort('HEXISTS', base .. 'glimit', group) ~= 0))
     or best_effort('HEXISTS', base .. 'gweight', group) ~= 0
     or (any_paused and best_effort('SISMEMBER', base .. 'paused', group) ~= 0)
 end
@@ -22,10 +23,17 @@ local function count_lane_job(group, name, n)
     best_effort('HINCRBY', base .. 'lanes:jobs', group, n or '1')
   end
 end
--- Call when a lane has no job left.
+-- Call when a lane has no job left. The rule that its jobs brought goes too.
 local function forget_lane(group)
   best_effort('HDEL', base .. 'lanes:jobs', group)
-  if not lane_has_setting(group) then best_effort('HDEL', base .. 'lanes', group) end
+  local is_listed = any_limit and best_effort('HEXISTS', base .. 'glimit', group) ~= 0
+  if is_listed then
+    -- Included here so that other lanes do not create these functions.
+    -- @include lane_rules
+    local is_sound, stays = pcall(write_rule, group, group, nil)
+    is_listed = stays or not is_sound
+  end
+  if not lane_has_setting(group, is_listed) then best_effort('HDEL', base .. 'lanes', group) end
 end
 local function forget_lane_if_unused(group)
   if not lane_idle(group) then return end

@@ -1,0 +1,72 @@
+"""`lane_by`, `lane_limit` and `lane_rate`: their checks, and the lane that a call's arguments name."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import Enum
+from typing import Any
+from uuid import UUID
+
+from msgspec.structs import replace
+
+from echomq.app.client.send_options import SendOptions
+from echomq.app.did_you_mean import nearest
+from echomq.app.errors import JobDefinitionError
+from echomq.app.payload.depends import injected, signature_of
+from echomq.app.payload.signature import Arguments
+from echomq.identity.errors import InvalidInputError
+from echomq.protocol.lane_rules import rule_of
+from echomq.protocol.validation import name_of, new_name
+
+
+def with_lane_options(sends: SendOptions, given: Mapping[str, Any]) -> SendOptions:
+    """Add a job's three keywords to the options of its sends, which have its `lane` already."""
+    by, rule = given.get("lane_by"), rule_of(given.get("lane_limit"), given.get("lane_rate"))
+    if by is not None:
+        return replace(sends, lane_by=name_of("lane_by, the name of a parameter,", by), lane_rule=rule)
+    if rule is not None and sends.lane is None:
+        raise JobDefinitionError(
+            "lane_limit and lane_rate are limits of a lane, and the job has none: add lane='name' for one lane, "
+            "or lane_by='parameter' for one for each value of that parameter"
+        )
+    return sends if rule is None else replace(sends, lane_rule=rule)
+
+
+def check_lane_by(job: str, function: Any, by: str | None) -> None:
+    """Raise `JobDefinitionError` unless `by` is None or a single parameter that senders fill."""
+    if by is None:
+        return
+    needs = injected(f"job {job!r}", function)
+    names = [
+        name
+        for name, each in signature_of(function).parameters.items()
+        if name not in needs and each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)
+    ]
+    if by not in names:
+        others = f"nearest: {nearest(by, names)}" if names else "it has none"
+        raise JobDefinitionError(f"lane_by={by!r:.200} is no parameter that job {job!r} is sent with; {others}")
+
+
+def in_lane(
+    options: SendOptions, arguments: Arguments, args: tuple[object, ...], kwargs: dict[str, object]
+) -> SendOptions:
+    """Return the options of one call, with the lane that its argument `lane_by` names. They are final."""
+    if (by := options.lane_by) is None:
+        return options
+    what = f"argument {by!r} of job {arguments.job!r}, which names its lane,"
+    named = kwargs if by in kwargs else arguments.named(args, kwargs)
+    if by not in named:  # a remote job without a stub
+        raise InvalidInputError(f"{what} is missing: give it as a keyword")
+    text = name_of(what, _lane_text(what, named[by]))
+    return replace(options, lane=new_name("lane", text if options.lane is None else f"{options.lane}:{text}"))
+
+
+def _lane_text(what: str, value: object) -> str:
+    if isinstance(value, Enum):
+        value = value.value if type(value.value) in (str, int) else value.name
+    if isinstance(value, bool) or not isinstance(value, str | int | UUID):
+        raise InvalidInputError(
+            f"{what} is {'None' if value is None else f'of type {type(value).__name__}'}: give text, an integer, "
+            "a UUID or a member of an enum, or name the lane with options(lane=...)"
+        )
+    return str(value)

@@ -1,0 +1,48 @@
+"""A lane's limit and rate as the server stores them (protocol §6). A *rule* is both, as a send carries them."""
+
+from __future__ import annotations
+
+import math
+from typing import Final, cast
+
+from echomq.identity.errors import InvalidInputError
+from echomq.identity.times import parse_rate
+from echomq.protocol.limits import MAX_LANE_RATE
+from echomq.protocol.validation import integer
+
+_UNITS: Final = (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1))
+
+
+def stored_rate(what: str, rate: object) -> str:
+    """Return "<n> <period ms>" for a rate such as "10/s", and "0 0" for `math.inf` or "none"."""
+    if rate != math.inf and not isinstance(rate, str):
+        raise InvalidInputError(f"{what} must be a text such as '10/s' or '100/1m', or math.inf, not {rate!r:.200}")
+    most, period_ms = (parse_rate(rate, what) if isinstance(rate, str) else None) or (0, 0)
+    if most > MAX_LANE_RATE:
+        raise InvalidInputError(
+            f"{what} {rate!r:.200} has more than {MAX_LANE_RATE:,} starts, and the server remembers each: "
+            "write it for a shorter period"
+        )
+    return f"{most} {period_ms}"
+
+
+def rule_of(limit: float | None, rate: str | float | None) -> str | None:
+    """Return "<limit> <n> <period ms>" for a `lane_limit` and a `lane_rate`, or None if neither is given."""
+    if limit is None and rate is None:
+        return None
+    most = 0 if limit is None or limit == math.inf else integer("lane_limit", cast("int", limit), least=1)
+    return f"{most} {stored_rate('lane_rate', math.inf if rate is None else rate)}"
+
+
+def written_rate(most: int, period_ms: int) -> str:
+    """Write a rate exactly, in a form that `stored_rate` reads: `10/1s`."""
+    unit, size = next(each for each in _UNITS if period_ms % each[1] == 0)
+    return f"{most}/{period_ms // size}{unit}"
+
+
+def written_rule(rule: str) -> str:
+    """Write a rule as the keywords that make it."""
+    limit, most, period_ms = map(int, rule.split())
+    words = [f"lane_limit={limit}"] if limit else []
+    words += [f"lane_rate={written_rate(most, period_ms)!r}"] if most else []
+    return ", ".join(words) or "no limits"
