@@ -1,0 +1,10 @@
+FROM python:3.13-slim
+WORKDIR /srv/shop
+COPY requirements.txt .
+RUN pip install --no-cache-dir --requirement requirements.txt
+COPY . .
+USER 1000
+# A missing ECHOMQ_URL is an error, not a reason to start the embedded server.
+ENV ECHOMQ_EMBEDDED=0 PYTHONUNBUFFERED=1
+# A list, so that no shell stands between the worker and SIGTERM.
+CMD ["echomq", "worker", "tasks:mq"]
