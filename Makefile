@@ -52,7 +52,7 @@ check:
 
 # ONLY=drain,bulk  AGAINST=COMMIT  ALONE=1 (without the other libraries)  ROUNDS=9  SCALE=0.1 (of the numbers of jobs)
 bench:
-	@PYTHON="$(PYTHON)" sh .ci/venv build/venv runtime
+	@PYTHON="$(PYTHON)" sh .ci/venv build/venv test
 	@build/venv/bin/python bench/peers --rounds $(ROUNDS) --scale $(SCALE) $(if $(ONLY),--only $(ONLY)) \
 		$(if $(AGAINST),--against $(AGAINST)) $(if $(ALONE),--alone)
 

@@ -45,9 +45,9 @@ def environment(name: str, python: str, packages: Sequence[str], newer_than: Pat
     return folder / "bin" / "python"
 
 
-def of_tree(name: str, python: str, tree: Path) -> Path:
+def of_tree(name: str, python: str, tree: Path, beside: Sequence[str] = ()) -> Path:
     """The interpreter of an environment in which EchoMQ is the source of a tree."""
-    return environment(name, python, ("--editable", str(tree)), newer_than=tree / "pyproject.toml")
+    return environment(name, python, ("--editable", str(tree), *beside), newer_than=tree / "pyproject.toml")
 
 
 def of_commit(commit: str) -> Path:

@@ -52,11 +52,11 @@ def gathered(keys: Sequence[str], alone: bool, against: str | None) -> Field:
 def add_tree(field: Field, found: Mapping[str, str], keys: Sequence[str], tree: Path, mark: str) -> None:
     """Adds EchoMQ as a tree has it, its native module compiled anew."""
     for key in keys:
-        version = LIBRARIES[key].python or field.python
+        version, beside = LIBRARIES[key].python or field.python, LIBRARIES[key].beside
         try:
             if version not in found:
                 raise MissingError(f"there is no Python {version} here")
-            python = of_tree(f"{version}/echomq{mark}", found[version], tree)
+            python = of_tree(f"{version}/{key if beside else 'echomq'}{mark}", found[version], tree, beside)
             field.add(key + mark, python, module(python, tree) if LIBRARIES[key].native else None)
         except MissingError as error:
             field.missing[key + mark] = str(error)

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
+import sys
 import time
 from collections.abc import Sequence
 from dataclasses import replace
 
 from contestant import Contestant
+from environments import ROOT
 from processes import resident, worked
 from server import Server
 from worker import Worker, faults
@@ -58,6 +61,15 @@ def everyday(contestant: Contestant, count: int, kind: str, concurrency: int = 0
     variant = f"{kind} {'alike' if concurrency else 'shipped'}"
     figures = drain(replace(contestant, adapter=f"everyday.{contestant.adapter}", variant=variant), count, concurrency)
     return figures | {"without a result": max(0, count - figures["results"])}
+
+
+def in_django(contestant: Contestant, count: int) -> Figures:
+    """A drain of the tasks of a Django project, which has a PostgreSQL of its own."""
+    sys.path.append(str(ROOT / "tests"))
+    from support.postgres import Postgres
+
+    with Postgres() as postgres:
+        return drain(replace(contestant, variant=json.dumps(postgres.create_database().django)), count, 0)
 
 
 def feature(contestant: Contestant, count: int, name: str, concurrency: int) -> Figures:

@@ -14,16 +14,16 @@ from chart import bars
 from environments import ROOT, run, versions
 from field import Field
 from report import Rounds, lines, median
-from rows import EVERYDAY, FEATURES, LIBRARIES, ROWS, TUNED
+from rows import EVERYDAY, FEATURES, IN_DJANGO, LIBRARIES, ROWS, TUNED
 
 BEGIN = "<!-- `make bench` writes what follows -->\n"
 END = "<!-- `make bench` wrote what precedes -->\n"
-HEADLINES = (*EVERYDAY, "drain", "callers", "start")
+HEADLINES = (*EVERYDAY, *IN_DJANGO, "drain", "callers", "start")
 """The rows whose figures README has."""
 
 
 def write(field: Field, rounds: Rounds, count: int) -> None:
-    figures = (table(rounds, (*EVERYDAY, *TUNED)), features(rounds), method(field, rounds, count))
+    figures = (table(rounds, (*EVERYDAY, *IN_DJANGO, *TUNED)), features(rounds), method(field, rounds, count))
     replace(ROOT / "docs" / "performance.md", "\n".join(figures))
     (ROOT / "docs" / "pictures" / "speed.svg").write_text(chart(rounds), encoding="utf-8")
     replace(ROOT / "bench" / "README.md", f"Microseconds of processor time a job:\n\n{costs(rounds)}")
@@ -73,7 +73,7 @@ def features(rounds: Rounds) -> str:
 def costs(rounds: Rounds) -> str:
     """What EchoMQ's own processes and the server work for a job."""
     written = ["| | worker | sender | server |", "|---|---|---|---|"]
-    for row in EVERYDAY | TUNED:
+    for row in EVERYDAY | IN_DJANGO | TUNED:
         seen = rounds[row][next(iter(ROWS[row].jobs))]
         if "server_us" in seen[0]:
             found = [

@@ -12,20 +12,26 @@ from contestant import Contestant
 
 @dataclass(frozen=True)
 class Library:
-    """`name` is what the tables say. EchoMQ has no packages here: its environment holds a tree."""
+    """`name` is what the tables say. EchoMQ has no `packages`: it is a tree, with those `beside` it."""
 
     name: str
     adapter: str
     packages: tuple[str, ...] = ()
     native: bool = False
     python: str | None = None
+    beside: tuple[str, ...] = ()
 
+
+DJANGO = ("Django", "psycopg[binary]")
 
 LIBRARIES = {
     "ours6": Library("EchoMQ", "ours", native=True),
     "ours": Library("EchoMQ", "ours"),
     "ours_sync": Library("EchoMQ", "ours_sync", native=True),
     "ours_311": Library("EchoMQ", "ours", native=True, python="3.11"),
+    "ours_django": Library("EchoMQ", "in_django.ours", beside=DJANGO),
+    "celery_django": Library("Celery", "in_django.celery", ("celery[redis]", "hiredis", *DJANGO)),
+    "database": Library("the database backend", "in_django.database", ("django-tasks-db", *DJANGO)),
     "blitzq": Library("blitzq", "blitzq", ("blitzq", "uvloop", "hiredis")),
     "ardiq": Library("ardiq", "ardiq", ("ardiq", "uvloop")),
     "tarsk": Library("tarsk", "tarsk", ("tarsk-redis",)),
@@ -84,6 +90,14 @@ EVERYDAY = {
         partial(measures.everyday, kind="plain", concurrency=10),
         {"ours": 15_000, "blitzq": 5_000, "dramatiq": 2_500, "celery": 1_200},
         rate("everyday job, plain function, like settings"),
+    ),
+}
+
+IN_DJANGO = {
+    "django": Row(
+        measures.in_django,
+        {"ours_django": 8_000, "celery_django": 1_500, "database": 800},
+        rate("Django task, as shipped"),
     ),
 }
 
@@ -184,4 +198,4 @@ TUNED = {
     ),
 }
 
-ROWS = EVERYDAY | TUNED | FEATURES
+ROWS = EVERYDAY | IN_DJANGO | TUNED | FEATURES

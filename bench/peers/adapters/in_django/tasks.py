@@ -1,0 +1,12 @@
+"""The task, for both backends of `django.tasks`."""
+
+from __future__ import annotations
+
+from django.tasks import task
+
+from adapters.in_django import length
+
+
+@task
+def measure(argument: str) -> int:
+    return length(argument)
