@@ -27,7 +27,6 @@ from echomq.app.schedules.schedule_options import checked_zone
 from echomq.app.times import Seconds
 from echomq.protocol.backoff import Policy
 from echomq.protocol.call import Plan
-from echomq.protocol.composition import in_turn, together
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.validation import check_job, flag, is_switched_on, name_of
 from echomq.protocol.verbs.admission import check_own_id
@@ -275,15 +274,14 @@ class App(Client, HookMethods):
         return await self.arun(self._find(check_own_id("own_id", own_id), queue))
 
     def _find(self, own_id: str, queue: str | None) -> Plan[Job[object] | None]:
-        from echomq.app.inspect import own_ids
+        from echomq.app.inspect import own_ids, queue_names
 
         prefix, queues = self.scope()
-        has_server = self._backend.eager is None
         if queue is not None:
             queues = (self.queue_name(queue),)
-        elif has_server:
-            queues = yield from own_ids.possible_queues(prefix, queues)
-        found = yield from own_ids.find(own_id, queues, join=together if has_server else in_turn)
+        elif self._backend.eager is None:
+            queues = (*queues, *(yield from queue_names.others_listed(prefix, queues)))
+        found = yield from own_ids.find(own_id, queues)
         return None if found is None else Job(found[1], "", found[0], False, self)
 
     def _result_ttl_ms(self, name: str) -> int:

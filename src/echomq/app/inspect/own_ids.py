@@ -2,31 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from contextlib import suppress
-from typing import Any
+from collections.abc import Sequence
 
-from echomq.protocol import queue_index
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
-from echomq.protocol.errors import InvalidInputError, ServerError
+from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.verbs.admission import holder_of
 
 
-def possible_queues(prefix: str, own: Sequence[str]) -> Plan[tuple[str, ...]]:
-    """Return an app's own queues, and the others that have its prefix."""
-    listed: list[str] = []
-    with suppress(ServerError):  # a user who may not list queues
-        listed = [queue for queue in (yield from queue_index.candidates()) if queue.startswith(prefix)]
-    return tuple(dict.fromkeys([*own, *listed]))
-
-
-def find(
-    own_id: str, queues: Sequence[str], choose: str = "queue=", *, join: Callable[..., Plan[list[Any]]] = together
-) -> Plan[tuple[str, str] | None]:
+def find(own_id: str, queues: Sequence[str], choose: str = "queue=") -> Plan[tuple[str, str] | None]:
     """Return the job's queue and id. Raises `InvalidInputError` if several of the queues have such a job."""
     plans = [one(holder_of(queue, own_id)) for queue in queues]
-    answers = yield from join(plans if len(plans) == 1 else map(or_refusal, plans))
+    answers = yield from together(plans if len(plans) == 1 else map(or_refusal, plans))
     found = {queue: answer for queue, answer in zip(queues, answers, strict=True) if isinstance(answer, str)}
     if len(found) > 1:
         where = ", ".join(sorted(found))

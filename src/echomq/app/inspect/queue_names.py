@@ -47,13 +47,19 @@ def queues_with(job_id: str, queues: Sequence[str]) -> Plan[list[str]]:
     return [queue for queue, answer in zip(queues, answers, strict=True) if answer is True]
 
 
+def others_listed(prefix: str, own: Sequence[str]) -> Plan[list[str]]:
+    """Return the queues that have an app's prefix but are not its own. Some may be gone."""
+    with suppress(ServerError):  # a user who may not list queues
+        listed = yield from queue_index.candidates()
+        return sorted({queue for queue in listed if queue.startswith(prefix)}.difference(own))
+    return []
+
+
 def queue_of(job_id: str, prefix: str, own: Sequence[str]) -> Plan[str | None]:
     """Find a job's queue among an app's own, in one round trip, or else among all that have its prefix."""
     found = yield from queues_with(job_id, own)
     if not found:
-        with suppress(ServerError):  # a user who may not list queues
-            listed = yield from queue_index.candidates()
-            found = yield from queues_with(job_id, [queue for queue in listed if queue.startswith(prefix)])
+        found = yield from queues_with(job_id, (yield from others_listed(prefix, own)))
     if len(found) > 1:
         raise InvalidInputError(f"job {job_id} is in the queues {', '.join(sorted(found))}: choose one with queue=")
     return found[0] if found else None

@@ -183,7 +183,7 @@ class Eager(Trial):
     def answer(self, work: Call[T] | Plan[T]) -> T:
         """Answer a call as a server would. Raises `EagerError` if that takes a real server."""
         plan = one(work) if isinstance(work, Call) else work
-        return run_plan_blocking(plan, self._reply_to, lambda _: self.refuse("a connection"))
+        return run_plan_blocking(plan, self._reply_to, lambda calls: [self._reply_to(call) for call in calls])
 
     def refuse(self, what: str) -> NoReturn:
         """Raise `EagerError` for a feature that needs a server."""
