@@ -30,6 +30,8 @@ _UNINDENTED: Final = re.compile(r"\n(?=\S)")
 _INSTALLED: Final = re.compile(
     rf"[/\\](site|dist)-packages[/\\]|^{re.escape(f'{Path(threading.__file__).parent}{os.sep}')}"
 )
+_SET_BY_DJANGO: Final = ("django", logging.INFO)
+"""Django gives its logger this level in every project, so it is nobody's wish."""
 
 
 class Level(Enum):
@@ -182,13 +184,27 @@ class _QuietLibraries(logging.Filter):
             return True
         logger = logging.getLogger(record.name)
         while logger.parent is not None:
-            if logger.level:
+            if logger.level and (logger.name, logger.level) != _SET_BY_DJANGO:
                 return True
             logger = logger.parent
         return logger.level != self._root_level or self._is_own_file(record.pathname)
 
     def _is_own_file(self, path: str) -> bool:
         return not _INSTALLED.search(path) or any(f"-packages{os.sep}{name}{os.sep}" in path for name in self._own)
+
+
+class _NotTwice(logging.Filter):
+    """Drops what a logger's own handler has just written to stderr, as Django's does with `DEBUG`."""
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        logger = logging.getLogger(record.name)
+        while logger.parent is not None:
+            for handler in logger.handlers:
+                on_stderr = getattr(handler, "stream", None) is sys.stderr
+                if on_stderr and record.levelno >= handler.level and handler.filter(record):
+                    return False
+            logger = logger.parent
+        return True
 
 
 def configure(level: Level | None, form: Format | None = None, target: str = "") -> None:
@@ -201,8 +217,11 @@ def configure(level: Level | None, form: Format | None = None, target: str = "")
     if form is not None or all(isinstance(each, logging.NullHandler) for each in logging.root.handlers):
         level = level or Level.INFO
         logging.basicConfig(level="WARNING" if level is Level.ERROR else level.name, handlers=[], force=True)
-        formatter = JsonFormatter() if form is Format.JSON else TextFormatter()
-        logging.root.addHandler(BatchingHandler(formatter, _QuietLibraries(re.split("[.:]", target)[0])))
+        quiet = _QuietLibraries(re.split("[.:]", target)[0])
+        if form is Format.JSON:
+            logging.root.addHandler(BatchingHandler(JsonFormatter(), quiet))
+        else:
+            logging.root.addHandler(BatchingHandler(TextFormatter(), quiet, _NotTwice()))
         # Python would print these straight to stderr, unformatted and with any passwords.
         logging.captureWarnings(True)
         threading.excepthook = _log_thread_error

@@ -106,11 +106,13 @@ def _version(wanted: bool) -> None:
         raise typer.Exit
 
 
-def run() -> None:
-    machine = "--json" in _options(sys.argv[1:])
+def run(args: list[str] | None = None) -> None:
+    """Run the program with these arguments, by default the command line's, and exit."""
+    args = sys.argv[1:] if args is None else args
+    machine = "--json" in _options(args)
     try:
-        program = build(sys.argv[1] if len(sys.argv) > 1 else None)
-        raise SystemExit(program(standalone_mode=False))
+        program = build(args[0] if args else None)
+        raise SystemExit(program(args, standalone_mode=False))
     except echomq.InvalidInputError as error:
         fail(str(error), 2, error, machine=machine)
     except echomq.EchoMQError as error:

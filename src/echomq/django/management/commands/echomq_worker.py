@@ -1,0 +1,49 @@
+"""`manage.py echomq_worker`: Django's system checks, then `echomq worker` for the project's app."""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Any
+
+import typer
+from django.core.management import BaseCommand, CommandParser
+
+from echomq.cli import program
+from echomq.django._app import TARGET
+
+
+@cache
+def _flags() -> list[Any]:
+    commands: Any = typer.main.get_command(program.build("worker"))
+    return [each for each in commands.commands["worker"].params if each.param_type_name == "option"]
+
+
+class Command(BaseCommand):
+    """Passes its flags on as text, so that they mean and refuse the same as those of `echomq worker`."""
+
+    help = "Run the project's tasks and jobs, with their retries and schedules, until SIGTERM or SIGINT."
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        for flag in _flags():
+            text = flag.help.replace("%", "%%")
+            if flag.is_flag:
+                parser.add_argument(*flag.opts, dest=flag.name, action="store_true", help=text)
+            else:
+                action = "append" if flag.multiple else "store"
+                parser.add_argument(*flag.opts, dest=flag.name, action=action, metavar=flag.metavar, help=text)
+
+    def handle(self, *_: Any, **options: Any) -> None:
+        words = ["worker", TARGET]
+        for flag in _flags():
+            given: Any = options[flag.name]
+            name = max(flag.opts, key=len)
+            if flag.is_flag:
+                words += [name] if given else []
+            elif given is not None:
+                values: Any = given if flag.multiple and not isinstance(given, str) else [given]
+                words += [f"{name}={value}" for value in values]
+        try:
+            program.run(words)
+        except SystemExit as end:
+            if end.code:
+                raise
