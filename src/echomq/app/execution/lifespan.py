@@ -11,15 +11,16 @@ import asyncio
 import inspect
 import logging
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, contextmanager, nullcontext
 from typing import Any, Final, cast
 
 from echomq.app.disabled_loggers import enable_loggers
 from echomq.app.errors import StartupError
+from echomq.app.execution import django_connections
 from echomq.app.execution.dependency_injection import resolve
 from echomq.app.execution.framework_scopes import framework_layers
 from echomq.app.jobs.middleware import Layer
-from echomq.app.payload.depends import Dependency
+from echomq.app.payload.depends import Dependency, FactoryKind
 from echomq.identity.errors import InvalidInputError
 from echomq.runtime.consumer.handler_runner import is_awaitable
 from echomq.runtime.error_text import one_line
@@ -111,6 +112,8 @@ class Lifespan:
 
     async def _run(self, started: asyncio.Future[None]) -> None:
         async with AsyncExitStack() as stack:
+            if django_connections.is_set_up() and not self._in_callers_scope:
+                await stack.enter_async_context(django_connections.in_task())
             for kind, function in self._hooks:
                 try:
                     await getattr(self, f"_{kind}")(function, stack)
@@ -137,13 +140,14 @@ class Lifespan:
         stack.push_async_callback(_call_and_log_errors, function, _name(function))
 
     async def _lifespan(self, function: Callable[[], Any], stack: AsyncExitStack) -> None:
-        inner = AsyncExitStack()
-        stack.push_async_callback(_call_and_log_errors, inner.aclose, _name(function))
+        plain = not inspect.isasyncgenfunction(function)
+        inner = _cleanups(stack, _name(function), plain=plain)
         yielded: object
-        if inspect.isasyncgenfunction(function):
-            yielded = await inner.enter_async_context(asynccontextmanager(function)())
-        else:
-            yielded = inner.enter_context(contextmanager(function)())
+        with _scope(plain):
+            if plain:
+                yielded = inner.enter_context(contextmanager(function)())
+            else:
+                yielded = await inner.enter_async_context(asynccontextmanager(function)())
         if isinstance(yielded, Mapping):
             self.state.update(cast("Mapping[str, object]", yielded))
         elif yielded is not None:
@@ -152,13 +156,31 @@ class Lifespan:
             )
 
     async def _open(self, need: Dependency, stack: AsyncExitStack) -> None:
-        inner = AsyncExitStack()
-        stack.push_async_callback(_call_and_log_errors, inner.aclose, need.name)
-        self.values[need.factory] = (await resolve({"it": need}, self.values, inner, None, self.values))["it"]
+        plain = need.kind in (FactoryKind.VALUE, FactoryKind.MANAGER)
+        inner = _cleanups(stack, need.name, plain=plain)
+        with _scope(plain):
+            self.values[need.factory] = (await resolve({"it": need}, self.values, inner, None, self.values))["it"]
+
+
+def _scope(plain: bool) -> AbstractContextManager[None]:
+    return django_connections.on_loop() if plain else nullcontext()
+
+
+def _cleanups(stack: AsyncExitStack, name: str, *, plain: bool) -> AsyncExitStack:
+    """Return a stack that closes with `stack`, and whose errors are only logged."""
+    inner = AsyncExitStack()
+
+    async def close() -> None:
+        with _scope(plain):
+            await inner.aclose()
+
+    stack.push_async_callback(_call_and_log_errors, close, name)
+    return inner
 
 
 async def _call(function: Callable[[], object]) -> None:
-    value = function()
+    with _scope(not inspect.iscoroutinefunction(function)):
+        value = function()
     if is_awaitable(value):
         await value
 

@@ -11,7 +11,7 @@ from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from echomq.app.execution.framework_scopes import call_with_connections
+from echomq.app.execution.django_connections import call_with_connections
 from echomq.runtime.thread_pool import ThreadPool
 
 T = TypeVar("T")

@@ -91,13 +91,18 @@ class MethodsForTests(App):
         once until they complete or are dead. With `schedules`, declared schedules are registered first, as when a
         worker starts. `concurrency` defaults to 10; with 1, jobs run in the order they were sent.
 
+        Under Django, jobs with `process=True` run in threads. With a `concurrency` of 1, and always inside a
+        transaction, jobs run one at a time on the caller's database connections.
+
         `raise_errors` raises the jobs' errors at the end: a single one directly, several as an `ExceptionGroup`. Raises
         `DrainTimeoutError` after `timeout` (default: 60 seconds).
         """
+        from echomq.app.execution.django_connections import acallers_connections, draining
         from echomq.app.testing.drain import DrainOptions
 
         test = self._running_test("mq.drain()")
-        return await test.drain(DrainOptions(retries, schedules, raise_errors, concurrency, timeout))
+        with draining(await acallers_connections(), concurrency) as at_once:
+            return await test.drain(DrainOptions(retries, schedules, raise_errors, at_once, timeout))
 
     def drain_blocking(
         self,
@@ -108,22 +113,20 @@ class MethodsForTests(App):
         concurrency: int = CONCURRENCY,
         timeout: Seconds | None = TIMEOUT,
     ) -> Drained:
-        """Blocking version of `drain`, for synchronous tests. The jobs run on a new event loop."""
+        """Blocking version of `drain`, for synchronous tests. The drains of one test share an event loop."""
+        from echomq.app.execution.django_connections import callers_connections, draining
+        from echomq.app.testing.drain import DrainOptions
+        from echomq.app.testing.mode import drain_blocking
+
         try:
             asyncio.get_running_loop()
         except RuntimeError:
             pass
         else:
             raise InvalidInputError("drain_blocking would stop the event loop that it is called on: await mq.drain()")
-        return asyncio.run(
-            self.drain(
-                retries=retries,
-                schedules=schedules,
-                raise_errors=raise_errors,
-                concurrency=concurrency,
-                timeout=timeout,
-            )
-        )
+        test = self._running_test("mq.drain()")
+        with draining(callers_connections(), concurrency) as at_once:
+            return drain_blocking(test, DrainOptions(retries, schedules, raise_errors, at_once, timeout))
 
     def enqueued(self, what: JobSelector | None = None) -> list[Enqueued]:
         """In a test, return the waiting jobs in the order they were sent, optionally only those matching `what`.

@@ -12,6 +12,7 @@ from echomq.app.app import App
 from echomq.app.client.backend import Backend
 from echomq.app.testing.clock import Clock
 from echomq.app.testing.drain import Drained, DrainOptions
+from echomq.app.testing.drain_loop import DrainLoop
 from echomq.app.testing.enqueued import Enqueued
 from echomq.identity.errors import InvalidInputError
 
@@ -25,6 +26,7 @@ class Trial(ABC):
     def __init__(self, mq: App) -> None:
         self.mq = mq
         self._previous: Backend | None = None
+        self._drain_loop: DrainLoop | None = None
 
     @property
     @abstractmethod
@@ -88,3 +90,9 @@ class Trial(ABC):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await asyncio.to_thread(self._close)
+
+
+def drain_blocking(test: Trial, how: DrainOptions) -> Drained:
+    """Drain on the test's own loop, if it has one."""
+    loop = test._drain_loop  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (not for users)
+    return asyncio.run(test.drain(how)) if loop is None else loop.run(test.drain(how))

@@ -17,6 +17,7 @@ from echomq.app.client.send_options import KEYED_SENDS
 from echomq.app.processes.app_loader import load_imports
 from echomq.app.testing.clock import Clock
 from echomq.app.testing.drain import Drained, DrainOptions, run_all
+from echomq.app.testing.drain_loop import DrainLoop
 from echomq.app.testing.enqueued import Enqueued, waiting
 from echomq.app.testing.mode import Trial
 from echomq.app.testing.throwaway_server import Throwaway
@@ -152,6 +153,11 @@ class ServerTrial(Trial):
             stack.callback(self._together.remove, self)
             KEYED_SENDS[self] = {} if host is None else KEYED_SENDS[host]
             stack.callback(KEYED_SENDS.pop, self)
+            if host is None:
+                self._drain_loop = DrainLoop()
+                stack.callback(self._drain_loop.close)
+            else:
+                self._drain_loop = host._drain_loop  # noqa: SLF001  (the same class)
             self.mq.connection()  # fail early if the server is not available
             self._stack = stack.pop_all()
 

@@ -1,0 +1,153 @@
+"""Django's database connections around jobs and hooks. Django is not imported unless the app has set it up.
+
+A worker treats a job as Django treats a request. In a test's drain, jobs borrow the test's connections, or else close
+their own, since an open one keeps the test database from being dropped.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import AsyncGenerator, Callable, Generator, Sequence
+from contextlib import ExitStack, asynccontextmanager, contextmanager
+from contextvars import ContextVar
+from importlib import import_module
+from typing import Any, Final, TypeVar
+
+T = TypeVar("T")
+
+_ALLOW_ON_LOOP: Final = "DJANGO_ALLOW_ASYNC_UNSAFE"
+
+_lent: Final = ContextVar[Sequence[Any] | None]("echomq lent connections", default=None)
+"""The connections that a drain has for its jobs, which may be none. None outside of a drain."""
+
+
+def is_set_up() -> bool:
+    """Return whether `django.setup()` has run."""
+    registry: Any = sys.modules.get("django.apps")
+    return registry is not None and bool(registry.apps.ready)
+
+
+def call_with_connections(function: Callable[[], T]) -> T:
+    """Call a blocking function that a coroutine job has handed to another thread, such as a plain hook."""
+    if not is_set_up():
+        return function()
+    with in_thread():
+        return function()
+
+
+@contextmanager
+def in_thread(_: object = None, *, for_good: bool = False) -> Generator[None]:
+    """Close this thread's broken and expired connections before and after the block, and `for_good` all after it."""
+    if lent := _lent.get():
+        with _borrowing(lent):
+            yield
+        return
+    _close()
+    try:
+        yield
+    finally:
+        _close(for_good=for_good or lent is not None)
+
+
+@asynccontextmanager
+async def in_task(_: object = None) -> AsyncGenerator[None]:
+    """Give a coroutine's queries a thread of their own, as Django does for an async view, and close what they open."""
+    sync: Any = import_module("asgiref.sync")
+    async with sync.ThreadSensitiveContext() as context:
+        borrowed = ExitStack()
+        if lent := _lent.get():
+            await sync.sync_to_async(borrowed.enter_context)(_borrowing(lent))
+        try:
+            yield
+        finally:
+            if lent:
+                await sync.sync_to_async(borrowed.close)()
+            elif context in sync.SyncToAsync.context_to_thread_executor:  # or the job has needed no thread
+                await sync.sync_to_async(_close)(for_good=True)
+
+
+@contextmanager
+def on_loop() -> Generator[None]:
+    """Let a plain startup or shutdown hook use the ORM on the loop, where no job runs that it could hold up.
+
+    In another thread it could no longer set a signal handler or reach the loop.
+    """
+    if not is_set_up() or os.environ.get(_ALLOW_ON_LOOP):
+        yield
+        return
+    os.environ[_ALLOW_ON_LOOP] = "1"
+    try:
+        with in_thread(for_good=True):
+            yield
+    finally:
+        os.environ.pop(_ALLOW_ON_LOOP, None)
+
+
+def callers_connections() -> Sequence[Any]:
+    """Return this thread's connections, open or not; none without Django."""
+    return _connections().all() if is_set_up() else ()
+
+
+async def acallers_connections() -> Sequence[Any]:
+    """Return the connections that this task's awaited queries use."""
+    return await import_module("asgiref.sync").sync_to_async(callers_connections)() if is_set_up() else ()
+
+
+@contextmanager
+def draining(callers: Sequence[Any], concurrency: int) -> Generator[int]:
+    """Yield a drain's concurrency, which is 1 inside a transaction. With 1, its jobs use the caller's connections."""
+    if any(each.in_atomic_block for each in callers):
+        concurrency = 1
+    lent = callers if concurrency == 1 else ()
+    with ExitStack() as stack:
+        stack.callback(_lent.reset, _lent.set(lent))
+        for connection in lent:
+            connection.inc_thread_sharing()
+            stack.callback(connection.dec_thread_sharing)
+        yield concurrency
+
+
+@contextmanager
+def _borrowing(lent: Sequence[Any]) -> Generator[None]:
+    """Make these the connections of this thread."""
+    connections = _connections()
+    own = {each.alias: each for each in connections.all(initialized_only=True)}
+    with ExitStack() as stack:
+        for connection in lent:
+            alias = connection.alias
+            connections[alias] = connection
+            if alias in own:
+                stack.callback(connections.__setitem__, alias, own[alias])
+            else:
+                stack.callback(connections.__delitem__, alias)
+        for connection in lent:
+            if connection.in_atomic_block:
+                stack.enter_context(_as_if_committed(connection))
+        yield
+
+
+@contextmanager
+def _as_if_committed(connection: Any) -> Generator[None]:
+    """Run the block's `on_commit` callbacks at its end, as they would have run in a worker; a test never commits."""
+    before = len(connection.run_on_commit)
+    try:
+        with import_module("django.test").TestCase.captureOnCommitCallbacks(using=connection.alias, execute=True):
+            yield
+    finally:
+        del connection.run_on_commit[before:]  # or a capture around the drain would run them again
+
+
+def _close(*, for_good: bool = False) -> None:
+    for connection in _connections().all(initialized_only=True):
+        if connection.in_atomic_block:  # somebody's transaction, such as a test's
+            continue
+        connection.queries_log.clear()  # which DEBUG fills
+        if for_good:
+            connection.close()
+        else:
+            connection.close_if_unusable_or_obsolete()
+
+
+def _connections() -> Any:
+    return import_module("django.db").connections
