@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 
 import pytest
@@ -28,7 +29,10 @@ def test_a_burst_waits_for_the_first_call_and_a_drain_makes_none(mq: EchoMQ) -> 
     assert sent[0].get(0) == "ran"
 
 
-async def test_one_that_hangs_holds_up_neither_jobs_nor_the_others_nor_the_stop(mq: EchoMQ, working) -> None:
+async def test_one_that_hangs_holds_up_neither_jobs_nor_the_others_nor_the_stop(
+    mq: EchoMQ, working, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(periodic_tasks, "CLEANUP_TIMEOUT_S", 0.01)
     job, released, calls = mq.job(name="job")(lambda: "ran"), threading.Event(), []
 
     async def count() -> None:
@@ -41,3 +45,20 @@ async def test_one_that_hangs_holds_up_neither_jobs_nor_the_others_nor_the_stop(
             await until(lambda: len(calls) > 2)
     finally:
         released.set()
+
+
+async def test_a_call_ends_before_the_shutdown_hooks(mq: EchoMQ, working, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(periodic_tasks, "CLEANUP_TIMEOUT_S", 40)
+    mq.job(name="job")(lambda: None)
+    steps = []
+    mq.on_shutdown(lambda: steps.append("shutdown"))
+
+    async def slow() -> None:
+        steps.append("begun")
+        await asyncio.sleep(0.1)  # the work
+        steps.append("ended")
+
+    periodic_tasks_of(mq).append(slow)
+    async with working() as worker:
+        await until(lambda: worker.consumers)
+    assert steps[-2:] == ["ended", "shutdown"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
@@ -24,24 +24,28 @@ async def running(functions: Sequence[Callable[[], Any]], *, burst: bool) -> Asy
     if not functions:
         yield
         return
-    threads = SideThreads()
+    threads, stopping = SideThreads(), asyncio.Event()
 
-    async def call(function: Callable[[], Any]) -> None:
-        await (function() if is_async(function) else threads.run(function))
+    async def repeat(function: Callable[[], Any], called: asyncio.Event) -> None:
+        while not stopping.is_set():
+            await (function() if is_async(function) else threads.run(function))
+            called.set()
+            with suppress(TimeoutError):
+                await asyncio.wait_for(stopping.wait(), INTERVAL_S)
 
-    async def repeat(function: Callable[[], Any], first: asyncio.Task[None]) -> None:
-        await first
-        while True:
-            await asyncio.sleep(INTERVAL_S)  # until the next call is due
-            await call(function)
-
-    firsts = [asyncio.ensure_future(call(function)) for function in functions]
-    tasks = [*firsts, *map(asyncio.ensure_future, map(repeat, functions, firsts))]
+    called = [asyncio.Event() for _ in functions]
+    tasks = [asyncio.ensure_future(each) for each in map(repeat, functions, called)]
     try:
-        await asyncio.wait(firsts, timeout=None if burst else INTERVAL_S)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None if burst else INTERVAL_S):
+                for each in called:
+                    await each.wait()
         yield
     finally:
-        for task in tasks:
-            task.cancel()
-        threads.close()
-        await asyncio.wait(tasks, timeout=CLEANUP_TIMEOUT_S)
+        stopping.set()
+        try:
+            await asyncio.wait(tasks, timeout=CLEANUP_TIMEOUT_S)  # a shutdown hook may close what a call is using
+        finally:
+            for task in tasks:
+                task.cancel()
+            threads.close()
