@@ -103,7 +103,8 @@ def lite(mq: EchoMQ, tmp_path: Path) -> Iterator[Shop]:
 
 @asynccontextmanager
 async def async_engine(url: str) -> AsyncGenerator[AsyncEngine]:
-    engine = create_async_engine(url.replace("sqlite:", "sqlite+aiosqlite:"), **ONE_CONNECTION)
+    url = url.replace("sqlite:", "sqlite+aiosqlite:")
+    engine = create_async_engine(url, poolclass=sa.AsyncAdaptedQueuePool, **ONE_CONNECTION)
     try:
         yield engine
     finally:

@@ -68,6 +68,17 @@ def test_every_option_survives_or_is_refused(mq: EchoMQ, queue: str, mail) -> No
             stored(each.s())
 
 
+def test_so_do_a_lane_from_an_argument_and_its_limits(mq: EchoMQ) -> None:
+    @mq.job(name="sync", lane="crm", lane_by="shop", lane_limit=2, lane_rate="10/1s")
+    def sync(shop: str) -> None: ...
+
+    row = stored(sync.s("acme"))
+    assert row["options"].keys() == {"id", "queue", "when", "lane", "lane_rule"}
+    assert sent(mq, row).info().lane == "crm:acme"
+    (lane,) = mq.inspect.lanes(mq.default_queue)
+    assert (lane.name, lane.limit, lane.rate, lane.limit_from) == ("crm:acme", 2, "10/1s", "code")
+
+
 def test_a_repeat_is_a_duplicate_under_the_id_that_was_given(mq: EchoMQ, mail) -> None:
     job_id = mint()
     row = stored(mail.options(id=job_id).s())

@@ -233,3 +233,11 @@ def test_a_terminal_gets_a_table_that_cuts_no_id(columns: int, server: Server, s
     assert "\x1b[1m" in text, "the heading is bold"
     assert "\x1b[31m" not in text, "what a stranger named a job is not obeyed"
     assert r"send \x1b[31mred" in text
+
+
+def test_a_parent_notice_is_not_called_by_the_name_of_the_outbox(run_cli: Any, shop: Any) -> None:
+    child = flows.Node(shop.queue, mint(), b"c")
+    shop.run(flows.add(flows.Node(f"{shop.queue}-parent", mint(), b"p", children=(child,))))
+    shop.run(jobs.complete_many(shop.queue, [jobs.Finished(child.id, shop.run(jobs.claim(shop.queue)).token, b"")]))
+    assert "1 parent notice to deliver" in run_cli("queues").out
+    assert by_name(run_cli("queues", "--json").json)[shop.queue]["outbox"] == 1

@@ -41,7 +41,7 @@ def store_call(job: Send, payload: bytes) -> tuple[Send, str]:
             raise InvalidInputError(
                 f"job {job.name!r} has {each.noun}, which the outbox does not take: leave out {each.how_given}"
             )
-    options = replace(options, id=options.id or mint(), queue=job.queue)
+    options = replace(options, id=options.id or mint(), queue=job.queue, lane_by=None)  # `lane` has its value
     envelope = msgspec.json.decode(payload, type=dict[str, msgspec.Raw])
     if job.result_ttl_ms < REMEMBER_MS:
         envelope["result_ttl_ms"] = msgspec.Raw(b"%d" % REMEMBER_MS)
