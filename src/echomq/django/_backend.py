@@ -22,6 +22,7 @@ from echomq.django._framework import (
     base,
     signals,
 )
+from echomq.django._outbox import add as add_to_outbox
 from echomq.django._results import as_json, result_of, update
 from echomq.django._settings import BACKEND, misconfigured, options_of
 from echomq.django._tasks import Task, job_of, task_named
@@ -64,14 +65,18 @@ class Backend(BaseTaskBackend):
         """Check the arguments and send the task: in an atomic block of the default database, after the commit."""
         self.validate_task(task)
         args, kwargs = as_json(args), as_json(kwargs)
-        waits = self._options.enqueue_on_commit and connections[DEFAULT_DB_ALIAS].in_atomic_block
-        job_id = mint() if waits else None
+        db, has_outbox = connections[DEFAULT_DB_ALIAS], self._options.outbox
+        waits = self._options.enqueue_on_commit and db.in_atomic_block
+        job_id = mint() if waits and not has_outbox else None
         call = self._call(task, job_id, args, kwargs)
+        if has_outbox:
+            job_id = add_to_outbox(db, call).id
         info = JobInfo(job_id or call.enqueue().id, call.queue, State.PENDING, args=tuple(args), kwargs=dict(kwargs))
         result = result_of(task, info)
 
         def after_commit() -> None:
-            call.enqueue()
+            if not has_outbox:
+                call.enqueue()
             self._announce(result)
 
         if waits:

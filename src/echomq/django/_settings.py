@@ -15,7 +15,7 @@ from echomq.app.echomq import EchoMQ
 
 BACKEND: Final = "echomq.django.Backend"
 
-_SWITCHES: Final = {"enqueue_on_commit": True}
+_SWITCHES: Final = {"enqueue_on_commit": True, "outbox": False}
 """The options that are not those of `EchoMQ`, with their defaults."""
 _KNOWN: Final = (*inspect.signature(EchoMQ).parameters, *_SWITCHES)
 
@@ -27,6 +27,7 @@ class Options:
     app: dict[str, Any]
     """The keywords for `EchoMQ`."""
     enqueue_on_commit: bool
+    outbox: bool
 
 
 def own_entry() -> tuple[str | None, Mapping[str, Any]]:
@@ -49,6 +50,8 @@ def options_of(alias: str | None, entry: Mapping[str, Any]) -> Options:
             raise misconfigured(alias, f"there is no option {word!r}; nearest: {nearest(str(word).lower(), _KNOWN)}")
         if word in _SWITCHES and not isinstance(value, bool):
             raise misconfigured(alias, f"{word} must be True or False, not {value!r:.200}")
+    if given["outbox"] and not given["enqueue_on_commit"]:
+        raise misconfigured(alias, "the outbox sends after the commit: leave out either it or enqueue_on_commit")
     switches = {word: given.pop(word) for word in _SWITCHES}
     return Options(given, **switches)
 

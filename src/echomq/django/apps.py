@@ -18,10 +18,13 @@ class Config(AppConfig):
     verbose_name = "EchoMQ"
 
     def ready(self) -> None:
-        from echomq.django._app import ALIAS, mq
+        from echomq.django._app import ALIAS, OPTIONS, mq
         from echomq.django._backend import adopt_tasks
         from echomq.django._checks import check_connections
+        from echomq.django._outbox import turn_on
 
+        if OPTIONS.outbox:
+            turn_on()
         checks.register(check_connections, "echomq")
         autodiscover_modules("tasks")
         modules = [sys.modules.get(f"{app.name}.tasks") for app in apps.get_app_configs()]

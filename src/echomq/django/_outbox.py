@@ -1,0 +1,166 @@
+"""The outbox and `once` on Django's connections.
+
+It writes SQL, because a model would send signals, and their receivers may send tasks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any, Final, TypeVar
+from weakref import WeakKeyDictionary
+
+from django.conf import settings
+from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.utils.connection import ConnectionProxy
+
+from echomq.app.app import periodic_tasks_of
+from echomq.app.client.job_handle import Job
+from echomq.app.jobs.job_function import Bound
+from echomq.app.times import Seconds
+from echomq.django._app import ALIAS, OPTIONS, mq
+from echomq.django._settings import misconfigured
+from echomq.identity.errors import InvalidInputError
+from echomq.integrations.outbox_relay import Relay, Table, check_database, forget_before, once_key
+
+R = TypeVar("R")
+
+_INSERT: Final = "INSERT INTO echomq_outbox (id, call, added_at) VALUES (%s, %s, %s)"
+_INSERT_KEY: Final = "INSERT INTO echomq_once (key, added_at) VALUES (%s, %s)"
+_IF_NEW: Final = " ON CONFLICT DO NOTHING"
+
+
+class _Rows(Table):
+    def ids_after(self, job_id: str, limit: int) -> Sequence[str]:
+        with connections[DEFAULT_DB_ALIAS].cursor() as cursor:
+            cursor.execute("SELECT id FROM echomq_outbox WHERE id > %s ORDER BY id LIMIT %s", [job_id, limit])
+            return [found for (found,) in cursor.fetchall()]
+
+    def read(self, ids: Sequence[str]) -> dict[str, str]:
+        with connections[DEFAULT_DB_ALIAS].cursor() as cursor:
+            cursor.execute("SELECT id, call FROM echomq_outbox" + _where_id_in(ids), ids)  # noqa: S608
+            return dict(cursor.fetchall())
+
+    def delete(self, ids: Sequence[str]) -> None:
+        _execute(connections[DEFAULT_DB_ALIAS], "DELETE FROM echomq_outbox" + _where_id_in(ids), *ids)  # noqa: S608
+
+
+@dataclass(slots=True)
+class _Added:
+    """A job that waits for a commit. It leads to those added after it, so that the first sends them all at once."""
+
+    id: str
+    next: _Added | None = None
+    is_sent: bool = False
+
+
+_relay: Final = Relay(mq)
+_rows: Final = _Rows()
+_last_added: Final = WeakKeyDictionary[BaseDatabaseWrapper, _Added]()
+
+
+def add(connection: BaseDatabaseWrapper, call: Bound[R]) -> Job[R]:
+    """Write a job in the default database's transaction, and send it after the commit.
+
+    The job is `absent` until it is sent. Its `after` and `expires` count from now, and its result is kept for at least
+    an hour. Raises `InvalidInputError` for a flow, and for a call with a key or an `own_id`; `ImproperlyConfigured`
+    unless the backend has the option `"outbox": True`.
+    """
+    _check_is_on()
+    db = _database("add", connection)
+    if db.alias != DEFAULT_DB_ALIAS:
+        raise InvalidInputError(f"the outbox is in the default database, where workers look; not in {db.alias!r}")
+    job, text = _relay.row_of(call)
+    _execute(db, _INSERT if call.options.id is None else _INSERT + _IF_NEW, job.id, text, _now(db))
+    added = _Added(job.id)
+    if (last := _last_added.get(db)) is not None:
+        last.next = added
+    _last_added[db] = added
+    db.on_commit(partial(_send_from, added))
+    return job
+
+
+def once(connection: BaseDatabaseWrapper, key: str) -> bool:
+    """Record `key` in the connection's transaction. Return False if a committed transaction has recorded it already.
+
+    While another transaction has recorded it and is still open, this waits. Raises `InvalidInputError` outside an
+    atomic block, and unless `key` is printable text of up to 200 characters.
+    """
+    db = _database("once", connection)
+    if not db.in_atomic_block:
+        raise InvalidInputError("once would commit its key before the work: put both in `with transaction.atomic():`")
+    return _execute(db, _INSERT_KEY + _IF_NEW, once_key(key), _now(db)) > 0
+
+
+def flush() -> int:
+    """Send all that is in the outbox now, as workers do every five seconds. Return the number of rows sent.
+
+    Raises the error of the database or the server if one of them is away, and `InvalidInputError` in an atomic block.
+    """
+    _check_is_on()
+    if connections[DEFAULT_DB_ALIAS].in_atomic_block and mq.backend.test is None:
+        raise InvalidInputError("flush would send jobs that may yet be rolled back: call it outside the atomic block")
+    return _relay.flush(_rows)
+
+
+def forget(older_than: Seconds, *, using: str = DEFAULT_DB_ALIAS) -> int:
+    """Delete the keys of `once` that are older than this, and return their number."""
+    db = connections[using]
+    before = forget_before(datetime.now(UTC), older_than)
+    return _execute(db, "DELETE FROM echomq_once WHERE added_at < %s", _time(db, before))
+
+
+def turn_on() -> None:
+    """Have workers sweep the outbox. Raises `ImproperlyConfigured` if the default database cannot have one."""
+    db = connections[DEFAULT_DB_ALIAS]
+    try:
+        check_database(db.vendor)
+    except InvalidInputError as error:
+        raise misconfigured(ALIAS, error) from None
+    if not db.settings_dict["AUTOCOMMIT"]:
+        raise misconfigured(
+            ALIAS, "the outbox learns of commits from Django: leave the default database's AUTOCOMMIT on"
+        )
+    periodic_tasks_of(mq).append(partial(_relay.sweep, _rows))
+
+
+def _check_is_on() -> None:
+    if not OPTIONS.outbox:
+        raise misconfigured(ALIAS or "default", 'no worker looks into the outbox: set "outbox": True in its OPTIONS')
+
+
+def _send_from(added: _Added | None) -> None:
+    ids: list[str] = []
+    while added is not None and not added.is_sent:
+        ids.append(added.id)
+        added.is_sent, added = True, added.next
+    _relay.send_committed(_rows, ids)
+
+
+def _database(method: str, connection: BaseDatabaseWrapper) -> BaseDatabaseWrapper:
+    given: object = connection
+    if not isinstance(given, BaseDatabaseWrapper | ConnectionProxy):
+        raise InvalidInputError(f"{method} takes django.db.connection first, not {type(given).__name__}")
+    check_database(connection.vendor)
+    return connections[connection.alias] if isinstance(given, ConnectionProxy) else connection
+
+
+def _execute(db: BaseDatabaseWrapper, statement: str, *values: Any) -> int:
+    with transaction.mark_for_rollback_on_error(db.alias), db.cursor() as cursor:
+        cursor.execute(statement, values)
+        return int(cursor.rowcount)
+
+
+def _where_id_in(ids: Sequence[str]) -> str:
+    return f" WHERE id IN ({', '.join(['%s'] * len(ids))})"
+
+
+def _now(db: BaseDatabaseWrapper) -> object:
+    return _time(db, datetime.now(UTC))
+
+
+def _time(db: BaseDatabaseWrapper, when: datetime) -> object:
+    return db.ops.adapt_datetimefield_value(when if settings.USE_TZ else when.astimezone().replace(tzinfo=None))
