@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
+from echomq.app.client.send_options import NO_OPTIONS
 from echomq.app.client.server_clock import QueueClock, host_clock
 from echomq.app.errors import EnvelopeError
 from echomq.app.jobs.callback_arguments import Failure, Success
@@ -95,11 +96,15 @@ class CallbackFactory:
         args = (msgspec.to_builtins(record),)
         if job is not None:
             check_needs_no_lane(job, "the send")
-            options = job.with_hook_meta(job.defaults.sends, (record,))
+            options = job.defaults.sends
+            if hooks := job.mq.send_hooks:
+                options = options.with_hook_meta(hooks, job.name, record.queue, (record,))
             return options.with_expiry(job.encoded(args, {}, options), self._now_ms(job.queue))
         # Another worker may know this job, as in a rolling deploy. Any of our jobs leads to the app.
         mq = next(iter(self._jobs.values())).mq
-        return write_envelope(name, args, {}, codec=mq.codecs.first, max_bytes=mq.max_payload)
+        meta = NO_OPTIONS.with_hook_meta(mq.send_hooks, name, record.queue, (record,)).meta
+        more = {} if meta is None else {"meta": msgspec.json.decode(meta)}
+        return write_envelope(name, args, {}, more, codec=mq.codecs.first, max_bytes=mq.max_payload)
 
 
 def _args_and_meta(

@@ -5,12 +5,15 @@ from __future__ import annotations
 import signal
 import time
 from contextlib import suppress
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated, cast
 
 import typer
 
 from echomq.cli.shared import AppUrl, Fence, Host, Port, app_or_server
 from echomq.identity.errors import InvalidInputError
+
+if TYPE_CHECKING:
+    from wsgiref.types import WSGIApplication
 
 
 def prometheus(
@@ -40,7 +43,7 @@ def prometheus(
 
     try:
         with needs("prometheus"):
-            from prometheus_client import CollectorRegistry, make_wsgi_app
+            from prometheus_client import CollectorRegistry, make_wsgi_app  # pyright: ignore[reportUnknownVariableType]
     except ModuleNotFoundError as error:
         raise InvalidInputError(str(error)) from None
     from echomq.integrations.prometheus import Collector
@@ -49,8 +52,9 @@ def prometheus(
         configure(Level.INFO, target=target or "")
         registry = CollectorRegistry()
         registry.register(Collector(mq))
+        metrics = cast("WSGIApplication", make_wsgi_app(registry))
         signal.signal(signal.SIGTERM, signal.default_int_handler)
-        with suppress(KeyboardInterrupt), serving(make_wsgi_app(registry), host, port) as address:
+        with suppress(KeyboardInterrupt), serving(metrics, host, port) as address:
             print(f"The metrics are at {address}metrics (Ctrl-C stops it)", flush=True)
             while True:
                 time.sleep(1)  # other threads serve until a signal comes

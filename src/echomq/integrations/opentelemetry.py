@@ -1,0 +1,130 @@
+"""The OpenTelemetry middleware. Names follow the semantic conventions for messaging, version 1.44."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from contextlib import AbstractContextManager, ExitStack
+from functools import partial
+from typing import Final, cast
+
+from echomq.app.client.send_hooks import Sending
+from echomq.app.errors import split_traceback
+from echomq.app.jobs.callback_arguments import Failure, Success
+from echomq.app.jobs.job_context import JobContext
+from echomq.identity.version import __version__
+from echomq.integrations.extras import needs
+from echomq.integrations.run_facts import failure_of, waited_s
+from echomq.protocol.validation import flag
+
+with needs("opentelemetry"):
+    from opentelemetry import context, metrics, propagate, trace
+    from opentelemetry.context import Context
+
+_META: Final = "otel"
+_SCHEMA: Final = "https://opentelemetry.io/schemas/1.44.0"
+_BUCKETS_S: Final = (0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10, 30, 60, 120, 300, 900)
+"""The convention's buckets, which end at 10 seconds, and some more."""
+
+_IN_RUN: Final = context.create_key("echomq-run")
+
+
+class OpenTelemetry:
+    """Middleware that gives each send and each attempt a span, and records waiting and run times.
+
+    An attempt's span is linked to its send's, and is also its child unless `parent` is false. The providers default to
+    the global ones, which may be set later.
+    """
+
+    def __init__(
+        self,
+        *,
+        parent: bool = True,
+        tracer_provider: trace.TracerProvider | None = None,
+        meter_provider: metrics.MeterProvider | None = None,
+    ) -> None:
+        self._parent = flag("parent", parent)
+        self._tracer = trace.get_tracer("echomq", __version__, tracer_provider, _SCHEMA)
+        meter = metrics.get_meter("echomq", __version__, meter_provider, _SCHEMA)
+        histogram = partial(meter.create_histogram, unit="s", explicit_bucket_boundaries_advisory=_BUCKETS_S)
+        self._runs = histogram("messaging.process.duration", description="How long an attempt took.")
+        self._waits = histogram(
+            "messaging.echomq.wait.duration", description="From when a job was due to its first start."
+        )
+
+    def before_enqueue(self, sending: Sending) -> None:
+        """Make an instant span for the send, and put its context in `meta`, unless the caller has put one there."""
+        queue, outer = sending.queue, context.get_current()
+        if sending.args and isinstance(ended := sending.args[0], Success | Failure) and not context.get_value(_IN_RUN):
+            outer = _sender(ended.meta or {})  # the callback of a job that has ended in another process or thread
+        attributes = _attributes("enqueue", "create", queue, sending.name)
+        span = self._tracer.start_span(f"enqueue {queue}", outer, trace.SpanKind.PRODUCER, attributes)
+        span.end()
+        carrier: dict[str, str] = {}
+        propagate.inject(carrier, trace.set_span_in_context(span, outer))
+        if carrier:
+            sending.meta.setdefault(_META, carrier)
+
+    def around(self, job: JobContext) -> AbstractContextManager[object]:
+        """Start the attempt's span, which is the current one until the returned block ends."""
+        sender, attributes = _sender(job.meta), _attributes("process", "process", job.queue, job.name)
+        if (wait_s := waited_s(job)) is not None:
+            self._waits.record(wait_s, attributes)
+        sent = trace.get_current_span(sender).get_span_context()
+        worker = {} if job.worker is None else {"messaging.client.id": job.worker}
+        span = self._tracer.start_span(
+            f"process {job.queue}",
+            sender if self._parent else trace.set_span_in_context(trace.INVALID_SPAN, sender),
+            trace.SpanKind.CONSUMER,
+            {**attributes, "messaging.message.id": job.id, "messaging.echomq.attempt": job.attempt, **worker},
+            [trace.Link(sent)] if sent.is_valid else [],
+        )
+        began = time.perf_counter()
+
+        def end(_: object, raised: BaseException | None, __: object) -> None:
+            failure = failure_of(job, raised)
+            error = {} if failure is None else _mark_as_failed(span, failure)
+            self._runs.record(time.perf_counter() - began, attributes | error)
+            span.end()
+
+        # Not a generator: `contextmanager` writes to the job's exception, which a frozen one refuses.
+        block = ExitStack()
+        inside = context.set_value(_IN_RUN, True, trace.set_span_in_context(span, sender))
+        block.callback(context.detach, context.attach(inside))
+        block.push(end)
+        return block
+
+
+def _attributes(operation: str, kind: str, queue: str, name: str) -> dict[str, str]:
+    return {
+        "messaging.system": "echomq",
+        "messaging.operation.name": operation,
+        "messaging.operation.type": kind,
+        "messaging.destination.name": queue,
+        "messaging.echomq.job": name,
+    }
+
+
+def _sender(meta: Mapping[str, object]) -> Context:
+    """Return the context that a job was sent with. It is empty if there is none, or one that cannot be read."""
+    sent = meta.get(_META)
+    fields = cast("dict[str, object]", sent) if isinstance(sent, dict) else {}
+    return propagate.extract({key: value for key, value in fields.items() if isinstance(value, str)}, Context())
+
+
+def _mark_as_failed(span: trace.Span, failure: BaseException) -> dict[str, str]:
+    """Record the error as the job's row has it, without the passwords of URLs. Return its attribute."""
+    # Imported here: a program that only sends needs no runtime.
+    from echomq.runtime.error_text import class_path, failure_text
+
+    kind = class_path(failure).removeprefix("builtins.")
+    if span.is_recording():
+        text = failure_text(failure)
+        head, _ = split_traceback(text)
+        message = head.partition(": ")[2].strip()
+        span.set_attribute("error.type", kind)
+        span.set_status(trace.StatusCode.ERROR, message)
+        span.add_event(
+            "exception", {"exception.type": kind, "exception.message": message, "exception.stacktrace": text}
+        )
+    return {"error.type": kind}

@@ -1,0 +1,35 @@
+"""What tracers and error trackers report of a run: how long it waited, and whether it failed."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from datetime import UTC, datetime
+
+from echomq.app.jobs.job_context import JobContext
+from echomq.app.jobs.retry_snooze_discard import Cancelled, Snooze, retry_in
+from echomq.protocol.errors import JobCancelledError
+
+
+def waited_s(job: JobContext) -> float | None:
+    """Return how long ago the job was due, by this host's clock. None if that isn't known."""
+    due = job.due
+    return None if due is None else max(0.0, (datetime.now(UTC) - due).total_seconds())
+
+
+def failure_of(job: JobContext, raised: BaseException | None) -> BaseException | None:
+    """Return the error that a run which has just ended failed with. A snooze, cancel or shutdown is none."""
+    # Imported here: a program that only sends needs no runtime.
+    from echomq.runtime.active_jobs import ActiveJob
+    from echomq.runtime.cancellation import current
+    from echomq.runtime.outcomes import Retry
+
+    if isinstance(active := current.get(None), ActiveJob) and isinstance(active.outcome, Retry):
+        return TimeoutError(f"not done after {job.limit_ms} ms")  # the worker has failed it while it still ran
+    kind = type(raised)  # not isinstance(): an exception can override `__class__`
+    if raised is None or issubclass(kind, Snooze | Cancelled | JobCancelledError):
+        return None
+    with suppress(RuntimeError):  # a plain function has no loop
+        if issubclass(kind, asyncio.CancelledError) and (task := asyncio.current_task()) and task.cancelling():
+            return None
+    return raised if (again := retry_in(raised)) is None else again.about

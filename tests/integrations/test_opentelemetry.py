@@ -1,0 +1,340 @@
+"""`OpenTelemetry()` carries a trace from the sender to every kind of job, with the real SDK."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import json
+from collections.abc import Iterator
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+from opentelemetry import baggage, context, trace
+from opentelemetry.sdk.metrics import MeterProvider
+from opentelemetry.sdk.metrics.export import InMemoryMetricReader
+from opentelemetry.sdk.trace import ReadableSpan, TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from opentelemetry.trace import SpanKind, StatusCode
+
+from echomq import (
+    Cancel,
+    Discard,
+    EchoMQ,
+    Failure,
+    InvalidInputError,
+    Retry,
+    Snooze,
+    Success,
+    Worker,
+    current_job,
+    flow,
+    jobs,
+    mint,
+)
+from echomq.opentelemetry import OpenTelemetry
+from support.apps import ahead, burst, envelope
+from support.servers import Server, wait_until
+from support.subprocesses import cli, python
+
+
+class Seen:
+    """An SDK that keeps what it is given in memory."""
+
+    def __init__(self) -> None:
+        self.exporter, self.reader = InMemorySpanExporter(), InMemoryMetricReader()
+        traces = TracerProvider(shutdown_on_exit=False)
+        traces.add_span_processor(SimpleSpanProcessor(self.exporter))
+        self.providers = {
+            "tracer_provider": traces,
+            "meter_provider": MeterProvider([self.reader], shutdown_on_exit=False),
+        }
+        self.span = traces.get_tracer("shop").start_as_current_span
+
+    def spans(self, operation: str, job: str) -> list[ReadableSpan]:
+        wanted = {"messaging.operation.name": operation, "messaging.echomq.job": job}.items()
+        return [each for each in self.exporter.get_finished_spans() if wanted <= dict(each.attributes).items()]
+
+    def one(self, operation: str, job: str) -> ReadableSpan:
+        (span,) = self.spans(operation, job)
+        return span
+
+    def histogram(self, name: str) -> Any:
+        (scope,) = self.reader.get_metrics_data().resource_metrics[0].scope_metrics
+        return next(each for each in scope.metrics if each.name == name)
+
+
+@pytest.fixture
+def seen(caplog: pytest.LogCaptureFixture) -> Iterator[Seen]:
+    yield Seen()
+    # The SDK only logs its complaints, such as a context that is detached in the wrong thread.
+    assert [each for each in caplog.get_records("call") if each.name.startswith("opentelemetry")] == []
+
+
+@pytest.fixture
+def mq(server: Server, queue: str, seen: Seen) -> Iterator[EchoMQ]:
+    with EchoMQ(server.url, default_queue=queue, middleware=[OpenTelemetry(**seen.providers)], backoff=0) as mq:
+        yield mq
+
+
+def work_off(mq: EchoMQ) -> None:
+    while any(ahead(mq, mq.default_queue)):
+        burst(mq)
+
+
+def is_child(span: ReadableSpan, parent: ReadableSpan) -> bool:
+    return (span.context.trace_id, span.parent.span_id) == (parent.context.trace_id, parent.context.span_id)
+
+
+@pytest.mark.parametrize("kind", ["plain", "async"])
+def test_a_trace_goes_from_the_request_into_the_job(mq: EchoMQ, queue: str, seen: Seen, kind: str) -> None:
+    inside = []
+
+    def plain() -> None:
+        with seen.span("query") as query:
+            inside.extend((query, baggage.get_baggage("tenant"), current_job().worker))
+
+    async def awaited() -> None:
+        await asyncio.sleep(0)
+        plain()
+
+    work = mq.job(name="work")(plain if kind == "plain" else awaited)
+    token = context.attach(baggage.set_baggage("tenant", "acme"))
+    with seen.span("request") as request:
+        job = work.enqueue()
+    context.detach(token)
+    burst(mq)
+
+    sent, ran, (query, tenant, worker) = seen.one("enqueue", "work"), seen.one("process", "work"), inside
+    assert (sent.name, sent.kind) == (f"enqueue {queue}", SpanKind.PRODUCER)
+    assert (ran.name, ran.kind) == (f"process {queue}", SpanKind.CONSUMER)
+    assert all(map(is_child, (sent, ran, query), (request, sent, ran)))
+    assert [link.context.span_id for link in ran.links] == [sent.context.span_id]
+    assert (tenant, ran.status.status_code) == ("acme", StatusCode.UNSET)
+    both = {"messaging.system": "echomq", "messaging.destination.name": queue, "messaging.echomq.job": "work"}
+    assert sent.attributes == both | {"messaging.operation.name": "enqueue", "messaging.operation.type": "create"}
+    assert ran.attributes == both | {
+        "messaging.operation.name": "process",
+        "messaging.operation.type": "process",
+        "messaging.message.id": job.id,
+        "messaging.client.id": worker,
+        "messaging.echomq.attempt": 1,
+    }
+
+
+def test_without_parent_an_attempt_is_only_linked(server: Server, queue: str, seen: Seen) -> None:
+    with EchoMQ(server.url, default_queue=queue, middleware=[OpenTelemetry(parent=False, **seen.providers)]) as mq:
+        mq.job(name="work")(lambda: None).enqueue()
+        with seen.span("around the worker"):
+            burst(mq)
+    sent, ran = seen.one("enqueue", "work"), seen.one("process", "work")
+    assert ran.parent is None
+    assert ran.context.trace_id != sent.context.trace_id
+    assert [link.context.span_id for link in ran.links] == [sent.context.span_id]
+    with pytest.raises(InvalidInputError, match="parent"):
+        OpenTelemetry(parent="no")
+
+
+def test_each_attempt_has_a_span_and_a_time_and_only_the_first_a_wait(mq: EchoMQ, seen: Seen) -> None:
+    @mq.job(name="work")
+    def work() -> None:
+        if current_job().attempt == 1:
+            raise ValueError("no way to redis://ada:secret@db")
+
+    work.enqueue()
+    work_off(mq)
+    failed, done = seen.spans("process", "work")
+    assert all(is_child(each, seen.one("enqueue", "work")) for each in (failed, done))
+    assert [each.attributes["messaging.echomq.attempt"] for each in (failed, done)] == [1, 2]
+    assert [each.status.status_code for each in (failed, done)] == [StatusCode.ERROR, StatusCode.UNSET]
+    assert failed.status.description.startswith("no way to redis://")
+    (event,) = failed.events
+    assert event.attributes["exception.type"] == "ValueError"
+    assert ", in work\n" in event.attributes["exception.stacktrace"]
+    assert "secret" not in failed.status.description + event.attributes["exception.message"]
+
+    runs, waits = seen.histogram("messaging.process.duration"), seen.histogram("messaging.echomq.wait.duration")
+    counts = {each.attributes.get("error.type"): each.count for each in runs.data.data_points}
+    assert counts == {"ValueError": 1, None: 1}
+    (wait,) = waits.data.data_points
+    assert (runs.unit, waits.unit, wait.count, wait.explicit_bounds[-1]) == ("s", "s", 1, 900)
+    assert 0 < wait.sum < 60
+    assert "messaging.message.id" not in wait.attributes
+
+
+@dataclasses.dataclass(frozen=True)
+class FrozenError(Exception):
+    def __str__(self) -> str:
+        raise RuntimeError
+
+
+def retry_from(cause: Exception) -> Retry:
+    again = Retry()
+    again.__cause__ = cause
+    return again
+
+
+@pytest.mark.parametrize(
+    ("error", "kind"),
+    [
+        (Snooze(3_600), None),
+        (Cancel("gone"), None),
+        (Discard("never"), "Discard"),
+        (retry_from(KeyError(1)), "KeyError"),
+        (asyncio.CancelledError(), "CancelledError"),
+        (FrozenError(), "FrozenError"),
+    ],
+    ids=lambda each: each if isinstance(each, str) else type(each).__name__,
+)
+def test_what_counts_as_an_error(mq: EchoMQ, seen: Seen, error: BaseException, kind: str | None) -> None:
+    @mq.job(name="work", max_attempts=1)
+    async def work() -> None:
+        raise error
+
+    job = work.enqueue()
+    burst(mq)
+    span = seen.one("process", "work")
+    assert span.attributes.get("error.type", "").rpartition(".")[2] == (kind or "")
+    assert span.status.is_ok == (kind is None)
+    if kind is not None:
+        assert job.info().failed_attempts[0].error_class.endswith(span.attributes["error.type"])
+
+
+async def test_a_job_that_is_handed_back_has_no_error(mq: EchoMQ, seen: Seen) -> None:
+    @mq.job(name="work")
+    async def work() -> None:
+        worker.stop()
+        await asyncio.Event().wait()
+
+    worker = Worker(mq, grace=timedelta(0))
+    await work.aenqueue()
+    await worker.serve()
+    assert seen.one("process", "work").status.is_ok
+
+
+@pytest.mark.parametrize("kind", ["plain", "async"])
+def test_a_timeout_is_an_error_and_its_callback_stays_in_the_trace(mq: EchoMQ, seen: Seen, kind: str) -> None:
+    def plain() -> None:
+        wait_until(lambda: current_job().cancelled)
+
+    async def awaited() -> None:
+        await asyncio.Event().wait()
+
+    @mq.job(name="page")
+    async def page(failure: Failure) -> None: ...
+
+    mq.job(name="work", timeout=0.02, max_attempts=1, on_dead=page)(plain if kind == "plain" else awaited).enqueue()
+    asyncio.run(Worker(mq, burst=True).serve())
+    wait_until(lambda: seen.spans("process", "work"))
+    ran = seen.one("process", "work")
+    assert (ran.attributes["error.type"], ran.status.description) == ("TimeoutError", "not done after 20 ms")
+    assert seen.one("process", "page").context.trace_id == ran.context.trace_id
+
+
+def test_flows_callbacks_and_the_sends_of_a_job_share_the_trace(mq: EchoMQ, queue: str, seen: Seen) -> None:
+    @mq.job(name="thank", queue=f"{queue}-other")
+    def thank(success: Success) -> None: ...
+
+    inner, child = mq.job(name="inner")(lambda: None), mq.job(name="child")(lambda: None)
+    parent = mq.job(name="parent", on_success=thank)(lambda: inner.enqueue().id)
+    with seen.span("request") as request:
+        flow(parent.s(), [child.s(), child.s()]).enqueue()
+    work_off(mq)
+    spans = seen.exporter.get_finished_spans()
+    assert {each.context.trace_id for each in spans} == {request.context.trace_id}
+    assert len(spans) == 1 + 2 * 5
+    for name in ("thank", "inner"):
+        assert is_child(seen.one("enqueue", name), seen.one("process", "parent"))
+        assert is_child(seen.one("process", name), seen.one("enqueue", name))
+    assert seen.one("enqueue", "thank").name == f"enqueue {queue}"  # a callback goes to its job's queue
+
+
+def test_so_does_a_callback_that_only_other_workers_know(mq: EchoMQ, seen: Seen) -> None:
+    mq.job(name="work")(lambda: None)
+    mq.run(jobs.enqueue(mq.default_queue, mint(), b'{"v":1,"job":"work","on_success":"billing.thank"}'))
+    burst(mq)
+    sent, (callback,) = seen.one("enqueue", "billing.thank"), mq.inspect.jobs(name="billing.thank")
+    assert is_child(sent, seen.one("process", "work"))
+    assert f"{sent.context.span_id:016x}" in callback.meta["otel"]["traceparent"]
+
+
+def test_each_occurrence_of_a_schedule_begins_a_trace(mq: EchoMQ, seen: Seen) -> None:
+    with seen.span("deploy") as deploy:
+        mq.job(name="work")(lambda: None).cron("0 0 29 2 *", name="rare").register()
+    for _ in range(2):
+        mq.schedule("rare").run_now()
+        burst(mq)
+    runs = seen.spans("process", "work")
+    assert [(each.parent, each.links) for each in runs] == [(None, ())] * 2
+    assert len({each.context.trace_id for each in (*runs, deploy)}) == 3
+
+
+def test_a_context_that_the_sender_gives_is_left_alone(mq: EchoMQ, seen: Seen) -> None:
+    given = {"traceparent": f"00-{7:032x}-{8:016x}-01"}
+    mq.job(name="work")(lambda: None).options(meta={"otel": given}).enqueue()
+    burst(mq)
+    parent = seen.one("process", "work").parent
+    assert (parent.trace_id, parent.span_id) == (7, 8)
+
+
+@pytest.mark.parametrize("sent", ["text", None, {"traceparent": 7, "baggage": [1]}, {"traceparent": "no"}])
+def test_a_context_that_cannot_be_read_costs_no_job(mq: EchoMQ, seen: Seen, sent: object) -> None:
+    job = mq.job(name="work")(lambda: 1).options(meta={"otel": sent}).enqueue()
+    burst(mq)
+    assert (job.state(), seen.one("process", "work").parent) == ("completed", None)
+
+
+def test_in_eager_mode_the_caller_keeps_its_span(mq: EchoMQ, seen: Seen) -> None:
+    work = mq.job(name="work")(lambda: None)
+    with mq.eager(), seen.span("request") as request:
+        work.enqueue()
+        assert trace.get_current_span() is request
+    assert is_child(seen.one("process", "work"), seen.one("enqueue", "work"))
+
+
+def test_without_an_sdk_nothing_is_added_to_a_job(server: Server, queue: str) -> None:
+    with EchoMQ(server.url, default_queue=queue, middleware=[OpenTelemetry()]) as mq:
+        job = mq.job(name="work")(lambda: 1).enqueue()
+        assert "meta" not in envelope(mq, job)
+        burst(mq)
+        assert job.state() == "completed"
+
+
+IN_PROCESS = """
+import sys
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import BatchSpanProcessor, ConsoleSpanExporter
+from echomq import EchoMQ, Success
+from echomq.opentelemetry import OpenTelemetry
+
+mq = EchoMQ(middleware=[OpenTelemetry()])
+provider = TracerProvider()
+exporter = ConsoleSpanExporter(out=open("spans", "a"), formatter=lambda span: span.to_json(None) + "\\n")
+provider.add_span_processor(BatchSpanProcessor(exporter, schedule_delay_millis=3_600_000))
+trace.set_tracer_provider(provider)
+
+@mq.job(name="thank")
+def thank(success: Success) -> None: ...
+
+@mq.job(name="work", process=True, on_success=thank)
+def work() -> None: ...
+
+if __name__ == "__main__":
+    work.enqueue()
+    assert "echomq.runtime" not in sys.modules
+"""
+
+
+def test_a_job_process_exports_its_spans_when_it_ends(server: Server, tmp_path: Path) -> None:
+    (tmp_path / "tasks.py").write_text(IN_PROCESS)
+    where = {"folder": tmp_path, "ECHOMQ_URL": server.url}
+    for done in (python("tasks.py", **where), cli("worker", "tasks:mq", "--burst", "--pool", "1", **where)):
+        assert done.returncode == 0, done.stderr
+    spans = [json.loads(line) for line in (tmp_path / "spans").read_text().splitlines()]
+    assert sorted((each["attributes"]["messaging.echomq.job"], each["name"]) for each in spans) == [
+        (job, f"{operation} default") for job in ("thank", "work") for operation in ("enqueue", "process")
+    ]
+    assert len({each["context"]["trace_id"] for each in spans}) == 1

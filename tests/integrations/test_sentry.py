@@ -1,0 +1,221 @@
+"""`Sentry()` reports each job that dies once, with the real SDK beside its logging integration.
+
+The SDK patches threads and logging for good, so it runs in one worker of its own, whose events all tests read.
+"""
+
+from __future__ import annotations
+
+import json
+import signal
+from collections import Counter
+from contextlib import closing
+from typing import Any
+
+import pytest
+
+from echomq import EchoMQ, jobs, mint
+from support.servers import Server, wait_until
+from support.subprocesses import Process, python
+
+TASKS = """
+import asyncio, dataclasses, json, logging, os, time
+import sentry_sdk
+from sentry_sdk.integrations.logging import LoggingIntegration
+from sentry_sdk.transport import Transport
+from echomq import Cancel, Discard, EchoMQ, Failure, Retry, Snooze, current_job, flow
+from echomq.sentry import Sentry
+
+class ToFile(Transport):
+    def capture_envelope(self, envelope):
+        if (event := envelope.get_event()) is not None:
+            with open("events", "a") as file:
+                file.write(json.dumps(event) + "\\n")
+
+mq = EchoMQ(middleware=[Sentry()], max_attempts=2, backoff=0)
+sentry_sdk.init(
+    transport=ToFile(), auto_enabling_integrations=False, integrations=[LoggingIntegration(event_level=logging.ERROR)]
+)
+sentry_sdk.add_breadcrumb(message="at import")
+
+def fail():
+    job = current_job()
+    sentry_sdk.set_tag(f"set by {job.name}", "yes")
+    sentry_sdk.add_breadcrumb(message=f"in {job.name} {job.attempt}")
+    raise ValueError("no")
+
+@dataclasses.dataclass(frozen=True)
+class Frozen(Exception):
+    code: int
+
+@mq.middleware
+class Inner:
+    def before(self, job):
+        if job.name == "refused":
+            raise PermissionError
+
+def job(**options):
+    return lambda function: mq.job(name=function.__name__, **options)(function)
+
+@job()
+def plain(): fail()
+@job()
+async def awaited():
+    await asyncio.sleep(0)
+    fail()
+@job(process=True)
+def in_process(): fail()
+@job(discard_on=ValueError)
+def not_retried(): fail()
+@job()
+def frozen(): raise Frozen(3)
+@job()
+def refused(): ...
+@job()
+def asks_again():
+    try: fail()
+    except ValueError: raise Retry()
+@job()
+def discards(): raise Discard("no such customer")
+@job()
+def discards_from(): raise Discard("no such customer") from KeyError(7)
+
+@job()
+def recovers():
+    if current_job().attempt == 1: fail()
+snoozed = []
+@job(max_attempts=1)
+def snoozes():
+    if not snoozed:
+        snoozed.append(True)
+        raise Snooze(0)
+@job()
+def cancels(): raise Cancel("the order is gone")
+@job(max_attempts=1)
+async def handed_back(): await asyncio.Event().wait()
+@job()
+def logs(): logging.getLogger("shop").error("out of stock", extra={"job_id": 1})
+
+@job(timeout=0.05)
+async def slow_awaited(): await asyncio.Event().wait()
+@job(timeout=0.05)
+def slow_plain():
+    while not current_job().cancelled: time.sleep(0.01)
+    fail()
+@job(timeout=0.05, process=True, max_attempts=1)
+def slow_in_process(): time.sleep(60)
+@job(process=True)
+def crashes(): os._exit(3)
+@job(expires=0.001)
+def expires(): ...
+
+@job()
+def child(): fail()
+@job()
+def parent(): ...
+@job()
+def callback(failure: Failure): fail()
+@job(on_dead=callback)
+def called_back(): fail()
+@job()
+def scheduled(): fail()
+
+if __name__ == "__main__":
+    mq.enqueue_many(each.s() for each in mq.jobs.values() if each not in (child, parent, callback, scheduled))
+    flow(parent.s(), [child.s()]).enqueue()
+    scheduled.cron("0 0 29 2 *", name="rare").register()
+    mq.schedule("rare").run_now()
+"""
+
+RAISED = {
+    **dict.fromkeys(("plain", "awaited", "in_process", "not_retried", "asks_again"), "ValueError"),
+    **dict.fromkeys(("child", "callback", "called_back", "scheduled"), "ValueError"),
+    "frozen": "Frozen",
+    "refused": "PermissionError",
+    "discards_from": "Discard",
+    "slow_awaited": "TimeoutError",
+}
+DECIDED_BY_THE_WORKER = {
+    "discards": "discarded: no such customer",
+    "slow_plain": "TimeoutError: not done after 50 ms; its function still runs",
+    "slow_in_process": "TimeoutError: not done after 50 ms; its process was killed",
+    "expires": "expired: ",
+}
+
+Events = list[dict[str, Any]]
+
+
+@pytest.fixture(scope="module")
+def events(tmp_path_factory: pytest.TempPathFactory) -> Events:
+    folder = tmp_path_factory.mktemp("sentry")
+    (folder / "tasks.py").write_text(TASKS)
+
+    def all_but_one_have_ended() -> bool:
+        (queue,) = mq.inspect.queues()
+        return (queue.pending, queue.scheduled, queue.active) == (0, 0, 1)
+
+    with Server() as server, EchoMQ(server.url) as mq:
+        mq.run(jobs.enqueue("default", mint(), b"not an envelope"))
+        sender = python("tasks.py", folder=folder, ECHOMQ_URL=server.url)
+        assert sender.returncode == 0, sender.stderr
+        with closing(Process(folder, TASKS, server, "", "--grace", "0", "--pool", "1")) as worker:
+            wait_until(all_but_one_have_ended, what="the jobs have ended")
+            worker.signal(signal.SIGTERM)
+            assert worker.wait() == 0, worker.log
+    assert "handed_back attempt 1 handed back" in worker.log
+    assert "slow_plain attempt 2 dead" in worker.log
+    return [json.loads(line) for line in (folder / "events").read_text().splitlines()]
+
+
+def name_of(event: dict[str, Any]) -> str | None:
+    return event.get("tags", {}).get("echomq.name")
+
+
+def event_of(events: Events, name: str) -> dict[str, Any]:
+    (event,) = [each for each in events if name_of(each) == name]
+    return event
+
+
+def test_no_retry_snooze_cancel_or_parent_is_reported_and_no_death_twice(events: Events) -> None:
+    assert Counter(map(name_of, events)) == dict.fromkeys([*RAISED, *DECIDED_BY_THE_WORKER, "logs"], 1) | {None: 2}
+
+
+@pytest.mark.parametrize("name", RAISED)
+def test_the_last_exception_is_reported_as_unhandled(events: Events, name: str) -> None:
+    event = event_of(events, name)
+    last = event["exception"]["values"][-1]
+    assert last["type"] == RAISED[name]
+    assert {"type": "echomq", "handled": False}.items() <= last["mechanism"].items()
+    assert (event["transaction"], event["tags"]["echomq.queue"]) == (name, "default")
+    assert event["tags"]["echomq.id"] == event["contexts"]["echomq"]["id"]
+
+
+@pytest.mark.parametrize("name", ["plain", "awaited", "in_process"])
+def test_each_run_has_a_scope_of_its_own(events: Events, name: str) -> None:
+    event = event_of(events, name)
+    assert [tag for tag in event["tags"] if tag.startswith("set by")] == [f"set by {name}"]
+    assert [each["message"] for each in event["breadcrumbs"]["values"]] == [f"in {name} 2"]
+    assert event["contexts"]["echomq"]["attempt"] == 2
+    assert event["exception"]["values"][-1]["stacktrace"]["frames"][-1]["function"] == "fail"
+    traces = [each["contexts"]["trace"]["trace_id"] for each in events]
+    assert traces.count(event["contexts"]["trace"]["trace_id"]) == 1
+
+
+def test_a_first_attempt_says_how_long_it_waited(events: Events) -> None:
+    assert event_of(events, "not_retried")["contexts"]["echomq"]["wait_ms"] >= 1
+
+
+@pytest.mark.parametrize("name", DECIDED_BY_THE_WORKER)
+def test_a_death_without_a_traceback_is_a_message(events: Events, name: str) -> None:
+    event, error = event_of(events, name), DECIDED_BY_THE_WORKER[name]
+    assert event["message"].startswith(f"{name} is dead: {error}")
+    assert (event["level"], event["fingerprint"]) == ("error", ["echomq", name, error.partition(":")[0]])
+
+
+def test_so_is_the_death_of_a_job_that_crashes_or_cannot_be_read(events: Events) -> None:
+    unreadable, stalled = sorted(each["message"] for each in events if name_of(each) is None)
+    assert " of default is dead: " in unreadable
+    assert stalled.startswith("queue default: 1 stalled jobs are dead: JOB")
+
+
+def test_the_errors_that_a_job_logs_are_still_reported(events: Events) -> None:
+    assert event_of(events, "logs")["logentry"]["message"] == "out of stock"
