@@ -5,10 +5,11 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from traceback import format_exception
-from typing import Any
+from typing import Any, Final
 
+from asgiref.sync import sync_to_async
 from django.utils import timezone
 
 from echomq.app.inspect.jobs import AttemptInfo, JobInfo
@@ -19,6 +20,9 @@ from echomq.django._framework import base, signals
 from echomq.django._results import as_json, result_of, update
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.replies import State
+
+_EARLY: Final = timedelta(milliseconds=2)
+"""How much too early a timer may fire, since uvloop counts in whole milliseconds."""
 
 
 class _Run:
@@ -48,20 +52,34 @@ class _Run:
         self.result = result_of(task, info)
         self.args = (base.TaskContext(task_result=self.result), *args) if task.takes_context else args
 
+    def send(self, name: str, sender: type) -> None:
+        """Send a signal. What a receiver raises is only logged."""
+        for signal in signals(name):
+            signal.send_robust(sender, task_result=self.result)
+
     def returned(self, value: object) -> object:
         """Note the task's success, and return what to store."""
-        if self._job.cancelled and (deadline := self._job.deadline) is not None and deadline <= datetime.now(UTC):
-            raise TimeoutError(f"not done after {self._job.limit_ms} ms")  # the worker has failed this attempt
+        if self._job.cancelled and (late := self._timeout()) is not None:
+            raise late  # the worker has failed this attempt already
         value = as_json(value)
         update(self.result, status=base.TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
         return value
 
-    def raised(self, error: BaseException) -> None:
-        """Note the task's failure, unless it will run again."""
-        if not self._job.will_retry(error):
-            path, text = f"{type(error).__module__}.{type(error).__qualname__}", "".join(format_exception(error))
-            self.result.errors.append(base.TaskError(exception_class_path=path, traceback=text))
-            update(self.result, status=base.TaskResultStatus.FAILED, finished_at=timezone.now())
+    def has_failed(self, error: BaseException) -> bool:
+        """Note the task's failure and return True, unless it will run again."""
+        if self._job.will_retry(error):
+            return False
+        kind = type(self._timeout() or error)
+        path, text = f"{kind.__module__}.{kind.__qualname__}", "".join(format_exception(error))
+        self.result.errors.append(base.TaskError(exception_class_path=path, traceback=text))
+        update(self.result, status=base.TaskResultStatus.FAILED, finished_at=timezone.now())
+        return True
+
+    def _timeout(self) -> TimeoutError | None:
+        """Return the error of this attempt if its time is over, whatever the function does now."""
+        if (deadline := self._job.deadline) is None or datetime.now(UTC) < deadline - _EARLY:
+            return None
+        return TimeoutError(f"not done after {self._job.limit_ms} ms")
 
 
 def job_function(task: base.Task[..., Any], sender: type) -> Callable[..., Any]:
@@ -78,34 +96,27 @@ def job_function(task: base.Task[..., Any], sender: type) -> Callable[..., Any]:
 
 
 def _plain_function(task: base.Task[..., Any], sender: type) -> Callable[..., object]:
-    def send(name: str, run: _Run) -> None:
-        for signal in signals(name):
-            signal.send_robust(sender, task_result=run.result)
-
     def run_task(*args: object, **kwargs: object) -> object:
         job, earlier = current_job(), None
         if job.failures:
             with suppress(EchoMQError):  # the task can do without
                 earlier = mq.handle(job.id, queue=job.queue).info().failed_attempts
         run = _Run(task, job, args, kwargs, earlier)
-        send("task_started", run)
         try:
+            run.send("task_started", sender)
             value = run.returned(task.func(*run.args, **kwargs))
         except BaseException as error:
-            run.raised(error)
-            if run.result.is_finished:
-                send("task_finished", run)  # in this block, where Django's log finds the traceback
+            if run.has_failed(error):
+                run.send("task_finished", sender)  # in this block, where Django's log finds the traceback
             raise
-        send("task_finished", run)
+        run.send("task_finished", sender)
         return value
 
     return run_task
 
 
 def _async_function(task: base.Task[..., Any], sender: type) -> Callable[..., object]:
-    async def send(name: str, run: _Run) -> None:
-        for signal in signals(name):
-            await signal.asend_robust(sender, task_result=run.result)
+    send = sync_to_async(_Run.send)  # `Signal.asend` would lose the traceback
 
     async def run_task(*args: object, **kwargs: object) -> object:
         job, earlier = current_job(), None
@@ -113,15 +124,14 @@ def _async_function(task: base.Task[..., Any], sender: type) -> Callable[..., ob
             with suppress(EchoMQError):
                 earlier = (await mq.handle(job.id, queue=job.queue).ainfo()).failed_attempts
         run = _Run(task, job, args, kwargs, earlier)
-        await send("task_started", run)
         try:
+            await send(run, "task_started", sender)
             value = run.returned(await task.func(*run.args, **kwargs))
         except BaseException as error:
-            run.raised(error)
-            if run.result.is_finished:
-                await send("task_finished", run)
+            if run.has_failed(error):
+                await send(run, "task_finished", sender)
             raise
-        await send("task_finished", run)
+        await send(run, "task_finished", sender)
         return value
 
     return run_task

@@ -2,46 +2,40 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field, fields
+from dataclasses import field, make_dataclass
 from typing import TYPE_CHECKING, Any, Final
 
+from echomq.app.jobs.decorator_options import JobOptionsDict
 from echomq.app.jobs.job_function import JobFunction
 from echomq.django._app import OPTIONS, mq
 from echomq.django._framework import TASK_CLASSES, InvalidTask, TaskResultMismatch, base
 from echomq.django._runs import job_function
 from echomq.identity.errors import EchoMQError
 
-if TYPE_CHECKING:
-    _Base = base.Task[..., Any]
-else:
-    _Base = base.Task
-
+_JOB_OPTIONS: Final = tuple(
+    word for word in JobOptionsDict.__annotations__ if word not in ("name", "queue", "priority")
+)
+"""The options of `@mq.job` for which Django has no word of its own."""
 _ASKS_FOR_RETRIES: Final = ("max_attempts", "backoff", "retry_on")
 
+if TYPE_CHECKING:
+    _WithOptions = base.Task[..., Any]
+else:
+    _WithOptions = make_dataclass(
+        "_WithOptions",
+        # Not compared, or a list among them would make the task unhashable.
+        [(word, Any, field(default=None, compare=False, repr=False)) for word in _JOB_OPTIONS],
+        bases=(base.Task,),
+        frozen=True,
+        slots=True,
+        kw_only=True,
+    )
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Task(_Base):
-    """Django's task, with the options of `@mq.job` for which Django has no word of its own.
 
-    They are not compared, or a list among them would make the task unhashable.
-    """
+class Task(_WithOptions):
+    """Django's task, which also takes the options of `@mq.job`."""
 
-    aliases: Any = field(default=None, compare=False, repr=False)
-    backoff: Any = field(default=None, compare=False, repr=False)
-    discard_on: Any = field(default=None, compare=False, repr=False)
-    expires: Any = field(default=None, compare=False, repr=False)
-    keep_info: Any = field(default=None, compare=False, repr=False)
-    lane: Any = field(default=None, compare=False, repr=False)
-    max_attempts: Any = field(default=None, compare=False, repr=False)
-    meta: Any = field(default=None, compare=False, repr=False)
-    on_dead: Any = field(default=None, compare=False, repr=False)
-    on_failure: Any = field(default=None, compare=False, repr=False)
-    on_success: Any = field(default=None, compare=False, repr=False)
-    process: Any = field(default=None, compare=False, repr=False)
-    result_ttl: Any = field(default=None, compare=False, repr=False)
-    retry_on: Any = field(default=None, compare=False, repr=False)
-    schedule: Any = field(default=None, compare=False, repr=False)
-    timeout: Any = field(default=None, compare=False, repr=False)
+    __slots__ = ()
 
     def get_result(self, result_id: str) -> base.TaskResult[..., Any]:
         """Like Django's, with an exception that the backport knows too."""
@@ -57,7 +51,6 @@ class Task(_Base):
         return result
 
 
-_JOB_OPTIONS: Final = tuple(each.name for each in fields(Task)[len(fields(base.Task)) :])
 _tasks: Final[dict[str, base.Task[..., Any]]] = {}
 
 

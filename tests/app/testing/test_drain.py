@@ -337,3 +337,27 @@ def test_a_job_that_kills_its_process_lapses_and_is_dead_by_its_last_lapse(serve
         assert "dies attempt 1 lapsed and dead: JobFailed: " in str(done.runs[-1])
         assert (job.state(), len(done.errors)) == (State.DEAD, 1)
         assert dying.drain_blocking().runs == ()
+
+
+def test_the_blocking_drains_of_a_test_share_a_loop_that_ends_with_it(server: Server) -> None:
+    mq, other, loops = EchoMQ("valkey://localhost:1"), EchoMQ("valkey://localhost:1"), []
+
+    async def note() -> None:
+        loops.append(asyncio.get_running_loop())
+
+    job, others_job = mq.job(name="note")(note), other.job(name="other")(note)
+    with mq.testing(server.url), other.testing(server.url):
+        for each, app in [(job, mq), (job, mq), (others_job, other)]:
+            each.enqueue()
+            app.drain_blocking(raise_errors=True)
+        assert loops == [loops[0]] * 3
+    assert loops[0].is_closed()
+
+
+async def test_a_blocking_drain_may_run_in_a_thread_of_an_async_test(server: Server) -> None:
+    mq = EchoMQ("valkey://localhost:1")
+    job = mq.job(name="work")(lambda: None)
+    with mq.testing(server.url):
+        await job.aenqueue()
+        assert (await asyncio.to_thread(mq.drain_blocking)).completed == 1
+        await mq.aclose()

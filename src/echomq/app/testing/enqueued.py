@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, Protocol, TypeAlias
 
 import msgspec
 
@@ -30,7 +30,15 @@ from echomq.protocol.views.job_view import JobView
 _WAITING: Final = Query(places_of(("pending", "scheduled", "awaiting_children")), whole=True)
 _SHOWN: Final = 5
 
-JobSelector: TypeAlias = TimedJob[..., Any] | Bound[Any] | str
+
+class _DjangoTask(Protocol):
+    """A task of `django.tasks`, whose job is named by this path."""
+
+    @property
+    def module_path(self) -> str: ...
+
+
+JobSelector: TypeAlias = TimedJob[..., Any] | Bound[Any] | str | _DjangoTask
 """A job, a call of one (`send.s("a@b.c")`), or the name of a job."""
 
 
@@ -141,6 +149,7 @@ class ExpectedJob:
         self._named: dict[str, object] | None = None
         self._options: dict[str, Any] = {}
         self._meta: dict[str, object] = {}
+        what = mq.jobs.get(getattr(what, "module_path", ""), what)
         if isinstance(what, str):
             self.name = what
         elif isinstance(what, Bound):

@@ -1,0 +1,63 @@
+"""The dashboard in the admin."""
+
+import io
+import re
+
+from django.contrib.auth.models import Permission, User
+from django.core.management import call_command
+from django.test import Client
+from shop import tasks
+
+from cases.base import InTransaction
+from echomq.django import mq
+
+HOME = "/admin/echomq/dashboard/"
+
+
+def visitor(*rights, staff=True):
+    user = User.objects.create(username=f"{rights}{staff}", is_staff=staff)
+    user.user_permissions.set(Permission.objects.filter(codename__in=[f"{each}_dashboard" for each in rights]))
+    client = Client(enforce_csrf_checks=True)
+    client.force_login(user)
+    return client
+
+
+def pauses(client, site="same-origin"):
+    address = f"{HOME}act?do=pause-queue&queue={mq.default_queue}"
+    client.post(address, "a=1", "application/x-www-form-urlencoded", headers={"Sec-Fetch-Site": site})
+    return mq.queue("default").info().paused
+
+
+class Dashboard(InTransaction):
+    def test_it_takes_staff_with_a_permission(self):
+        for client, status in [(Client(), 302), (visitor("view", "change", staff=False), 302), (visitor(), 403)]:
+            assert {client.get(HOME + page).status_code for page in ("", "jobs", "static/dash.css")} == {status}
+            assert not pauses(client)
+            assert HOME not in client.get("/admin/").text
+
+    def test_view_reads(self):
+        reader, job = visitor("view"), tasks.query.enqueue()
+        assert HOME in reader.get("/admin/").text
+        assert job.id in reader.get(f"{HOME}job", {"queue": job.queue, "id": job.id}).text
+        links = set(re.findall(r'(?:href|src)="(/[^"?#]*)"', reader.get(HOME).text))
+        assert f"{HOME}static/dash.css" in links
+        assert {reader.get(link).status_code for link in links} == {200}
+        assert not pauses(reader)
+
+    def test_change_acts_but_not_for_another_site(self):
+        writer = visitor("change")
+        assert not pauses(writer, "cross-site")
+        assert pauses(writer)
+
+    def test_links_follow_the_sites_prefix(self):
+        assert f'"/shop{HOME}static/dash.css' in visitor("view").get(f"{HOME}jobs", SCRIPT_NAME="/shop").text
+
+    async def test_under_asgi(self):
+        await self.async_client.aforce_login(await User.objects.acreate(is_staff=True, is_superuser=True))
+        assert "größe" in (await self.async_client.get(f"{HOME}jobs", {"name": "größe"})).text
+
+    def test_its_model_is_in_no_commands_way(self):
+        call_command("makemigrations", "echomq", check=True, dry_run=True, verbosity=0)
+        for everything in (False, True):
+            call_command("dumpdata", "echomq.Dashboard", all=everything, stdout=(out := io.StringIO()))
+            assert out.getvalue() == "[]"

@@ -1,0 +1,90 @@
+"""Drained jobs see the test's rows, and never the real database, which has no tables."""
+
+import os
+import signal
+
+from asgiref.sync import sync_to_async
+from django.contrib.auth.models import Group
+from django.db import connection
+from shop import tasks
+
+from cases.base import Committing, InTransaction, refreshed
+from echomq import Depends, EchoMQ
+from echomq.django import drain, mq
+
+COUNTING = (tasks.count, tasks.acount, tasks.count_apart)
+
+
+class Uncommitted(InTransaction):
+    def send(self):
+        Group.objects.create(name="uncommitted")
+        with self.captureOnCommitCallbacks(execute=True):
+            results = [each.enqueue() for each in COUNTING * 2]
+        job = tasks.count_by_dependency.enqueue()
+        return lambda: {job.get(), *(refreshed(each).return_value for each in results), Group.objects.count()}
+
+    def test_drain(self):
+        counts = self.send()
+        drain(raise_errors=True)
+        assert counts() == {1}
+        assert not connection.allow_thread_sharing or connection.vendor == "sqlite"
+
+    def test_the_drain_of_the_app(self):
+        counts = self.send()
+        mq.drain_blocking(raise_errors=True)
+        assert counts() == {1}
+
+    async def test_an_awaited_drain(self):
+        counts = await sync_to_async(self.send)()
+        await mq.drain(raise_errors=True)
+        assert await sync_to_async(counts)() == {1}
+
+    def test_what_a_task_sends_is_run_as_in_a_worker(self):
+        with self.captureOnCommitCallbacks(execute=True):
+            tasks.sends_more.enqueue()
+        with self.captureOnCommitCallbacks() as left:
+            drain(raise_errors=True)
+        assert (tasks.ran, left) == (["at once", "committed"], [])
+
+    def test_hooks(self):
+        Group.objects.create(name="uncommitted")
+        assert counts_of_hooks() == [1] * 8
+
+
+class Committed(Committing):
+    def test_drains(self):
+        Group.objects.create(name="committed")
+        for run in (drain, mq.drain_blocking):
+            results = [each.enqueue() for each in COUNTING * 3]
+            run(raise_errors=True)
+            assert {refreshed(each).return_value for each in results} == {1}
+
+    def test_hooks(self):
+        Group.objects.create(name="committed")
+        assert counts_of_hooks() == [1] * 8
+
+
+def counts_of_hooks():
+    """Return the rows that each kind of hook finds."""
+    app, counts = EchoMQ(), []
+
+    def count():
+        signal.signal(signal.SIGUSR2, signal.getsignal(signal.SIGUSR2))  # only the main thread can
+        counts.append(Group.objects.count())
+
+    def around():
+        count()
+        yield
+        count()
+
+    async def acount():
+        assert "DJANGO_ALLOW_ASYNC_UNSAFE" not in os.environ
+        counts.append(await Group.objects.acount())
+
+    for hook in (count, acount):
+        app.on_startup(hook), app.on_shutdown(hook)
+    app.lifespan(around)
+    app.job(name="work")(lambda _=Depends(around, scope="worker"): None)
+    with app.testing(os.environ["SERVER"]):
+        app.drain_blocking()
+    return counts

@@ -1,0 +1,9 @@
+"""The project that tests/integrations/test_django.py runs, on Django's own tasks or on their backport."""
+
+import os
+
+from django.core.management import execute_from_command_line
+
+if __name__ == "__main__":
+    os.environ.setdefault("DJANGO_SETTINGS_MODULE", "settings")
+    execute_from_command_line()

@@ -1,0 +1,8 @@
+"""Only `imports` loads this."""
+
+from shop.framework import task
+
+
+@task
+def imported():
+    return "imported"

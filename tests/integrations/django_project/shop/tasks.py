@@ -1,0 +1,164 @@
+import asyncio
+import functools
+import json
+import os
+import threading
+
+import django_tasks
+from asgiref.sync import sync_to_async
+from django.contrib.auth.models import Group
+from django.db import connection, transaction
+
+from echomq import Depends, Snooze, current_job
+from echomq.django import mq
+from shop.framework import task
+
+ran = []
+
+
+@task
+def echo(tag: int, more: "Undefined" = None):  # noqa: F821
+    ran.append(tag)
+    return tag, more
+
+
+@django_tasks.task(queue_name="mail", priority=3)
+def of_the_backport():
+    return "backport"
+
+
+@task(backend="dummy")
+def for_another_backend():
+    return "adopted"
+
+
+def with_a_guest(function):
+    @functools.wraps(function)
+    def wrapper():
+        return function("Ada")
+
+    return wrapper
+
+
+@task
+@with_a_guest
+def greet(name):
+    return name
+
+
+@task(lane_by="tenant", takes_context=True)
+def greet_tenant(context, tenant): ...
+
+
+@task
+def fails():
+    json.loads("{")
+
+
+@task
+def returns_no_json():
+    return object()
+
+
+@task
+def note_death(failure):
+    ran.append(failure["name"])
+
+
+@task(on_dead=note_death, aliases=["shop.tasks.former"], lane="acme")
+def dies():
+    raise KeyError("dead")
+
+
+def _on_attempt(context, number):
+    if context.attempt < number:
+        raise KeyError(context.attempt)
+    return context.attempt, len(context.task_result.errors), context.task_result.id
+
+
+@task(takes_context=True, max_attempts=30, backoff=[3600])
+def retried(context, number):
+    return _on_attempt(context, number)
+
+
+@task(takes_context=True, backoff=3600)
+async def aretried(context, number):
+    return _on_attempt(context, number)
+
+
+@task
+def snoozes():
+    raise Snooze(hours=1)
+
+
+@task(timeout=0.01)
+async def atimes_out():
+    await asyncio.Event().wait()
+
+
+@task(timeout=0.01)
+def times_out():
+    while not current_job().cancelled:
+        threading.Event().wait(0.005)
+
+
+@task(takes_context=True)
+def looks_at_itself(context):
+    stored = looks_at_itself.get_result(context.task_result.id)
+    return [[each.status, each.attempts] for each in (context.task_result, stored)]
+
+
+@task
+def count():
+    return Group.objects.count()
+
+
+@task
+async def acount():
+    return await Group.objects.acount()
+
+
+@task(process=True)
+def count_apart():
+    return Group.objects.count()
+
+
+@task(process=True)
+def parent_process():
+    return os.getppid()
+
+
+@mq.job(max_attempts=1)
+async def count_by_dependency(found: int = Depends(lambda: Group.objects.count())) -> int:
+    return found
+
+
+@task
+def sends_more():
+    echo.enqueue("at once")
+    with transaction.atomic():
+        echo.enqueue("committed")
+    with transaction.atomic():
+        echo.enqueue("rolled back")
+        transaction.set_rollback(True)
+
+
+def _database_process():
+    with connection.cursor() as cursor:
+        cursor.execute("select pg_backend_pid()")
+        return cursor.fetchone()[0]
+
+
+@mq.job(max_attempts=1)
+def query() -> int:
+    return _database_process()
+
+
+@mq.job(max_attempts=1)
+async def aquery() -> int:
+    return await sync_to_async(_database_process)()
+
+
+@mq.job(max_attempts=1, process=True)
+def query_apart() -> int:
+    return _database_process()

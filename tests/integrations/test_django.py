@@ -1,0 +1,212 @@
+"""`echomq.django`, in the project of `django_project`. It runs in processes of its own, as Django is set up for good.
+
+The project's `cases` are Django tests, many to a process.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from echomq import EchoMQ
+from support.postgres import Database
+from support.servers import Server
+from support.subprocesses import SOURCE, Process, python
+
+PROJECT = Path(__file__).with_name("django_project")
+MANAGE = str(PROJECT / "manage.py")
+
+
+@pytest.fixture(autouse=True)
+def project(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("DJANGO_SETTINGS_MODULE", raising=False)
+    monkeypatch.setenv("SERVER", server.url)
+    monkeypatch.setenv("DATABASE", json.dumps({"ENGINE": "django.db.backends.sqlite3", "NAME": "real.sqlite3"}))
+
+
+@pytest.fixture
+def mq(server: Server) -> Iterator[EchoMQ]:
+    """A sender that is no part of the project."""
+    mq = EchoMQ(server.url)
+    yield mq
+    mq.close()
+
+
+def manage(*words: str, **environment: str) -> subprocess.CompletedProcess[str]:
+    return python(MANAGE, *words, **environment)
+
+
+def in_project(*words: str, **environment: str) -> subprocess.CompletedProcess[str]:
+    path = os.pathsep.join([SOURCE, str(PROJECT)])
+    return python(*words, **{"PYTHONPATH": path, "DJANGO_SETTINGS_MODULE": "settings", **environment})
+
+
+def passes(cases: str, **environment: str) -> None:
+    done = manage("test", f"cases.{cases}", "--noinput", "--buffer", **environment)
+    assert done.returncode == 0, done.stderr
+    written = (PROJECT / "cases" / f"{cases}.py").read_text().count("def test_")
+    assert f"Ran {written} tests" in done.stderr
+
+
+@pytest.mark.parametrize("cases", ["backend", "draining", "admin"])
+def test_the_cases_pass_without_the_real_database(cases: str, tmp_path: Path) -> None:
+    passes(cases)
+    assert list(tmp_path.glob("real.*")) == []
+
+
+def test_drains_leave_no_connection_that_keeps_the_test_database_from_being_dropped(postgres: Database) -> None:
+    passes("draining", DATABASE=json.dumps(postgres.django | {"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True}))
+
+
+@pytest.mark.parametrize(
+    "keeping",
+    [
+        {},
+        {"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True},
+        {"OPTIONS": {"pool": {"min_size": 1, "max_size": 1}}, "CONN_HEALTH_CHECKS": True},
+    ],
+    ids=["closed", "kept", "pooled"],
+)
+def test_jobs_work_again_after_a_restart_of_the_database(
+    keeping: dict[str, object],
+    postgres: Database,
+    mq: EchoMQ,
+    server: Server,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv("DATABASE", json.dumps(postgres.django | keeping))
+    jobs = [mq.remote(f"shop.tasks.{name}") for name in ("query", "aquery", "query_apart")] * 2
+    worker = Process(tmp_path, "", server, "", "-c", "1", command=(MANAGE, "echomq_worker"))
+    try:
+        before = {job.enqueue().get(40) for job in jobs}
+        postgres.postgres.restart()
+        assert before.isdisjoint(job.enqueue().get(40) for job in jobs)
+        worker.signal(signal.SIGTERM)
+        assert worker.wait() == 0
+    finally:
+        worker.close()
+        print(worker.log)
+
+
+def test_the_command_takes_the_flags_of_the_worker_and_of_django(mq: EchoMQ) -> None:
+    served = [mq.remote(name).enqueue() for name in ("shop.tasks.parent_process", "shop.elsewhere.imported")]
+    other = mq.remote("shop.tasks.of_the_backport", queue="mail").enqueue()
+    flags = ("--burst", "-q", "default=2", "--queue", "idle", "-c3", "--log-format=json", "--settings=settings")
+    done = manage("echomq_worker", *flags, DJANGO_SETTINGS_MODULE="wrong")
+    assert done.returncode == 0, done.stderr
+    assert [job.state() for job in (*served, other)] == ["completed", "completed", "pending"]
+    assert served[0].get() != os.getpid(), "it did not run in a job process"
+    messages = [json.loads(line)["message"] for line in done.stderr.splitlines()]
+    assert any(re.fullmatch(r"serving default, idle: \d+ job functions, 3 at once", each) for each in messages)
+    assert [each for each in messages if each.startswith("Task id=")] == [], "the worker has a line for each job"
+
+
+def test_the_command_refuses_what_the_worker_refuses() -> None:
+    done = manage("echomq_worker", "--concurrency", "0")
+    assert done.returncode == 2
+    assert re.fullmatch(r"echomq: .*--concurrency.*\n", done.stderr)
+
+
+def test_with_debug_no_line_is_printed_twice(mq: EchoMQ) -> None:
+    mq.remote("shop.tasks.fails").enqueue()
+    done = manage("echomq_worker", "--burst", DEBUG="1")
+    assert done.stderr.count("state=FAILED") == 1, done.stderr
+
+
+def test_a_worker_in_a_program_gives_its_job_processes_the_project(mq: EchoMQ) -> None:
+    job = mq.remote("shop.tasks.parent_process").enqueue()
+    done = in_project("-c", "from echomq import Worker; from echomq.django import mq; Worker(mq, burst=True).run()")
+    assert job.state() == "completed", done.stderr
+
+
+def test_other_commands_take_the_app_and_say_when_settings_are_missing(mq: EchoMQ) -> None:
+    send = ("-m", "echomq", "send", "echomq.django:mq", "shop.tasks.echo", "1")
+    done = in_project(*send)
+    assert [each.pending for each in mq.inspect.queues() if each.name == "default"] == [1], done.stderr
+    done = python(*send)
+    assert done.returncode == 2
+    assert re.fullmatch(r"echomq: .*DJANGO_SETTINGS_MODULE.*\n", done.stderr)
+
+
+def test_the_worker_does_not_start_if_a_check_fails() -> None:
+    done = manage("echomq_worker", "--burst", MORE_SETTINGS="MIDDLEWARE = []")
+    assert done.returncode == 1
+    assert "admin.E408" in done.stderr
+
+
+def test_a_check_asks_for_the_app() -> None:
+    done = manage("check", MORE_SETTINGS="INSTALLED_APPS = ['django_tasks']; ROOT_URLCONF = ''")
+    assert done.returncode == 1
+    assert "echomq.E001" in done.stderr
+
+
+def test_a_check_recommends_health_checks_for_connections_that_are_kept() -> None:
+    kinds = {
+        "default": {},
+        "kept": {"CONN_MAX_AGE": 60},
+        "pooled": {"OPTIONS": {"pool": True}},
+        "checked": {"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True},
+    }
+    databases = {alias: {"ENGINE": "django.db.backends.postgresql", **more} for alias, more in kinds.items()}
+    done = manage("check", "--tag", "echomq", MORE_SETTINGS=f"DATABASES = {databases}")
+    assert re.findall(r"\(echomq.W001\) DATABASES\['(\w+)'\]", done.stderr) == ["kept", "pooled"], done.stderr
+
+
+def test_wrong_settings_are_named() -> None:
+    program = """
+import importlib, json, sys
+from django.conf import settings
+settings.configure()
+for tasks in json.loads(sys.argv[1]):
+    settings.TASKS = tasks
+    try:
+        importlib.import_module("echomq.django._app")
+    except Exception as error:
+        print(type(error).__name__, error)
+"""
+    ours = {"BACKEND": "echomq.django.Backend"}
+    wrong = {
+        "no option 'URL'; nearest: 'url'": {"default": ours | {"OPTIONS": {"URL": "valkey://localhost"}}},
+        "True or False, not 'no'": {"default": ours | {"OPTIONS": {"enqueue_on_commit": "no"}}},
+        "TASKS['jobs']: max_attempts": {"jobs": ours | {"OPTIONS": {"max_attempts": 0}}},
+        "write ['mail']": {"default": ours | {"QUEUES": "mail"}},
+        "'default' and 'second'": {"default": ours, "second": ours},
+    }
+    done = python("-c", program, json.dumps([*wrong.values()]))
+    for text, line in zip(wrong, done.stdout.splitlines(), strict=True):
+        assert line.startswith("ImproperlyConfigured TASKS")
+        assert text in line
+
+
+def test_the_apps_attempts_count_for_tasks_and_its_codec_hides_no_arguments() -> None:
+    settings = """
+class Reversed:
+    name = "reversed"
+    encode = decode = staticmethod(lambda data: data[::-1])
+TASKS["default"]["OPTIONS"] |= dict(max_attempts=2, codec=Reversed(), prefix="shop")
+"""
+    program = """
+import sys
+from echomq.django import mq
+from shop import tasks
+result = tasks.echo.using(queue_name="mail").enqueue("secret")
+found = tasks.echo.get_result(result.id)
+attempts = mq.jobs["shop.tasks.fails"].defaults.max_attempts
+print(found.args, found.task.queue_name, attempts, "echomq.runtime" in sys.modules)
+"""
+    done = in_project("-c", program, MORE_SETTINGS=settings)
+    assert done.stdout == "['secret'] mail 2 False\n", done.stderr
+
+
+def test_without_django_the_extra_is_named() -> None:
+    done = python("-c", "import sys; sys.modules['django'] = None; import echomq.django")
+    assert "pip install 'echomq[django]'" in done.stderr
