@@ -18,12 +18,15 @@ from support.servers import Server, wait_until
 from support.subprocesses import Process, python
 
 TASKS = """
-import asyncio, dataclasses, json, logging, os, time
+import asyncio, contextlib, dataclasses, json, logging, os, time
 import sentry_sdk
 from sentry_sdk.integrations.logging import LoggingIntegration
 from sentry_sdk.transport import Transport
 from echomq import Cancel, Discard, EchoMQ, Failure, Retry, Snooze, current_job, flow
 from echomq.sentry import Sentry
+from echomq.telemetry import hub
+
+hub.observe(lambda step: None)  # the worker then logs the deaths of parents too
 
 class ToFile(Transport):
     def capture_envelope(self, envelope):
@@ -101,6 +104,11 @@ async def slow_awaited(): await asyncio.Event().wait()
 def slow_plain():
     while not current_job().cancelled: time.sleep(0.01)
     fail()
+@job(timeout=0.05, max_attempts=1)
+async def stubborn():
+    while not current_job().cancelled:
+        with contextlib.suppress(asyncio.CancelledError): await asyncio.sleep(0.01)
+    fail()
 @job(timeout=0.05, process=True, max_attempts=1)
 def slow_in_process(): time.sleep(60)
 @job(process=True)
@@ -138,6 +146,7 @@ DECIDED_BY_THE_WORKER = {
     "discards": "discarded: no such customer",
     "slow_plain": "TimeoutError: not done after 50 ms; its function still runs",
     "slow_in_process": "TimeoutError: not done after 50 ms; its process was killed",
+    "stubborn": "TimeoutError: not done after 50 ms; its coroutine was cancelled and still runs",
     "expires": "expired: ",
 }
 
