@@ -178,6 +178,7 @@ for tasks in json.loads(sys.argv[1]):
         "no option 'URL'; nearest: 'url'": {"default": ours | {"OPTIONS": {"URL": "valkey://localhost"}}},
         "True or False, not 'no'": {"default": ours | {"OPTIONS": {"enqueue_on_commit": "no"}}},
         "TASKS['jobs']: max_attempts": {"jobs": ours | {"OPTIONS": {"max_attempts": 0}}},
+        "leave out either": {"default": ours | {"OPTIONS": {"enqueue_on_commit": False, "outbox": True}}},
         "write ['mail']": {"default": ours | {"QUEUES": "mail"}},
         "'default' and 'second'": {"default": ours, "second": ours},
     }
@@ -210,3 +211,39 @@ print(found.args, found.task.queue_name, attempts, "echomq.runtime" in sys.modul
 def test_without_django_the_extra_is_named() -> None:
     done = python("-c", "import sys; sys.modules['django'] = None; import echomq.django")
     assert "pip install 'echomq[django]'" in done.stderr
+
+
+WITH_OUTBOX = 'TASKS["default"]["OPTIONS"]["outbox"] = True'
+
+
+def test_the_cases_of_the_outbox_pass() -> None:
+    passes("outbox", MORE_SETTINGS=WITH_OUTBOX)
+
+
+def test_the_cases_of_the_outbox_pass_on_postgresql(postgres: Database) -> None:
+    passes("outbox", MORE_SETTINGS=WITH_OUTBOX, DATABASE=json.dumps(postgres.django))
+
+
+def test_the_outbox_refuses_what_would_lose_jobs_or_send_too_many() -> None:
+    program = """
+from dataclasses import replace
+from django.db import connection, transaction
+from echomq.django import _outbox, mq, outbox
+
+def refused(call):
+    try:
+        call()
+    except Exception as error:
+        print(error)
+
+refused(transaction.atomic(outbox.flush))
+connection.settings_dict["AUTOCOMMIT"] = False
+refused(_outbox.turn_on)
+connection.vendor = "mysql"
+refused(_outbox.turn_on)
+_outbox.OPTIONS = replace(_outbox.OPTIONS, outbox=False)
+refused(lambda: outbox.add(connection, mq.remote("job").s()))
+"""
+    done = in_project("-c", program, MORE_SETTINGS=WITH_OUTBOX)
+    wanted = ["may yet be rolled back", "AUTOCOMMIT", "not with mysql", 'set "outbox": True']
+    assert all(text in line for text, line in zip(wanted, done.stdout.splitlines(), strict=True)), done.stderr

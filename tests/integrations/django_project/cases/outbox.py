@@ -1,0 +1,136 @@
+"""With the option "outbox"."""
+
+from contextlib import contextmanager
+from datetime import timedelta
+
+import pytest
+from django.contrib.auth.models import Group
+from django.core.management import call_command
+from django.db import connection, transaction
+from django.db.models.signals import post_delete, post_save
+from django.utils import timezone
+from shop import tasks
+
+from cases.base import Committing, InTransaction, refreshed
+from echomq import InvalidInputError, Worker, mint
+from echomq.django import drain, mq, outbox
+from echomq.django.models import OnceKey, OutboxRow
+
+
+@mq.job
+def note(text: str) -> str:
+    tasks.ran.append(text)
+    return text
+
+
+@contextmanager
+def rolled_back():
+    with transaction.atomic():
+        yield
+        transaction.set_rollback(True)
+
+
+@contextmanager
+def dying_after_the_commit():
+    with transaction.atomic():
+        yield
+        connection.run_on_commit.clear()
+
+
+class WithCommits(Committing):
+    def test_only_what_commits_is_sent_and_not_before(self):
+        heard = self.heard()
+        with rolled_back():
+            tasks.echo.enqueue("rolled back")
+            with transaction.atomic():
+                outbox.add(connection, note.s("released, then rolled back"))
+        with transaction.atomic():
+            result = tasks.echo.enqueue("task")
+            with rolled_back():
+                outbox.add(connection, note.s("savepoint rolled back"))
+            with transaction.atomic():
+                job = outbox.add(connection, note.s("job"))
+            assert (mq.enqueued(), heard, OutboxRow.objects.count()) == ([], [], 2)
+        assert (len(mq.enqueued()), heard, OutboxRow.objects.count()) == (2, ["enqueued READY"], 0)
+        tasks.echo.enqueue("in no transaction")
+        drain()
+        assert tasks.ran == ["task", "job", "in no transaction"]
+        assert (refreshed(result).status, job.get(0)) == ("SUCCESSFUL", "job")
+
+    def test_a_task_keeps_its_options(self):
+        later = timezone.now().replace(microsecond=0) + timedelta(hours=1)
+        with transaction.atomic():
+            result = tasks.echo.using(queue_name="mail", priority=7, run_after=later).enqueue(1)
+        info = mq.handle(result.id).info()
+        assert (info.queue, info.priority, info.due) == (mq.queue_name("mail"), 7, later)
+
+    def test_the_jobs_of_a_transaction_are_sent_together(self):
+        with self.assertNumQueries(2 + 20 + 2), transaction.atomic():  # begin and commit; read and delete
+            for number in range(20):
+                tasks.echo.enqueue(number)
+        assert len(mq.enqueued()) == 20
+
+    def test_a_transaction_in_another_hook_takes_nothing_away(self):
+        with transaction.atomic():
+            transaction.on_commit(lambda: tasks.echo.enqueue("inner"))
+            tasks.echo.enqueue("outer")
+        assert len(mq.enqueued()) == 2
+
+    def test_what_is_left_behind_is_sent_by_hand_or_by_a_worker_but_not_by_a_drain(self):
+        with dying_after_the_commit():
+            tasks.echo.enqueue("flushed")
+        assert (drain().completed, outbox.flush(), outbox.flush()) == (0, 1, 0)
+        with dying_after_the_commit():
+            tasks.echo.enqueue("swept")
+        Worker(mq, burst=True, concurrency=1).run()
+        assert tasks.ran == ["flushed", "swept"]
+
+    def test_an_id_that_is_added_twice_makes_one_job(self):
+        call = note.options(id=mint()).s("twice")
+        with transaction.atomic():
+            assert outbox.add(connection, call) == outbox.add(connection, call)
+        assert len(mq.enqueued()) == 1
+
+    def test_once_is_true_until_it_commits_and_again_when_it_is_forgotten(self):
+        key = "paid:'ü' %s"
+        with rolled_back():
+            assert outbox.once(connection, key)
+        with transaction.atomic():
+            assert [outbox.once(connection, each) for each in (key, key, key.upper())] == [True, False, True]
+            Group.objects.create(name="the transaction goes on")
+        assert abs(OnceKey.objects.get(key=key).added_at - timezone.now()) < timedelta(minutes=5)
+        with transaction.atomic():
+            assert (outbox.forget(timedelta(minutes=5)), outbox.once(connection, key)) == (0, False)
+            assert (outbox.forget(0), outbox.once(connection, key)) == (2, True)
+
+    def test_wrong_uses_are_refused(self):
+        with pytest.raises(InvalidInputError, match=r"transaction.atomic\(\)"):
+            outbox.once(connection, "key")
+        with pytest.raises(InvalidInputError, match="django.db.connection first, not str"):
+            outbox.add("default", note.s("a"))
+        with pytest.raises(InvalidInputError, match="not in 'other'"):
+            outbox.add(connection.copy("other"), note.s("a"))
+
+
+class WithoutCommits(InTransaction):
+    def test_only_the_captured_are_sent(self):
+        tasks.echo.enqueue("before")
+        with self.captureOnCommitCallbacks(execute=True):
+            tasks.echo.enqueue("captured")
+        drain()
+        assert tasks.ran == ["captured"]
+
+    def test_no_model_signal_is_sent_whose_receiver_could_send_a_task(self):
+        def receive(**_):
+            raise AssertionError
+
+        for signal in (post_save, post_delete):
+            signal.connect(receive)
+            self.addCleanup(signal.disconnect, receive)
+        with self.captureOnCommitCallbacks(execute=True):
+            tasks.echo.enqueue(1)
+            outbox.once(connection, "key")
+        assert not OutboxRow.objects.exists()
+
+    def test_the_migrations_agree_with_the_models(self):
+        call_command("makemigrations", "echomq", "--check", "--dry-run", verbosity=0)
