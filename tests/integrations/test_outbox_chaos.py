@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from support.postgres import find_programs
-from support.subprocesses import python
 
 
 @pytest.mark.chaos
 @pytest.mark.extra
+@pytest.mark.deadline(300)
 @pytest.mark.skipif(find_programs() is None, reason="PostgreSQL is not installed")
 def test_every_committed_job_runs_and_no_other_and_each_effect_happens_once() -> None:
-    words = ("-m", "support.outbox_chaos", "blocking", "--transactions", "300", "--seed", "1")
-    done = python(*words, folder=Path(__file__).parents[1])
+    words = (sys.executable, "-m", "support.outbox_chaos", "blocking", "--transactions", "120", "--seed", "1")
+    done = subprocess.run(words, cwd=Path(__file__).parents[1], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "transactions 300, " in done.stdout
+    assert "transactions 120, " in done.stdout

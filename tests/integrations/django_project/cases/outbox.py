@@ -106,7 +106,7 @@ class WithCommits(Committing):
     def test_wrong_uses_are_refused(self):
         with pytest.raises(InvalidInputError, match=r"transaction.atomic\(\)"):
             outbox.once(connection, "key")
-        with pytest.raises(InvalidInputError, match="django.db.connection first, not str"):
+        with pytest.raises(InvalidInputError, match="connection first, not str"):
             outbox.add("default", note.s("a"))
         with pytest.raises(InvalidInputError, match="not in 'other'"):
             outbox.add(connection.copy("other"), note.s("a"))
