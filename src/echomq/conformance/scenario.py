@@ -26,6 +26,7 @@ FAMILIES: Final = (
     "stalled",
     "lanes",
     "lane_counts",
+    "lane_rules",
     "flows",
     "flow_deaths",
     "flow_outbox",

@@ -12,7 +12,7 @@ import msgspec
 
 from echomq.app.client.send_options import NO_OPTIONS
 from echomq.app.client.server_clock import QueueClock, host_clock
-from echomq.app.errors import EnvelopeError
+from echomq.app.errors import EnvelopeError, JobDefinitionError
 from echomq.app.jobs.callback_arguments import Failure, Success
 from echomq.app.jobs.job_function import JobFunction, check_needs_no_lane
 from echomq.app.payload.encoding import Envelope, decode, decode_body, write_envelope
@@ -85,6 +85,9 @@ class CallbackFactory:
                 omitted = {"args": None, "kwargs": None} | ({"result": None} if isinstance(record, Success) else {})
                 short = msgspec.structs.replace(record, **omitted)
                 return Callback(mint(), self._payload(name, short))
+        except JobDefinitionError as error:
+            log.error("%s: %s", record.id, one_line(error))
+            return None
         except Exception as error:  # noqa: BLE001  (a codec may raise anything)
             # Leave out the error's own text, which may quote the arguments.
             why = reason_without_value(error.__cause__ if isinstance(error.__cause__, Exception) else error)
@@ -95,7 +98,7 @@ class CallbackFactory:
         job = self._jobs.get(name)
         args = (msgspec.to_builtins(record),)
         if job is not None:
-            check_needs_no_lane(job, "the send")
+            check_needs_no_lane(job, "its callback")
             options = job.defaults.sends
             if hooks := job.mq.send_hooks:
                 options = options.with_hook_meta(hooks, job.name, record.queue, (record,))

@@ -85,7 +85,7 @@ class Eager(Trial):
 
     Delays from `at`, `after` and retries are skipped. A job that snoozes stays `SCHEDULED` forever. Callbacks run right
     after their job. Startup hooks, lifespans and worker-scoped dependencies start on entry: on the caller's loop with
-    `async with`, otherwise on the private one.
+    `async with`, otherwise on the private one. A lane's limits and its pauses with an end are ignored.
     """
 
     def __init__(self, mq: App, *, raise_errors: bool = False) -> None:
@@ -210,6 +210,8 @@ class Eager(Trial):
             case "add log" if job is not None:
                 job.log.append(_text(call.args[0]))
                 return len(job.log)
+            case "pause lane for":
+                return None
             case "cancel job":
                 if job is None or job.ending is not _SNOOZED:
                     return Cancellation.GONE

@@ -7,6 +7,7 @@
 -- returns the reply of lib/claim_reply.lua; why is '' when a lane was served, else empty, paused, ceiling or rate
 -- @include lease
 -- @include lane_rotation
+-- @include lane_weight
 -- @include rate_ceiling_pause
 -- @include claim_reply
 -- @include caught_error

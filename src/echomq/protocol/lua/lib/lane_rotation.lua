@@ -1,7 +1,6 @@
 -- Who is served next: lanes take turns with each other and with flat jobs, those without a lane (protocol §6, §12.3).
 -- With L lanes on the ring, the flat set counts as one more, so nobody waits for more than L other turns. The `turn`
--- key counts the lanes' turns left before the next flat job. A turn is as many jobs as the lane's weight, and
--- `turn:lane` carries the rest of one to the next claim.
+-- key counts the lanes' turns left before the next flat job. A turn is as many jobs as the lane's weight.
 -- @include activate_job
 -- @include claim_flat
 -- @include lane_counts
@@ -9,8 +8,12 @@ local ring = base .. 'ring'
 -- Whether `pending` was found empty. Only a job that dies here can fill it again, by releasing a parent.
 local no_flat = false
 -- `read_lane` returns lane_claimable and, if the lane has one, its rate. `rated` has the functions for rates.
-local read_lane, rated, has_stale, has_weights = lane_claimable, nil, nil, nil
+local read_lane, rated, has_stale, has_weights = lane_claimable, nil, false, false
 local function read_settings()
+  if redis.call('EXISTS', base .. 'ring:stale', base .. 'gweight', base .. 'paused', base .. 'glimit') == 0 then
+    any_paused, any_limit = false, false
+    return
+  end
   local found = redis.call('EXISTS', base .. 'ring:stale', base .. 'gweight', base .. 'gweight')
   has_stale, has_weights = found % 2 == 1, found >= 2
   skip_absent_settings()
@@ -22,10 +25,6 @@ local function read_settings()
     local claimable = lane_claimable(group)
     return claimable, claimable > 0 and rate_of(group)
   end
-end
-local function weight_of(group)
-  local weight = has_weights and tonumber(best_effort('HGET', base .. 'gweight', group) or nil)
-  return weight and weight > 1 and math.floor(weight) or 1
 end
 -- Take up to `share` jobs from a lane. Returns whether it took any, and whether the lane is still open. A job lowers
 -- lane_claimable by one at most, so the lane is only read again when it may have closed.
@@ -47,8 +46,7 @@ end
 -- wrong type is skipped and noted in `lane_error`. If nothing is found, the ring keeps its order, minus closed lanes.
 -- A claim drops a limited number of entries, then sets `more_lanes` and leaves the rest to the next claim.
 -- `lanes` is the length of the ring, which is read once and then kept true.
--- Returns whether it took a job, and the lane if that is still open.
-local drops_left, lanes = 100, nil
+local drops_left, lanes, weighted = 100, nil, nil
 local function from_lanes(share)
   lanes = lanes or redis.call('LLEN', ring)
   for _ = 1, lanes do
@@ -70,7 +68,8 @@ local function from_lanes(share)
         lanes, touched = lanes - redis.call('LREM', ring, '-1', group), true
         if has_stale and lanes == 0 then redis.call('UNLINK', base .. 'ring:stale') end
       end
-      if found then return true, still_open and group end
+      if found and still_open and weighted then weighted.begin(group) end
+      if found then return true end
       if rate then drops_left = drops_left - 1 end
     else
       lane_error = claimable
@@ -79,23 +78,6 @@ local function from_lanes(share)
   return false
 end
 local function one() return 1 end
--- The lane whose turn it is, and how many more jobs it is owed. A lane that closes forfeits them.
-local owed_lane, owed = nil, 0
-local function begin_turn()
-  local found, group = from_lanes(one)
-  if group and has_weights then owed_lane, owed = group, weight_of(group) - 1 end
-  return found
-end
-local function continue_turn(share)
-  local readable, claimable, rate = pcall(read_lane, owed_lane)
-  local before, is_open = taken, readable and claimable > 0
-  if is_open and not select(2, from_lane(owed_lane, claimable, share, rate)) then
-    update_ring(owed_lane, claimable)
-    is_open, touched, lanes = false, true, redis.call('LLEN', ring)
-    has_stale = redis.call('EXISTS', base .. 'ring:stale') == 1
-  end
-  owed = is_open and taken > before and owed - (taken - before) or 0
-end
 -- Scripts are not rolled back, so jobs taken before a failure are still leased and returned.
 local function serve_in_rotation(want, ring_length)
   lanes = ring_length
@@ -103,8 +85,9 @@ local function serve_in_rotation(want, ring_length)
   local turn = tonumber(best_effort('GET', base .. 'turn') or nil) or 0
   read_settings()
   if has_weights then
-    local group, left = string.match(best_effort('GETDEL', base .. 'turn:lane') or '', '^(%w+) (%d+)$')
-    owed_lane, owed = group, tonumber(left) or 0
+    -- Included here so that a queue without weights does not create these functions.
+    -- @include weighted_turns
+    weighted = weighted_turns
   end
   while taken < want do
     if lanes == 0 then
@@ -112,9 +95,9 @@ local function serve_in_rotation(want, ring_length)
       break
     end
     turn = math.min(turn, lanes)
-    if owed > 0 then
-      continue_turn(math.min(owed, want - taken))
-    elseif turn > 0 and begin_turn() then
+    if weighted and weighted.continue(want - taken) then
+      -- The last lane's turn has gone on.
+    elseif turn > 0 and from_lanes(one) then
       turn = turn - 1
     else
       local before = taken
@@ -124,13 +107,13 @@ local function serve_in_rotation(want, ring_length)
       end
       if taken > before then
         turn = lanes
-      elseif not begin_turn() then
+      elseif not from_lanes(one) then
         break
       end
     end
   end
   if only_broken_lanes() then return end
-  if owed > 0 and lanes > 0 then redis.call('SET', base .. 'turn:lane', string.format('%s %.0f', owed_lane, owed)) end
+  if weighted then weighted.store() end
   if turn == 0 then
     redis.call('DEL', base .. 'turn')
   else

@@ -1,0 +1,89 @@
+"""A lane's rule, rate, rests and turns (protocol §6)."""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from echomq.conformance.scenario import scenario
+from echomq.conformance.scenario_queue import ScenarioQueue
+from echomq.protocol.verbs import admission, jobs, lanes
+
+_HOUR_MS: Final = 3_600_000
+
+
+def _send(scene: ScenarioQueue, group: str, rule: str, n: int = 1) -> None:
+    for job_id in scene.mint_many(n):
+        call = admission.admit(scene.queue, job_id, b"p", group=group, lane_text="ruled")
+        scene.run(admission.with_lane_rule(call, rule))
+
+
+def _claimed(scene: ScenarioQueue) -> int:
+    return len(scene.run(jobs.claim_many(scene.queue, 10)).jobs)
+
+
+@scenario("lane_rule", "A send's limit holds unless an operator's does, and goes with the lane's last job.")
+def _lane_rule(scene: ScenarioQueue) -> None:
+    group = scene.lane("ruled")
+    _send(scene, group, "1 0 0", 4)
+    rules = {group: b"1 0 0", f"{group}:by_code": b"1"}
+    scene.expect("the rules", scene.hash(scene.keys.lanes_rules), rules)
+    scene.expect("claimed under the send's limit", _claimed(scene), 1)
+    scene.run(lanes.limit(scene.queue, group, 2))
+    _send(scene, group, "3 0 0")
+    scene.expect("claimed under the operator's", _claimed(scene), 1)
+    scene.run(lanes.limit(scene.queue, group, None))
+    scene.expect("claimed under the newest send's", _claimed(scene), 1)
+    scene.run(lanes.limit(scene.queue, group, math.inf))
+    scene.expect("claimed when exempt", _claimed(scene), 2)
+    scene.run(lanes.limit(scene.queue, group, None))
+    scene.run(jobs.complete_many(scene.queue, [(job_id, 1) for job_id in scene.members(scene.keys.active)]))
+    left = [scene.hash(key) for key in (scene.keys.lanes_rules, scene.keys.glimit, scene.keys.lanes)]
+    scene.expect("rules, limits and names after the last job", left, [{}, {}, {}])
+
+
+@scenario("lane_rate", "A lane whose last n claims are inside its period rests off the ring until promote opens it.")
+def _lane_rate(scene: ScenarioQueue) -> None:
+    group = scene.lane("ruled")
+    _send(scene, group, f"0 2 {_HOUR_MS}", 4)
+    claims = scene.run(jobs.claim_many(scene.queue, 10))
+    opens_ms, starts = claims.now_ms + _HOUR_MS + 1, scene.keys.lane_starts(group)
+    scene.expect("claimed, and the next time", (len(claims.jobs), claims.next_at_ms), (2, opens_ms))
+    scene.expect("the starts", scene.items(starts), [str(claims.now_ms)] * 2)
+    scene.expect_between("their time to live", scene.raw("PTTL", starts), _HOUR_MS // 2, _HOUR_MS + 1)
+    scene.expect("resting and the ring", (scene.zset(scene.keys.resting), scene.ring()), ({group: opens_ms}, []))
+    scene.expect("promoted before its time", scene.run(jobs.promote(scene.queue)), 0)
+    scene.raw("ZADD", scene.keys.resting, 1, group)
+    scene.expect("promoted, and the ring", (scene.run(jobs.promote(scene.queue)), scene.ring()), (1, [group]))
+    scene.expect("claimed from a lane that was opened early", _claimed(scene), 0)
+    scene.raw("LSET", starts, 1, claims.now_ms - _HOUR_MS - 1)
+    scene.raw("ZADD", scene.keys.resting, 1, group)
+    scene.run(jobs.promote(scene.queue))
+    scene.expect("claimed once one start has left the window", _claimed(scene), 1)
+
+
+@scenario("lane_pause_for", "Of two pauses with an end the later counts; resume ends it, and promote does in time.")
+def _lane_pause_for(scene: ScenarioQueue) -> None:
+    group = scene.lane("paused")
+    scene.jobs(2, group=group)
+    now_ms = scene.now_ms()
+    for span_ms in (_HOUR_MS, 3 * _HOUR_MS, 2 * _HOUR_MS):
+        scene.run(lanes.pause_for(scene.queue, group, span_ms))
+    ends_ms = scene.score("resting", group)
+    scene.expect_between("its end", ends_ms, now_ms + 3 * _HOUR_MS, scene.now_ms() + 3 * _HOUR_MS)
+    scene.expect("claimed", _claimed(scene), 0)
+    scene.run(lanes.resume(scene.queue, group))
+    scene.expect("ring and wakes after resume", (scene.ring(), scene.wake_count()), ([group], 2))
+    scene.run(lanes.pause_for(scene.queue, group, 0))
+    scene.expect("promoted, and claimed", (scene.run(jobs.promote(scene.queue)), _claimed(scene)), (1, 2))
+    scene.expect("rules and limits", (scene.hash(scene.keys.lanes_rules), scene.hash(scene.keys.glimit)), ({}, {}))
+
+
+@scenario("lane_turns", "A lane of weight w gets w jobs in a row, however many jobs each claim asks for.")
+def _lane_turns(scene: ScenarioQueue) -> None:
+    heavy, light = scene.lane("heavy"), scene.lane("light")
+    scene.run(lanes.weight(scene.queue, heavy, 3))
+    scene.jobs(7, group=heavy)
+    scene.jobs(3, group=light)
+    served = [job.group for n in (1, 1, 3, 5) for job in scene.run(jobs.claim_many(scene.queue, n)).jobs]
+    scene.expect("the order", served, [*[heavy] * 3, light, *[heavy] * 3, light, heavy, light])

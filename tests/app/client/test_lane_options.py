@@ -1,0 +1,299 @@
+"""`lane_by`, `lane_limit` and `lane_rate`: which lane a send gets, what limits it brings, and where it is refused."""
+
+from __future__ import annotations
+
+import enum
+import math
+import re
+from datetime import UTC, datetime, timedelta
+from typing import Any
+from uuid import UUID
+
+import pytest
+
+from echomq import (
+    Depends,
+    EchoMQ,
+    Every,
+    Failure,
+    InvalidInputError,
+    Snooze,
+    State,
+    chain,
+    current_job,
+    flow,
+    group,
+    jobs,
+)
+from echomq.app.client.sending import send
+from echomq.app.client.stored_call import load_call, store_call
+from echomq.app.jobs.job_function import send_of
+from echomq.errors import JobDefinitionError
+from support.apps import burst
+from support.servers import Server
+
+
+class Plan(enum.Enum):
+    PAID = "paid"
+    THIRD = 3
+    PAIR = (1, 2)
+
+
+def limits(mq: EchoMQ) -> dict[str | None, tuple[object, ...]]:
+    return {each.name: (each.limit, each.rate, each.limit_from, each.rate_from) for each in mq.inspect.lanes()}
+
+
+OF_CODE = (2, "10/1s", "code", "code")
+
+
+@pytest.fixture
+def sync(mq: EchoMQ):
+    @mq.job(name="sync", lane_by="shop", lane_limit=2, lane_rate="10/s")
+    def sync(page: int = 0, shop: Any = "default") -> None: ...
+
+    return sync
+
+
+def test_an_argument_names_the_lane_however_it_is_given(sync) -> None:
+    assert [sync.s(1, "a").options.lane, sync.s(shop="b").options.lane, sync.s().options.lane] == ["a", "b", "default"]
+
+
+def test_text_integers_uuids_and_enums_name_lanes(mq: EchoMQ) -> None:
+    @mq.job(name="typed", lane="crm", lane_by="key")
+    def typed(key: int | UUID) -> None: ...
+
+    @mq.job(name="by plan", lane_by="plan")
+    def by_plan(plan: Plan) -> None: ...
+
+    assert [typed.s(key).options.lane for key in (17, UUID(int=1))] == ["crm:17", f"crm:{UUID(int=1)}"]
+    assert [by_plan.s(plan).options.lane for plan in Plan] == ["paid", "3", "PAIR"]
+
+
+@pytest.mark.parametrize("value", [None, True, 1.5, ["a"], "", "a\nb", "x" * 5_000])
+def test_another_value_is_refused_at_the_send(mq: EchoMQ, sync, value: object) -> None:
+    with pytest.raises(InvalidInputError, match=r"argument 'shop' of job 'sync', which names its lane|at most 4,096"):
+        sync.enqueue(1, value)
+    assert mq.inspect.lanes() == []
+
+
+async def test_every_way_to_send_brings_the_limits(mq: EchoMQ, sync) -> None:
+    await sync.aenqueue(shop="awaited")
+    await sync.s(shop="bound").aenqueue()
+    await sync.after(hours=1).aenqueue(shop="later")
+    await sync.debounce("k", seconds=60).aenqueue(shop="debounced")
+    await sync.options(own_id="o").aenqueue(shop="own")
+    await sync.options(lane="chosen").aenqueue(shop=None)
+    await mq.aenqueue_many([sync.s(shop="bulk"), sync.after(hours=1).s(shop="bulk later")])
+    names = ("awaited", "bound", "later", "debounced", "own", "chosen", "bulk", "bulk later")
+    assert {each.name: (each.limit, each.rate) for each in await mq.inspect.alanes()} == dict.fromkeys(
+        names, OF_CODE[:2]
+    )
+
+
+def test_a_stored_call_keeps_its_lane_and_limits(mq: EchoMQ, sync) -> None:
+    call = sync.s(shop="acme")
+    send(mq, *load_call(store_call(send_of(call.job, call.options, call.queue), call.encoded)[1]))
+    assert limits(mq) == {"acme": OF_CODE}
+
+
+def test_the_newest_send_that_names_either_sets_both(mq: EchoMQ, server: Server, queue: str, sync) -> None:
+    sync.enqueue(shop="acme")
+    for words, then in (
+        ({}, OF_CODE),
+        ({"lane_rate": "1/90s"}, (None, "1/90s", None, "code")),
+        ({"lane_limit": math.inf}, (None, None, None, None)),
+    ):
+        with EchoMQ(server.url, default_queue=queue) as newer:
+            newer.job(name="sync", lane="acme", **words)(lambda: None).enqueue()
+        assert limits(mq) == {"acme": then}
+
+
+async def test_an_operator_wins_word_by_word(mq: EchoMQ, sync) -> None:
+    async def seen() -> tuple[object, ...]:
+        await sync.aenqueue(shop="acme")
+        (each,) = await mq.inspect.alanes()
+        return each.limit, each.rate, each.limit_from, each.rate_from
+
+    lane = mq.lane("acme")
+    await lane.arate("1/1500ms")
+    assert await seen() == (2, "1/1500ms", "code", "operator")
+    await lane.alimit(2)
+    await lane.arate(None)
+    assert await seen() == (2, "10/1s", "operator", "code")
+    await lane.alimit(math.inf)
+    await lane.arate(math.inf)
+    assert await seen() == (None, None, "operator", "operator")
+    await lane.alimit(None)
+    await lane.arate("none")
+    assert await seen() == OF_CODE
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [
+        ({"lane_limit": 2}, "are limits of a lane, and the job has none"),
+        ({"lane_rate": "1/s"}, "are limits of a lane, and the job has none"),
+        ({"lane_by": "shpo"}, "lane_by='shpo' is no parameter that job 'bad' is sent with; nearest: 'shop'"),
+        ({"lane_by": "rest"}, "is no parameter"),
+        ({"lane_by": "given"}, "is no parameter"),
+        ({"lane_by": len}, "lane_by, the name of a parameter, must be str"),
+        ({"lane": "a", "lane_limit": 0}, "lane_limit must be from 1"),
+        ({"lane": "a", "lane_limit": 1.5}, "lane_limit must be an integer"),
+        ({"lane": "a", "lane_rate": 10}, "lane_rate must be a text such as '10/s'"),
+        ({"lane": "a", "lane_rate": "fast"}, "lane_rate 'fast' is not a rate"),
+        ({"lane": "a", "lane_rate": "100001/1d"}, "has more than 100,000 starts"),
+        ({"lane_by": "shop", "schedule": Every(hours=1, args=[None])}, "which names its lane, is None"),
+    ],
+)
+def test_what_cannot_hold_is_refused_where_it_is_written(mq: EchoMQ, words: dict[str, Any], error: str) -> None:
+    def bad(shop: str | None = "", *rest: int, given: int = Depends(int)) -> None: ...
+
+    with pytest.raises(InvalidInputError, match=re.escape(error)):
+        mq.job(name="bad", **words)(bad)
+
+
+@pytest.mark.usefixtures("sync")
+def test_jobs_that_share_lanes_agree_in_their_limits(mq: EchoMQ, queue: str) -> None:
+    def other(order: int) -> None: ...
+
+    both = "'sync' (lane_limit=2, lane_rate='10/1s') and 'other' (lane_limit=3) share lanes"
+    with pytest.raises(JobDefinitionError, match=re.escape(both) + ".*another lane="):
+        mq.job(name="other", lane_by="order", lane_limit=3)(other)
+    with pytest.raises(JobDefinitionError, match=re.escape(both)):
+        mq.remote("other", lane_by="order", lane_limit=3)
+    mq.job(name="same", lane_by="order", lane_limit=2, lane_rate="10/1000ms")(other)
+    mq.job(name="silent", lane_by="order")(other)
+    mq.job(name="apart", lane="orders", lane_by="order", lane_limit=3)(other)
+    mq.job(name="one lane", lane="orders", lane_limit=4)(other)
+    mq.job(name="elsewhere", queue=f"{queue}-other", lane_by="order", lane_limit=3)(other)
+
+
+def test_a_remote_job_has_the_limits_that_it_repeats(mq: EchoMQ) -> None:
+    untyped = mq.remote("sync", lane_by="shop", lane_limit=2, lane_rate="10/s")
+    untyped.enqueue(shop="untyped")
+    with pytest.raises(InvalidInputError, match="which names its lane, is missing: give it as a keyword"):
+        untyped.enqueue("acme")
+    with pytest.raises(JobDefinitionError, match="lane_by='shop' is no parameter"):
+        untyped(lambda page: None)
+    untyped(lambda shop: None).enqueue("typed")
+    assert limits(mq) == {"untyped": OF_CODE, "typed": OF_CODE}
+
+
+def test_a_schedule_stores_its_lane_and_limits(mq: EchoMQ, server: Server) -> None:
+    @mq.job(name="poll", lane_by="shop", lane_rate="1/1d", schedule=Every(hours=1, args=["declared"]))
+    async def poll(shop: str) -> None: ...
+
+    with mq.testing(server.url):
+        poll.every(hours=1, name="by hand").register("registered")
+        for ran in (2, 0):
+            assert mq.drain_blocking(schedules=True).completed == ran
+            mq.clock.advance(hours=1)
+        assert limits(mq) == dict.fromkeys(("declared", "registered"), (None, "1/1d", None, "code"))
+
+
+def test_a_lane_that_is_paused_for_a_while_collects_one_occurrence(mq: EchoMQ, server: Server, sync) -> None:
+    with mq.testing(server.url):
+        sync.every(hours=1, name="hourly").register(shop="acme")
+        mq.lane("acme").pause(days=1)
+        for _ in range(3):
+            mq.clock.advance(hours=1)
+            mq.drain_blocking()
+        assert mq.lane("acme").depth() == 1
+
+
+def test_flows_refuse_such_jobs(mq: EchoMQ, sync) -> None:
+    plain = mq.job(name="plain")(lambda: None)
+    fixed = mq.job(name="fixed", lane="a", lane_rate="1/s")(lambda: None)
+    for call, words in ((sync.s(), "leave out lane_by="), (fixed.s(), "leave out lane, lane_limit and lane_rate")):
+        for make in (lambda c: chain(plain.s(), c), lambda c: flow(c, [plain.s()]), lambda c: group([c]).enqueue()):
+            with pytest.raises(InvalidInputError, match=words):
+                make(call)
+
+
+def test_callbacks_refuse_such_jobs(mq: EchoMQ, caplog: pytest.LogCaptureFixture) -> None:
+    @mq.job(name="alert", lane="pager", lane_rate="1/1m")
+    def alert(failure: Failure) -> None: ...
+
+    @mq.job(name="fails", max_attempts=1)
+    def fails() -> None:
+        raise OSError
+
+    refusal = "names job 'alert', which has lane_by, lane_limit or lane_rate, but a callback runs in no lane"
+    with pytest.raises(JobDefinitionError, match=refusal):
+        mq.job(name="direct", on_dead=alert)(lambda: None)
+    with pytest.raises(JobDefinitionError, match=refusal):
+        fails.options(on_dead=alert)
+    fails.options(on_dead="alert").enqueue()
+    burst(mq)
+    assert (refusal in caplog.text, mq.queue(mq.default_queue).info().completed) == (True, 0)
+    mq.job(name="by name", on_dead="alert")(lambda: None)
+    with pytest.raises(JobDefinitionError, match=refusal):
+        burst(mq)
+
+
+def test_why_names_the_rate_or_the_pause_and_when_it_ends(mq: EchoMQ, queue: str) -> None:
+    locate = mq.job(name="locate", lane="geo", lane_rate="1/1h")(lambda: None)
+    _, waits = locate.enqueue(), locate.enqueue()
+    opens = datetime.fromtimestamp((mq.run(jobs.claim_many(queue, 2)).now_ms + 3_600_001) / 1_000, UTC)
+    spent = rf"lane geo has spent its rate of 1 in 1h, until {opens:%Y-%m-%d %H:%M:%S}"
+    (lane,) = mq.inspect.lanes()
+    assert (lane.opens, lane.claimable, lane.paused) == (opens, 0, False)
+    assert re.match(spent, lane.why or "")
+    assert re.search(spent, waits.info().why or "")
+    info = mq.queue(mq.default_queue).info()
+    assert (info.held, info.problems) == (1, ())
+    assert f"lane geo has spent its rate, until {opens:%Y-%m-%d %H:%M:%S}" in (info.why or "")
+    mq.lane("geo").pause(timedelta(days=1))
+    (lane,) = mq.inspect.lanes()
+    assert lane.paused
+    assert lane.opens is not None
+    for why in (lane.why, waits.info().why, mq.queue(mq.default_queue).info().why):
+        assert f"lane geo is paused until {lane.opens:%Y-%m-%d %H:%M:%S}" in (why or "")
+    mq.lane("geo").pause()
+    assert [(each.opens, each.why) for each in mq.inspect.lanes()] == [(None, "lane geo is paused")]
+
+
+def test_many_resting_lanes_are_counted_from_a_sample(mq: EchoMQ, queue: str) -> None:
+    sync = mq.job(name="sync", lane_by="shop", lane_rate="1/1h")(lambda shop: None)
+    mq.enqueue_many(sync.s(shop) for shop in range(1_100) for _ in range(2))
+    mq.run(jobs.complete_many(queue, [(job.id, 1) for job in mq.run(jobs.claim_many(queue, 2_000)).jobs]))
+    info = mq.queue(mq.default_queue).info()
+    assert (info.lanes_estimated, info.pending, info.held) == (True, 1_100, 1_100)
+    assert "1,100 lanes have spent their rates" in (info.why or "")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_job_pauses_its_own_lane_and_is_first_again(mq: EchoMQ, server: Server, is_async: bool) -> None:
+    ran: list[tuple[str, int]] = []
+
+    def plain(shop: str, page: int) -> None:
+        ran.append((shop, page))
+        if len(ran) == 1:
+            current_job().pause_lane(minutes=5)
+            raise Snooze(0)
+
+    async def coroutine(shop: str, page: int) -> None:
+        ran.append((shop, page))
+        if len(ran) == 1:
+            await current_job().apause_lane(300)
+            raise Snooze(0)
+
+    pull = mq.job(name="pull", lane_by="shop")(coroutine if is_async else plain)
+    with mq.testing(server.url):
+        mq.enqueue_many([pull.s("a", 1), pull.s("a", 2), pull.s("b", 1)])
+        mq.drain_blocking(concurrency=1)
+        assert ran == [("a", 1), ("b", 1)]
+        mq.clock.advance(minutes=5)
+        mq.drain_blocking(concurrency=1)
+        assert (ran[2:], mq.inspect.lanes()) == ([("a", 1), ("a", 2)], [])
+
+
+def test_eager_mode_ignores_limits_and_pauses_but_not_a_missing_lane(mq: EchoMQ) -> None:
+    def pull() -> None:
+        current_job().pause_lane(hours=1)
+
+    laned, flat = mq.job(name="laned", lane="a", lane_rate="1/1h")(pull), mq.job(name="flat")(pull)
+    with mq.eager(raise_errors=True):
+        assert [laned.enqueue().state() for _ in range(2)] == [State.COMPLETED] * 2
+        with pytest.raises(InvalidInputError, match="pause_lane: job 'flat' is in no lane"):
+            flat.enqueue()

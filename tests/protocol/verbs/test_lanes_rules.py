@@ -1,0 +1,189 @@
+"""Rules, rests and weights where the model of test_lanes_rates.py does not go: many lanes, damage, older versions."""
+
+from __future__ import annotations
+
+import pytest
+
+from echomq.protocol.many_queues import QueueNeed, check_queues
+from echomq.protocol.verbs import admin, admission, jobs, lanes
+from echomq.protocol.views import lane_view
+from support.call_runner import PAST, Scene
+from support.job_scenes import HOUR, A, enqueue, found, in_lane
+
+B = lanes.lane_id("b")
+ONE_AN_HOUR = f"0 1 {HOUR}"
+
+
+def send(scene: Scene, rule: str | None, *names: str, delay_ms: int | None = None) -> list[str]:
+    """Send a job to each of these lanes."""
+    ids = scene.minter.mint_many(len(names))
+    options = [
+        admission.packed_options(
+            at_ms=None, delay_ms=delay_ms, group=lanes.lane_id(name), lane_text=name, lane_rule=rule
+        )
+        for name in names
+    ]
+    scene.run(admission.admit_many(scene.queue, ids, [b"p"] * len(ids), options))
+    return ids
+
+
+def claim(scene: Scene, n: int = 1_000) -> list[str | None]:
+    return [job.group for job in scene.run(jobs.claim_many(scene.queue, n)).jobs]
+
+
+def of_lanes(scene: Scene) -> set[str]:
+    names = {key.decode().removeprefix(scene.keys.base) for key in scene.execute("KEYS", scene.keys.base + "*")}
+    return {name for name in names if name.startswith(("g", "lanes", "rest", "turn:"))}
+
+
+def end_rests(scene: Scene) -> None:
+    for group in scene.execute("ZRANGE", scene.keys.resting, 0, -1):
+        scene.execute("ZADD", scene.keys.resting, PAST, group)
+
+
+def test_a_rule_stays_while_the_lane_has_a_scheduled_or_a_dead_job(scene: Scene) -> None:
+    (dies,) = send(scene, "1 0 0", "a")
+    (waits,) = send(scene, None, "a", delay_ms=HOUR)
+    claim(scene)
+    scene.run(jobs.retry(scene.queue, dies, 1, delay_ms=0, max_attempts=1, error="e"))
+    for job_id in (waits, dies):
+        assert scene.execute("HGET", scene.keys.glimit, A) == b"1"
+        scene.run(admin.remove_job(scene.queue, job_id))
+    assert of_lanes(scene) == set()
+
+
+def test_a_drained_lane_leaves_only_its_starts_which_hold_back_its_next_job(scene: Scene) -> None:
+    send(scene, ONE_AN_HOUR, "a", "a")
+    scene.run(jobs.complete(scene.queue, scene.run(jobs.claim_many(scene.queue, 2)).jobs[0].id, 1))
+    scene.finish(lanes.drain(scene.queue, A))
+    assert of_lanes(scene) == {f"g:{A}:starts"}
+    send(scene, ONE_AN_HOUR, "a")
+    assert claim(scene) == []
+
+
+def test_a_send_that_adds_no_job_changes_only_a_lane_that_has_one(scene: Scene) -> None:
+    for group, rule in ((A, "1 0 0"), (A, "2 0 0"), (B, "3 0 0")):
+        call = admission.admit(scene.queue, scene.mint(), b"p", group=group, lane_text="x", dedup=admission.Dedup("k"))
+        scene.run(admission.with_lane_rule(call, rule))
+    assert scene.execute("HGETALL", scene.keys.glimit) == {A.encode(): b"2"}
+
+
+def test_a_pause_of_an_empty_lane_leaves_nothing_when_it_ends(scene: Scene) -> None:
+    scene.run(lanes.pause_for(scene.queue, A, 0, name="a"))
+    assert scene.tokens() == 1, "somebody has to set a timer"
+    assert scene.run(jobs.promote(scene.queue)) == 1
+    assert of_lanes(scene) == set()
+
+
+def test_lanes_that_a_claim_puts_to_rest_count_against_its_drops_and_promote_opens_a_batch(scene: Scene) -> None:
+    names = [str(n) for n in range(250)]
+    send(scene, ONE_AN_HOUR, *names, *names)
+    assert len(claim(scene)) == 250
+    end_rests(scene)
+    assert [scene.run(jobs.promote(scene.queue, 100)) for _ in range(4)] == [100, 100, 50, 0]
+    in_lane(scene)
+    replies = [scene.run(jobs.claim_many(scene.queue, 1)) for _ in range(3)]
+    assert [(len(each.jobs), each.idle) for each in replies] == [(0, None), (0, None), (1, None)]
+
+
+def test_a_lane_in_the_middle_of_a_long_ring_is_paused_and_opened_once(scene: Scene) -> None:
+    names = [str(n) for n in range(300)]
+    send(scene, f"0 2 {HOUR}", *names, *names, *names)
+    group = lanes.lane_id("150")
+    scene.run(lanes.weight(scene.queue, group, 5))
+    scene.run(lanes.pause_for(scene.queue, group, 0))
+    scene.run(jobs.promote(scene.queue))
+    served = claim(scene)
+    assert (len(served), served[299:301]) == (600, [group, group])
+    assert found(scene) == []
+
+
+def test_a_weighted_lane_that_closes_forfeits_the_rest_of_its_turn(scene: Scene) -> None:
+    scene.run(lanes.weight(scene.queue, A, 5))
+    first, *_ = send(scene, "2 0 0", *"aaaa")
+    send(scene, None, *"bb")
+    assert claim(scene, 1) + claim(scene, 1) == [A, A]
+    scene.run(jobs.complete(scene.queue, first, 1))
+    assert claim(scene, 3) == [B, A, B]
+
+
+def test_flat_jobs_wait_for_whole_turns(scene: Scene) -> None:
+    scene.run(lanes.weight(scene.queue, A, 3))
+    send(scene, None, *"a" * 6)
+    enqueue(scene, 3)
+    assert [group for _ in range(9) for group in claim(scene, 1)] == [None, A, A, A, None, A, A, A, None]
+
+
+def test_a_removed_weight_ends_the_turn(scene: Scene) -> None:
+    scene.run(lanes.weight(scene.queue, A, 3))
+    send(scene, None, *"aaab")
+    claim(scene, 1)
+    scene.run(lanes.weight(scene.queue, A, None))
+    assert not scene.execute("EXISTS", scene.keys.turn_lane)
+    assert claim(scene, 1) == [B]
+
+
+def test_a_low_level_claim_keeps_the_rate(scene: Scene) -> None:
+    scene.run(lanes.weight(scene.queue, A, 5))
+    send(scene, f"0 2 {HOUR}", *"aaaa")
+    assert len(scene.run(lanes.claim_weighted(scene.queue)).jobs) == 2
+    assert scene.run(lanes.claim(scene.queue)) is None
+
+
+def test_a_rest_that_is_over_needs_a_beat_and_its_jobs_are_seen_to_wait(scene: Scene) -> None:
+    in_lane(scene)
+    scene.run(lanes.pause_for(scene.queue, A, 0))
+    assert scene.run(check_queues([scene.keys.pending], "w", heartbeat=False, retention=False)) == [(0, QueueNeed.BEAT)]
+    for view in (lane_view.lanes, lane_view.depths):
+        assert [(lane.servable, lane.opens_ms) for lane in scene.finish(view(scene.queue, [A]))] == [(1, None)]
+
+
+def test_obliterate_leaves_nothing_of_a_resting_lane(scene: Scene) -> None:
+    send(scene, ONE_AN_HOUR, "a", "a")
+    claim(scene)
+    scene.run(lanes.pause_for(scene.queue, B, HOUR))
+    scene.run(admin.pause_queue(scene.queue))
+    scene.finish(admin.obliterate(scene.queue, force=True))
+    assert scene.execute("KEYS", scene.keys.base + "*") == []
+
+
+@pytest.mark.leaves_unsound("a key of the queue holds what no client of the protocol writes")
+@pytest.mark.parametrize("name", ["lanes:rules", "resting", f"g:{A}:starts"])
+def test_a_rate_that_cannot_be_kept_holds_the_lane_back_and_the_audit_names_the_key(scene: Scene, name: str) -> None:
+    ids = send(scene, ONE_AN_HOUR, "a", "a")
+    enqueue(scene)
+    scene.execute("SET", scene.keys.base + name, "abc")
+    assert claim(scene) == [None]
+    assert scene.execute("ZRANGE", scene.keys.lane(A), 0, -1) == [each.encode() for each in ids]
+    assert [name in str(breach) for breach in found(scene, mend=True)] == [True]
+
+
+# An older version knows only `glimit`. tests/promises/stored has what a real one left.
+
+
+def test_a_limit_that_an_older_version_has_set_is_an_operators(scene: Scene) -> None:
+    send(scene, "1 0 0", *"aaaa")
+    scene.execute("HSET", scene.keys.glimit, A, 3)
+    send(scene, "2 0 0", "a")
+    assert [(lane.limit, lane.limit_from) for lane in scene.finish(lane_view.lanes(scene.queue, [A]))] == [
+        (3, "operator")
+    ]
+
+
+def test_a_limit_that_an_older_version_has_lifted_returns_with_the_next_send(scene: Scene) -> None:
+    send(scene, "1 0 0", *"aaaa")
+    scene.execute("HDEL", scene.keys.glimit, A)
+    send(scene, "1 0 0", "a")
+    assert claim(scene) == [A]
+
+
+@pytest.mark.parametrize("lifted", [False, True])
+def test_the_audit_clears_the_rule_of_a_lane_whose_last_job_an_older_version_ended(scene: Scene, lifted: bool) -> None:
+    (job_id,) = send(scene, "1 0 0", "a")
+    send(scene, "1 0 0", "b", delay_ms=HOUR)
+    scene.execute("DEL", scene.keys.job(job_id), scene.keys.lane(A), scene.keys.ring)
+    for key in (scene.keys.lanes_jobs, *((scene.keys.glimit, scene.keys.lanes) if lifted else ())):
+        scene.execute("HDEL", key, A)
+    assert found(scene, mend=True) == []
+    for key in (scene.keys.lanes_rules, scene.keys.glimit, scene.keys.lanes):
+        assert {name.partition(b":")[0] for name in scene.execute("HKEYS", key)} == {B.encode()}
