@@ -117,9 +117,9 @@ def test_the_command_refuses_what_the_worker_refuses() -> None:
 
 
 def test_with_debug_no_line_is_printed_twice(mq: EchoMQ) -> None:
-    mq.remote("shop.tasks.fails").enqueue()
+    mq.remote("shop.tasks.warns").enqueue()
     done = manage("echomq_worker", "--burst", DEBUG="1")
-    assert done.stderr.count("state=FAILED") == 1, done.stderr
+    assert [done.stderr.count(f"a warning of {who}") for who in ("django.request", "shop")] == [1, 1], done.stderr
 
 
 def test_a_worker_in_a_program_gives_its_job_processes_the_project(mq: EchoMQ) -> None:

@@ -12,14 +12,12 @@ from typing import Any, Final
 
 from echomq.app.app import App
 from echomq.app.errors import DrainTimeoutError, EnvelopeError, failure_of
-from echomq.app.execution import django_connections
 from echomq.app.execution.dispatcher import Dispatcher
 from echomq.app.execution.job_log import End, JobLog, end_of
 from echomq.app.execution.unknown_jobs import UnknownJobs
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.encoding import Envelope, decode
-from echomq.app.processes.app_loader import Address
 from echomq.app.times import Seconds, limit_ms
 from echomq.app.worker.schedule_sync import ScheduleSync
 from echomq.app.worker.worker import Worker
@@ -201,10 +199,6 @@ class _DrainWorker(Worker):
         dispatcher = _DrainDispatcher(mq.names, UnknownJobs(0), self._lifespan, layers)
         dispatcher.elsewhere = elsewhere
         self._dispatcher = dispatcher
-
-    def _address_for_children(self) -> Address | None:
-        # A job process would read Django's settings anew, and so use the real database instead of the test's.
-        return None if django_connections.is_set_up() else super()._address_for_children()
 
     async def _sync_schedules(self, stack: AsyncExitStack, schedules: ScheduleSync, who: WorkerIdentity) -> None:
         if self._schedules:

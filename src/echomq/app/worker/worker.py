@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, Final, TypedDict
 
 from echomq.app.app import App, periodic_tasks_of
+from echomq.app.execution import django_connections
 from echomq.app.execution.dispatcher import Dispatcher
 from echomq.app.execution.job_log import JobLog
 from echomq.app.execution.lapsed_jobs import Isolation, lapse_rules, max_stalled
@@ -439,6 +440,8 @@ class Worker:
         """Return where job processes find the app. If they cannot, return None, or raise if a job needs one."""
         if self._made_on_import:
             raise missing_guard(self._made_on_import)
+        if self._mq.backend.test is not None and django_connections.is_set_up():
+            return None  # a job process would read the settings anew, and use the real database instead of the test's
         address = self._address or address_of(self._mq)
         unguarded = None if address is None else unguarded_line(address)
         if address is not None and not unguarded:

@@ -86,12 +86,16 @@ def worker(
     log_level: Annotated[
         Level | None,
         typer.Option(
-            help="How much to log on stderr; info is one line per job. Default: info, or the app's own set-up."
+            metavar="|".join(each.value for each in Level),
+            help="How much to log on stderr; info is one line per job. Default: info, or the app's own set-up.",
         ),
     ] = None,
     log_format: Annotated[
         Format | None,
-        typer.Option(help="Log text, or one JSON object per line. Default: text, or the app's own set-up."),
+        typer.Option(
+            metavar="|".join(each.value for each in Format),
+            help="Log text, or one JSON object per line. Default: text, or the app's own set-up.",
+        ),
     ] = None,
     log_payloads: Annotated[
         bool, typer.Option("--log-payloads", help="Also log job arguments, which may contain secrets.")

@@ -60,4 +60,4 @@ class Dashboard(InTransaction):
         call_command("makemigrations", "echomq", check=True, dry_run=True, verbosity=0)
         for everything in (False, True):
             call_command("dumpdata", "echomq.Dashboard", all=everything, stdout=(out := io.StringIO()))
-            assert out.getvalue() == "[]"
+            assert out.getvalue().strip() == "[]"

@@ -9,7 +9,7 @@ from django.db import connection
 from shop import tasks
 
 from cases.base import Committing, InTransaction, refreshed
-from echomq import Depends, EchoMQ
+from echomq import Depends, EchoMQ, Worker
 from echomq.django import drain, mq
 
 COUNTING = (tasks.count, tasks.acount, tasks.count_apart)
@@ -58,6 +58,11 @@ class Committed(Committing):
             results = [each.enqueue() for each in COUNTING * 3]
             run(raise_errors=True)
             assert {refreshed(each).return_value for each in results} == {1}
+
+    def test_a_worker_of_the_tests_own_starts_no_job_process_either(self):
+        result = tasks.parent_process.enqueue()
+        Worker(mq, burst=True).run()
+        assert refreshed(result).return_value == os.getppid()
 
     def test_hooks(self):
         Group.objects.create(name="committed")

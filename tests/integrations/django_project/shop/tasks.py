@@ -1,6 +1,7 @@
 import asyncio
 import functools
 import json
+import logging
 import os
 import threading
 
@@ -48,6 +49,12 @@ def greet(name):
 
 @task(lane_by="tenant", takes_context=True)
 def greet_tenant(context, tenant): ...
+
+
+@task
+def warns():
+    for name in ("django.request", "shop"):
+        logging.getLogger(name).warning("a warning of %s", name)
 
 
 @task
