@@ -65,8 +65,8 @@ def test_all_that_make_installs_is_pinned() -> None:
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
     lists = settings["build-system"]["requires"], settings["project"]["dependencies"]
     lines = chain(*lists, *settings["dependency-groups"].values())
-    pinned = dict(line.split("==") for line in (ROOT / "pins.txt").read_text().splitlines() if line[0] != "#")
-    pinned = {canonicalize_name(name): version for name, version in pinned.items()}
+    pins = [Requirement(line) for line in (ROOT / "pins.txt").read_text().splitlines() if line[0] != "#"]
+    pinned = {canonicalize_name(pin.name): str(pin.specifier).removeprefix("==") for pin in pins}
     for wanted in (Requirement(line) for line in lines if isinstance(line, str)):
         if wanted.marker is None or wanted.marker.evaluate():
             assert pinned[canonicalize_name(wanted.name)] in wanted.specifier, f"make pins: {wanted}"
