@@ -30,8 +30,6 @@ _UNINDENTED: Final = re.compile(r"\n(?=\S)")
 _INSTALLED: Final = re.compile(
     rf"[/\\](site|dist)-packages[/\\]|^{re.escape(f'{Path(threading.__file__).parent}{os.sep}')}"
 )
-_SET_BY_DJANGO: Final = ("django", logging.INFO)
-"""Django gives its logger this level in every project, so it is nobody's wish."""
 
 
 class Level(Enum):
@@ -184,7 +182,7 @@ class _QuietLibraries(logging.Filter):
             return True
         logger = logging.getLogger(record.name)
         while logger.parent is not None:
-            if logger.level and (logger.name, logger.level) != _SET_BY_DJANGO:
+            if logger.level:
                 return True
             logger = logger.parent
         return logger.level != self._root_level or self._is_own_file(record.pathname)
@@ -222,6 +220,8 @@ def configure(level: Level | None, form: Format | None = None, target: str = "")
             logging.root.addHandler(BatchingHandler(JsonFormatter(), quiet))
         else:
             logging.root.addHandler(BatchingHandler(TextFormatter(), quiet, _NotTwice()))
+        if "django.tasks" in sys.modules and not (tasks := logging.getLogger("django.tasks")).level:
+            tasks.setLevel(logging.WARNING)  # Django's default adds two lines to the worker's one for each task
         # Python would print these straight to stderr, unformatted and with any passwords.
         logging.captureWarnings(True)
         threading.excepthook = _log_thread_error

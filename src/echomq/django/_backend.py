@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any, ParamSpec, TypeVar
 
 from django.apps import apps
@@ -124,4 +125,5 @@ def adopt_tasks(names: Mapping[str, Any]) -> None:
     """Make jobs of a module's tasks that are for another backend, since `using(backend=...)` can send them here."""
     for each in tuple(names.values()):
         if issubclass(type(each), TASK_CLASSES):  # not isinstance(), which evaluates Django's lazy objects
-            job_of(each, Backend)
+            with suppress(InvalidTask):  # raised again if it is ever sent here
+                job_of(each, Backend)

@@ -58,7 +58,8 @@ def job_of(task: base.Task[..., Any], sender: type) -> JobFunction[..., Any]:
     """Return the task's job, which is registered the first time. Raises `InvalidTask` if it cannot be one."""
     name = task.module_path
     if (known := _tasks.get(name)) is None or known.func is not task.func:
-        options = {word: _plain(value) for word in _JOB_OPTIONS if (value := getattr(task, word, None)) is not None}
+        words = _JOB_OPTIONS if isinstance(task, Task) else ()  # another backend's words may mean something else
+        options = {word: _plain(getattr(task, word)) for word in words}
         if all(options.get(word) is None and OPTIONS.app.get(word) is None for word in _ASKS_FOR_RETRIES):
             options["max_attempts"] = 1
         options |= {"name": name, "queue": task.queue_name, "priority": int(task.priority) or None}
