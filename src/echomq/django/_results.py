@@ -67,9 +67,10 @@ def _errors(info: JobInfo) -> list[base.TaskError]:
     """Return an error for each failed attempt, and for a death outside of one. Only the latest has its traceback."""
     errors = [_error(each, each.error) for each in info.failed_attempts or ()]
     if info.error and info.state is not State.COMPLETED:
-        if info.failed_attempts and info.error.startswith((last := info.failed_attempts[-1]).error.removesuffix("...")):
+        last = info.failed_attempts[-1] if info.failed_attempts else None
+        if last is not None and is_cancellation(last.error) == is_cancellation(info.error):
             errors[-1] = _error(last, info.error)
-        else:
+        else:  # it has never run, or was cancelled between attempts
             errors.append(_error(None, info.error))
     return errors
 

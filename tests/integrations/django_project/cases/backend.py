@@ -131,6 +131,14 @@ class Results(Committing):
         drain()
         assert [each.exception_class for each in tasks.echo.get_result(expired.id).errors] == [JobFailed]
 
+    def test_a_cancellation_between_attempts_is_a_further_error(self):
+        result = tasks.retried.enqueue(2)
+        drain()
+        assert "in _on_attempt" in refreshed(result).errors[0].traceback
+        mq.cancel(result.id)
+        assert [each.exception_class for each in refreshed(result).errors] == [KeyError, JobCancelled]
+        assert (result.status, result.attempts) == ("FAILED", 1)
+
     def test_what_is_no_result(self):
         for unknown in (mint(), "123", "", None, tasks.query.enqueue().id):
             with pytest.raises(exceptions.TaskResultDoesNotExist):
