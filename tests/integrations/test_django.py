@@ -49,16 +49,15 @@ def in_project(*words: str, **environment: str) -> subprocess.CompletedProcess[s
     return python(*words, **{"PYTHONPATH": path, "DJANGO_SETTINGS_MODULE": "settings", **environment})
 
 
-def passes(cases: str, **environment: str) -> None:
-    done = manage("test", f"cases.{cases}", "--noinput", "--buffer", **environment)
+def passes(*cases: str, **environment: str) -> None:
+    done = manage("test", *(f"cases.{each}" for each in cases), "--noinput", "--buffer", **environment)
     assert done.returncode == 0, done.stderr
-    written = (PROJECT / "cases" / f"{cases}.py").read_text().count("def test_")
+    written = sum((PROJECT / "cases" / f"{each}.py").read_text().count("def test_") for each in cases)
     assert f"Ran {written} tests" in done.stderr
 
 
-@pytest.mark.parametrize("cases", ["backend", "draining", "admin"])
-def test_the_cases_pass_without_the_real_database(cases: str, tmp_path: Path) -> None:
-    passes(cases)
+def test_the_cases_pass_without_the_real_database(tmp_path: Path) -> None:
+    passes("admin", "backend", "checks", "draining")
     assert list(tmp_path.glob("real.*")) == []
 
 
@@ -110,12 +109,6 @@ def test_the_command_takes_the_flags_of_the_worker_and_of_django(mq: EchoMQ) -> 
     assert [each for each in messages if each.startswith("Task id=")] == [], "the worker has a line for each job"
 
 
-def test_the_command_refuses_what_the_worker_refuses() -> None:
-    done = manage("echomq_worker", "--concurrency", "0")
-    assert done.returncode == 2
-    assert re.fullmatch(r"echomq: .*--concurrency.*\n", done.stderr)
-
-
 def test_with_debug_no_line_is_printed_twice(mq: EchoMQ) -> None:
     mq.remote("shop.tasks.warns").enqueue()
     done = manage("echomq_worker", "--burst", DEBUG="1")
@@ -135,30 +128,6 @@ def test_other_commands_take_the_app_and_say_when_settings_are_missing(mq: EchoM
     done = python(*send)
     assert done.returncode == 2
     assert re.fullmatch(r"echomq: .*DJANGO_SETTINGS_MODULE.*\n", done.stderr)
-
-
-def test_the_worker_does_not_start_if_a_check_fails() -> None:
-    done = manage("echomq_worker", "--burst", MORE_SETTINGS="MIDDLEWARE = []")
-    assert done.returncode == 1
-    assert "admin.E408" in done.stderr
-
-
-def test_a_check_asks_for_the_app() -> None:
-    done = manage("check", MORE_SETTINGS="INSTALLED_APPS = ['django_tasks']; ROOT_URLCONF = ''")
-    assert done.returncode == 1
-    assert "echomq.E001" in done.stderr
-
-
-def test_a_check_recommends_health_checks_for_connections_that_are_kept() -> None:
-    kinds = {
-        "default": {},
-        "kept": {"CONN_MAX_AGE": 60},
-        "pooled": {"OPTIONS": {"pool": True}},
-        "checked": {"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True},
-    }
-    databases = {alias: {"ENGINE": "django.db.backends.postgresql", **more} for alias, more in kinds.items()}
-    done = manage("check", "--tag", "echomq", MORE_SETTINGS=f"DATABASES = {databases}")
-    assert re.findall(r"\(echomq.W001\) DATABASES\['(\w+)'\]", done.stderr) == ["kept", "pooled"], done.stderr
 
 
 def test_wrong_settings_are_named() -> None:

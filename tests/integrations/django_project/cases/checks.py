@@ -1,0 +1,43 @@
+"""System checks, and what keeps the worker from starting."""
+
+import io
+import re
+from contextlib import redirect_stderr
+from unittest import mock
+
+import pytest
+from django.core import checks
+from django.core.management import call_command
+from django.core.management.base import SystemCheckError
+from django.db import connections
+from django.test import SimpleTestCase, override_settings
+from shop.framework import tasks
+
+
+class Checks(SimpleTestCase):
+    def test_the_app_is_asked_for(self):
+        assert tasks.default_task_backend.check() == []
+        with override_settings(INSTALLED_APPS=[]):
+            assert [each.id for each in tasks.default_task_backend.check()] == ["echomq.E001"]
+
+    def test_health_checks_are_recommended_for_connections_that_are_kept(self):
+        kinds = {
+            "default": {},
+            "kept": {"CONN_MAX_AGE": 60},
+            "pooled": {"OPTIONS": {"pool": True}},
+            "checked": {"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True},
+        }
+        databases = {alias: {"ENGINE": "django.db.backends.postgresql", **more} for alias, more in kinds.items()}
+        with mock.patch.object(connections, "settings", connections.configure_settings(databases)):
+            found = "\n".join(map(str, checks.run_checks(tags=["echomq"])))
+        assert re.findall(r"\(echomq.W001\) DATABASES\['(\w+)'\]", found) == ["kept", "pooled"]
+
+    @override_settings(MIDDLEWARE=[])
+    def test_the_worker_does_not_start_if_a_check_fails(self):
+        with pytest.raises(SystemCheckError, match=r"admin\.E408"):
+            call_command("echomq_worker", concurrency=0, skip_checks=False)
+
+    def test_the_command_refuses_what_the_worker_refuses(self):
+        with redirect_stderr(io.StringIO()) as said, pytest.raises(SystemExit, match="2"):
+            call_command("echomq_worker", concurrency=0)
+        assert re.fullmatch(r"echomq: .*--concurrency.*\n", said.getvalue())
