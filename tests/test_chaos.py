@@ -25,6 +25,10 @@ def event(what: str, job_id: str = "", at: float = 10, **facts: object) -> Event
     return {"what": what, "id": job_id, "at": at, "attempt": 1, "job": "plain"} | facts
 
 
+def lease(claimed_ms: int, until_ms: int, shop: str = "acme") -> Event:
+    return event("leased", shop=shop, claimed_ms=claimed_ms, until_ms=until_ms)
+
+
 SOUND = [
     event("confirmed", ids=["twice", "doomed"]),
     *[event("started", "twice", send="a/1", due=10), event("done", "twice")] * 2,
@@ -33,6 +37,8 @@ SOUND = [
     event("failed", "doomed"),
     event("started", "doomed", 10 + count.BACKOFF_S, job="doomed", attempt=2),
     *[event("started", f"tick{slot}", period=2, due=slot) for slot in (2, 4, 4)],
+    *[event("started", shop=shop, claimed_ms=ms) for shop in "ab" for ms in (0, 0, 0, 0, 500, 500, 500, 500)],
+    *[lease(100, 200), lease(0, 100), lease(0, 200), lease(0, 200, "zeta")],
     event("healed"),
 ]
 
@@ -50,6 +56,8 @@ SOUND = [
         ("harmless but dead", [event("confirmed", ids=["x"])], {"x": "stalled"}),
         ("two jobs of one send", [event("started", "x", send="a/1")], {}),
         ("ran though not sent", [event("refused", send="a", sent=False)], {}),
+        ("over a lane's limit", [lease(199, 300)], {}),
+        ("over a lane's rate", [event("started", shop="a", claimed_ms=999)], {}),
         *((kind, [event(kind, text="x")], {}) for kind in ("wrong result", "crashed", "stuck", "audit")),
     ],
 )
@@ -94,5 +102,5 @@ def test_a_short_run_finds_nothing(tmp_path: Path) -> None:
     assert ran.returncode == 0, ran.stdout + ran.stderr
     (folder,) = tmp_path.iterdir()
     started = {each["job"] for each in Journal(folder).read() if each["what"] == "started"}
-    assert started == {"plain", "threaded", "retried", "doomed", "parent", "tick"}
+    assert started == {"plain", "threaded", "retried", "doomed", "limited", "parent", "tick"}
     assert list(folder.glob("server-*/appendonlydir/*.aof"))

@@ -6,12 +6,16 @@ import json
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
+from operator import itemgetter
 from pathlib import Path
 
 from support.chaos.journal import Event
 
 BACKOFF_S = 0.7
 """How long a job waits for its retry."""
+
+LANE_LIMIT, LANE_STARTS, LANE_PERIOD_MS = 2, 4, 500
+"""The limits of each shop's lane: so many jobs at once, and so many claims in any period."""
 
 _ROUNDING_S = 0.002  # the server counts in whole milliseconds
 
@@ -47,6 +51,36 @@ def _missed(slots: Iterable[tuple[int, float]], until: float) -> list[str]:
     ]
 
 
+def _by_shop(events: Iterable[Event]) -> Iterable[list[Event]]:
+    """The events of each limited lane, in the order of their claims."""
+    lanes: defaultdict[str, list[Event]] = defaultdict(list)
+    for event in sorted((each for each in events if "shop" in each), key=itemgetter("claimed_ms")):
+        lanes[event["shop"]].append(event)
+    return lanes.values()
+
+
+def _in_one_period(events: Sequence[Event], claims: int) -> list[str]:
+    """Name each time that a lane had so many claims within its period."""
+    return [
+        f"{last['shop']}: {claims} claims in {span_ms} ms, from {first['id']} to {last['id']}"
+        for lane in _by_shop(_of(events, "started"))
+        for first, last in zip(lane, lane[claims - 1 :], strict=False)
+        if (span_ms := last["claimed_ms"] - first["claimed_ms"]) < LANE_PERIOD_MS
+    ]
+
+
+def _at_once(events: Sequence[Event], leases: int) -> list[str]:
+    """Name each claim after which its lane surely had so many leases, or more."""
+    found: list[str] = []
+    for lane in _by_shop(_of(events, "leased")):
+        held: list[Event] = []
+        for event in lane:
+            held = [each for each in held if each["until_ms"] > event["claimed_ms"]] + [event]
+            if len(held) >= leases:
+                found.append(f"{event['shop']}: {' '.join(each['id'] for each in held)}")
+    return found
+
+
 def faults(events: Sequence[Event], dead: Mapping[str, str]) -> dict[str, list[str]]:
     """Every fault by its kind. `dead` has the error of each dead job."""
     started = _of(events, "started")
@@ -65,6 +99,8 @@ def faults(events: Sequence[Event], dead: Mapping[str, str]) -> dict[str, list[s
         "harmless but dead": [f"{job_id}: {error:.200}" for job_id, error in dead.items() if job_id not in doomed],
         "two jobs of one send": _shared(sends),
         "ran though not sent": [job_id for send, job_id in sends if send.partition("/")[0] in not_sent],
+        "over a lane's limit": _at_once(events, LANE_LIMIT + 1),
+        "over a lane's rate": _in_one_period(events, LANE_STARTS + 1),
     } | {kind: [event["text"] for event in _of(events, kind)] for kind in ("wrong result", "crashed", "stuck", "audit")}
 
 
@@ -75,7 +111,9 @@ def summary(events: Sequence[Event]) -> str:
     return (
         f"{sum(len(event['ids']) for event in _of(events, 'confirmed')):,} jobs confirmed, {len(done):,} done, "
         f"{sum(times > 1 for times in done.values()):,} of them more than once; {len(_of(events, 'refused')):,} sends "
-        f"failed\ninjected: {', '.join(f'{times} {name}' for name, times in sorted(injected.items()))}"
+        f"failed\n{len(_at_once(events, LANE_LIMIT)):,} claims reached their lane's limit, and "
+        f"{len(_in_one_period(events, LANE_STARTS)):,} its rate\n"
+        f"injected: {', '.join(f'{times} {name}' for name, times in sorted(injected.items()))}"
     )
 
 

@@ -9,20 +9,21 @@ import os
 import random
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
 from echomq import CatchUp, Cron, EchoMQ, Every, Fixed, Job, Worker, chain, current_job, flow, group, results
 from echomq.errors import DisconnectedError, EchoMQError, EnqueueManyError
-from support.chaos.count import BACKOFF_S
+from support.chaos.count import BACKOFF_S, LANE_LIMIT, LANE_PERIOD_MS, LANE_STARTS
 from support.chaos.journal import Journal
 from support.chaos.processes import QUEUES, WORKERS
+from support.claim_times import ClaimTimes
 
 _FOLDER = Path(os.environ["CHAOS_FOLDER"])
 _KINDS = {"plain": 30, "threaded": 5, "delayed": 15, "retried": 10, "doomed": 1, "laned": 20, "flow": 8, "bulk": 2}
-_KINDS |= {"fan": 5, "own id": 5, "priority": 10}
+_KINDS |= {"fan": 5, "own id": 5, "priority": 10, "limited": 4}
 _SENDERS = 5
 """Threads or tasks of a producer."""
 _RATE = 12
@@ -31,6 +32,7 @@ _BACKOFF = Fixed(round(BACKOFF_S * 1000))
 _ALL = CatchUp.all(1000)
 
 journal = Journal(_FOLDER)
+claim_times = ClaimTimes()
 mq = EchoMQ(os.environ["CHAOS_URL"], queues=[*QUEUES, *WORKERS])
 
 
@@ -70,6 +72,27 @@ async def retried(send: str) -> None:
 async def doomed(send: str) -> None:
     with _run("doomed", send=send):
         raise RuntimeError("no attempt works")
+
+
+@mq.job(
+    queue="lanes",
+    lane_by="shop",
+    lane_limit=LANE_LIMIT,
+    lane_rate=f"{LANE_STARTS}/{LANE_PERIOD_MS}ms",
+    max_attempts=2,
+    backoff=_BACKOFF,
+)
+async def limited(send: str, shop: str, *, refused: bool) -> None:
+    job, claim = current_job(), {"shop": shop, "claimed_ms": claim_times.of_current_job_ms()}
+    with _run("limited", send=send, **claim):
+        await asyncio.sleep(random.uniform(0, 0.2))  # its work
+        # Its lease has surely lasted until now, or for the shortest lease of any worker.
+        until_ms = min(time.time_ns() // 1_000_000, claim["claimed_ms"] + 1_000 * min(WORKERS.values()))
+        journal.write("leased", id=job.id, **claim, until_ms=until_ms)
+        if refused and job.attempt == 1:
+            with suppress(EchoMQError):
+                await job.apause_lane(0.2)
+            raise RuntimeError("the shop answers 429")
 
 
 @mq.job(queue="parents")
@@ -121,6 +144,9 @@ def _call(kind: str, send: str, dice: random.Random) -> Any:
             if dice.randrange(2):
                 job = job.options(queue="lanes", lane=f"lane{dice.randrange(20)}")
             return job.options(priority=dice.randint(-100, 100)).s(send)
+        case "limited":
+            job, shop = limited.options(priority=dice.randrange(2)), f"shop{dice.randrange(5)}"
+            return [job.s(part, shop, refused=dice.random() < 0.05) for part in parts]
         case "own id":
             return [plain.options(own_id=send).s(send)] * 2
         case "bulk":

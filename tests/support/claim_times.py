@@ -1,0 +1,29 @@
+"""When the server made a worker's claims, by its own clock. A busy machine delays a job's start, but not this."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from echomq import current_job
+from echomq.protocol import replies
+
+
+class ClaimTimes:
+    """Notes the time in the reply of each claim that this process decodes from now on."""
+
+    def __init__(self) -> None:
+        self._times: dict[tuple[str, int], int] = {}
+        make = replies.Claims
+
+        def noting(*fields: Any) -> replies.Claims:
+            claims = make(*fields)
+            for job in claims.jobs:
+                self._times[job.id, job.attempts] = claims.now_ms
+            return claims
+
+        replies.Claims = noting
+
+    def of_current_job_ms(self) -> int:
+        """Call this once in a run."""
+        claimed = current_job()._claimed
+        return self._times.pop((claimed.id, claimed.attempts))
