@@ -248,7 +248,8 @@ def find_lane(conn: Connector, queue: str, lane: str, *, new: bool = False) -> L
     from echomq.protocol.views import queue_view
 
     (found,) = conn.run(lanes(queue, [id_of_lane(lane)]))
-    if new or found.depth or found.active or found.paused or (found.limit, found.weight, found.name) != (None,) * 3:
+    settings = (found.paused, found.limit_from, found.rate_from, found.weight, found.name)
+    if new or found.depth or found.active or any(settings):
         return found
     seen = conn.run(queue_view.queue(queue))
     if seen.completed or seen.failed:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
+from echomq import EchoMQ
 from echomq.protocol.verbs import jobs, lanes
 
 ACME = lanes.lane_id("acme")
@@ -62,7 +65,23 @@ def test_a_limit_and_a_weight_are_set_and_lifted(run_cli: Any, shop: Any) -> Non
 
 @pytest.mark.parametrize(
     "argv",
-    [("--limit", "0"), ("--limit", "x"), ("--weight", "0"), ("--pause", "--resume"), ("--drain", "--limit", "1")],
+    [
+        ("--limit", "0"),
+        ("--limit", "x"),
+        ("--weight", "0"),
+        ("--pause", "--resume"),
+        ("--drain", "--limit", "1"),
+        ("--rate", "5"),
+        ("--rate", "0/s"),
+        ("--rate", ""),
+        ("--rate", "100001/s"),
+        ("--rate", "1/s", "--limit", "1"),
+        ("--for", "30s"),
+        ("--resume", "--for", "30s"),
+        ("--pause", "--for", "0"),
+        ("--pause", "--for", "soon"),
+        ("--pause", "--for", "1e300"),
+    ],
 )
 def test_invalid_input_changes_nothing(argv: tuple[str, ...], run_cli: Any, shop: Any) -> None:
     shop.lane("acme")
@@ -123,3 +142,83 @@ def test_a_lane_whose_jobs_are_all_done_can_still_be_shown_and_paused(run_cli: A
     result = run_cli("lanes", shop.queue, "acme", "--pause")
     assert (result.code, "check its name" in result.err) == (0, True)
     assert by_text(run_cli("lanes", shop.queue, "--json").json)["acme"]["paused"]
+
+
+@pytest.fixture
+def limited(server: Any, shop: Any) -> Iterator[Any]:
+    """A job with limits in its code, and two of it in the lane acme."""
+    with EchoMQ(server.url, default_queue=shop.queue) as mq:
+
+        @mq.job(lane_by="tenant", lane_limit=2, lane_rate="1/1h")
+        def sync(tenant: str) -> None: ...
+
+        mq.enqueue_many([sync.s("acme")] * 2)
+        yield sync
+
+
+@pytest.mark.parametrize(
+    ("word", "given", "own", "coded", "cells", "said"),
+    [
+        ("limit", "5", 5, 2, ("5", "2*"), ("5 active jobs", "2 active jobs")),
+        ("rate", "50/s", "50/1s", "1/1h", ("50/1s", "1/1h*"), ("a rate of 50/1s", "a rate of 1/1h")),
+    ],
+)
+def test_an_operator_overrides_the_code_exempts_and_returns(
+    word: str, given: str, own: Any, coded: Any, cells: Any, said: Any, run_cli: Any, shop: Any, limited: Any
+) -> None:
+    for text, value, source, cell, sentence in (
+        (given, own, "operator", cells[0], f"is limited to {said[0]}"),
+        ("exempt", None, "operator", "exempt", f"is exempt from the code's {word}"),
+        ("none", coded, "code", cells[1], f"is limited to {said[1]} by the code"),
+    ):
+        argv = ("lanes", shop.queue, "acme", f"--{word}", text)
+        assert run_cli(*argv).out == f"lane acme of queue {shop.queue} {sentence}\n"
+        for reply in (run_cli(*argv, "--json").json, run_cli("lanes", shop.queue, "--json").json["lanes"][0]):
+            assert (reply[word], reply[f"{word}_from"]) == (value, source)
+        heading, row, legend, _ = run_cli("lanes", shop.queue).lines
+        assert (cell in row.split(), legend[:15], len(heading) <= 80) == (True, "* from the code", True)
+
+
+def test_a_spent_rate_and_a_pause_say_when_the_lane_opens(run_cli: Any, shop: Any, limited: Any) -> None:
+    def opens() -> tuple[str, int | None]:
+        reply = run_cli("lanes", shop.queue, "--json").json
+        at_ms = reply["lanes"][0]["opens_ms"]
+        return run_cli("lanes", shop.queue).lines[1].partition("1/1h*")[2].strip(), at_ms and at_ms - reply["now_ms"]
+
+    assert opens() == ("", None)
+    shop.run(jobs.claim(shop.queue))
+    text, left_ms = opens()
+    assert (text.startswith(("in 59m", "in 1h")), left_ms) == (True, pytest.approx(3_600_000, abs=60_000))
+    pause = ("lanes", shop.queue, "acme", "--pause")
+    assert re.search(r"is paused until 2\d+-.* UTC$", run_cli(*pause, "--for", "2h30m").out)
+    at_ms = run_cli(*pause, "--for", "30", "--json").json["opens_ms"]
+    assert at_ms == run_cli("lanes", shop.queue, "--json").json["lanes"][0]["opens_ms"]
+    text, left_ms = opens()
+    assert (text.startswith("paused 2h"), left_ms) == (True, pytest.approx(9_000_000, abs=60_000))
+    run_cli(*pause)
+    assert "is paused already, until --resume" in run_cli(*pause, "--for", "30s").out
+    assert opens() == ("paused", None)
+    run_cli("lanes", shop.queue, "acme", "--resume")
+    assert opens()[0].startswith("in ")
+
+
+def test_a_lane_with_only_a_rate_or_an_exemption_is_known(run_cli: Any, shop: Any) -> None:
+    shop.put()
+    for name, flag in (("paced", "--rate"), ("free", "--limit")):
+        assert run_cli("lanes", shop.queue, lanes.lane_id(name), flag, "exempt", "--new").code == 0
+        assert run_cli("lanes", shop.queue, name, flag, "none").out.endswith(f"has no {flag[2:]}\n")
+    assert run_cli("lanes", shop.queue, "--json").json["total"] == 0
+
+
+@pytest.mark.parametrize(("name", "with_id"), [("[b]<b>'\"", True), ("crm:customer-1234567", False), ("x" * 60, True)])
+def test_the_listing_fits_a_terminal_of_80_columns(
+    name: str, with_id: bool, run_cli: Any, shop: Any, limited: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    limited.enqueue(name)
+    run_cli("lanes", shop.queue, name, "--pause", "--for", "1h1m")
+    monkeypatch.setattr("echomq.cli.output.on_terminal", lambda: True)
+    monkeypatch.setenv("COLUMNS", "80")
+    result = run_cli("lanes", shop.queue)
+    assert max(map(len, result.lines[:-1])) <= 80
+    assert all(text in result.out for text in (name, "2*", "1/1h*", "paused "))
+    assert (ACME in result.out) == with_id

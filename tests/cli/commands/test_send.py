@@ -105,3 +105,27 @@ def test_resume_shows_the_next_run_of_after_end(send: Any, run_cli: Any, shop: A
     sent = send("mail", "a", "--name", "n", "--every", "1h", "--first-in", "1d", "--after-end", "--json").json
     run_cli("schedules", shop.queue, "n", "--pause")
     assert run_cli("schedules", shop.queue, "n", "--resume", "--json").json["next_run_ms"] == sent["next_run_ms"]
+
+
+def test_a_job_gets_its_lane_and_its_limits(send: Any) -> None:
+    mq = sys.modules["sending"].mq
+
+    @mq.job(name="sync", lane="crm", lane_by="shop", lane_limit=2, lane_rate="10/s")
+    def sync(shop: str | None = None) -> None: ...
+
+    mq.remote("far", lane_by="shop", lane_limit=2, lane_rate="10/s")
+    for words in ("sync <b>'a\"", "sync shop=b --after 1h", "sync c --lane own", "far shop=17"):
+        assert send(*words.split()).code == 0
+    assert send("sync", "d", "--every", "1h", "--name", "hourly").code == 0
+    with mq:
+        mq.schedule("hourly").run_now()
+        found = {each.name: (each.limit, each.rate) for each in mq.inspect.lanes()}
+    assert found == dict.fromkeys(("crm:<b>'a\"", "crm:b", "own", "17", "crm:d"), (2, "10/1s"))
+    for words, why in (
+        ("sync", "which names its lane, is None"),
+        ("sync --every 1h --name never", "which names its lane, is None"),
+        ("far 17", "give it as a keyword"),
+        ("mail a --on-success sync", "a callback runs in no lane"),
+    ):
+        result = send(*words.split())
+        assert (result.code, why in result.err) == (2, True), result.err

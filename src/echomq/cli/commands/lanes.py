@@ -1,9 +1,10 @@
-"""`echomq lanes`: list a queue's lanes, or pause, resume, limit, weight or drain one."""
+"""`echomq lanes`: list a queue's lanes, or pause, resume, limit, pace, weight or drain one."""
 
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Annotated, Final
+from math import inf
+from typing import TYPE_CHECKING, Annotated, Any, TypeAlias
 
 import typer
 
@@ -24,16 +25,19 @@ from echomq.cli.shared import (
     number_or_none,
     report,
     require_yes,
+    seconds,
 )
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import counted
-from echomq.identity.times import as_ms, format_duration
+from echomq.identity.times import as_ms, utc_text
 
 if TYPE_CHECKING:
     from echomq.app.inspect.lanes import LaneInfo
+    from echomq.protocol.call import Call
     from echomq.wire import Connector
 
-HEADINGS: Final = ("lane", "id", ">depth", ">oldest", ">active", ">limit", ">weight", "paused")
+_Outcome: TypeAlias = tuple[str, str, dict[str, object]]
+"""The outcome's word, the end of the message, and more fields for the JSON."""
 
 
 def _weight(text: str) -> int:
@@ -47,12 +51,19 @@ def lanes(
         str | None, typer.Argument(metavar="LANE", help="One lane, by name or id.", show_default=False)
     ] = None,
     pause: Annotated[bool, typer.Option("--pause", help="Stop the lane's jobs from starting.")] = False,
+    span: Annotated[
+        float | None,
+        typer.Option("--for", metavar="SPAN", parser=seconds(0.001), help="With --pause: resume after this long."),
+    ] = None,
     resume: Annotated[bool, typer.Option("--resume", help="Resume a paused lane.")] = False,
     limit: Annotated[
-        str | None, typer.Option("--limit", metavar="N", help="Maximum active jobs in the lane, or none.")
+        str | None, typer.Option("--limit", metavar="N", help="Maximum active jobs, none or exempt.")
+    ] = None,
+    rate: Annotated[
+        str | None, typer.Option("--rate", metavar="N/PERIOD", help="Maximum starts, as in 10/s, none or exempt.")
     ] = None,
     weight: Annotated[
-        int | None, typer.Option("--weight", metavar="W", parser=_weight, help="Its share of a round, or none.")
+        int | None, typer.Option("--weight", metavar="W", parser=_weight, help="Jobs in a row a turn, or none.")
     ] = None,
     drain: Annotated[bool, typer.Option("--drain", help="Delete its pending jobs, after confirmation.")] = False,
     most: Annotated[
@@ -70,14 +81,20 @@ def lanes(
     The lane with the most pending jobs comes first. A lane is listed while it has a job or a setting. Naming any other
     without --new gives a warning, or an error if the queue has never finished a job.
 
+    A --limit or --rate wins over the jobs' lane_limit or lane_rate. With none the lane returns to the code's value, if
+    there is one, and with exempt it has no such limit at all.
+
     Exit codes: 0 success; 1 not confirmed, or server unreachable; 2 invalid arguments or no such queue or lane.
 
     \b
     Examples:
       echomq lanes mail
       echomq lanes mail acme --pause
+      echomq lanes mail acme --pause --for 30s
       echomq lanes mail acme --limit 5
       echomq lanes mail acme --limit none
+      echomq lanes mail acme --rate 50/s
+      echomq lanes mail acme --rate exempt
       echomq lanes mail acme --weight 3 --new
       echomq lanes mail LAN0KHTOWnGLuC --drain
     """
@@ -85,13 +102,15 @@ def lanes(
     from echomq.protocol import discovery
 
     action = chosen_action(
-        {"--pause": pause, "--resume": resume, "--limit": limit, "--weight": weight, "--drain": drain}
+        {"--pause": pause, "--resume": resume, "--limit": limit, "--rate": rate, "--weight": weight, "--drain": drain}
     )
+    if span is not None and not pause:
+        raise InvalidInputError("--for is the length of a pause: add --pause, or leave --for out")
     if action and lane is None:
         raise InvalidInputError(f"{action} acts on one lane: echomq lanes {queue} LANE {action}")
     if drain:
         require_yes(json=json, yes=yes)
-    ceiling = None if limit is None else number_or_none("--limit", limit, least=1)
+    value = _limit(limit) if limit is not None else _rate(rate) if rate is not None else weight or span
     with connected(url, fence, wire, creates=new) as conn:
         known_queue(conn, queue, new=new)
         found = conn.run(reading.lanes(queue)) if lane is None else [find_lane(conn, queue, lane, new=new)]
@@ -100,7 +119,7 @@ def lanes(
             return
         (one,) = found
         name = one.name if lane == one.id else lane
-        outcome, sentence, more = _act(conn, queue, replace(one, name=name), action, ceiling, weight or None, yes=yes)
+        outcome, sentence, more = _act(conn, replace(one, name=name), action, value, yes=yes)
         about: dict[str, object] = {"queue": queue, "lane": one.id, "action": action[2:], "outcome": outcome}
         report(about | more, f"lane {lane} of queue {queue} {sentence}", json=json)
 
@@ -108,6 +127,7 @@ def lanes(
 def _list(queue: str, found: list[LaneInfo], now_ms: int, most: int, *, json: bool) -> None:
     from echomq.app.inspect.values import as_json
     from echomq.cli import output
+    from echomq.cli.lane_rows import print_lanes
 
     shown = found[:most]
     if json:
@@ -124,46 +144,88 @@ def _list(queue: str, found: list[LaneInfo], now_ms: int, most: int, *, json: bo
         )
         return
     if shown:
-        output.table(HEADINGS, [_row(each) for each in shown])
+        print_lanes(shown, now_ms)
     depth = counted(sum(each.depth for each in found), "job")
     output.line(f"{len(shown):,} listed, of {counted(len(found), 'lane')} in queue {queue} with {depth} waiting")
 
 
-def _row(each: LaneInfo) -> list[str]:
-    return [
-        each.name or "-",
-        each.id,
-        f"{each.depth:,}",
-        format_duration(as_ms(each.oldest_age)),
-        f"{each.active:,}",
-        "-" if each.limit is None else f"{each.limit:,}",
-        "-" if each.weight is None else f"{each.weight:,}",
-        "paused" if each.paused else "",
-    ]
+def _limit(text: str) -> float | None:
+    if text == "exempt":
+        return inf
+    try:
+        return number_or_none("--limit", text, least=1)
+    except InvalidInputError:
+        raise InvalidInputError(
+            f"--limit {text!r:.100}: a whole number of 1 or more is allowed, none for the code's limit, or exempt"
+        ) from None
 
 
-def _act(
-    conn: Connector, queue: str, lane: LaneInfo, action: str, ceiling: int | None, weight: int | None, *, yes: bool
-) -> tuple[str, str, dict[str, object]]:
-    """Perform the action. Return the outcome word, the end of the message, and extra JSON fields."""
+def _rate(text: str) -> str | float:
+    from echomq.protocol.lane_rules import stored_rate
+
+    if text == "exempt":
+        return inf
+    stored_rate("--rate", text)
+    return text
+
+
+def _in_force(conn: Connector, lane: LaneInfo, change: Call[None]) -> LaneInfo:
+    """Make a change, and read what holds after it: the code's value, or a longer pause."""
+    from echomq.app.inspect import lanes as reading
+
+    conn.run(change)
+    return conn.run(reading.lanes(lane.queue, [lane.id]))[0]
+
+
+def _has(what: str, value: str | None, source: str | None) -> str:
+    if value is None:
+        return f"is exempt from the code's {what}" if source == "operator" else f"has no {what}"
+    return f"is limited to {value}" + (" by the code" if source == "code" else "")
+
+
+def _pause(conn: Connector, lane: LaneInfo, span: float | None) -> _Outcome:
+    from echomq.protocol.verbs import lanes as verbs
+
+    if span is None:
+        conn.run(verbs.pause(lane.queue, lane.id, name=lane.name))
+        return "paused", "is paused", {}
+    now = _in_force(conn, lane, verbs.pause_for(lane.queue, lane.id, round(span * 1_000), name=lane.name))
+    if now.opens is not None:
+        sentence = f"is paused until {utc_text(as_ms(now.opens))}"
+    else:
+        sentence = "is paused already, until --resume" if now.paused else "was paused, and is open again"
+    return "paused", sentence, {"opens_ms": as_ms(now.opens)}
+
+
+def _set(conn: Connector, lane: LaneInfo, action: str, value: Any) -> _Outcome:
+    from echomq.protocol.verbs import lanes as verbs
+
+    if action == "--weight":
+        conn.run(verbs.weight(lane.queue, lane.id, value, name=lane.name))
+        return "weighted", "has no weight" if value is None else f"has the weight {value:,}", {"weight": value}
+    if action == "--rate":
+        now = _in_force(conn, lane, verbs.rate(lane.queue, lane.id, value, name=lane.name))
+        sentence = _has("rate", now.rate and f"a rate of {now.rate}", now.rate_from)
+        return "rated", sentence, {"rate": now.rate, "rate_from": now.rate_from}
+    now = _in_force(conn, lane, verbs.limit(lane.queue, lane.id, value, name=lane.name))
+    sentence = _has("limit", None if now.limit is None else counted(now.limit, "active job"), now.limit_from)
+    return "limited", sentence, {"limit": now.limit, "limit_from": now.limit_from}
+
+
+def _act(conn: Connector, lane: LaneInfo, action: str, value: Any, *, yes: bool) -> _Outcome:
+    """Perform the action. `value` is what its option has given, or the span of a pause."""
     from echomq.protocol.verbs import lanes as verbs
 
     if action == "--pause":
-        conn.run(verbs.pause(queue, lane.id, name=lane.name))
-        return "paused", "is paused", {}
+        return _pause(conn, lane, value)
     if action == "--resume":
-        conn.run(verbs.resume(queue, lane.id))
+        conn.run(verbs.resume(lane.queue, lane.id))
         return "resumed", "is resumed", {}
-    if action == "--limit":
-        conn.run(verbs.limit(queue, lane.id, ceiling, name=lane.name))
-        lifted = "has no limit" if ceiling is None else f"is limited to {counted(ceiling, 'active job')}"
-        return "limited", lifted, {"limit": ceiling}
-    if action == "--weight":
-        conn.run(verbs.weight(queue, lane.id, weight, name=lane.name))
-        return "weighted", "has no weight" if weight is None else f"has the weight {weight:,}", {"weight": weight}
+    if action != "--drain":
+        return _set(conn, lane, action, value)
     if lane.depth:
         confirm(f"Delete {counted(lane.depth, 'job')} of lane {lane.name or lane.id} permanently?", yes=yes)
     drained = 0
-    while step := conn.run(verbs.drain(queue, lane.id)):
+    while step := conn.run(verbs.drain(lane.queue, lane.id)):
         drained += step
     return "drained", f"is drained: {counted(drained, 'job')} deleted", {"jobs": drained}
