@@ -164,6 +164,34 @@ async def test_every_action_works_by_keyboard_and_without_a_script(lively):
         await press("Run now", says="Made 1 job due now")
 
 
+async def test_a_lanes_limits_are_changed(server_url):
+    name, wrong = '<b>"o\'hara"</b>', []
+    with EchoMQ(server_url) as mq, serving(dashboard_wsgi(mq, allow=lambda _: "write")) as url:
+        await mq.job(lane_by="url", lane_limit=2, lane_rate="10/s")(shop.notify).aenqueue(name)
+        async with browsing(url) as page:
+            await page.goto("lanes")
+            for button, typed, answer, says in (
+                ("Rate", "50/s", None, "rate 50/1s from an operator"),
+                ("Rate", "50/s", "Exempt it", "exempt from the code's rate"),
+                ("Rate", "", None, "rate 10/1s from the code"),
+                ("Limit", "0", "Exempt it", "exempt from the code's limit"),
+                ("Pause for", "2h30m", None, "opens in 2h"),
+            ):
+                await page.get_by_role("button", name=f"{button}: {name}").click()
+                await expect(page.locator("h1")).to_contain_text(name)
+                field = page.locator(".question input")
+                await expect(field).to_be_focused()
+                await field.fill(typed)
+                if button == "Limit":
+                    wrong += await check_looks(page)
+                await (page.get_by_role("button", name=answer) if answer else field).press("Enter")
+                await expect(page.locator("tbody")).to_contain_text(says)
+            wrong += await check_looks(page)
+            await page.get_by_role("button", name=f"Resume: {name}").click()
+            await expect(page.locator("tbody")).not_to_contain_text("opens")
+    assert not wrong, "\n".join(wrong)
+
+
 async def test_a_refresh_keeps_focus_and_what_was_typed(empty):
     mq, url = empty
     notify = mq.job(name="notify")(shop.notify)

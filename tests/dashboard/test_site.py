@@ -217,6 +217,26 @@ def test_a_changed_copy_keeps_the_rest_of_the_job(mq: EchoMQ, queue: str, send: 
     assert Seen(masked, f"/q/ask?do=copy&queue={queue}&id={job.id}", {}).status == 400
 
 
+@pytest.mark.parametrize(
+    ("own", "knows", "lane"),
+    [(None, "job", "crm:zeta"), (None, "remote", "crm:zeta"), ("own", "job", "own"), (None, None, "crm:acme")],
+)
+def test_a_changed_copy_keeps_its_limits(mq: EchoMQ, server: Server, own: Any, knows: Any, lane: str) -> None:
+    words: Any = {"lane": "crm", "lane_by": "text", "lane_limit": 2, "lane_rate": "10/s"}
+    job = mq.job(name="echo", **words)(echo).options(lane=own).enqueue(text="acme")
+    kill_next(mq, "Refused")
+    with EchoMQ(server.url, default_queue=mq.default_queue) as other:
+        if knows == "remote":
+            other.remote("echo", **words)
+        question = show(mq if knows == "job" else other, f"job?id={job.id}").press("Run a changed copy")
+        assert ("follows that argument" if knows else "lacks the job's code") in question.text
+        if knows and not own:
+            assert "names its lane" in question.press("Run the copy", call=['{"kwargs": {"text": ""}}']).text
+        question.press("Run the copy", call=['{"kwargs": {"text": "zeta"}}'])
+    show(mq, "failures").press("Delete").press("Delete 1 job")
+    assert [(each.name, each.depth, each.limit, each.rate) for each in mq.inspect.lanes()] == [(lane, 1, 2, "10/1s")]
+
+
 def test_the_menu_counts_dead_jobs_and_workers(mq: EchoMQ, queue: str) -> None:
     dead(mq, "Refused")
     mq.run(workers.beat(queue, "w", "{}"))
@@ -273,6 +293,37 @@ def test_lanes_and_schedules_are_paged_and_changed(mq: EchoMQ, send: Any) -> Non
     send.cron("0 3 * * *", name="nightly").register()
     assert "At 03:00 every day" in show(mq, "schedules").press("Pause").press("Run now").press("Run it now").text
     assert (mq.schedules()[0].paused, len(left(mq, "pending"))) == (True, 52)
+
+
+@pytest.mark.parametrize(("word", "own", "coded"), [("limit", "5", "2"), ("rate", "50/1s", "1/1h")])
+def test_a_lanes_limits_are_shown_with_their_source_and_changed(mq: EchoMQ, word: str, own: str, coded: str) -> None:
+    odd = "\"'><marquee/onstart=x>"
+    mq.job(lane_by="text", lane_limit=2, lane_rate="1/1h")(echo).enqueue(odd)
+    page = show(mq, "lanes")
+    for offered, form, shown in (
+        ("", {word: [own]}, f"{word} {own} from an operator"),
+        (own, {word: [own], "exempt": ["1"]}, f"exempt from the code's {word}"),
+        ("", {word: [""]}, f"{word} {coded} from the code"),
+    ):
+        question = page.press(word.capitalize())
+        assert f'value="{offered}" autofocus' in question.source
+        assert question.press(f"Set the {word}", **{word: ["0"]}).status == 400
+        page = question.press("Exempt it" if "exempt" in form else f"Set the {word}", **form)
+        assert shown in page.text
+        assert all(odd in each.text and "marquee" not in each.names for each in (question, page))
+
+
+def test_a_lane_says_when_it_opens(mq: EchoMQ) -> None:
+    mq.job(lane="acme", lane_rate="1/90m")(echo).enqueue("a")
+    assert "opens" not in show(mq, "lanes").text
+    mq.run(jobs.claim(mq.default_queue))
+    page = show(mq, "lanes")
+    assert re.search("has spent its rate of 1 in 1h 30m, until .*opens in 1h", page.text)
+    question = page.press("Pause for")
+    assert {question.press("Pause it", span=[bad]).status for bad in ("", "0s", "-1s", "soon")} == {400}
+    page = question.press("Pause it", span=["5h30m"])
+    assert re.search("is paused until .*opens in 5h", page.text)
+    assert "opens in 1h" in page.press("Resume").text
 
 
 def test_a_schedule_that_has_moved_is_shown_as_resting(mq: EchoMQ, server: Server) -> None:

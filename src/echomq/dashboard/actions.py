@@ -11,7 +11,7 @@ from echomq.app.inspect import actions
 from echomq.app.inspect.actions import Action, FoundJob
 from echomq.app.inspect.lanes import id_of_lane
 from echomq.app.inspect.queue_names import all_queues
-from echomq.dashboard import edit_and_resend
+from echomq.dashboard import edit_and_resend, lane_settings
 from echomq.dashboard.job_filter import FIELDS, job_filter
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
@@ -51,6 +51,8 @@ _DONE: Final = {
     "pause-lane": "The lane is paused: none of its jobs starts until you resume it.",
     "resume-lane": "The lane is resumed.",
     "limit-lane": "The lane's limit is changed.",
+    "rate-lane": "The lane's rate is changed.",
+    "pause_for-lane": "The lane is paused for that long, unless it has a longer pause already.",
     "pause-schedule": "The schedule is paused.",
     "resume-schedule": "The schedule goes on at its next slot.",
     "run-schedule": "Sent {} from the schedule.",
@@ -66,13 +68,9 @@ def ask(visit: Visit) -> Page:
         return _question(visit, f"Run {name} now?", text, "Run it now", "Wait for its time")
     if do == "copy":
         return _question(visit, "Run a changed copy", edit_and_resend.form(visit), "Run the copy", "Go back")
-    if do == "limit-lane":
-        text = html(
-            "<p>At most so many of its jobs run at once, over all workers.</p><label><span>Jobs at once, empty for no "
-            'limit</span><input name="limit" type="number" min="1" value="{}" autofocus></label>',
-            visit.param("was"),
-        )
-        return _question(visit, f"Limit {name}", text, "Set the limit", "Leave it")
+    if do in lane_settings.ACTIONS:
+        title, text, yes, other = lane_settings.question(visit, name)
+        return _question(visit, title, text, yes, "Leave it", other=other)
     if do not in _ON_JOBS:
         raise InvalidInputError(f"there is no question for {do!r:.60}: use a button on one of the pages")
     yes, no, effect = _ON_JOBS[do]
@@ -95,7 +93,8 @@ def act(visit: Visit) -> str:
     do = visit.param("do")
     if do not in _DONE:
         raise InvalidInputError(f"there is no action {do!r:.60}; there are: {', '.join(_DONE)}")
-    given = [(name, value) for name in (*FIELDS, "limit", "job", "id") for value in visit.values(name) if value]
+    names = (*FIELDS, *lane_settings.FIELDS, "job", "id")
+    given = [(name, value) for name in names for value in visit.values(name) if value]
     what = " ".join([do, *(f"{name}={cut(value)!r}" for name, value in given)])
     try:
         copy = edit_and_resend.send(visit) if do == "copy" else None
@@ -149,8 +148,8 @@ def _change(visit: Visit, do: str) -> int:
         (mq.queue(queue).pause if verb == "pause" else mq.queue(queue).resume)()
         return 1
     lane_id = id_of_lane(visit.param("lane"))
-    if verb == "limit":
-        mq.run(lanes.limit(queue, lane_id, visit.number("limit")))
+    if do in lane_settings.ACTIONS:
+        mq.run(lane_settings.change(visit, queue, lane_id))
     else:
         mq.run(lanes.pause(queue, lane_id) if verb == "pause" else lanes.resume(queue, lane_id))
     return 1
@@ -189,12 +188,15 @@ def _which(visit: Visit, chosen: Sequence[FoundJob]) -> Html:
     )
 
 
-def _question(visit: Visit, title: str, text: Html, yes: str, no: str, *, loses: bool = False) -> Page:
+def _question(
+    visit: Visit, title: str, text: Html, yes: str, no: str, *, loses: bool = False, other: Html | None = None
+) -> Page:
     buttons = html(
-        '<button class="go end">{}</button><a class="button" href="{}" autofocus>{}</a>'
+        '<button class="go end">{}</button>{}<a class="button" href="{}" autofocus>{}</a>'
         if loses
-        else '<button class="go" autofocus>{}</button><a class="button" href="{}">{}</a>',
+        else '<button class="go" autofocus>{}</button>{}<a class="button" href="{}">{}</a>',
         yes,
+        other,
         _back(visit),
         no,
     )

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
+from echomq.app.app import remotes_of
+from echomq.app.client.lane_options import in_lane
 from echomq.app.client.send_options import Place, SendOptions, copied
 from echomq.app.errors import EnvelopeError
 from echomq.app.inspect.jobs import info_of_details
 from echomq.app.inspect.overview import envelope_of
+from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope, write_envelope
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
@@ -32,12 +37,18 @@ def editable(visit: Visit, seen: JobDetails) -> Envelope | None:
 
 def form(visit: Visit) -> Html:
     """Return the field in which the arguments are changed."""
-    call, _ = _original(visit)
+    call, seen = _original(visit)
+    if (function := _function(visit, call)) is None:
+        lane = seen.job.lane_id and " The dashboard lacks the job's code, so only the lane's present limits apply."
+    else:
+        by = function.defaults.sends.lane_by
+        lane = by and f" If its lane came from the argument {by}, the copy's lane follows that argument."
     return html(
         "<p>A new job with a new id, with the same queue, lane and priority but in no flow. This one stays as it is."
-        "</p><label>"
+        "{}</p><label>"
         '<span>Arguments, as JSON</span><textarea name="call" rows="12" spellcheck="false" autofocus>{}</textarea>'
         "</label>",
+        lane,
         _as_json(call),
     )
 
@@ -58,7 +69,35 @@ def send(visit: Visit) -> str:
     payload = write_envelope(
         call.job, edited.args, edited.kwargs, kept, codec=mq.codecs.first, max_bytes=mq.max_payload
     )
-    return mq.admit(call.job, job.queue, payload, SendOptions(**copied(job, Place.ROW))).id
+    options = SendOptions(**copied(job, Place.ROW))
+    if function := _function(visit, call):
+        options = _with_lane_options(options, function, call, edited)
+    return mq.admit(call.job, job.queue, payload, options).id
+
+
+def _function(visit: Visit, call: Envelope) -> JobFunction[..., Any] | None:
+    return visit.mq.names.get(call.job) or remotes_of(visit.mq).get(call.job)
+
+
+def _with_lane_options(
+    options: SendOptions, function: JobFunction[..., Any], call: Envelope, edited: _Edited
+) -> SendOptions:
+    """Add the job's limits, and the lane that the new arguments name, unless the first send had named its own."""
+    sends = function.defaults.sends
+    if sends.lane_by is None and sends.lane_rule is None:
+        return options
+
+    def lane_of(given: Envelope | _Edited) -> str | None:
+        try:
+            args, kwargs = function.arguments.decode_arguments(list(given.args), dict(given.kwargs))
+            return in_lane(sends, function.arguments, args, kwargs).lane
+        except (EnvelopeError, InvalidInputError) as error:
+            raise InvalidInputError(f"nothing was sent: {error}; go back and correct the arguments") from None
+
+    follows = options.lane is None
+    with suppress(InvalidInputError):
+        follows = follows or options.lane == lane_of(call)
+    return replace(options, lane=lane_of(edited) if follows else options.lane, lane_rule=sends.lane_rule)
 
 
 def _as_json(call: Envelope) -> str:

@@ -1,4 +1,4 @@
-"""The lanes: who waits, and which jobs hold a lane's places."""
+"""The lanes: who waits, under which limits, and which jobs hold a lane's places."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from echomq.app.inspect.lanes import LaneInfo, id_of_lane, lanes
 from echomq.app.inspect.overview import MANY_LANES
 from echomq.dashboard import charts, page_parts, shared_reads
 from echomq.dashboard.arguments import job_with_arguments
-from echomq.dashboard.markup import html, join
+from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import number, short
 from echomq.identity.text import counted
@@ -93,6 +93,8 @@ def _row(visit: Visit, lane: LaneInfo, holders: Sequence[JobInfo], active: int) 
     def jobs(state: str) -> str:
         return visit.url("jobs", state=state, queue=lane.queue, lane=name)
 
+    limit = None if lane.limit is None else f"{lane.limit:,}"
+    settings = (_setting("limit", limit, lane.limit_from), _setting("rate", lane.rate, lane.rate_from))
     held = (
         html(
             "<small>held by {}{}{}</small>",
@@ -104,19 +106,42 @@ def _row(visit: Visit, lane: LaneInfo, holders: Sequence[JobInfo], active: int) 
     )
     return [
         html(
-            '{} <span class="soft">in {}</span>{}{}',
+            '{} <span class="soft">in {}</span>{}{}{}{}',
             page_parts.link(jobs(""), short(name)),
             short(lane.queue),
+            page_parts.below("; ".join(filter(None, settings))),
             page_parts.below(lane.why, "slow"),
+            _opens(visit, lane),
             join(held),
         ),
         number(lane.depth, jobs("pending")),
         page_parts.duration(lane.oldest_age),
-        html(
-            '{} <span class="soft">{}</span>', number(lane.active, jobs("active")), lane.limit and f"of {lane.limit:,}"
-        ),
+        html('{} <span class="soft">{}</span>', number(lane.active, jobs("active")), limit and f"of {limit}"),
         charts.share(lane.active, active, "the active jobs"),
         lane.weight or 1,
-        page_parts.button(visit, "Limit", name, "ask", "limit-lane", was=lane.limit, **which)
+        page_parts.button(visit, "Limit", name, "ask", "limit-lane", was=_own(lane.limit, lane.limit_from), **which)
+        + page_parts.button(visit, "Rate", name, "ask", "rate-lane", was=_own(lane.rate, lane.rate_from), **which)
+        + page_parts.button(visit, "Pause for", name, "ask", "pause_for-lane", **which)
         + page_parts.pause_button(visit, "lane", name, paused=lane.paused, **which),
     ]
+
+
+def _setting(what: str, value: str | None, source: str | None) -> str | None:
+    """Say a limit or a rate in force, and who has set it."""
+    if source is None:
+        return None
+    if value is None:
+        return f"exempt from the code's {what}"
+    return f"{what} {value} from {'the code' if source == 'code' else 'an operator'}"
+
+
+def _own(value: object, source: str | None) -> object:
+    """Return the operator's setting alone: a form that offered the code's value would fix it unnoticed."""
+    return value if source == "operator" else None
+
+
+def _opens(visit: Visit, lane: LaneInfo) -> Html:
+    if lane.opens is None:
+        return Html()
+    soon = lane.opens.timestamp() * 1_000 < visit.now_ms + 1_000
+    return html('<small class="slow">opens {}</small>', "within 1s" if soon else page_parts.relative(visit, lane.opens))

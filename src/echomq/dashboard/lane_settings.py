@@ -1,0 +1,57 @@
+"""A lane's limit, its rate, and a pause with an end: the question for each, and the change."""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+from echomq.dashboard.markup import Html, html
+from echomq.dashboard.page_context import Visit
+from echomq.identity.times import parse_duration
+from echomq.protocol.call import Call
+from echomq.protocol.errors import InvalidInputError
+from echomq.protocol.verbs import lanes
+
+ACTIONS: Final = ("limit-lane", "rate-lane", "pause_for-lane")
+FIELDS: Final = ("limit", "rate", "exempt", "span")
+
+
+def question(visit: Visit, name: str) -> tuple[str, Html, str, Html]:
+    """Return the title, the field, the text of the main button, and any other button."""
+    if (do := visit.param("do")) == "pause_for-lane":
+        text = html(
+            "<p>None of its jobs starts for so long. Then it resumes by itself.</p><label><span>How long, as in 30s, "
+            '5m or 1h30m</span><input name="span" required autofocus></label>'
+        )
+        return f"Pause {name} for a while", text, "Pause it", Html()
+    if do == "limit-lane":
+        title, word = f"Limit {name}", "limit"
+        text = html(
+            "<p>At most so many of its jobs run at once, over all workers.</p><label><span>Jobs at once</span>"
+            '<input name="limit" type="number" min="1" value="{}" autofocus></label>',
+            visit.param("was"),
+        )
+    else:
+        title, word = f"Set the rate of {name}", "rate"
+        text = html(
+            "<p>At most so many of its jobs start in any period, over all workers.</p><label><span>Rate, as in 10/s "
+            'or 100/1m</span><input name="rate" value="{}" autofocus></label>',
+            visit.param("was"),
+        )
+    text += html(
+        '<p class="soft">Leave it empty for the {0} in the code, if any. An exempt lane has no {0} at all.</p>',
+        word,
+    )
+    return title, text, f"Set the {word}", html('<button name="exempt" value="1" formnovalidate>Exempt it</button>')
+
+
+def change(visit: Visit, queue: str, lane_id: str) -> Call[None]:
+    """Return the call that the answer asks for."""
+    do, exempt = visit.param("do"), visit.param("exempt")
+    if do == "limit-lane":
+        return lanes.limit(queue, lane_id, math.inf if exempt else visit.number("limit"))
+    if do == "rate-lane":
+        return lanes.rate(queue, lane_id, math.inf if exempt else visit.param("rate").strip() or None)
+    if not (span_ms := parse_duration("the pause", visit.param("span").strip())):
+        raise InvalidInputError("the pause has no length: give 1ms or more")
+    return lanes.pause_for(queue, lane_id, span_ms)
