@@ -116,3 +116,19 @@ def test_wrong_numbers_and_queues_are_refused_before_anything_is_sent(mq: EchoMQ
             lane.weight(wrong)
     with pytest.raises(QueueNameError):
         mq.lane("acme", queue="a b")
+
+
+@pytest.mark.usefixtures("send")
+def test_a_bad_rate_or_pause_is_refused_and_changes_nothing(mq: EchoMQ) -> None:
+    lane = mq.lane("acme")
+    for change, words in (
+        (lambda: lane.rate(10), "rate must be a text such as '10/s'"),
+        (lambda: lane.rate("0/s"), "is not a rate"),
+        (lambda: lane.rate("100001/1h"), "more than 100,000 starts"),
+        (lambda: lane.pause("30s"), "pause must be a timedelta or a number of seconds"),
+        (lambda: lane.pause(30, seconds=30), "not both"),
+        (lambda: lane.pause(secs=30), "secs"),
+    ):
+        with pytest.raises(TypeError if words == "secs" else InvalidInputError, match=words):
+            change()
+    assert mq.inspect.lanes() == []

@@ -28,6 +28,17 @@ async def test_a_beat_promotes_everything_that_is_due(scene: ConsumerScene) -> N
     assert scene.raw.execute("ZRANGE", scene.key("schedule"), 0, -1) == [later.encode()]
 
 
+async def test_a_beat_goes_on_when_rests_and_jobs_together_are_more_than_a_batch(scene: ConsumerScene) -> None:
+    for n in range(5):
+        scene.schedule(n, token=False)
+    async with aconnect(scene.server.url) as conn:
+        await conn.run(lanes.pause_for(scene.queue, lanes.lane_id("acme"), 0))
+    pump = Pump(scene.dial, scene.queue, batch=2)
+    await pump.beat()
+    await pump.stop()
+    assert (scene.size("pending"), scene.size("resting")) == (5, 0)
+
+
 async def test_a_late_tick_fires_once_and_keeps_the_grid(scene: ConsumerScene) -> None:
     now = scene.raw.now_ms()
     first = now - 21 * MINUTE

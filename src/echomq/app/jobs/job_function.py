@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import fields
 from datetime import datetime
 from functools import cached_property, update_wrapper
-from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar, Unpack, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -130,7 +130,7 @@ def callback_name(option: str, given: object) -> str:
             f"{option} is the remote job {given.name!r}, but a callback runs in the queue of the job that it follows: "
             f"write {option}={given.name!r} if that queue's workers know it"
         )
-    check_needs_no_lane(given, option)
+    check_needs_no_lane(cast("JobFunction[..., object]", given), option)
     return given.name
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 from datetime import datetime
+from functools import cached_property
 from typing import Generic, ParamSpec, Protocol, TypeVar, cast
 
 from echomq.app.client.client import Client
@@ -33,7 +34,7 @@ class ScheduledJob(Protocol):
     name: str
     queue: str
 
-    @property
+    @cached_property
     def arguments(self) -> Arguments: ...
 
     def encoded(self, args: tuple[object, ...], kwargs: dict[str, object], options: SendOptions) -> bytes: ...
