@@ -9,6 +9,7 @@ import pytest
 
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import mint
+from echomq.protocol.verbs import lanes
 from echomq.runtime import ConnectionFactory, Pump, StalledSweep
 from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
 from echomq.wire import aconnect
