@@ -19,7 +19,7 @@ from echomq.app.jobs.job_function import Bound, CoroutineJob, JobFunction, Plain
 from echomq.app.jobs.job_names import check_module
 from echomq.app.jobs.middleware import HookMethods
 from echomq.app.jobs.registry import Registry
-from echomq.app.jobs.remote import UntypedRemoteJob
+from echomq.app.jobs.remote import UntypedRemoteJob, set_lanes
 from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.user_codecs import Codec
 from echomq.app.schedules.schedule_handle import Schedule, ScheduleInfo, schedules
@@ -170,8 +170,8 @@ class App(Client, HookMethods):
         has in `@mq.job`. Raises `InvalidInputError` for an invalid name.
         """
         queue = self.own_default_queue if queue is None else self.app_queue_name(queue)
-        lanes = {"lane": lane, "lane_by": lane_by, "lane_limit": lane_limit, "lane_rate": lane_rate}
-        job = UntypedRemoteJob(self, name_of("the name of a job", name), queue, self._registry.add_remote, lanes)
+        job = UntypedRemoteJob(self, name_of("the name of a job", name), queue, self._registry.add_remote)
+        set_lanes(job, {"lane": lane, "lane_by": lane_by, "lane_limit": lane_limit, "lane_rate": lane_rate})
         self._registry.add_remote(job)
         return job
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping
+from dataclasses import replace
 from typing import Any, Final, NoReturn, ParamSpec, TypeVar, overload
 
 from echomq.app.client.client import Client
@@ -11,7 +12,6 @@ from echomq.app.client.send_options import NO_OPTIONS
 from echomq.app.jobs.decorator import check_function
 from echomq.app.jobs.decorator_options import JobOptions
 from echomq.app.jobs.job_function import JobFunction, read_signature
-from echomq.app.payload.encoding import NOTHING
 from echomq.identity.errors import InvalidInputError
 
 P = ParamSpec("P")
@@ -36,16 +36,8 @@ class UntypedRemoteJob(JobFunction[..., Any]):
 
     _runs_elsewhere = True
 
-    def __init__(
-        self,
-        mq: Client,
-        name: str,
-        queue: str,
-        add: Callable[[JobFunction[..., Any]], None],
-        lanes: Mapping[str, Any] = NOTHING,
-    ) -> None:
-        sends = with_lane_options(NO_OPTIONS.updated({"lane": lanes.get("lane")}), lanes)
-        super().__init__(mq, _any_call, JobOptions(name, queue, result_ttl_ms=_UNKNOWN_TTL_MS, sends=sends))
+    def __init__(self, mq: Client, name: str, queue: str, add: Callable[[JobFunction[..., Any]], None]) -> None:
+        super().__init__(mq, _any_call, JobOptions(name, queue, result_ttl_ms=_UNKNOWN_TTL_MS))
         self._add = add
 
     # A coroutine function is also a function that returns some R; the first overload that fits is the right one.
@@ -65,6 +57,13 @@ class UntypedRemoteJob(JobFunction[..., Any]):
         read_signature(job)
         self._add(job)
         return job
+
+
+def set_lanes(job: UntypedRemoteJob, given: Mapping[str, Any]) -> None:
+    """Give a new remote job its `lane`, `lane_by`, `lane_limit` and `lane_rate`."""
+    sends = with_lane_options(NO_OPTIONS.updated({"lane": given["lane"]}), given)
+    job.defaults = replace(job.defaults, sends=sends)
+    job._options = sends  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
 
 
 def _any_call(*args: Any, **kwargs: Any) -> Any:
