@@ -15,7 +15,6 @@ from echomq.wire import Wire
 
 if TYPE_CHECKING:
     from echomq.app.inspect.jobs import JobInfo
-    from echomq.app.payload.user_codecs import Codecs
 
 T = TypeVar("T")
 
@@ -29,7 +28,7 @@ class ServerStandIn(Protocol):
 
     def ending(self, job_id: str) -> JobStatus: ...
 
-    def info(self, queue: str, job_id: str, codecs: Codecs | None = None) -> JobInfo: ...
+    def info(self, queue: str, job_id: str, *, decode: bool = False) -> JobInfo: ...
 
     def answer(self, work: Call[T] | Plan[T]) -> T: ...
 

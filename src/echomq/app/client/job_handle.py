@@ -151,19 +151,19 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         """
         from echomq.app.inspect.jobs import job_info
 
-        codecs = self.mq.codecs if decode else None
         if eager := self.mq.backend.eager:
-            return eager.info(self.queue, self.id, codecs)
+            return eager.info(self.queue, self.id, decode=decode)
         self.mq.warn_on_a_loop("info")
+        codecs = self.mq.codecs if decode else None
         return self.mq.run(job_info(self._queue(), self.id, self.mq.return_value_of(self.name).value, codecs))
 
     async def ainfo(self, *, decode: bool = False) -> JobInfo:
         """Async version of `info`."""
         from echomq.app.inspect.jobs import job_info
 
-        codecs = self.mq.codecs if decode else None
         if eager := self.mq.backend.eager:
-            return eager.info(self.queue, self.id, codecs)
+            return eager.info(self.queue, self.id, decode=decode)
+        codecs = self.mq.codecs if decode else None
         return await self.mq.arun(
             job_info(await self._aqueue(), self.id, self.mq.return_value_of(self.name).value, codecs)
         )

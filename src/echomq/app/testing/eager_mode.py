@@ -22,8 +22,7 @@ from echomq.app.execution.unknown_jobs import UnknownJobs
 from echomq.app.inspect.jobs import JobInfo, with_arguments, with_result
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
-from echomq.app.payload.encoding import decode, name_in
-from echomq.app.payload.user_codecs import Codecs
+from echomq.app.payload import encoding
 from echomq.app.testing.clock import Clock
 from echomq.app.testing.drain import Drained, DrainOptions
 from echomq.app.testing.enqueued import Enqueued, read_payload
@@ -153,11 +152,11 @@ class Eager(Trial):
         job = self._jobs.get(job_id)
         return JobStatus(State.ABSENT) if job is None else job.ending
 
-    def info(self, queue: str, job_id: str, codecs: Codecs | None = None) -> JobInfo:
+    def info(self, queue: str, job_id: str, *, decode: bool = False) -> JobInfo:
         """Describe a job, without a worker and the times of its runs."""
         if (job := self._jobs.get(job_id)) is None:
             return JobInfo(job_id, queue, State.ABSENT)
-        call, result = decode(job.payload), job.ending.result
+        call, result = encoding.decode(job.payload), job.ending.result
         sent = next(each for each in reversed(self._sent) if each.id == job.id)
         info = JobInfo(
             job.id,
@@ -177,7 +176,7 @@ class Eager(Trial):
             own_id=call.own_id,
             priority=sent.options.get("priority", 0),
         )
-        info = with_arguments(info, job.payload, codecs)
+        info = with_arguments(info, job.payload, self.mq.codecs if decode else None)
         return info if result is None else with_result(info, result, self.mq.return_value_of(call.job).value)
 
     def answer(self, work: Call[T] | Plan[T]) -> T:
@@ -240,7 +239,7 @@ class Eager(Trial):
         return holder if time.monotonic() < until else None
 
     def _add(self, queue: str, payload: bytes, options: SendOptions, job_id: str | None = None) -> _EagerJob:
-        if (name := name_in(payload, len(payload))) in remotes_of(self.mq) and name not in self.mq.names:
+        if (name := encoding.name_in(payload, len(payload))) in remotes_of(self.mq) and name not in self.mq.names:
             raise _no_server(f"the remote job {name!r}")
         job = _EagerJob(job_id or options.id or mint(), queue, payload, options.lane and lane_id(options.lane))
         if options.own_id is not None:
