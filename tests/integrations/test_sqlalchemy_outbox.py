@@ -21,6 +21,7 @@ from echomq.errors import WireError
 from echomq.integrations.outbox_relay import BATCH_SIZE
 from echomq.outbox import Outbox, metadata
 from support.apps import ahead, burst
+from support.deployments.cluster import ClusterServers
 from support.postgres import Database
 from support.proxy import Proxy
 from support.servers import Server, wait_until
@@ -387,3 +388,27 @@ import echomq.integrations.outbox_relay
 print("echomq.runtime" in sys.modules)
 """
     assert python("-c", program).stdout.endswith("pip install 'echomq[outbox]'\nFalse\n")
+
+
+class Reversed:
+    name = "reversed"
+    encode = decode = staticmethod(lambda data: data[::-1])
+
+
+def test_on_a_cluster_with_a_prefix_and_a_codec_a_row_sent_twice_runs_once(
+    cluster: ClusterServers, tmp_path: Path
+) -> None:
+    queues = [f"mail{number}" for number in range(8)]
+    with (
+        EchoMQ(cluster.url, prefix="shop", codec=Reversed(), queues=queues) as mq,
+        opened(mq, f"sqlite:///{tmp_path}/db") as shop,
+    ):
+        jobs = shop.leave_behind(*(shop.mail.options(queue=each).s(f"to {each}") for each in queues))
+        assert shop.sql("select id from echomq_outbox where call like '%to mail%'") == []
+        shop.sql("create table backup as select * from echomq_outbox")
+        assert shop.outbox.flush() == len(queues)
+        for _ in ("while they wait", "after their end"):
+            shop.sql("insert into echomq_outbox select * from backup")
+            burst(mq)
+        assert [job.get(0) for job in jobs] == sorted(shop.ran) == [f"to {each}" for each in queues]
+        assert shop.rows() == set()

@@ -68,6 +68,9 @@ class Backend(BaseTaskBackend):
         args, kwargs = as_json(args), as_json(kwargs)
         db, has_outbox = connections[DEFAULT_DB_ALIAS], self._options.outbox
         waits = self._options.enqueue_on_commit and db.in_atomic_block
+        if waits and not db.settings_dict["AUTOCOMMIT"]:
+            why = 'without AUTOCOMMIT, Django tells of no commit: turn it on, or set "enqueue_on_commit": False'
+            raise misconfigured(self.alias, why)
         job_id = mint() if waits and not has_outbox else None
         call = self._call(task, job_id, args, kwargs)
         if has_outbox:

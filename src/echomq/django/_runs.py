@@ -5,24 +5,21 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from traceback import format_exception
-from typing import Any, Final
+from typing import Any
 
 from asgiref.sync import sync_to_async
 from django.utils import timezone
 
 from echomq.app.inspect.jobs import AttemptInfo, JobInfo
-from echomq.app.jobs.job_context import JobContext, current_job
+from echomq.app.jobs.job_context import JobContext, current_job, timeout_of
 from echomq.app.payload.depends import signature_of
 from echomq.django._app import mq
 from echomq.django._framework import base, signals
 from echomq.django._results import as_json, result_of, update
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.replies import State
-
-_EARLY: Final = timedelta(milliseconds=2)
-"""How much too early a timer may fire, since uvloop counts in whole milliseconds."""
 
 
 class _Run:
@@ -59,7 +56,7 @@ class _Run:
 
     def returned(self, value: object) -> object:
         """Note the task's success, and return what to store."""
-        if self._job.cancelled and (late := self._timeout()) is not None:
+        if self._job.cancelled and (late := timeout_of(self._job)) is not None:
             raise late  # the worker has failed this attempt already
         value = as_json(value)
         update(self.result, status=base.TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
@@ -69,17 +66,11 @@ class _Run:
         """Note the task's failure and return True, unless it will run again."""
         if self._job.will_retry(error):
             return False
-        kind = type(self._timeout() or error)
+        kind = type(timeout_of(self._job) or error)
         path, text = f"{kind.__module__}.{kind.__qualname__}", "".join(format_exception(error))
         self.result.errors.append(base.TaskError(exception_class_path=path, traceback=text))
         update(self.result, status=base.TaskResultStatus.FAILED, finished_at=timezone.now())
         return True
-
-    def _timeout(self) -> TimeoutError | None:
-        """Return the error of this attempt if its time is over, whatever the function does now."""
-        if (deadline := self._job.deadline) is None or datetime.now(UTC) < deadline - _EARLY:
-            return None
-        return TimeoutError(f"not done after {self._job.limit_ms} ms")
 
 
 def job_function(task: base.Task[..., Any], sender: type) -> Callable[..., Any]:

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 from datetime import UTC, datetime
 
-from echomq.app.jobs.job_context import JobContext
+from echomq.app.jobs.job_context import JobContext, timeout_of
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Snooze, retry_in
 from echomq.protocol.errors import JobCancelledError
 
@@ -19,13 +19,8 @@ def waited_s(job: JobContext) -> float | None:
 
 def failure_of(job: JobContext, raised: BaseException | None) -> BaseException | None:
     """Return the error that a run which has just ended failed with. A snooze, cancel or shutdown is none."""
-    # Imported here: a program that only sends needs no runtime.
-    from echomq.runtime.active_jobs import ActiveJob
-    from echomq.runtime.cancellation import current
-    from echomq.runtime.outcomes import Retry
-
-    if isinstance(active := current.get(None), ActiveJob) and isinstance(active.outcome, Retry):
-        return TimeoutError(f"not done after {job.limit_ms} ms")  # the worker has failed it while it still ran
+    if job.cancelled and (late := timeout_of(job)) is not None:
+        return late  # the worker has failed it while it still ran
     kind = type(raised)  # not isinstance(): an exception can override `__class__`
     if raised is None or issubclass(kind, Snooze | Cancelled | JobCancelledError):
         return None

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import threading
+import time
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
 
 import pytest
 
 from echomq import Cancel, Discard, EchoMQ, Middleware, Retry, Snooze, State, current_job
+from echomq.app.jobs import job_context
 from support.apps import burst
 from support.consumer_scene import until
 
@@ -73,6 +77,54 @@ async def test_a_cancelled_job_will_not_retry_but_one_that_is_handed_back_will(m
         await until(lambda: foresight.said)
     assert foresight.said == [False, True]
     assert (await cancelled.astate(), await handed_back.astate()) == (State.DEAD, State.PENDING)
+
+
+@pytest.mark.parametrize(("ahead_s", "attempts"), [(3_600, 1), (-3_600, 2)])
+def test_a_run_has_timed_out_when_the_worker_says_so_whatever_the_wall_clock_does(
+    mq: EchoMQ, monkeypatch: pytest.MonkeyPatch, ahead_s: int, attempts: int
+) -> None:
+    monkeypatch.setattr(job_context, "time", SimpleNamespace(time=lambda: time.time() + ahead_s))
+    said = []
+
+    @mq.job(name="ends", max_attempts=attempts, timeout=0.01)
+    async def ends() -> None:
+        try:
+            if ahead_s > 0:
+                await asyncio.Event().wait()
+            raise Discard("no")
+        except BaseException as error:
+            said.append(current_job().will_retry(error))
+            raise
+
+    job = ends.enqueue()
+    burst(mq)
+    assert (said, job.state()) == ([False], State.DEAD)
+
+
+async def test_whatever_a_job_raises_after_it_is_handed_back_it_will_run_again(mq: EchoMQ, working) -> None:
+    mq.middleware(foresight := Foresight())
+    started, stopped = [], threading.Event()
+
+    @mq.job(name="awaited", max_attempts=1)
+    async def awaited() -> None:
+        started.append(None)
+        try:
+            await asyncio.Event().wait()
+        finally:
+            raise KeyError
+
+    @mq.job(name="plain", max_attempts=1)
+    def plain() -> None:
+        started.append(None)
+        stopped.wait(60)
+        raise KeyError
+
+    async with working(grace=timedelta(0)):
+        jobs = [await awaited.aenqueue(), await plain.aenqueue()]
+        await until(lambda: len(started) == 2)
+    stopped.set()
+    await until(lambda: len(foresight.said) == 2)
+    assert (foresight.said, [await job.astate() for job in jobs]) == ([True] * 2, [State.PENDING] * 2)
 
 
 def test_a_run_knows_its_worker_and_its_times(mq: EchoMQ) -> None:

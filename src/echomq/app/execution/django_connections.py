@@ -17,6 +17,7 @@ from typing import Any, Final, TypeVar
 T = TypeVar("T")
 
 _ALLOW_ON_LOOP: Final = "DJANGO_ALLOW_ASYNC_UNSAFE"
+_FOR_A_HOOK: Final = "during a hook of EchoMQ"
 
 _lent: Final = ContextVar[Sequence[Any] | None]("echomq lent connections", default=None)
 """The connections that a drain has for its jobs, which may be none. None outside of a drain."""
@@ -76,12 +77,13 @@ def on_loop() -> Generator[None]:
     if not is_set_up() or os.environ.get(_ALLOW_ON_LOOP):
         yield
         return
-    os.environ[_ALLOW_ON_LOOP] = "1"
+    os.environ[_ALLOW_ON_LOOP] = _FOR_A_HOOK
     try:
         with in_thread(for_good=True):
             yield
     finally:
-        os.environ.pop(_ALLOW_ON_LOOP, None)
+        if os.environ.get(_ALLOW_ON_LOOP) == _FOR_A_HOOK:  # or the hook has set it for good
+            os.environ.pop(_ALLOW_ON_LOOP, None)
 
 
 def callers_connections() -> Sequence[Any]:

@@ -164,6 +164,7 @@ class ThreadRun:
         self._middleware = middleware
 
     def timed_out(self) -> Outcome:
+        self._context.leave(outlasted=True)
         return self._run.timed_out(
             self._context, "its function still runs in its thread, which nothing can stop (process=True can)"
         )

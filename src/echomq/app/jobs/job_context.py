@@ -57,6 +57,7 @@ class JobContext:
         "_mq",
         "_started",
         "_state",
+        "_timed_out",
         "_token",
         "queue",
         "worker",
@@ -85,6 +86,7 @@ class JobContext:
         self._started: float | None = None
         self._limit_ms: int | None = None
         self._move: Callable[[int], None] | None = None
+        self._timed_out = False
 
     def __repr__(self) -> str:
         return f"<running job {self.id} {self.name} attempt {self.attempt}>"
@@ -143,17 +145,22 @@ class JobContext:
 
     def will_retry(self, error: BaseException) -> bool:
         """Return whether the job runs again if this run ends with `error`."""
-        from echomq.runtime.cancellation import LOST  # here: a program that only sends needs no runtime
+        # Imported here: a program that only sends needs no runtime.
+        from echomq.runtime.cancellation import LOST
+        from echomq.runtime.outcomes import Released, Retry
 
         kind = type(error)  # not isinstance(): an exception can override `__class__`
-        if (deadline := self.deadline) is not None and deadline <= datetime.now(UTC):
-            error = TimeoutError()  # whatever it raises now, that is its failure
-        elif self.reason is not None:
-            return self.reason == LOST
-        elif issubclass(kind, Snooze) or (issubclass(kind, asyncio.CancelledError) and _is_handed_back()):
+        settled = getattr(self._token, "outcome", None)  # the worker may not have waited for the run's end
+        if isinstance(settled, Released):
             return True
+        if self.reason is not None and not isinstance(settled, Retry):
+            return self.reason == LOST
+        if self._timed_out:
+            error = TimeoutError()  # whatever it raises now, that is its failure
         elif issubclass(kind, Discard | Cancelled | JobCancelledError):
             return False
+        elif issubclass(kind, Snooze) or _is_handed_back(self._token, kind):
+            return True
         return self.attempt < attempts_allowed(self._defaults, self._envelope.max_attempts, error, self.attempt)
 
     @property
@@ -298,6 +305,7 @@ class JobContext:
     def leave(self, *, outlasted: bool) -> None:
         """Mark the run as finished or timed out. Used by the worker."""
         self._move = _too_late if outlasted else None
+        self._timed_out = outlasted
 
     @contextmanager
     def _dropped_in_outage(self) -> Generator[None, None, None]:
@@ -336,8 +344,16 @@ def due_ms(claimed: Claimed, sent: Envelope) -> int | None:
     return minted_ms + sent.delay_ms if isinstance(sent.delay_ms, int) else minted_ms
 
 
-def _is_handed_back() -> bool:
-    """Whether the calling task is being cancelled from outside, as a worker that stops does."""
+def timeout_of(job: JobContext) -> TimeoutError | None:
+    """Return the error of a run that the worker has timed out, whatever its function does now."""
+    is_over = job._timed_out  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+    return TimeoutError(f"not done after {job.limit_ms} ms") if is_over else None
+
+
+def _is_handed_back(token: CancelToken | None, raised: type[BaseException]) -> bool:
+    """Whether the job's task is being cancelled from outside: by a worker that stops, or with all tasks of its loop."""
+    if not issubclass(raised, asyncio.CancelledError):
+        return getattr(token, "interrupted", False)
     try:
         task = asyncio.current_task()
     except RuntimeError:

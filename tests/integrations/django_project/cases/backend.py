@@ -7,6 +7,7 @@ import pickle
 import threading
 from datetime import datetime, timedelta
 from importlib import import_module
+from unittest import mock
 
 import django
 import pytest
@@ -14,7 +15,7 @@ from asgiref.sync import async_to_sync
 from django.conf import settings
 from django.contrib.auth.models import Group
 from django.core.exceptions import ImproperlyConfigured
-from django.db import transaction
+from django.db import connection, transaction
 from django.test import override_settings
 from django.utils import timezone
 from django.utils.safestring import mark_safe
@@ -288,3 +289,11 @@ class Commit(Committing):
         with transaction.atomic():
             tasks.query.enqueue()
             assert len(mq.enqueued()) == 2
+
+    def test_without_autocommit_a_task_is_refused_since_django_would_never_send_it(self):
+        with transaction.atomic(), mock.patch.dict(connection.settings_dict, AUTOCOMMIT=False):
+            with pytest.raises(ImproperlyConfigured, match="AUTOCOMMIT"):
+                tasks.echo.enqueue(1)
+            with with_options(enqueue_on_commit=False):
+                tasks.echo.enqueue(1)
+        assert len(mq.enqueued()) == 1

@@ -2,6 +2,7 @@
 
 import os
 import signal
+from unittest import mock
 
 from asgiref.sync import sync_to_async
 from django.contrib.auth.models import Group
@@ -67,6 +68,16 @@ class Committed(Committing):
     def test_hooks(self):
         Group.objects.create(name="committed")
         assert counts_of_hooks() == [1] * 8
+
+    @mock.patch.dict(os.environ)
+    def test_a_hook_may_itself_allow_the_orm_on_the_loop_for_good(self):
+        app = EchoMQ()
+        app.on_startup(lambda: os.environ.update(DJANGO_ALLOW_ASYNC_UNSAFE="1"))
+        job = app.job(name="work")(lambda: os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE"))
+        with app.testing(os.environ["SERVER"]):
+            sent = job.enqueue()
+            app.drain_blocking()
+            assert sent.get(0) == "1"
 
 
 def counts_of_hooks():
