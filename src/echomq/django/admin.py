@@ -15,15 +15,15 @@ from echomq.django.models import Dashboard
 
 if TYPE_CHECKING:
     from echomq.dashboard.access_control import AccessControl
-    from echomq.dashboard.visitor import Access, Visitor
+    from echomq.dashboard.visitor import Access
 
     _ModelAdmin = admin.ModelAdmin[Dashboard]
 else:
     _ModelAdmin = admin.ModelAdmin
 
 
-def _allow(visitor: Visitor) -> Access:
-    has = visitor.scope["user"].has_perm
+def _allow(user: Any) -> Access:
+    has = user.has_perm
     return "write" if has("echomq.change_dashboard") else "read" if has("echomq.view_dashboard") else None
 
 
@@ -38,8 +38,9 @@ def _control() -> AccessControl:
 def _view(request: HttpRequest, rest: str = "") -> HttpResponse:
     from echomq.dashboard.visitor import Headers, Visitor
 
-    visitor = Visitor(Headers(request.headers.items()), request.META.get("REMOTE_ADDR", ""), {"user": request.user})
-    access, method = _allow(visitor), request.method or ""
+    scope = {"user": str(request.user.get_username())}  # for the log of who did what
+    visitor = Visitor(Headers(request.headers.items()), request.META.get("REMOTE_ADDR", ""), scope)
+    access, method = _allow(request.user), request.method or ""
     prefix, query = request.path.removesuffix(rest), request.GET.urlencode().encode()
     answer = _control().refusal(visitor, access, method) or _control().answer(
         visitor, access, method, prefix, f"/{rest}", query, request.body

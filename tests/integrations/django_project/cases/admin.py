@@ -2,6 +2,7 @@
 
 import io
 import re
+from unittest import mock
 
 from django.contrib.auth.models import Permission, User
 from django.core.management import call_command
@@ -48,6 +49,13 @@ class Dashboard(InTransaction):
         writer = visitor("change")
         assert not pauses(writer, "cross-site")
         assert pauses(writer)
+
+    def test_the_log_names_a_user_by_the_field_that_they_log_in_with(self):
+        writer = visitor("change")
+        User.objects.update(email="ada@example.org")
+        with mock.patch.object(User, "USERNAME_FIELD", "email"), self.assertLogs("echomq.dashboard") as logged:
+            pauses(writer)
+        assert "ada@example.org" in logged.output[0]
 
     def test_links_follow_the_sites_prefix(self):
         assert f'"/shop{HOME}static/dash.css' in visitor("view").get(f"{HOME}jobs", SCRIPT_NAME="/shop").text
