@@ -74,6 +74,10 @@ def frozen(): raise Frozen(3)
 @job()
 def refused(): ...
 @job()
+def queries():
+    with sentry_sdk.start_span(name="SELECT 1"): pass  # as the SDK does for each query and request
+    fail()
+@job()
 def asks_again():
     try: fail()
     except ValueError: raise Retry()
@@ -136,7 +140,7 @@ if __name__ == "__main__":
 
 RAISED = {
     **dict.fromkeys(("plain", "awaited", "in_process", "not_retried", "asks_again"), "ValueError"),
-    **dict.fromkeys(("child", "callback", "called_back", "scheduled"), "ValueError"),
+    **dict.fromkeys(("child", "callback", "called_back", "scheduled", "queries"), "ValueError"),
     "frozen": "Frozen",
     "refused": "PermissionError",
     "discards_from": "Discard",

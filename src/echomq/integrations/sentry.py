@@ -58,6 +58,15 @@ def _describe(
     scope.set_tags({f"echomq.{key}": known[key] for key in ("name", "id", "queue") if key in known})
     if name is not None:
         scope.set_transaction_name(name, source="task")
+        scope.add_event_processor(partial(_named, name))
+
+
+def _named(name: str, event: Event, _: Hint) -> Event:
+    """Keep the job's name on its errors. Version 3 would give them that of the last span, such as a query's."""
+    if event.get("type") is None:
+        event["transaction"] = name
+        event["transaction_info"] = {"source": "task"}
+    return event
 
 
 def _report_if_last(job: JobContext, _: object, raised: BaseException | None, __: object) -> None:
