@@ -12,6 +12,7 @@ from echomq.app.client.client import Client
 from echomq.app.client.connections import PATIENCE_S, Connections
 from echomq.app.client.job_handle import Job, JobById
 from echomq.app.client.lane_handle import Lane
+from echomq.app.client.send_options import SendOptions
 from echomq.app.jobs.bulk_send import asend_all, send_all
 from echomq.app.jobs.decorator import JobDecorator
 from echomq.app.jobs.decorator_options import JobOptionsDict, checked_options
@@ -288,8 +289,15 @@ class App(Client, HookMethods):
         job = self.names.get(name)
         return 0 if job is None else job.defaults.result_ttl_ms
 
+    def _known(self, name: str) -> JobFunction[..., Any] | None:
+        return self.names.get(name) or self._registry.remotes.get(name)
+
+    def _sends_of(self, name: str) -> SendOptions:
+        job = self._known(name)
+        return super()._sends_of(name) if job is None else job.defaults.sends
+
     def return_value_of(self, name: str) -> ReturnValue:
-        job = self.names.get(name) or self._registry.remotes.get(name)
+        job = self._known(name)
         return super().return_value_of(name) if job is None else job.returns
 
 

@@ -58,6 +58,13 @@ def test_an_argument_names_the_lane_however_it_is_given(sync) -> None:
     assert [sync.s(1, "a").options.lane, sync.s(shop="b").options.lane, sync.s().options.lane] == ["a", "b", "default"]
 
 
+def test_a_keyword_that_only_shares_the_parameters_name_names_no_lane(mq: EchoMQ) -> None:
+    @mq.job(name="update", lane_by="shop")
+    def update(shop: str, /, **fields: str) -> None: ...
+
+    assert update.s("acme", shop="renamed").options.lane == "acme"
+
+
 def test_text_integers_uuids_and_enums_name_lanes(mq: EchoMQ) -> None:
     @mq.job(name="typed", lane="crm", lane_by="key")
     def typed(key: int | UUID) -> None: ...
@@ -170,7 +177,7 @@ def test_jobs_that_share_lanes_agree_in_their_limits(mq: EchoMQ, queue: str) -> 
 
 def test_a_remote_job_has_the_limits_that_it_repeats(mq: EchoMQ) -> None:
     untyped = mq.remote("sync", lane_by="shop", lane_limit=2, lane_rate="10/s")
-    untyped.enqueue(shop="untyped")
+    untyped.enqueue(1, shop="untyped")
     with pytest.raises(InvalidInputError, match="which names its lane, is missing: give it as a keyword"):
         untyped.enqueue("acme")
     with pytest.raises(JobDefinitionError, match="lane_by='shop' is no parameter"):
@@ -210,7 +217,7 @@ def test_flows_refuse_such_jobs(mq: EchoMQ, sync) -> None:
                 make(call)
 
 
-def test_callbacks_refuse_such_jobs(mq: EchoMQ, caplog: pytest.LogCaptureFixture) -> None:
+def test_callbacks_refuse_such_jobs(mq: EchoMQ, server: Server, caplog: pytest.LogCaptureFixture) -> None:
     @mq.job(name="alert", lane="pager", lane_rate="1/1m")
     def alert(failure: Failure) -> None: ...
 
@@ -221,9 +228,14 @@ def test_callbacks_refuse_such_jobs(mq: EchoMQ, caplog: pytest.LogCaptureFixture
     refusal = "names job 'alert', which has lane_by, lane_limit or lane_rate, but a callback runs in no lane"
     with pytest.raises(JobDefinitionError, match=refusal):
         mq.job(name="direct", on_dead=alert)(lambda: None)
-    with pytest.raises(JobDefinitionError, match=refusal):
-        fails.options(on_dead=alert)
-    fails.options(on_dead="alert").enqueue()
+    for given in (alert, "alert"):
+        with pytest.raises(JobDefinitionError, match=refusal):
+            fails.options(on_dead=given)
+    with EchoMQ(server.url, default_queue=mq.default_queue) as sender:
+        sender.remote("fails").options(on_dead="alert").enqueue()
+        sender.remote("alert", lane="pager", lane_rate="1/1m")
+        with pytest.raises(JobDefinitionError, match=refusal):
+            sender.remote("fails").options(on_dead="alert")
     burst(mq)
     assert (refusal in caplog.text, mq.queue(mq.default_queue).info().completed) == (True, 0)
     mq.job(name="by name", on_dead="alert")(lambda: None)

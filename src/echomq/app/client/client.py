@@ -13,7 +13,7 @@ from echomq.app.client.backend import Backend
 from echomq.app.client.blocking_wait import ending
 from echomq.app.client.connections import Connections
 from echomq.app.client.send_hooks import SendHook
-from echomq.app.client.send_options import SendOptions
+from echomq.app.client.send_options import NO_OPTIONS, SendOptions
 from echomq.app.client.sender_events import observed
 from echomq.app.client.sending import asend, new_send, send
 from echomq.app.did_you_mean import nearest
@@ -75,6 +75,10 @@ class Client:
 
     def _result_ttl_ms(self, name: str) -> int:  # noqa: ARG002  (an `App` knows the function)
         return 0
+
+    def _sends_of(self, name: str) -> SendOptions:  # noqa: ARG002  (an `App` knows the function)
+        """Return the options that the named job is defined with."""
+        return NO_OPTIONS
 
     def _remote_queues(self) -> Iterable[str]:
         """Return the queues that other programs are known to serve."""

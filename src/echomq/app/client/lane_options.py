@@ -54,7 +54,7 @@ def in_lane(
     if (by := options.lane_by) is None:
         return options
     what = f"argument {by!r} of job {arguments.job!r}, which names its lane,"
-    named = kwargs if by in kwargs else arguments.named(args, kwargs)
+    named = kwargs | arguments.named(args, kwargs) if args or by not in kwargs else kwargs
     if by not in named:  # a remote job without a stub
         raise InvalidInputError(f"{what} is missing: give it as a keyword")
     text = name_of(what, _lane_text(what, named[by]))

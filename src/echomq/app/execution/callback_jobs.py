@@ -98,8 +98,8 @@ class CallbackFactory:
         job = self._jobs.get(name)
         args = (msgspec.to_builtins(record),)
         if job is not None:
-            check_needs_no_lane(job, "its callback")
             options = job.defaults.sends
+            check_needs_no_lane("its callback", job.name, options)
             if hooks := job.mq.send_hooks:
                 options = options.with_hook_meta(hooks, job.name, record.queue, (record,))
             return options.with_expiry(job.encoded(args, {}, options), self._now_ms(job.queue))

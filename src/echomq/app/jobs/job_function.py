@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import fields
 from datetime import datetime
 from functools import cached_property, update_wrapper
-from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar, Unpack, cast
+from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar, Unpack
 
 import msgspec
 from msgspec.structs import replace
@@ -130,15 +130,15 @@ def callback_name(option: str, given: object) -> str:
             f"{option} is the remote job {given.name!r}, but a callback runs in the queue of the job that it follows: "
             f"write {option}={given.name!r} if that queue's workers know it"
         )
-    check_needs_no_lane(cast("JobFunction[..., object]", given), option)
+    check_needs_no_lane(option, given.name, given.defaults.sends)
     return given.name
 
 
-def check_needs_no_lane(callback: JobFunction[..., Any], option: str) -> None:
+def check_needs_no_lane(option: str, name: str, sends: SendOptions) -> None:
     """Raise `JobDefinitionError` if a job has `lane_by` or limits, which it would not keep as a callback."""
-    if callback.defaults.sends.lane_by or callback.defaults.sends.lane_rule:
+    if sends.lane_by or sends.lane_rule:
         raise JobDefinitionError(
-            f"{option} names job {callback.name!r}, which has lane_by, lane_limit or lane_rate, but a callback runs in "
+            f"{option} names job {name!r}, which has lane_by, lane_limit or lane_rate, but a callback runs in "
             "no lane: name a job without these, which sends that one"
         )
 
@@ -146,7 +146,7 @@ def check_needs_no_lane(callback: JobFunction[..., Any], option: str) -> None:
 def check_takes_record(callback: JobFunction[..., Any], option: str, name: str) -> None:
     """Raise `JobDefinitionError` if `callback` cannot be that option of the job `name`."""
     record = RECORDS[option]
-    check_needs_no_lane(callback, option)
+    check_needs_no_lane(option, callback.name, callback.defaults.sends)
     try:
         callback.arguments.encode_arguments((msgspec.to_builtins(record),), {})
     except Exception as error:
@@ -219,7 +219,10 @@ class TimedJob(Generic[P, R]):
         for option in RECORDS.keys() & options.keys():
             if (callback := given[option]) is not None:
                 given[option] = callback_name(option, callback)
-                if not isinstance(callback, str):
+                if isinstance(callback, str):
+                    sends = self._job.mq._sends_of(callback)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+                    check_needs_no_lane(option, callback, sends)
+                else:
                     check_takes_record(callback, option, self._job.name)
         merged = self._options.updated(options)
         return merged if merged.queue is None else replace(merged, queue=self._job.mq.queue_name(merged.queue))
