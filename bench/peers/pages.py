@@ -90,7 +90,9 @@ def method(field: Field, rounds: Rounds, count: int) -> str:
     redis = run(next(iter(field.contestants.values())).redis, "--version").split("v=")[1].split()[0]
     peers = {key: LIBRARIES[key].packages[0].partition("[")[0] for key in field.contestants if LIBRARIES[key].packages}
     late = median(rounds["spread"]["ours6"], "sleeper_p99")
-    named = ", ".join(f"{name} {versions(field.contestants[key].python)[name]}" for key, name in peers.items())
+    peers["ours_django"] = "Django"
+    found = {name: versions(field.contestants[key].python)[name] for key, name in peers.items()}
+    named = ", ".join(f"{name} {version}" for name, version in found.items())
     told = (
         f"Medians of {count} interleaved rounds on {time.strftime('%Y-%m-%d')}: {processor.partition(':')[2].strip()},"
         f" {os.cpu_count()} cores, Linux {platform.release().partition('-')[0]}, Python {field.python}, Redis {redis};"
