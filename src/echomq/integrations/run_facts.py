@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 from datetime import UTC, datetime
 
-from echomq.app.jobs.job_context import JobContext, timeout_of
+from echomq.app.jobs.job_context import JobContext, is_being_cancelled, timeout_of
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Snooze, retry_in
 from echomq.protocol.errors import JobCancelledError
 
@@ -24,7 +23,6 @@ def failure_of(job: JobContext, raised: BaseException | None) -> BaseException |
     kind = type(raised)  # not isinstance(): an exception can override `__class__`
     if raised is None or issubclass(kind, Snooze | Cancelled | JobCancelledError):
         return None
-    with suppress(RuntimeError):  # a plain function has no loop
-        if issubclass(kind, asyncio.CancelledError) and (task := asyncio.current_task()) and task.cancelling():
-            return None
+    if issubclass(kind, asyncio.CancelledError) and is_being_cancelled():
+        return None
     return raised if (again := retry_in(raised)) is None else again.about

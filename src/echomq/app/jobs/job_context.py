@@ -352,8 +352,11 @@ def timeout_of(job: JobContext) -> TimeoutError | None:
 
 def _is_handed_back(token: CancelToken | None, raised: type[BaseException]) -> bool:
     """Whether the job's task is being cancelled from outside: by a worker that stops, or with all tasks of its loop."""
-    if not issubclass(raised, asyncio.CancelledError):
-        return getattr(token, "interrupted", False)
+    return is_being_cancelled() if issubclass(raised, asyncio.CancelledError) else getattr(token, "interrupted", False)
+
+
+def is_being_cancelled() -> bool:
+    """Whether the calling task has been asked to end. A plain function has no task."""
     try:
         task = asyncio.current_task()
     except RuntimeError:
