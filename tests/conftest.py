@@ -154,7 +154,7 @@ def _loop_factory() -> Callable[[], asyncio.AbstractEventLoop] | None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
-    """Run a coroutine test on a fresh loop, under its deadline."""
+    """Run a coroutine test on a fresh loop, or the browser's, under its deadline."""
     if not inspect.iscoroutinefunction(pyfuncitem.obj):
         return None
     names = pyfuncitem._fixtureinfo.argnames
@@ -164,8 +164,11 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
         async with asyncio.timeout(_deadline_of(pyfuncitem)):
             await pyfuncitem.obj(**arguments)
 
-    with asyncio.Runner(loop_factory=_loop_factory()) as runner:
-        runner.run(run())
+    if isinstance(shared := pyfuncitem.funcargs.get("browser_runner"), asyncio.Runner):
+        shared.run(run())
+    else:
+        with asyncio.Runner(loop_factory=_loop_factory()) as runner:
+            runner.run(run())
     return True
 
 

@@ -2,12 +2,36 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
+from collections.abc import Iterator
 
 import pytest
 
 from echomq import EchoMQ
-from support.servers import wait_until
+from support.servers import Server, wait_until
+
+
+@pytest.fixture(scope="session")
+def browser_runner() -> Iterator[asyncio.Runner]:
+    """One Chromium for all tests. Those that have this fixture run on its loop."""
+    from support.browser import shared_browser  # skips without Playwright
+
+    with shared_browser() as runner:
+        yield runner
+
+
+@pytest.fixture
+def short_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a busy machine readings are slow, and would be kept for a minute."""
+    monkeypatch.setattr("echomq.dashboard.read_cache._LONGEST_S", 0.5)
+
+
+@pytest.fixture
+def server_url() -> Iterator[str]:
+    """Not the fixture `server`, so that tests in the browser are not repeated for every kind of server."""
+    with Server() as running:
+        yield running.url
 
 
 @pytest.fixture(autouse=True)

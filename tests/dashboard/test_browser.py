@@ -9,42 +9,19 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from echomq import EchoMQ, Fixed
-from echomq.dashboard import dashboard_wsgi, read_cache
+from echomq.dashboard import dashboard_wsgi
 from echomq.dashboard.routes import PAGES
 from echomq.dashboard.server import serving
 from support import shop
 from support.apps import burst
-from support.browser import CHROMIUM, browsing, drag, expect, middle, picture, serious
-from support.servers import Server
+from support.browser import IN_BROWSER, PHONE, browsing, check_looks, drag, expect, middle, picture
 
-pytestmark = [
-    pytest.mark.extra,
-    pytest.mark.skipif(CHROMIUM is None, reason="the dashboard was not tested in a browser: no chromium on PATH"),
-    pytest.mark.deadline(300),
-]
+pytestmark = IN_BROWSER
 
-PHONE = {"width": 380, "height": 800}
-OVERFLOW = """async () => {
-    for (let frames = 0; frames < 3; frames++) await new Promise(requestAnimationFrame)
-    return document.documentElement.scrollWidth > innerWidth
-}"""
 WATCH_TEXT = """(element) => ({
     changed: new Promise((done) => new MutationObserver(() => done()).observe(element, { childList: true })),
 })"""
 REFRESHED = "new Promise((done) => document.addEventListener('refreshed', () => done(), { once: true }))"
-
-
-@pytest.fixture(autouse=True)
-def short_memory(monkeypatch):
-    """On a busy machine readings are slow, and would be kept for a minute."""
-    monkeypatch.setattr(read_cache, "_LONGEST_S", 0.5)
-
-
-@pytest.fixture
-def server_url():
-    """Not the fixture `server`, so that these tests are not repeated for every kind of server."""
-    with Server() as running:
-        yield running.url
 
 
 @pytest.fixture
@@ -57,22 +34,6 @@ def lively(server_url):
 def empty(server_url):
     with EchoMQ(server_url) as mq, serving(dashboard_wsgi(mq, allow=lambda _: "read")) as url:
         yield mq, url
-
-
-async def check_looks(page) -> list[str]:
-    """Return what is wrong with a page, wide and light, and then narrow and dark."""
-    wide = page.viewport_size
-    await page.evaluate("document.querySelectorAll('details').forEach((each) => { each.open = true })")
-    found = await serious(page)
-    await page.emulate_media(color_scheme="dark")
-    for size in ({"width": 900, "height": 800}, {"width": 710, "height": 800}, PHONE):
-        await page.set_viewport_size(size)
-        if await page.evaluate(OVERFLOW):
-            found.append(f"scrolls sideways at {size['width']} px")
-    found += await serious(page, "color-contrast")
-    await page.emulate_media(color_scheme="light")
-    await page.set_viewport_size(wide)
-    return [f"{page.url}: {each}" for each in found]
 
 
 async def test_every_page_is_accessible_and_fits_a_phone(lively):

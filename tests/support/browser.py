@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from importlib.resources import files
 from pathlib import Path
 from typing import Any
@@ -19,23 +20,67 @@ playwright = pytest.importorskip("playwright.async_api", reason="browser tests n
 expect = playwright.expect
 expect.set_options(timeout=60_000)
 
+IN_BROWSER = [
+    pytest.mark.extra,
+    pytest.mark.skipif(CHROMIUM is None, reason="the dashboard was not tested in a browser: no chromium on PATH"),
+    pytest.mark.deadline(300),
+    pytest.mark.usefixtures("browser_runner", "short_memory"),
+]
+"""The `pytestmark` of a file in tests/dashboard that uses `browsing`."""
+
+PHONE = {"width": 380, "height": 800}
+OVERFLOW = """async () => {
+    for (let frames = 0; frames < 3; frames++) await new Promise(requestAnimationFrame)
+    return document.documentElement.scrollWidth > innerWidth
+}"""
+
+_browsers: list[Any] = []
+
+
+@contextmanager
+def shared_browser() -> Iterator[asyncio.Runner]:
+    """Start the browser that `browsing` uses. It belongs to one loop, so its tests are run by the runner given here."""
+    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+        driver = runner.run(playwright.async_playwright().start())
+        try:
+            launch = driver.chromium.launch(executable_path=CHROMIUM, args=["--disable-gpu", "--disable-quic"])
+            _browsers.append(runner.run(launch))
+            yield runner
+            runner.run(_browsers.pop().close())
+        finally:
+            runner.run(driver.stop())
+
 
 @asynccontextmanager
 async def browsing(url: str, **options: Any) -> AsyncIterator[Any]:
-    """Start a browser on the test's own loop. A script error, a missing file or a CSP violation fails the test."""
+    """Open a page in a fresh profile. A script error, a missing file or a CSP violation fails the test."""
     complaints: list[str] = []
-    async with playwright.async_playwright() as driver:
-        browser = await driver.chromium.launch(executable_path=CHROMIUM, args=["--disable-gpu", "--disable-quic"])
-        try:
-            usual = {"viewport": {"width": 1280, "height": 760}, "reduced_motion": "reduce", "timezone_id": "UTC"}
-            page = await browser.new_page(base_url=url, **usual | options)
-            page.set_default_timeout(60_000)
-            page.on("pageerror", lambda error: complaints.append(f"{page.url}: {error}"))
-            page.on("console", lambda line: line.type == "error" and complaints.append(f"{page.url}: {line.text}"))
-            yield page
-        finally:
-            await browser.close()
-            assert not complaints, complaints
+    usual = {"viewport": {"width": 1280, "height": 760}, "reduced_motion": "reduce", "timezone_id": "UTC"}
+    page = await _browsers[-1].new_page(base_url=url, **usual | options)
+    try:
+        page.set_default_timeout(60_000)
+        page.on("pageerror", lambda error: complaints.append(f"{page.url}: {error}"))
+        page.on("console", lambda line: line.type == "error" and complaints.append(f"{page.url}: {line.text}"))
+        yield page
+    finally:
+        await page.context.close()
+        assert not complaints, complaints
+
+
+async def check_looks(page) -> list[str]:
+    """Return what is wrong with a page, wide and light, and then narrow and dark."""
+    wide = page.viewport_size
+    await page.evaluate("document.querySelectorAll('details').forEach((each) => { each.open = true })")
+    found = await serious(page)
+    await page.emulate_media(color_scheme="dark")
+    for size in ({"width": 900, "height": 800}, {"width": 710, "height": 800}, PHONE):
+        await page.set_viewport_size(size)
+        if await page.evaluate(OVERFLOW):
+            found.append(f"scrolls sideways at {size['width']} px")
+    found += await serious(page, "color-contrast")
+    await page.emulate_media(color_scheme="light")
+    await page.set_viewport_size(wide)
+    return [f"{page.url}: {each}" for each in found]
 
 
 async def serious(page: Any, *rules: str) -> list[str]:
