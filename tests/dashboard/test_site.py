@@ -168,7 +168,7 @@ def test_a_job_shows_its_flow(mq: EchoMQ, send: Any) -> None:
     page = show(mq, f"job?id={(child := kill_next(mq, 'Refused: 550'))}")
     assert "after 1 attempt: Refused: 550" in page.text
     assert page.text.split("Flow")[1].strip() == "send deadsend deadsend pending"
-    page.press("Run again")
+    page.press("Run again").press("Run 1 job again")
     assert child in left(mq, "pending")
 
 
@@ -176,7 +176,7 @@ def test_a_child_runs_again_with_the_parents_that_it_failed(mq: EchoMQ, send: An
     flow(send.s("top"), [flow(send.s("middle"), [send.s("child")])]).enqueue()
     child = kill_next(mq, "Refused")
     Worker(mq, burst=True).run()
-    assert "3 jobs will run again" in show(mq, f"job?id={child}").press("Run again, with its parents").text
+    assert "3 jobs will run again" in show(mq, f"job?id={child}").press("Run again").press("Run 1 job again").text
     Worker(mq, burst=True).run()
     assert mq.queue(mq.default_queue).info().completed == 3
 
@@ -185,7 +185,7 @@ def test_a_step_runs_again_with_the_whole_group_after_it(mq: EchoMQ, send: Any) 
     chain(send.s("step"), group(send.s("one"), send.s("two")), send.s("last")).enqueue()
     step = kill_next(mq, "Refused")
     Worker(mq, burst=True).run()
-    assert "4 jobs will run again" in show(mq, f"job?id={step}").press("Run again, with its parents").text
+    assert "4 jobs will run again" in show(mq, f"job?id={step}").press("Run again").press("Run 1 job again").text
     Worker(mq, burst=True).run()
     assert mq.queue(mq.default_queue).info().completed == 4
 

@@ -42,7 +42,7 @@ _OF_QUEUE: list[tuple[str, str, bool]] = [
     ("(repeat|cron|plans)", "zset", False),
     ("(repeat|cron|plans):.+", "hash", False),
     ("flow:(outbox|rejected|adding)", "list", False),
-    ("flow:(held|backup)", "zset", False),
+    ("flow:(held|backup|parents)", "zset", False),
     ("flow:(parts|backup):[0-9a-f]{32}", "hash", False),
     ("owed", "list", False),
     ("stream:.+", "stream", False),

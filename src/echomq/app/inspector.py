@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -20,6 +21,7 @@ from echomq.app.inspect.workers import WorkerInfo, workers
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.schedules.schedule_handle import ScheduleInfo, schedules
 from echomq.app.times import Seconds, span_ms
+from echomq.identity.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import of_readable
 from echomq.protocol.errors import InvalidInputError
@@ -27,6 +29,8 @@ from echomq.protocol.replies import State
 from echomq.protocol.validation import MAX_MS, integer
 
 T = TypeVar("T")
+
+_log: Final = logging.getLogger("echomq")
 
 _BATCH: Final = 100
 
@@ -204,13 +208,25 @@ class JobSearch:
         return await self._mq.arun(self._count())
 
     def retry(self) -> int:
-        """Run all matching dead jobs again, and return how many."""
+        """Run all matching dead jobs again, and return how many. Each takes along the dead jobs of its flow.
+
+        Cancelled jobs are dead too. A warning in the log says how many of those it has brought back.
+        """
         self._mq.warn_on_a_loop("retry")
         return self._mq.run(self._apply("retry"))
 
     async def aretry(self) -> int:
         """Async version of `retry`."""
         return await self._mq.arun(self._apply("retry"))
+
+    def promote(self) -> int:
+        """Make all matching scheduled jobs due now, and return how many."""
+        self._mq.warn_on_a_loop("promote")
+        return self._mq.run(self._apply("promote"))
+
+    async def apromote(self) -> int:
+        """Async version of `promote`."""
+        return await self._mq.arun(self._apply("promote"))
 
     def cancel(self, reason: str = "cancelled") -> int:
         """Cancel all matching jobs that are not dead, and return how many. Active ones are asked to stop."""
@@ -246,7 +262,10 @@ class JobSearch:
 
     def _apply(self, action: actions.Action, reason: str = "cancelled") -> Plan[int]:
         chosen = yield from actions.targets((yield from _queues(self._mq, self._queue)), self._query, action)
-        return (yield from actions.apply(action, chosen, reason))
+        outcome = yield from actions.apply(action, chosen, self._mq.scope(), reason)
+        if outcome.cancelled:
+            _log.warning("%s retried%s", counted(outcome.done, "job"), outcome.besides)
+        return outcome.done
 
 
 def _queues(mq: Client, queue: str | None) -> Plan[Sequence[str]]:

@@ -213,6 +213,11 @@ def connected(
         log.setLevel(level)
 
 
+def scope() -> tuple[str, tuple[str, ...]]:
+    """Return the prefix of the queues that a command is about, and those of them that are known beforehand."""
+    return "", ()
+
+
 def known_queue(conn: Connector, queue: str, *, new: bool = False) -> str:
     """Return `queue` if it exists or `new` is set. Otherwise raise `InvalidInputError`, suggesting similar names."""
     from echomq.app.did_you_mean import nearest

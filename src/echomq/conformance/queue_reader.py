@@ -21,6 +21,7 @@ QUEUE_KEYS = (
         "plans",
         "flow:outbox",
         "flow:rejected",
+        "flow:parents",
         "owed",
         "workers",
         "workers:info",

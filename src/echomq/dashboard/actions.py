@@ -37,6 +37,7 @@ class _Question(NamedTuple):
 
 _ON_JOBS: Final[dict[Action, _Question]] = {
     "retry": _Question("Run {} again", "Leave {} dead", "Each starts with fresh attempts."),
+    "promote": _Question("Run {} now", "Let {} wait", "Each is due at once, and the next free worker takes it."),
     "remove": _Question("Delete {}", "Keep {}", "Arguments, errors and logs are deleted for good."),
     "cancel": _Question("Cancel {}", "Let {} run", "Active jobs are asked to stop. Cancelled jobs are kept as dead."),
 }
@@ -83,8 +84,11 @@ def ask(visit: Visit) -> Page:
     carried = [*bounds.items(), *(("job", each) for each in visit.request.form.get("job", ()))]
     hidden = join(html('<input type="hidden" name="{}" value="{}">', *each) for each in carried)
     yes = yes.format(counted(len(chosen), "job"))
+    effect = " ".join([effect, *visit.mq.run(actions.remarks(do, chosen, visit.mq.scope()))])
     text = html("<p>{}</p>{}{}", effect, _which(visit, chosen), hidden)
-    return _question(visit, f"{yes}?", text, yes, no.format("it" if len(chosen) == 1 else "them"), loses=do != "retry")
+    return _question(
+        visit, f"{yes}?", text, yes, no.format("it" if len(chosen) == 1 else "them"), loses=do in ("remove", "cancel")
+    )
 
 
 def act(visit: Visit) -> str:
@@ -134,9 +138,8 @@ def _change(visit: Visit, do: str) -> int:
         count = visit.number("count")
         if count is None and not visit.param("job"):
             raise InvalidInputError("a change to all matching jobs needs their count: use the button below the list")
-        return mq.run(actions.apply(do, _targets(visit, do)[:count]))
-    if do == "promote":
-        return sum(mq.run(actions.promote(each.queue, each.id)) for each in _picked(visit))
+        outcome = mq.run(actions.apply(do, _targets(visit, do)[:count], mq.scope()))
+        return outcome.done + outcome.along
     queue = mq.queue_name(visit.param("queue"))
     verb, _, kind = do.partition("-")
     if kind == "schedule":

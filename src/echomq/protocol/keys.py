@@ -91,6 +91,7 @@ class Keys:
     rejected = _Fixed("flow:rejected", "list")
     flow_adding = _Fixed("flow:adding", "list")
     flow_held = _Fixed("flow:held", "zset")
+    flow_parents = _Fixed("flow:parents", "zset")
     flow_backups = _Fixed("flow:backup", "zset")
 
     workers = _Fixed("workers", "zset")

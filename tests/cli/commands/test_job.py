@@ -142,7 +142,7 @@ def test_a_dead_job_is_shown_with_its_whole_error_and_is_retried(run_cli: Any, s
     assert "died" in facts(result)
     assert result.lines[-3:] == ["last error:", "  ValueError: no", "    at line 2"]
     reply = run_cli("job", job_id, "--retry", "--json").json
-    assert reply == {"id": job_id, "queue": shop.queue, "action": "retry", "outcome": "retried"}
+    assert reply == {"id": job_id, "queue": shop.queue, "action": "retry", "outcome": "retried", "taken_along": 0}
     assert shop.members(shop.keys.pending) == [job_id]
     assert "last_error" not in shop.row(job_id)
 
@@ -156,7 +156,7 @@ def test_a_parent_of_open_children_waits_again(run_cli: Any, shop: Any, queue: s
         result = run_cli("job", parent, "--retry", *argv)
         assert shop.row(parent)["state"] == "awaiting_children"
         if argv:
-            assert result.json == {"id": parent, "queue": queue, "action": "retry", "outcome": "held"}
+            assert result.json == {"id": parent, "queue": queue, "action": "retry", "outcome": "held", "taken_along": 0}
         else:
             assert (
                 result.out == f"job {parent} of queue {queue} waits again until {left} done, with its failures reset\n"

@@ -33,7 +33,7 @@ def test_each_state_lists_its_own_in_its_order(run_cli: Any, shop: Any) -> None:
     reply = run_cli("jobs", shop.queue, "--json").json
     assert ids(reply) == [held, *flat, *tenants, first, second, *dead]
     pending = {"pending": 5, "pending_flat": 3, "pending_in_lanes": 2}
-    assert reply["total"] == {"active": 1, **pending, "scheduled": 2, "dead": 2}
+    assert reply["total"] == {"active": 1, **pending, "scheduled": 2, "dead": 2, "awaiting_children": 0}
     result = "10 listed; the queue has 1 active, 5 pending (2 in 1 lane), 2 scheduled, 2 dead"
     assert run_cli("jobs", shop.queue).lines[-1] == result
     (each,) = run_cli("stats", shop.queue, "--json").json["queues"]

@@ -24,7 +24,11 @@ def test_the_number_is_named_before_one_kind_is_stopped(run_cli: Any, open_queue
     declined = run_cli("jobs", "--name", "send", "--cancel", answer="n\n")
     assert (declined.code, "Cancel 2 jobs of 2 queues (1 pending, 1 scheduled)?" in declined.err) == (1, True)
     assert run_cli("jobs", "--remove", "--json").code == 2
-    for flag, outcome in (("--cancel", "cancelled"), ("--retry", "retried"), ("--remove", "removed")):
+    for flag, outcome in (
+        ("--cancel", "cancelled"),
+        ("--retry", "retried; 2 had been cancelled"),
+        ("--remove", "removed"),
+    ):
         assert run_cli("jobs", "--name", "send", flag, answer="y\n").lines == [f"2 jobs {outcome}"]
     assert [job["id"] for job in run_cli("jobs", "--json").json["jobs"]] == [spared]
 

@@ -169,17 +169,20 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         )
 
     def retry(self) -> bool:
-        """Run a dead job again. Return False if it is not dead; raise `StateError` if a child of it is deleted."""
+        """Run a dead job again, with the dead children and parents of its flow. Return False if it is not dead.
+
+        Raises `StateError` if a child that it needs is deleted.
+        """
         from echomq.app.inspect.actions import retry
 
         self.mq.warn_on_a_loop("retry")
-        return self.mq.run(retry(self._queue(), self.id))
+        return self.mq.run(retry(self._queue(), self.id, self.mq.scope()))
 
     async def aretry(self) -> bool:
         """Async version of `retry`."""
         from echomq.app.inspect.actions import retry
 
-        return await self.mq.arun(retry(await self._aqueue(), self.id))
+        return await self.mq.arun(retry(await self._aqueue(), self.id, self.mq.scope()))
 
     def promote(self) -> bool:
         """Make a scheduled job due now. Return False if it is not scheduled."""

@@ -6,9 +6,12 @@ import logging
 import sys
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import compress
 from typing import Final, Literal, NamedTuple, TypeAlias
 
+from echomq.app.inspect.dead_flows import Scope, revival
 from echomq.app.inspect.search import PLACES, SCAN, Query, Search
+from echomq.identity.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
 from echomq.protocol.errors import InvalidInputError, LockedError, Refusal, StateError, refusal_of
@@ -16,13 +19,15 @@ from echomq.protocol.replies import Rescheduling, State
 from echomq.protocol.verbs import admin, jobs
 from echomq.protocol.verbs.admin import Cancellation
 from echomq.protocol.verbs.flow_notices import deliver_outbox
+from echomq.protocol.views.relatives import Place
 
 _log: Final = logging.getLogger("echomq")
 
-Action: TypeAlias = Literal["retry", "cancel", "remove"]
+Action: TypeAlias = Literal["retry", "promote", "cancel", "remove"]
 
 _APPLIES: Final = {
     "retry": ({"dead"}, "only dead jobs can be retried"),
+    "promote": ({"scheduled", "failing"}, "only scheduled jobs wait for a time"),
     "cancel": (set(PLACES) - {"dead"}, "they have ended already, and can be retried or removed"),
     "remove": (set(PLACES) - {"active"}, "cancel them first"),
 }
@@ -35,6 +40,22 @@ class FoundJob(NamedTuple):
     queue: str
     id: str
     state: State
+
+
+class Outcome(NamedTuple):
+    """On how many of the chosen jobs an action has worked."""
+
+    done: int
+    along: int = 0
+    """The other jobs of their flows that a retry has taken along."""
+    cancelled: int = 0
+    """Those of both kinds that a retry has brought back from being cancelled."""
+
+    @property
+    def besides(self) -> str:
+        """What to add to a sentence about `done`."""
+        along = f", and {self.along:,} more of the same flows" if self.along else ""
+        return along + (f"; {self.cancelled:,} had been cancelled" if self.cancelled else "")
 
 
 def check_not_blank(what: str, value: str | None) -> None:
@@ -55,28 +76,39 @@ def targets(queues: Sequence[str], query: Query, action: Action, most: int = sys
     found: dict[tuple[str, str], State] = {}
     while search.next and len(found) < most:
         for job in (yield from search.take(most - len(found), SCAN)):
+            if action == "promote" and job.state is not State.SCHEDULED:  # its retry has begun
+                continue
             if job.id.startswith("JOB") and job.created_ms is not None:
                 found[job.queue, job.id] = job.state
     return [FoundJob(queue, job_id, state) for (queue, job_id), state in found.items()]
 
 
-def apply(action: Action, chosen: Sequence[FoundJob], reason: str = "cancelled") -> Plan[int]:
-    """Act on the jobs, and return on how many it worked. Others may have got there first."""
-    done = sum((yield from together(_apply(action, each, reason, alone=len(chosen) == 1) for each in chosen)))
+def remarks(action: Action, chosen: Sequence[FoundJob], scope: Scope) -> Plan[list[str]]:
+    """Say what an action would do besides the obvious, in sentences for the question before it."""
+    if action != "retry":
+        return []
+    found = yield from revival([(each.queue, each.id) for each in chosen], scope)
+    said = [f"That takes along {counted(len(found.along), 'more dead job')} of the same flows."] if found.along else []
+    if count := len(found.cancelled):
+        said.append(f"This brings back {counted(count, 'cancelled job')}.")
+    if count := len(found.refused):
+        said.append(f"{counted(count, 'job')} cannot run again, because a child is deleted.")
+    return said
+
+
+def apply(action: Action, chosen: Sequence[FoundJob], scope: Scope, reason: str = "cancelled") -> Plan[Outcome]:
+    """Act on the jobs. Others may have got there first."""
+    if action == "retry":
+        return (yield from _retry([(each.queue, each.id) for each in chosen], scope))
+    done = sum((yield from together(_apply(action, each, reason) for each in chosen)))
     if action == "remove":
         yield from together(map(deliver_outbox, {each.queue for each in chosen}))
-    return done
+    return Outcome(done)
 
 
-def _apply(action: Action, job: FoundJob, reason: str, *, alone: bool) -> Plan[bool]:
-    if action == "retry":
-        try:
-            return (yield from retry(job.queue, job.id))
-        except StateError as error:
-            if alone:
-                raise
-            _log.warning("%s", error)
-            return False
+def _apply(action: Action, job: FoundJob, reason: str) -> Plan[bool]:
+    if action == "promote":
+        return (yield from promote(job.queue, job.id))
     if action == "cancel":
         return (yield admin.cancel_job(job.queue, job.id, reason=reason)) is not Cancellation.GONE
     if job.state is State.DEAD:  # spare it if somebody has retried it since
@@ -84,14 +116,29 @@ def _apply(action: Action, job: FoundJob, reason: str, *, alone: bool) -> Plan[b
     return (yield from _remove(job.queue, job.id))
 
 
-def retry(queue: str, job_id: str) -> Plan[bool]:
-    """Run a dead job again. Return False if it is not dead; raise `StateError` if a child of it is deleted."""
+def retry(queue: str, job_id: str, scope: Scope) -> Plan[bool]:
+    """Run a dead job again, with its flow. Return False if it is not dead; raise `StateError` if a child is deleted."""
+    return bool((yield from _retry([(queue, job_id)], scope)).done)
+
+
+def _retry(chosen: Sequence[Place], scope: Scope) -> Plan[Outcome]:
+    found, done = (yield from revival(chosen, scope)), set[Place]()
+    # The server refuses those that lack a child, and its error says which.
+    for level in (list(dict.fromkeys(found.refused.values())), *found.levels):
+        worked = yield from together(_reprocess(each, alone=len(chosen) == 1) for each in level)
+        done.update(compress(level, worked))
+    return Outcome(len(done.intersection(chosen)), len(done & found.along), len(done & found.cancelled))
+
+
+def _reprocess(job: Place, *, alone: bool) -> Plan[bool]:
     try:
-        return bool((yield admin.reprocess_job(queue, job_id)))
+        return bool((yield admin.reprocess_job(*job)))
     except StateError as error:
-        if refusal_of(error) is Refusal.NOT_DEAD:
-            return False
-        raise
+        if refusal_of(error) is not Refusal.NOT_DEAD:
+            if alone:
+                raise
+            _log.warning("%s", error)
+        return False
 
 
 def remove(queue: str, job_id: str) -> Plan[bool]:

@@ -62,6 +62,8 @@ class QueueInfo:
     """Why the queue cannot be read. Its numbers then mean nothing."""
     problems: tuple[QueueProblem, ...] = ()
     """What keeps its work from starting until somebody acts. Empty if it is healthy."""
+    awaiting_children: int = 0
+    """The parents of flows that wait for a child."""
 
 
 def overviews(
@@ -93,6 +95,7 @@ def counts(each: QueueOverview) -> dict[str, int]:
         "lanes_waiting": each.lanes_waiting,
         "active": seen.active,
         "scheduled": seen.scheduled,
+        "awaiting_children": seen.awaiting_children,
         "dead": seen.dead,
         "completed": seen.completed,
         "failed": seen.failed,
@@ -155,6 +158,7 @@ def explained(each: QueueOverview) -> Plan[QueueInfo]:
         keep_dead=limits.keep_dead,
         keep_dead_for=span(limits.keep_dead_for_ms),
         dead_warning=each.dead_warning,
+        awaiting_children=seen.awaiting_children,
         why=why_queue(each, names, workers),
         problems=problems(each, unknown_names=bool(unknown_names(names, workers))),
     )

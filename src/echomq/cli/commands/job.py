@@ -20,6 +20,7 @@ from echomq.cli.shared import (
     known_queues,
     queue_name,
     report,
+    scope,
 )
 from echomq.identity.errors import IdError, InvalidInputError
 from echomq.identity.text import counted
@@ -34,7 +35,7 @@ _WORDS: Final = {
         "waits in queue {queue} again, with its failures reset",
         "{state}: only a dead job can be retried",
     ),
-    "--promote": (
+    "--now": (
         "promoted",
         "of queue {queue} is due now: the next free worker takes it",
         "{state}: only a scheduled job can be made to run now",
@@ -54,8 +55,8 @@ def job(
         str | None,
         typer.Option("--queue", "-q", metavar="QUEUE", help="Its queue. Default: search all.", callback=queue_name),
     ] = None,
-    retry: Annotated[bool, typer.Option("--retry", help="Retry a dead job.")] = False,
-    promote: Annotated[bool, typer.Option("--promote", help="Run a scheduled job now.")] = False,
+    retry: Annotated[bool, typer.Option("--retry", help="Retry a dead job, and the dead jobs of its flow.")] = False,
+    promote: Annotated[bool, typer.Option("--now", "--promote", help="Run a scheduled job now.")] = False,
     remove: Annotated[
         bool,
         typer.Option("--remove", help="Delete the job; refused once a worker has been running it for 0.35 s."),
@@ -84,7 +85,7 @@ def job(
       echomq job order-17
       echomq job JOB0NgWEfAEJfs --queue mail --payload --json
       echomq job JOB0NgWEfAEJfs --retry
-      echomq job JOB0NgWEfAEJfs --promote
+      echomq job JOB0NgWEfAEJfs --now
       echomq job JOB0NgWEfAEJfs --cancel --reason "wrong address"
       echomq job JOB0NgWEfAEJfs --remove
     """
@@ -94,7 +95,7 @@ def job(
     from echomq.protocol.replies import State
     from echomq.protocol.views.job_details import details
 
-    action = chosen_action({"--retry": retry, "--promote": promote, "--remove": remove, "--cancel": cancel})
+    action = chosen_action({"--retry": retry, "--now": promote, "--remove": remove, "--cancel": cancel})
     if reason is not None and action != "--cancel":
         raise InvalidInputError("--reason says why a job is cancelled: give --cancel, too")
     if not (0 < len(job_id) <= MAX_OWN_ID and job_id.isprintable()):
@@ -103,7 +104,8 @@ def job(
         where, job_id = _locate(conn, job_id, queue)
         if action:
             outcome, sentence = _cancel(conn, where, job_id, reason) if cancel else _act(conn, where, job_id, action)
-            report({"id": job_id, "queue": where, "action": action[2:], "outcome": outcome}, sentence, json=json)
+            name = "promote" if promote else action[2:]
+            report({"id": job_id, "queue": where, "action": name, **outcome}, sentence, json=json)
             return
         seen = conn.run(details(where, job_id, logs=logs, whole=payload))
         if seen.job.state is State.ABSENT:
@@ -146,16 +148,16 @@ def _find(conn: Connector, job_id: str) -> str:
     return found[0]
 
 
-def _act(conn: Connector, queue: str, job_id: str, flag: str) -> tuple[str, str]:
-    """Do what a handle's method of that name does. Return the outcome in a word and in a sentence."""
+def _act(conn: Connector, queue: str, job_id: str, flag: str) -> tuple[dict[str, object], str]:
+    """Do what a handle's method of that name does. Return the outcome as JSON and in a sentence."""
     from echomq.app.inspect import actions
     from echomq.protocol.errors import StateError
     from echomq.protocol.replies import State
     from echomq.protocol.views.job_details import details
 
-    plan = {"--retry": actions.retry, "--promote": actions.promote, "--remove": actions.remove}[flag]
+    action: actions.Action = "retry" if flag == "--retry" else "promote" if flag == "--now" else "remove"
     try:
-        done = conn.run(plan(queue, job_id))
+        done, along, _ = conn.run(actions.apply(action, [actions.FoundJob(queue, job_id, State.UNKNOWN)], scope()))
     except StateError as error:
         raise NotNowError(str(error)) from None
     seen = conn.run(details(queue, job_id, logs=1, children=1))
@@ -166,11 +168,13 @@ def _act(conn: Connector, queue: str, job_id: str, flag: str) -> tuple[str, str]
         raise NotNowError(f"job {job_id} of queue {queue} is {refusal.format(state=state.value)}")
     if flag == "--retry" and state is State.AWAITING_CHILDREN:
         left = "its child is" if seen.outstanding == 1 else f"its {seen.outstanding or 0:,} children are"
-        return "held", f"job {job_id} of queue {queue} waits again until {left} done, with its failures reset"
-    return outcome, f"job {job_id} {sentence.format(queue=queue)}"
+        outcome, sentence = "held", f"of queue {{queue}} waits again until {left} done, with its failures reset"
+    more = f"; that took along {counted(along, 'more dead job')} of its flow" if along else ""
+    about: dict[str, object] = {"outcome": outcome, "taken_along": along} if flag == "--retry" else {"outcome": outcome}
+    return about, f"job {job_id} {sentence.format(queue=queue)}{more}"
 
 
-def _cancel(conn: Connector, queue: str, job_id: str, reason: str | None) -> tuple[str, str]:
+def _cancel(conn: Connector, queue: str, job_id: str, reason: str | None) -> tuple[dict[str, object], str]:
     from echomq.protocol.verbs import admin
     from echomq.protocol.verbs.admin import Cancellation
 
@@ -178,8 +182,8 @@ def _cancel(conn: Connector, queue: str, job_id: str, reason: str | None) -> tup
     if outcome is Cancellation.GONE:
         raise _not_found(queue, job_id)
     if outcome is Cancellation.REQUESTED:
-        return "requested", f"job {job_id} of queue {queue} is active: its worker is told to stop"
-    return "dead", f"job {job_id} of queue {queue} is dead"
+        return {"outcome": "requested"}, f"job {job_id} of queue {queue} is active: its worker is told to stop"
+    return {"outcome": "dead"}, f"job {job_id} of queue {queue} is dead"
 
 
 def _not_found(queue: str, job_id: str) -> InvalidInputError:

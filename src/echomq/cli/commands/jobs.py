@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
-from typing import TYPE_CHECKING, Annotated, Final, TypeAlias, cast
+from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 
 import typer
 
@@ -23,6 +23,7 @@ from echomq.cli.shared import (
     known_queues,
     report,
     require_yes,
+    scope,
 )
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import counted
@@ -31,7 +32,7 @@ from echomq.identity.times import format_duration, parse_duration
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from echomq.app.inspect.actions import Action, FoundJob
+    from echomq.app.inspect.actions import Action, FoundJob, Outcome
     from echomq.app.inspect.search import Query, Search
     from echomq.protocol.views.job_view import JobView
     from echomq.wire import Connector
@@ -49,11 +50,19 @@ _Limit: TypeAlias = Annotated[
 ]
 _Payload: TypeAlias = Annotated[bool, typer.Option("--payload", help="Show the payloads, which may hold private data.")]
 
-_WORDS: Final = {
-    "retry": ("Retry", "retried"),
-    "cancel": ("Cancel", "cancelled"),
-    "remove": ("Permanently delete", "removed"),
+_ACTIONS: Final[dict[str, Action]] = {
+    "--retry": "retry",
+    "--now": "promote",
+    "--cancel": "cancel",
+    "--remove": "remove",
 }
+_WORDS: Final = {
+    "retry": ("Retry {}?", "retried", "retried"),
+    "promote": ("Run {} now?", "promoted", "made due now"),
+    "cancel": ("Cancel {}?", "cancelled", "cancelled"),
+    "remove": ("Permanently delete {}?", "removed", "removed"),
+}
+"""Each action's question, its outcome in JSON, and what is said of the jobs then."""
 
 
 def jobs(
@@ -76,6 +85,9 @@ def jobs(
         str | None, typer.Option("--text", metavar="TEXT", help="Only jobs with this in their id, payload or error.")
     ] = None,
     retry: Annotated[bool, typer.Option("--retry", help="Retry the dead ones, after confirmation.")] = False,
+    now: Annotated[
+        bool, typer.Option("--now", "--promote", help="Run the scheduled ones now, after confirmation.")
+    ] = False,
     cancel: Annotated[bool, typer.Option("--cancel", help="Cancel all but dead ones, after confirmation.")] = False,
     remove: Annotated[bool, typer.Option("--remove", help="Delete all but active ones, after confirmation.")] = False,
     limit: _Limit = None,
@@ -97,7 +109,7 @@ def jobs(
     and dead jobs. Flow parents are found only with --state awaiting_children, because that scans the server's keys.
     --state failing lists up to 200 jobs that have failed and are being retried, those that failed most often first.
 
-    --retry, --cancel and --remove search to the end, and say how many jobs match before they change any.
+    --retry, --now, --cancel and --remove search to the end, and say how many jobs match before they change any.
     With --lane and no --state, --cancel and --remove touch only the jobs that wait in the lane.
 
     Exit codes: 0 success; 1 not confirmed, or server unreachable; 2 invalid arguments or no such queue.
@@ -109,13 +121,14 @@ def jobs(
       echomq jobs --text ada@example.org
       echomq jobs mail --lane acme --payload --json
       echomq jobs --name tasks.send --error timeout --retry
+      echomq jobs --state failing --now
       echomq jobs --name tasks.send --cancel
     """
     from echomq.app.inspect.lanes import id_of_lane
     from echomq.app.inspect.search import Query, Search, places_of
 
-    flag = chosen_action({"--retry": retry, "--cancel": cancel, "--remove": remove, "--after": after})
-    action = cast("Action", flag[2:]) if flag[2:] in _WORDS else None
+    flag = chosen_action({"--retry": retry, "--now": now, "--cancel": cancel, "--remove": remove, "--after": after})
+    action = _ACTIONS.get(flag)
     if action:
         require_yes(json=json, yes=yes)
     places = places_of(state or (["lane"] if lane is not None and (cancel or remove) else []))
@@ -125,11 +138,11 @@ def jobs(
         queues = known_queues(conn, [queue] if queue else [])
         if action:
             done, left = _change(conn, queues, query, action, limit, _by_state, yes=yes)
-            if queue and lane is not None and not done + left:
+            if queue and lane is not None and not done.done + left:
                 find_lane(conn, queue, lane)
             why_left = "had moved on, or had a child that is deleted" if retry else "had moved on"
-            outcome = _WORDS[action][1]
-            _report(queue, outcome, f"{counted(done, 'job')} {outcome}", done, left, why_left, json=json)
+            _, outcome, said = _WORDS[action]
+            _report(queue, outcome, f"{counted(done.done, 'job')} {said}", done, left, why_left, json=json)
             return
         search = Search(queues, query, after)
         found = conn.run(search.take(limit or _LISTED, scan if query.filters else sys.maxsize))
@@ -193,7 +206,7 @@ def dead(
             done, left = _change(conn, queues, query, change, limit, lambda chosen: which(len(chosen)), yes=yes)
             outcome, verb = ("retried", "retried") if retry else ("purged", "deleted")
             why_left = "no longer dead, or with a child that is deleted" if retry else "no longer dead"
-            _report(queue, outcome, f"{which(done)} {verb}", done, left, why_left, json=json)
+            _report(queue, outcome, f"{which(done.done)} {verb}", done, left, why_left, json=json)
         else:
             _list_dead(conn, queue, queues, query, limit or _LISTED, payload=payload, json=json)
 
@@ -207,19 +220,25 @@ def _change(
     which: Callable[[list[FoundJob]], str],
     *,
     yes: bool,
-) -> tuple[int, int]:
+) -> tuple[Outcome, int]:
     """Ask, naming `which` jobs match, and then act. Return on how many it worked, and on how many it did not."""
     from echomq.app.inspect import actions
 
     chosen = conn.run(actions.targets(queues, query, action, limit or sys.maxsize))
-    if chosen:
-        confirm(f"{_WORDS[action][0]} {which(chosen)}?", yes=yes)
-    done = conn.run(actions.apply(action, chosen))
-    return done, len(chosen) - done
+    if chosen and not yes:
+        remarks = conn.run(actions.remarks(action, chosen, scope()))
+        confirm(" ".join([_WORDS[action][0].format(which(chosen)), *remarks]), yes=False)
+    done = conn.run(actions.apply(action, chosen, scope()))
+    return done, len(chosen) - done.done
 
 
-def _report(queue: str | None, outcome: str, sentence: str, done: int, left: int, why_left: str, *, json: bool) -> None:
-    about: dict[str, object] = {"queue": queue, "outcome": outcome, "matched": done + left, "jobs": done}
+def _report(
+    queue: str | None, outcome: str, sentence: str, done: Outcome, left: int, why_left: str, *, json: bool
+) -> None:
+    about: dict[str, object] = {"queue": queue, "outcome": outcome, "matched": done.done + left, "jobs": done.done}
+    if outcome == "retried":
+        about |= {"taken_along": done.along, "cancelled": done.cancelled}
+    sentence += done.besides
     report(about, f"{sentence}; {left:,} {why_left}" if left else sentence, json=json)
 
 
@@ -257,12 +276,15 @@ def _list(
     parts = {state: f"{sums[state]:,} {state}" for state in ("active", "pending", "scheduled", "dead")}
     if sums["lanes_waiting"]:
         parts["pending"] += f" ({sums['pending_in_lanes']:,} in {counted(sums['lanes_waiting'], 'lane')})"
+    if sums["awaiting_children"]:
+        parts["awaiting_children"] = f"{sums['awaiting_children']:,} awaiting children"
     looked = f" that match, of {search.looked_at:,} looked at" if filtered else ""
     more = f"; go on with --after {search.next}" if search.next else ""
     has = "the queue has" if queue else "the queues have"
     summary = f"{len(found):,} listed{looked}; {has} {', '.join(parts.values())}{more}"
     total = {
-        name: sums[name] for name in ("active", "pending", "pending_flat", "pending_in_lanes", "scheduled", "dead")
+        name: sums[name]
+        for name in ("active", "pending", "pending_flat", "pending_in_lanes", "scheduled", "dead", "awaiting_children")
     }
     about = {"total": total, "looked_at": search.looked_at, "next": search.next}
     job_rows.show(conn, queue, found, HEADINGS, about, summary, payload=payload, json=json)

@@ -15,13 +15,12 @@ from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import dot, duration, link, moment, section
 from echomq.identity.text import counted, cut, cut_to, first_line
 from echomq.protocol.call import Plan
-from echomq.protocol.composition import one, together
+from echomq.protocol.composition import together
 from echomq.protocol.limits import MAX_LOG_LINE, MAX_TEXT, listed
 from echomq.protocol.replies import State
-from echomq.protocol.views.job_details import LONG, JobDetails, details, parents_of
+from echomq.protocol.views.job_details import LONG, JobDetails, details
 
 _CHILDREN: Final = 20
-_ANCESTORS: Final = 100
 _LARGEST: Final = 4 << 20
 """Of a payload or result with more bytes, only the size is shown."""
 _FOLDED: Final = 5_000
@@ -81,11 +80,8 @@ def _verdict(visit: Visit, job: JobInfo) -> Html:
 
 def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
     if job.state is State.DEAD:
-        prefix = visit.mq.scope()[0]
-        if above := visit.read(("dead above", job.queue, job.id), lambda: _dead_above(seen, prefix)):
-            text = f"Run again, with its {'parents' if above[1:] else 'parent'}"
-            yield page_parts.button(visit, text, job.name, "act", "retry", job=[*above, page_parts.job_key(job)])
-        yield page_parts.job_button(visit, "Run again", "act", "retry", job)
+        in_flow = seen.failed.total or (seen.job.parent and not seen.may_fail)  # then it may take others along
+        yield page_parts.job_button(visit, "Run again", "ask" if in_flow else "act", "retry", job)
     if job.state in (State.DEAD, State.COMPLETED) and edit_and_resend.editable(visit, seen):
         yield page_parts.button(visit, "Run a changed copy", job.name, "ask", "copy", queue=job.queue, id=job.id)
     if job.state is State.SCHEDULED:
@@ -94,22 +90,6 @@ def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
         yield page_parts.job_button(visit, "Cancel", "ask", "cancel", job)
     if job.state not in (State.ACTIVE, State.COMPLETED):
         yield page_parts.job_button(visit, "Delete", "ask", "remove", job)
-
-
-def _dead_above(seen: JobDetails, prefix: str) -> Plan[list[str]]:
-    """Name a job's dead ancestors from the top down, so that each waits again before its child can end.
-
-    If they are too many for an address, name none: retrying only some would leave the flow stuck.
-    """
-    found: list[str] = []
-    level = [seen]
-    while above := {place: None for each in level for place in parents_of(each) if place[0].startswith(prefix)}:
-        if len(found) + len(above) > _ANCESTORS:
-            return []
-        read = yield from together(one(details(*place, logs=1, children=1)) for place in above)
-        level = [each for each in read if each.job.state is State.DEAD]
-        found[:0] = (page_parts.job_key(JobInfo(each.job.id, each.job.queue, State.DEAD)) for each in level)
-    return found
 
 
 def _box(text: str) -> Html:

@@ -24,9 +24,21 @@ _COUNTED: Final = {
     "scheduled": "Scheduled",
     "failing": "Retrying",
     "dead": "Dead",
+    "awaiting_children": "Awaiting children",
 }
-_BUTTONS: Final = {"retry": ("Run", " again"), "cancel": ("Cancel", ""), "remove": ("Delete", "")}
-_ACTIONS: Final = {"": ("retry", "cancel", "remove"), "dead": ("retry", "remove"), "active": ("cancel",)}
+_BUTTONS: Final = {
+    "retry": ("Run", " again"),
+    "promote": ("Run", " now"),
+    "cancel": ("Cancel", ""),
+    "remove": ("Delete", ""),
+}
+_ACTIONS: Final = {
+    "": ("retry", "cancel", "remove"),
+    "dead": ("retry", "remove"),
+    "active": ("cancel",),
+    "scheduled": ("promote", "cancel", "remove"),
+    "failing": ("promote", "cancel", "remove"),
+}
 _COLUMNS: Final = {"Job": "name", "Queue": "w label", "Lane": "w label", "Attempts": "n m", "State": "n", "Id": "w fit"}
 
 
@@ -75,7 +87,7 @@ def _tabs(visit: Visit) -> Html:
         state: html("{} <small>{:,}</small>", name, sum(getattr(each, state) for each in queues))
         for state, name in _COUNTED.items()
     }
-    names = {"": html("All"), **counts, "awaiting_children": html("Awaiting children")}
+    names = {"": html("All"), **counts}
     return page_parts.tabs(
         "States",
         ((visit.here(state=state, after=""), name, state == visit.param("state")) for state, name in names.items()),

@@ -12,6 +12,7 @@
 -- @include wake
 -- @include tell_parent
 -- @include dedup_key_holder
+-- @include deleted_child
 local id = ARGV[1]
 local row = read_row(id, 'state', 'group', 'parent_queue', 'parent', 'parent_policy', 'last_error', 'dedup', 'deleted_child', 'also')
 if not row then
@@ -22,13 +23,8 @@ if not redis.call('ZSCORE', base .. 'dead', id) then return redis.error_reply('E
 check_types('pending')
 check_lane_types(row[2])
 local waits_for = tonumber(redis.call('GET', row_of(id) .. ':dependencies') or nil) or 0
--- Older versions name a deleted child only in the error.
-local killer, reason = string.match(row[6] or '', '^child (%w+) failed: (%l+)$')
-local deleted = row[8] or (is_deletion(reason) and killer)
--- The row names only the last such child, so it proves nothing about the others if that one has been counted since.
-if waits_for > 0 and deleted and redis.call('EXISTS', row_of(deleted)) == 0 then
-  return redis.error_reply('EMQSTATE ' .. deleted .. ' is a deleted child')
-end
+local deleted = deleted_child(id, row[8], row[6])
+if deleted then return redis.error_reply('EMQSTATE ' .. deleted .. ' is a deleted child') end
 local key = row[7] ~= '' and row[7]
 local taken, _, window
 if key then taken, _, window = dedup_key_holder(key) end
@@ -48,6 +44,7 @@ elseif key and redis.call('GET', base .. 'de:' .. key) ~= id then
 end
 if waits_for > 0 then
   redis.call('HSET', row_of(id), 'state', 'awaiting_children')
+  best_effort('ZADD', base .. 'flow:parents', 0, id)
 else
   redis.call('HSET', row_of(id), 'due_ms', string.format('%.0f', now))
   wake(make_pending(id, row[2]))

@@ -7,7 +7,7 @@
 --   flow:rejected; entries of lanes that can hold claimable jobs; workers alive, known; leases that have lapsed;
 --   jobs that the rate has let start and the ms until its window ends; the oldest flat id and the earliest scheduled
 --   id or ''; the first score of active, schedule, repeat, cron or ''; entries of metrics:failing; head_times of pending; 1 if
---   every live worker is stuck; then field, value ... of meta. Here cron includes plans.
+--   every live worker is stuck; entries of flow:parents; then field, value ... of meta. Here cron includes plans.
 -- @include now
 -- @include key_prefix
 -- @include best_effort
@@ -64,5 +64,6 @@ if plan and (out[#out] == '' or tonumber(plan) < tonumber(out[#out])) then out[#
 add(best_effort('ZCARD', base .. 'metrics:failing') or 0)
 add(times)
 add(all_stuck() and 1 or 0)
+add(best_effort('ZCARD', base .. 'flow:parents') or 0)
 for _, each in ipairs(redis.call('HGETALL', base .. 'meta')) do add(each) end
 return out

@@ -77,6 +77,7 @@ class QueueView:
     """When the flat job that has waited longest was due."""
     workers_stuck: bool
     """Whether it has live workers, and timed-out threads hold every slot of each."""
+    awaiting_children: int
 
     @property
     def schedules(self) -> int:
@@ -161,7 +162,7 @@ def _queue_view(reply: Reply) -> QueueView:
     items = as_list(reply)
     numbers = iter([as_int(item) for item in items[:17]])
     heads = iter([score_ms(item) for item in items[19:23]])
-    meta = pairs(items[26:])
+    meta = pairs(items[27:])
     return QueueView(
         now_ms=next(numbers),
         pending=next(numbers),
@@ -189,6 +190,7 @@ def _queue_view(reply: Reply) -> QueueView:
         failing_entries=as_int(items[23]),
         oldest_due_ms=earliest_due_ms(items[24]),
         workers_stuck=bool(as_int(items[25])),
+        awaiting_children=as_int(items[26]),
         paused="paused" in meta,
         settings=_settings(meta),
     )

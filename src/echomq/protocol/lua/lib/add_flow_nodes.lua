@@ -88,6 +88,7 @@ local function add_flow_nodes(args, options, accepted)
         redis.call('UNLINK', row .. ':processed', row .. ':failed', row .. ':unsuccessful')
         new_row(id, payload, 'awaiting_children', options[id])
         redis.call('SET', row .. ':dependencies', children)
+        best_effort('ZADD', base .. 'flow:parents', 0, id)
       else
         new_row(id, payload, 'pending', options[id])
         leaves[#leaves + 1], priorities[id] = id, options[id] and options[id].priority

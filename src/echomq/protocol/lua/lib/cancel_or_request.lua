@@ -26,6 +26,7 @@ local function cancel_or_request(id, reason)
   local has_parent = check_parent_types(id)
   if place then leave_place(id, row[2], place) end
   redis.call('ZREM', base .. 'schedule', id)
+  if row[1] == 'awaiting_children' then best_effort('ZREM', base .. 'flow:parents', id) end
   move_to_dead(id, reason, has_parent)
   publish_cancelled(id, reason, 'dead')
   return 'buried'

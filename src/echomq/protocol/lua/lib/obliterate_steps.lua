@@ -9,7 +9,7 @@ local LANE_HASHES = { 'glimit', 'gactive', 'gweight', 'lanes' }
 -- These concern parents in other queues, so the caller of the scripts empties them.
 local OUTBOX, COPIES = 'flow:outbox', 'flow:backup'
 local HINTS = {
-  'ring:stale', 'ring:mended', 'lanes:jobs', 'lanes:rules', 'resting', 'turn:lane', 'declared',
+  'ring:stale', 'ring:mended', 'lanes:jobs', 'lanes:rules', 'resting', 'turn:lane', 'declared', 'flow:parents',
   'wake', 'limiter', 'turn', 'workers', 'workers:info', 'flow:rejected', 'owed', 'metrics:completed',
   'metrics:failed', 'metrics:completed:data', 'metrics:failed:data', 'metrics:failing',
 }

@@ -36,6 +36,12 @@ local function count_down(parent)
     redis.call('HSET', row, 'state', 'pending', 'due_ms', string.format('%.0f', now))
     add_pending(parent, nil, stored[2])
     wake(1)
+    -- Older versions leave their parents in `flow:parents`, so each release checks two others.
+    local parents = base .. 'flow:parents'
+    best_effort('ZREM', parents, parent)
+    for _, other in ipairs(best_effort('ZRANDMEMBER', parents, 2) or {}) do
+      if best_effort('HGET', row_of(other), 'state') ~= 'awaiting_children' then redis.call('ZREM', parents, other) end
+    end
   end
 end
 -- Whether this child has already lowered the parent's count. A death that fails the parent does not lower it, so a
@@ -86,6 +92,7 @@ local function child_dead(parent, child, policy, reason)
     return false
   end
   redis.call('HSET', row .. ':failed', child, reason)
+  best_effort('ZREM', base .. 'flow:parents', parent)
   mark_dead(parent, 'child ' .. child .. ' failed: ' .. reason)
   return true
 end

@@ -1,0 +1,11 @@
+-- Return a deleted child for which a dead parent would wait forever, or nil (protocol §8). `named` and `last_error` are
+-- the row's `deleted_child` and `last_error`.
+-- @include tell_parent
+local function deleted_child(id, named, last_error)
+  -- Older versions name a deleted child only in the error.
+  local killer, reason = string.match(last_error or '', '^child (%w+) failed: (%l+)$')
+  local deleted = named or (is_deletion(reason) and killer)
+  -- The row names only the last such child, so it proves nothing about the others if that one has been counted since.
+  if not deleted or redis.call('EXISTS', row_of(deleted)) == 1 then return nil end
+  return (tonumber(redis.call('GET', row_of(id) .. ':dependencies') or nil) or 0) > 0 and deleted or nil
+end

@@ -1,0 +1,70 @@
+"""Read what ties jobs to their flows, in bounded steps (protocol §8)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, NamedTuple, TypeAlias
+
+from echomq.protocol.call import Call, Plan, Reply
+from echomq.protocol.composition import one, together
+from echomq.protocol.errors import is_cancellation
+from echomq.protocol.keys import keys
+from echomq.protocol.replies import as_int, as_list, text_of
+from echomq.protocol.scripts import script
+from echomq.protocol.views.queue_view import text_or_none
+
+Place: TypeAlias = tuple[str, str]
+"""A job's queue and id."""
+
+_STEP: Final = 25
+"""Jobs or children in one call. Each may bring a long error."""
+
+_VIEW_RELATIVES: Final = script("view_relatives")
+_VIEW_FAILED_CHILDREN: Final = script("view_failed_children")
+
+
+class Relatives(NamedTuple):
+    """A job, as far as its flow is concerned."""
+
+    dead: bool
+    cancelled: bool
+    parents: tuple[Place, ...]
+    """Those that die with it."""
+    has_failed_children: bool
+    lacks_a_child: bool
+    """Whether it is dead and can never run, because a child is deleted."""
+
+
+def relatives(queue: str, ids: Sequence[str]) -> Plan[dict[Place, Relatives]]:
+    """Read any number of jobs of a queue. Those without a row are left out."""
+    decode, dead = partial(_relatives, queue), (keys(queue).dead,)
+    parts = yield from together(
+        one(Call("survey flow", dead, tuple(ids[at : at + _STEP]), decode, _VIEW_RELATIVES, subject=queue))
+        for at in range(0, len(ids), _STEP)
+    )
+    return {place: job for part in parts for place, job in part.items()}
+
+
+def _relatives(queue: str, reply: Reply) -> dict[Place, Relatives]:
+    found: dict[Place, Relatives] = {}
+    for job_id, dead, error, parent, parent_queue, policy, also, failed, lacks in map(as_list, as_list(reply)):
+        parents: tuple[Place, ...] = ()
+        if parent and policy != b"id":
+            others = (text_or_none(also) or "").split("\0")
+            first = (text_or_none(parent_queue) or queue, text_of(parent))
+            parents = (first, *zip(others[::2], others[1::2], strict=False))
+        cancelled = bool(dead) and is_cancellation(text_of(error))
+        found[queue, text_of(job_id)] = Relatives(bool(dead), cancelled, parents, as_int(failed) > 0, bool(lacks))
+    return found
+
+
+def failed_children(queue: str, parent: str) -> Plan[list[str]]:
+    """Return the ids of the children that have failed a parent and not completed since. They may be in any queue."""
+    key, cursor, found = (keys(queue).subkey(parent, "failed"),), "0", list[str]()
+    while True:
+        page: list[Reply] = yield Call("survey flow", key, (cursor, _STEP), as_list, _VIEW_FAILED_CHILDREN)
+        cursor, *ids = map(text_of, page)
+        found += ids
+        if cursor == "0":
+            return found
