@@ -152,6 +152,8 @@ class ScheduleHistory:
     """The first and last slot of each stretch that ran while the server's clock was ahead."""
     resting: bool = False
     """Whether it fires nothing because it has been succeeded, or waits to succeed another."""
+    earlier_ids: tuple[str, ...] = field(default=(), compare=False)
+    """Up to four occurrences before `last_id`, the newest first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -297,6 +299,7 @@ def history_of(fields: dict[bytes, bytes]) -> ScheduleHistory:
         gap=max(record.pairs("gap"), default=None),
         ran_ahead=record.pairs("ran_ahead"),
         resting=b"resting" in fields and b"owner" not in fields and slot_ms is None,
+        earlier_ids=tuple(record.text("earlier_ids").split()),
     )
 
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Any, Literal, TypeAlias
+from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
 from echomq.protocol import discovery
 from echomq.protocol.call import Plan
@@ -15,6 +15,9 @@ from echomq.protocol.verbs import history as stored
 from echomq.protocol.verbs.history import RINGS, Ring, Totals
 
 Period: TypeAlias = Literal["hour", "day", "month"]
+
+_ALL: Final = "(all)"
+_NAMES_AT_ONCE: Final = 50
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +48,21 @@ class JobHistory(HistoryPoint):
     points: tuple[HistoryPoint, ...]
 
 
+class Recorded(NamedTuple):
+    """The job names that have a history in a queue, and the time of its server."""
+
+    queue: str
+    names: tuple[str, ...]
+    now_ms: int
+
+
+class Summary(NamedTuple):
+    """The runs of a queue: all of them over time, and each name's over the whole period."""
+
+    total: JobHistory
+    by_name: dict[str, HistoryPoint]
+
+
 def ring_of(option: str, period: str) -> Ring:
     """Validate the name of a period."""
     if not isinstance(period, str) or period not in RINGS:
@@ -52,26 +70,57 @@ def ring_of(option: str, period: str) -> Ring:
     return RINGS[period]
 
 
-def history(queues: Sequence[str], names: Sequence[str], ring: Ring) -> Plan[list[JobHistory]]:
-    """Read the history of these names, or of all. Names without a run in the period are left out."""
-    found = yield from of_readable([_names(queue, names) for queue in queues])
-    return (yield from of_readable([_read(queue, name, ring, now_ms) for queue, name, now_ms in found]))
+def history(queues: Sequence[str], names: Sequence[str], ring: Ring, *, total: bool = False) -> Plan[list[JobHistory]]:
+    """Read the history of these names, or of all, if they have had a run. With `total`, their sum in each queue."""
+    found = yield from recorded(queues, names)
+    if total:
+        return [each.total for each in (yield from summaries(found, ring))]
+    return (yield from of_readable([_of_name(each, name, ring) for each in found for name in each.names]))
 
 
-def _names(queue: str, wanted: Sequence[str]) -> Plan[list[tuple[str, str, int]]]:
-    """Return a queue's job names, each with the queue and the time of its server."""
-    names = [name for name in (yield from stored.names(queue)) if not wanted or name in wanted]
-    now_ms: int = (yield discovery.clock(queue)) if names else 0
-    return [(queue, name, now_ms) for name in names]
+def recorded(queues: Sequence[str], wanted: Sequence[str] = ()) -> Plan[list[Recorded]]:
+    """List the names that have a history: all, or those among `wanted`."""
+
+    def of_queue(queue: str) -> Plan[list[Recorded]]:
+        names = tuple(name for name in (yield from stored.names(queue)) if not wanted or name in wanted)
+        return [Recorded(queue, names, (yield discovery.clock(queue)))] if names else []
+
+    return of_readable([of_queue(queue) for queue in queues])
 
 
-def _read(queue: str, name: str, ring: Ring, now_ms: int) -> Plan[list[JobHistory]]:
-    periods: dict[int, Totals] = yield stored.read(queue, name, ring, now_ms)
+def summaries(found: Sequence[Recorded], ring: Ring) -> Plan[list[Summary]]:
+    """Add up the history of each queue that has had a run in the period."""
+    return of_readable([_summary(each, ring) for each in found])
+
+
+def _summary(found: Recorded, ring: Ring) -> Plan[list[Summary]]:
+    sums: dict[int, Totals] = {}
+    by_name: dict[str, HistoryPoint] = {}
+    for start in range(0, len(found.names), _NAMES_AT_ONCE):
+        names = found.names[start : start + _NAMES_AT_ONCE]
+        read = yield from of_readable([_periods(found, name, ring) for name in names])
+        for name, periods, whole in read:
+            by_name[name] = HistoryPoint(**_fields(whole, min(periods), found.now_ms))
+        parts = [*([sums] if sums else []), *(periods for _, periods, _ in read)]
+        sums = {at: stored.combined([part[at] for part in parts]) for at in (parts[0] if parts else ())}
+    return [Summary(_over_time(found, _ALL, sums, ring), by_name)] if sums else []
+
+
+def _of_name(found: Recorded, name: str, ring: Ring) -> Plan[list[JobHistory]]:
+    return [_over_time(found, name, periods, ring) for _, periods, _ in (yield from _periods(found, name, ring))]
+
+
+def _periods(found: Recorded, name: str, ring: Ring) -> Plan[list[tuple[str, dict[int, Totals], Totals]]]:
+    """Return a name with its totals by period and their sum, unless it has had no run."""
+    periods: dict[int, Totals] = yield stored.read(found.queue, name, ring, found.now_ms)
     whole = stored.combined(periods.values())
-    if not any(whole):
-        return []
+    return [(name, periods, whole)] if any(whole) else []
+
+
+def _over_time(found: Recorded, name: str, periods: Mapping[int, Totals], ring: Ring) -> JobHistory:
+    now_ms, whole = found.now_ms, stored.combined(periods.values())
     points = (HistoryPoint(**_fields(each, at, min(at + ring.period_ms, now_ms))) for at, each in periods.items())
-    return [JobHistory(**_fields(whole, min(periods), now_ms), queue=queue, name=name, points=tuple(points))]
+    return JobHistory(**_fields(whole, min(periods), now_ms), queue=found.queue, name=name, points=tuple(points))
 
 
 def _fields(totals: Totals, start_ms: int, end_ms: int) -> dict[str, Any]:

@@ -8,11 +8,14 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import MAXYEAR, datetime, timedelta
 from itertools import islice
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
-from echomq.app.payload.encoding import name_in
+from echomq.app.inspect.jobs import JobInfo
+from echomq.app.inspect.overview import envelope_of
+from echomq.app.inspect.schedule_runs import last_runs
+from echomq.app.payload.encoding import Envelope, name_in
 from echomq.app.schedules.registration import datetime_of, pause, registered, resume, run_now
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.call import Plan
@@ -66,6 +69,22 @@ class ScheduleInfo:
     """The id of the occurrence that must end before the next can start. Until then `next_run` is None."""
     resting: bool = False
     """Whether it fires nothing because it has moved to another queue or name, or waits to take over from one."""
+    earlier_ids: tuple[str, ...] = ()
+    """The ids of up to four occurrences before `last_id`, the newest first."""
+
+    @property
+    def args(self) -> tuple[Any, ...] | None:
+        """Its job's arguments, as plain JSON. None if a codec has encoded them, and in lists if they are over 4 kB."""
+        return None if (call := self._call()) is None else tuple(call.args)
+
+    @property
+    def kwargs(self) -> dict[str, Any] | None:
+        """Its job's keyword arguments, like `args`."""
+        return None if (call := self._call()) is None else call.kwargs
+
+    def _call(self) -> Envelope | None:
+        call = self.definition and envelope_of(self.definition.template)
+        return call if isinstance(call, Envelope) and call.codec is None else None
 
     @property
     def text(self) -> str | None:
@@ -118,6 +137,18 @@ class Schedule:
     async def apreview(self, count: int = 10, /) -> list[datetime]:
         """Async version of `preview`."""
         return await self.mq.arun(preview(self._store(), self.name, count))
+
+    def last_runs(self) -> list[JobInfo]:
+        """Return its last five runs, the newest first and without results. One that has left nothing is `ABSENT`.
+
+        Raises `InvalidInputError` if the schedule does not exist.
+        """
+        self.mq.warn_on_a_loop("last_runs")
+        return self.mq.run(_last_runs(self._store(), self.name))
+
+    async def alast_runs(self) -> list[JobInfo]:
+        """Async version of `last_runs`."""
+        return await self.mq.arun(_last_runs(self._store(), self.name))
 
     @property
     def text(self) -> str:
@@ -185,6 +216,11 @@ def preview(store: ScheduleStore, name: str, count: int) -> Plan[list[datetime]]
     entry, definition = registered(store.queue, name, records)
     runs = map(Timetable.of(definition).local_datetime, islice(coming_runs(entry, records.now_ms), count))
     return [run for run in runs if run.year < MAXYEAR]
+
+
+def _last_runs(store: ScheduleStore, name: str) -> Plan[list[JobInfo]]:
+    history = registered(store.queue, name, (yield store.look(name)))[0].history
+    return (yield from last_runs(store.queue, (history.last_id, *history.earlier_ids)))
 
 
 def _info(store: ScheduleStore, name: str) -> Plan[ScheduleInfo | None]:
@@ -279,4 +315,5 @@ def info_of(queue: str, entry: ScheduleRecord, now_ms: int, job: str | None) -> 
         definition=definition,
         waits_for=history.waits_for or None,
         resting=history.resting,
+        earlier_ids=history.earlier_ids,
     )

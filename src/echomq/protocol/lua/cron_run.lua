@@ -11,6 +11,7 @@
 -- @include schedule_record
 -- @include admit_job
 -- @include unfinished_run
+-- @include earlier_ids
 local id, record = ARGV[4], base .. ARGV[2] .. ':' .. ARGV[1]
 local refused = check_job_id(id)
 if refused then return refused end
@@ -22,7 +23,8 @@ local former = ARGV[2] == 'plans' and redis.call('HMGET', record, 'former_id', '
 former = former and (unfinished(former[1]) or unfinished(former[2]))
 local holder = admit_job(id, ARGV[5], ARGV[2] == 'repeat' and {} or (stamped_fields(record, '')))
 if holder ~= 1 then return { 'held', holder } end
-redis.call('HSET', record, 'last_id', id, 'last_run_ms', string.format('%.0f', now))
+local earlier = earlier_ids(unpack(redis.call('HMGET', record, 'last_id', 'earlier_ids')))
+redis.call('HSET', record, 'last_id', id, 'earlier_ids', earlier, 'last_run_ms', string.format('%.0f', now))
 if former then redis.call('HSET', record, 'former_id', former) end
 redis.call('HDEL', record, 'last_late_ms')
 return { 'admitted', '' }

@@ -15,6 +15,7 @@
 -- @include new_job
 -- @include wake
 -- @include clock_leaps
+-- @include earlier_ids
 local refused = check_job_id(ARGV[3])
 if refused then return refused end
 local record = KEYS[1] .. ':' .. ARGV[1]
@@ -36,7 +37,8 @@ if id_is_taken(ARGV[3]) then return { 'duplicate', score } end
 local grid = math.max(score, 0)
 local next_run = math.min(grid + period * (math.floor((now - grid) / period) + 1), MAX_INTEGER)
 local slot = now - (now - grid) % period
-if ran_ahead(redis.call('HGET', record, 'ran_ahead'), slot) then
+local spans, last, earlier = unpack(redis.call('HMGET', record, 'ran_ahead', 'last_id', 'earlier_ids'))
+if ran_ahead(spans, slot) then
   redis.call('ZADD', KEYS[1], next_run, ARGV[1])
   return { 'lost', next_run }
 end
@@ -45,7 +47,7 @@ note_gap(record, grid, slot)
 redis.call('ZADD', KEYS[1], next_run, ARGV[1])
 redis.call(
   'HSET', record, 'last_id', ARGV[3], 'last_run_ms', string.format('%.0f', now), 'last_late_ms',
-  string.format('%.0f', now - grid)
+  string.format('%.0f', now - grid), 'earlier_ids', earlier_ids(last, earlier)
 )
 wake(1)
 return { 'fired', next_run }

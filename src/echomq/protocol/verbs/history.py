@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from typing import Final, NamedTuple
 
 import msgspec
@@ -16,6 +15,7 @@ from echomq.protocol.scripts import script
 
 _ADD = script("history_add")
 _SUMS: Final = 7
+_decode: Final = msgspec.msgpack.Decoder(list[int]).decode
 
 
 class Totals(NamedTuple):
@@ -30,6 +30,9 @@ class Totals(NamedTuple):
     wait_ms: int = 0
     max_run_us: int = 0
     max_wait_ms: int = 0
+
+
+_NO_RUNS: Final = Totals()
 
 
 class Ring(NamedTuple):
@@ -84,9 +87,8 @@ def running_totals(queue: str, name: str) -> Call[Totals]:
 
 
 def _totals(stored: Reply, period: int) -> Totals:
-    if stored is not None:
-        with suppress(msgspec.DecodeError):
-            numbers = msgspec.msgpack.decode(as_bytes(stored), type=list[int])
-            if numbers[:1] == [period]:
-                return Totals(*numbers[1 : 1 + len(Totals._fields)])
-    return Totals()
+    try:
+        numbers = [] if stored is None else _decode(as_bytes(stored))
+    except msgspec.DecodeError:
+        return _NO_RUNS
+    return Totals(*numbers[1 : 1 + len(_NO_RUNS)]) if numbers[:1] == [period] else _NO_RUNS

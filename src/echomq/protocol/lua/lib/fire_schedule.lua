@@ -6,6 +6,7 @@
 -- @include unfinished_run
 -- @include release_schedule
 -- @include clock_leaps
+-- @include earlier_ids
 local now_text, owed_wakes = string.format('%.0f', now), 0
 -- Rest until a job ends. Every ending frees a job's deduplication key, so an empty key has that step release the
 -- schedule, at no cost to other jobs. Older clients do not, so the score is a time to look again, ever more rarely.
@@ -66,12 +67,13 @@ local function fire_schedule(kind, score, from, to, ids, unsorted)
       return 'fired'
     end
   end
-  local newest
+  local earlier, newest = record.earlier_ids, nil
   for i = from + 6, to, 4 do
     local id, slot = ARGV[i], tonumber(ARGV[i + 1])
     if slot > last_slot and runs < most and not (record.ran_ahead and ran_ahead(record.ran_ahead, slot)) then
       local is_held = (record.overlap == 'skip' and former(record, last)) or is_held_in_lane(record, last)
       if not is_held and admit(id, ARGV[i + 3], record) then
+        earlier = earlier_ids(last, earlier)
         runs, last, last_slot, newest, ids[#ids + 1] = runs + 1, id, slot, i, id
       else
         skipped = skipped + 1
@@ -81,7 +83,7 @@ local function fire_schedule(kind, score, from, to, ids, unsorted)
   if runs >= most then next_slot, next_run = '', 'inf' end
   local fields = not newest and { 'slot_ms', next_slot } or {
     'slot_ms', next_slot, 'last_id', last, 'last_slot_ms', ARGV[newest + 1], 'last_run_ms', now_text,
-    'last_late_ms', string.format('%d', now - ARGV[newest + 2]), 'runs', string.format('%d', runs),
+    'last_late_ms', string.format('%d', now - ARGV[newest + 2]), 'runs', string.format('%d', runs), 'earlier_ids', earlier,
   }
   if next_slot ~= '' and offset ~= '' then
     redis.call('HSET', target, 'slot_offset', next_slot .. ' ' .. offset, unpack(fields))
