@@ -136,8 +136,8 @@ def test_all_that_match_are_counted_first_and_later_ones_spared(mq: EchoMQ, capl
 
 def test_a_group_of_failures_is_deleted_without_those_that_resemble_it(mq: EchoMQ) -> None:
     dead(mq, "Error 5\nhere")
-    dead(mq, "Error 5\nthere")
-    others = {dead(mq, "Error 50"), dead(mq, "error 5"), dead(mq, "Error 5", "other")}
+    dead(mq, "Error 50\nthere")
+    others = {dead(mq, "Error 5 again"), dead(mq, "error 5"), dead(mq, "Error 5", "other")}
     show(mq, "failures").press("Delete").press("Delete 2 jobs")
     assert left(mq, "dead") == others
 

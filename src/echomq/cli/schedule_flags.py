@@ -7,8 +7,8 @@ from typing import Annotated, Any, Final, TypeAlias
 
 import typer
 
-from echomq.cli.instants import parse_instant
 from echomq.cli.shared import integer
+from echomq.identity.instants import parse_instant
 
 _END_OF_DAY: Final = time(23, 59, 59, 999_000)
 

@@ -7,8 +7,8 @@ from datetime import UTC, datetime, timedelta, tzinfo
 
 from echomq.app.schedules.schedule_handle import ScheduleInfo
 from echomq.app.times import instant_ms
-from echomq.cli.instants import in_zone
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.instants import in_zone
 from echomq.identity.times import format_duration
 from echomq.scheduling.time_zones import zone
 

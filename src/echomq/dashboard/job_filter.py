@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from typing import Final
 
 from echomq.app.inspect.failures import group_key
 from echomq.app.inspect.lanes import id_of_lane
 from echomq.app.inspect.search import Query, places_of
+from echomq.app.inspect.time_range import TimeRange, typed_range
+from echomq.dashboard.arguments import writer
+from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
-from echomq.dashboard.page_parts import digest
+from echomq.dashboard.page_parts import digest, field
+from echomq.identity.times import instant
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_view import JobView
+from echomq.scheduling.time_zones import zone
 
-FIELDS: Final = ("state", "queue", "name", "lane", "text", "error", "failure", "since", "parent")
+FIELDS: Final = ("state", "queue", "name", "lane", "text", "error", "failure", "since", "until", "tz", "parent")
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,8 +27,7 @@ class JobFilter(Query):
     """A query with the conditions that only the dashboard has."""
 
     failure: str = ""
-    """The digest of a name and an error's first line: exactly one row of the failures page."""
-    since_s: int | None = None
+    """The digest of a `group_key`: exactly one row of the failures page."""
     parent: str = ""
     newest: str = ""
     """With `asked_ms`, this spares the jobs that were sent, or died, after the visitor was told a number."""
@@ -31,29 +36,46 @@ class JobFilter(Query):
     def matches(self, job: JobView) -> bool:
         if (self.newest and job.id > self.newest) or (self.parent and job.parent != self.parent):
             return False
-        if job.state is State.DEAD:
-            if self.asked_ms and (job.died_ms or 0) > self.asked_ms:
-                return False
-            if self.since_s and (job.dead_since_ms or 0) < (self.asked_ms or job.now_ms) - self.since_s * 1_000:
-                return False
+        if job.state is State.DEAD and self.asked_ms and (job.died_ms or 0) > self.asked_ms:
+            return False
         if self.failure and self.failure != digest(*group_key(job)):
             return False
         return Query.matches(self, job)
 
 
 def job_filter(visit: Visit) -> JobFilter:
-    """Read the filter. With a mask only errors are searched, or hidden values could be guessed letter by letter."""
+    """Read the filter. Text is looked for after the mask, or hidden values could be guessed letter by letter."""
     state, name, lane, text, error = (visit.param(each) or None for each in ("state", "name", "lane", "text", "error"))
     return JobFilter(
         places_of([state] if state else []),
         names=(name,) if name else (),
-        error=(error or text) if visit.mask else error,
-        text=None if visit.mask else text,
+        error=error,
+        text=text,
+        writer=writer(visit),
         lane_id=id_of_lane(lane) if lane else None,
         reverse=state not in ("pending", "scheduled"),
         failure=visit.param("failure"),
-        since_s=visit.number("since"),
+        times=chosen_times(visit),
         parent=visit.param("parent"),
         newest=visit.param("newest"),
         asked_ms=visit.number("asked"),
+    )
+
+
+def chosen_times(visit: Visit) -> TimeRange:
+    """Read `since` and `until` in the zone `tz`, as they were when the visitor was asked. A number is seconds ago."""
+    since, until = (f"{text}s" if text.isdecimal() else text or None for text in map(visit.param, ("since", "until")))
+    asked_ms = visit.number("asked")
+    now = (instant(asked_ms) or datetime.now(UTC)).astimezone(zone(visit.param("tz", "UTC")))
+    times = typed_range(since, until, now)
+    return times.fixed(asked_ms) if asked_ms else times
+
+
+def time_fields(visit: Visit) -> Html:
+    """Return the fields for `chosen_times`. The browser fills in its zone."""
+    return html(
+        '{}{}<input type="hidden" name="tz" value="{}">',
+        field(visit, "since", "Since", ("1h", "12h", "24h", "7d", "today", "yesterday", "yesterday 18:00"), "time"),
+        field(visit, "until", "Until", ("1h", "yesterday", "today 6:00"), "time"),
+        visit.param("tz"),
     )

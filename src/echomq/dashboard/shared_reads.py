@@ -9,12 +9,12 @@ from typing import Final
 from echomq.app.inspect.failures import FailureInfo, failures
 from echomq.app.inspect.jobs import JobInfo, running
 from echomq.app.inspect.queues import QueueInfo, queue_infos
+from echomq.app.inspect.time_range import TimeRange
 from echomq.app.inspect.workers import WorkerInfo, workers
 from echomq.app.schedules.schedule_handle import ListedSchedule, listed_schedules
 from echomq.dashboard.page_context import Visit
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import of_readable
-from echomq.protocol.validation import MAX_MS
 
 SCAN: Final = 2_000
 """How many jobs a page looks at in one search."""
@@ -52,11 +52,10 @@ def serving(visit: Visit) -> Sequence[WorkerInfo]:
     return visit.read(("workers", visit.queue), lambda: workers(names))
 
 
-def failed(visit: Visit, since_s: int | None) -> Sequence[FailureInfo]:
-    """Return the groups of failures, the largest first."""
+def failed(visit: Visit, times: TimeRange, error: str | None = None) -> tuple[Sequence[FailureInfo], Sequence[str]]:
+    """Return the groups of failures, the largest first, and the queues that were read only in part."""
     names = [each.name for each in queues(visit) if each.dead or each.failing]
-    since_ms = since_s * 1_000 if since_s else MAX_MS
-    return visit.read(("failures", visit.queue, since_s), lambda: failures(names, since_ms, scan(visit)))[0]
+    return visit.read(("failures", visit.queue, times, error), lambda: failures(names, times, scan(visit), error))
 
 
 def recurring(visit: Visit, needed: int = sys.maxsize, *, brief: bool = False) -> tuple[Sequence[ListedSchedule], int]:

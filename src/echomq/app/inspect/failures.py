@@ -6,8 +6,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
+from echomq.app.inspect.error_parts import cause_of, common_line, pattern_of
 from echomq.app.inspect.overview import job_name
 from echomq.app.inspect.search import SCAN, Query, Search
+from echomq.app.inspect.time_range import Bound, TimeRange
 from echomq.identity.text import first_line
 from echomq.identity.times import instant
 from echomq.protocol.call import Plan
@@ -20,11 +22,12 @@ from echomq.protocol.views.job_view import LONG, JobView
 
 @dataclass(frozen=True, slots=True)
 class FailureInfo:
-    """The jobs of one queue and name whose last errors have the same first line."""
+    """The jobs of one queue and name whose last errors have the same first line, apart from ids and numbers."""
 
     queue: str
     name: str | None
     error: str
+    """The first line, with a star where the jobs differ."""
     count: int
     dead: int
     retrying: int
@@ -39,8 +42,14 @@ class FailureInfo:
     """Like `first_death` and `last_death`, but they also count the failed attempts of jobs that are being retried."""
 
 
-def failures(queues: Sequence[str], since_ms: int, scan: int = SCAN) -> Plan[tuple[list[FailureInfo], list[str]]]:
-    """Return the groups, largest first, and the queues that have more than `scan` jobs to look at."""
+def failures(
+    queues: Sequence[str], times: TimeRange | int, scan: int = SCAN, error: str | None = None
+) -> Plan[tuple[list[FailureInfo], list[str]]]:
+    """Return the groups, largest first, and the queues that have more than `scan` jobs to look at.
+
+    A job that is being retried has not ended, so it counts if it was sent before the end of `times`.
+    """
+    times = TimeRange(Bound(times, ago=True)) if isinstance(times, int) else times
     found: list[FailureInfo] = []
     unfinished: list[str] = []
     answers = yield from together(or_refusal(one(job_walk.may_have_jobs(q, "dead", "failing"))) for q in queues)
@@ -53,10 +62,12 @@ def failures(queues: Sequence[str], since_ms: int, scan: int = SCAN) -> Plan[tup
             continue
         overflows = seen.failing_entries >= failing_jobs.MOST
         places = {"failing": seen.failing_entries, "scheduled": overflows, "dead": seen.dead}
-        searches = [Search([queue], Query((place,), reverse=place == "dead")) for place in places if places[place]]
+        dead = Query(("dead",), error=error, times=times, reverse=True)
+        others = {place: Query((place,), error=error, times=TimeRange(until=times.until)) for place in places}
+        searches = [Search([queue], dead if place == "dead" else others[place]) for place in places if places[place]]
         jobs: dict[str, JobView] = {}
         for search in searches:
-            jobs |= {job.id: job for job in (yield from search.take(scan=scan)) if _counts(job, since_ms)}
+            jobs |= {job.id: job for job in (yield from search.take(scan=scan)) if _counts(job)}
         if more := any(search.next for search in searches):
             unfinished.append(queue)
         groups: dict[tuple[str | None, str], list[JobView]] = {}
@@ -69,31 +80,42 @@ def failures(queues: Sequence[str], since_ms: int, scan: int = SCAN) -> Plan[tup
             for each, runs in zip(alive, tries, strict=True)
             if not isinstance(runs, ServerError)
         }
-        found += [_summary(queue, *key, group, failed_ms, at_least=more or overflows) for key, group in groups.items()]
-    return sorted(found, key=lambda each: -each.count), unfinished
+        found += [_summary(group, failed_ms, at_least=more or overflows) for group in groups.values()]
+    return sorted(found, key=_rank), unfinished
+
+
+def _rank(group: FailureInfo) -> tuple[int, str, bool]:
+    """Among groups of one size, parents come right after the children that killed them."""
+    cause = cause_of(group.error)
+    return -group.count, cause, cause != pattern_of(group.error)
 
 
 def group_key(job: JobView) -> tuple[str | None, str]:
-    """Return the `name` and `error` of the group that a job belongs to, however much of its error was read."""
-    return job_name(job), first_line((job.last_error or "").encode()[:LONG].decode("utf-8", "replace"))
+    """Return what the jobs of a group have in common, however much of this one's error was read."""
+    return job_name(job), pattern_of(_line(job))
 
 
-def _counts(job: JobView, since_ms: int) -> bool:
-    if job.state is not State.DEAD:
-        return job.failures > 0
-    return (job.dead_since_ms or 0) >= job.now_ms - since_ms and not is_cancellation(job.last_error)
+def key_of(group: FailureInfo) -> tuple[str | None, str]:
+    """Return the `group_key` of a group's jobs."""
+    return group.name, pattern_of(group.error)
 
 
-def _summary(
-    queue: str, name: str | None, error: str, jobs: list[JobView], failed_ms: dict[str, list[int]], *, at_least: bool
-) -> FailureInfo:
+def _line(job: JobView) -> str:
+    return first_line((job.last_error or "").encode()[:LONG].decode("utf-8", "replace"))
+
+
+def _counts(job: JobView) -> bool:
+    return not is_cancellation(job.last_error) if job.state is State.DEAD else job.failures > 0
+
+
+def _summary(jobs: list[JobView], failed_ms: dict[str, list[int]], *, at_least: bool) -> FailureInfo:
     dead = [job for job in jobs if job.state is State.DEAD]
     times = [job.died_ms for job in dead if job.died_ms]
     every = times + [ms for job in jobs for ms in failed_ms.get(job.id, ())]
     return FailureInfo(
-        queue=queue,
-        name=name,
-        error=error,
+        queue=jobs[0].queue,
+        name=job_name(jobs[0]),
+        error=common_line(set(map(_line, jobs))),
         count=len(jobs),
         dead=len(dead),
         retrying=len(jobs) - len(dead),

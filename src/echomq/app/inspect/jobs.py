@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import Any
+from typing import Any, Final
 
 from echomq.app.errors import EnvelopeError, ResultError
 from echomq.app.inspect.overview import envelope_of, job_name
@@ -15,6 +15,7 @@ from echomq.app.inspect.server_memory import is_full
 from echomq.app.inspect.why import why_job
 from echomq.app.inspect.workers import WorkerInfo, workers_of
 from echomq.app.payload.encoding import Envelope, decode_body
+from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.user_codecs import Codecs
 from echomq.identity.text import cut
 from echomq.identity.times import instant
@@ -28,6 +29,8 @@ from echomq.protocol.views.job_details import JobDetails, details
 from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.lane_view import LaneView
 from echomq.protocol.views.queue_view import QueueView, minted_ms
+
+_PLAIN: Final = ReturnValue("", None, Codecs(None), 0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +75,7 @@ class JobInfo:
     failed_attempts: tuple[AttemptInfo, ...] | None = field(default=None, repr=False)
     """The first and the latest 19, oldest first. None in lists."""
     result: Any = field(default=None, repr=False)
+    """In lists as plain JSON, and None if a codec has encoded it or it is over 4 kB."""
     own_id: str | None = None
     priority: int | None = None
 
@@ -139,8 +143,6 @@ def info_of_details(seen: JobDetails) -> Plan[JobInfo]:
     if not seen.row:
         return JobInfo(job.id, job.queue, job.state)
     info = _info(job, (yield from _surroundings(job.queue, [job])))
-    if job.state is State.COMPLETED:
-        info = replace(info, finished=instant(seen.finished_ms), lane=seen.lane_name or info.lane)
     failed = (
         AttemptInfo(instant(run.started_ms), instant(run.failed_ms), run.worker, run.error, run.error_class)
         for run in seen.attempts
@@ -175,11 +177,11 @@ def _info(job: JobView, around: _Surroundings) -> JobInfo:
         args=None if call is None else tuple(call.args),
         kwargs=None if call is None else call.kwargs,
         meta=None if envelope is None else envelope.meta or {},
-        lane=lane.name if lane and lane.name else job.lane_id,
+        lane=job.lane_name or (lane.name if lane and lane.name else job.lane_id),
         enqueued=instant(job.created_ms),
         due=instant(job.at_ms) if job.state is State.SCHEDULED else None,
         started=instant(job.started_ms),
-        finished=instant(job.died_ms) if job.state is State.DEAD else None,
+        finished=instant(job.died_ms if job.state is State.DEAD else job.finished_ms),
         worker=job.worker or next(holders, None),
         progress=job.progress,
         error=job.last_error,
@@ -187,6 +189,7 @@ def _info(job: JobView, around: _Surroundings) -> JobInfo:
         attempts=job.attempts,
         failures=job.failures,
         stalled=job.stalled,
+        result=_PLAIN.plain(job.result) if len(job.result) == job.result_bytes else None,
         own_id=job.own_id,
         priority=job.priority,
     )

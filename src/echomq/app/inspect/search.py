@@ -7,23 +7,33 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections import deque
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Final
 
 import msgspec
 
 from echomq.app.did_you_mean import nearest
+from echomq.app.inspect.arguments import ValueWriter
+from echomq.app.inspect.completed import CompletedWalk
+from echomq.app.inspect.error_parts import messages
 from echomq.app.inspect.overview import job_name
+from echomq.app.inspect.text_search import has_text
+from echomq.app.inspect.time_range import ANY_TIME, TimeRange
+from echomq.protocol import discovery
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import or_refusal, together
 from echomq.protocol.errors import InvalidInputError, ServerError
+from echomq.protocol.replies import State
 from echomq.protocol.views import job_walk, lane_view
 from echomq.protocol.views.job_view import SHORT, WHOLE, WHOLE_ERROR, Cut, JobView
 from echomq.protocol.views.job_walk import START, Batch, Mark
 
-PLACES: Final = ("active", "pending", "lane", "scheduled", "dead", "awaiting_children", "failing")
-"""Where a search can look, in its order. `lane` has the pending jobs that are in lanes."""
+PLACES: Final = ("active", "pending", "lane", "scheduled", "dead", "awaiting_children", "failing", "completed")
+"""Where a search can look, in its order. `lane` has the pending jobs that are in lanes. Marks store the index."""
+
+_UNLESS_NAMED: Final = PLACES[: PLACES.index("awaiting_children")]
+_COMPLETED: Final = PLACES.index("completed")
 
 SCAN: Final = 10_000
 """How many jobs are looked at before a search reports back."""
@@ -34,15 +44,16 @@ _MIN_COST: Final = 10
 
 
 def places_of(states: Collection[str]) -> tuple[str, ...]:
-    """Return where jobs of these states are. No state means all but flow parents, which take a scan of all keys."""
+    """Return where jobs of these states are. No state means neither completed jobs nor parents that wait."""
     for state in states:
         if state == "completed":
             raise InvalidInputError("completed jobs are in no list that could be searched: look one up by its id")
         if state == "failed":
             raise InvalidInputError("there is no state 'failed': write 'dead', or 'failing' for jobs being retried")
         if state not in PLACES:
-            raise InvalidInputError(f"there is no state {state!r:.200}; nearest: {nearest(str(state), PLACES)}")
-    return tuple(each for each in PLACES if each in states or (each == "lane" and "pending" in states)) or PLACES[:-2]
+            raise InvalidInputError(f"there is no state {state!r:.200}; nearest: {nearest(str(state), PLACES[:-1])}")
+    named = tuple(each for each in PLACES if each in states or (each == "lane" and "pending" in states))
+    return named or _UNLESS_NAMED
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,15 +66,22 @@ class Query:
     text: str | None = None
     lane_id: str | None = None
     dead_for_ms: int | None = None
+    times: TimeRange = ANY_TIME
+    """When a job ended, or if it has not, when it was sent."""
     match_case: bool = False
+    """Only of `error`."""
     reverse: bool = False
+    oldest_first: bool = False
+    """The order of completed jobs, which `reverse` does not affect."""
+    writer: ValueWriter = field(default_factory=ValueWriter, compare=False)
+    """`text` is looked for in values as this writes them."""
     whole: bool = False
     """Whether to read long values in full even if they are not searched."""
 
     @property
     def filters(self) -> bool:
         """Whether it looks at what a job contains, and not only at where it is."""
-        return bool(self.names) or (self.error, self.text, self.lane_id, self.dead_for_ms) != (None,) * 4
+        return bool(self.names or self.times) or (self.error, self.text, self.lane_id, self.dead_for_ms) != (None,) * 4
 
     @property
     def cut(self) -> Cut:
@@ -75,25 +93,20 @@ class Query:
             self.names and job_name(job) not in self.names
         ):
             return False
-        if self.dead_for_ms is not None:
-            died_ms = job.dead_since_ms
-            if died_ms is None or died_ms > job.now_ms - self.dead_for_ms:
-                return False
-        error = job.last_error or ""
-        if self.error is not None and not self._contains(error, self.error):
+        if self.dead_for_ms is not None and (job.time_ms or job.now_ms) > job.now_ms - self.dead_for_ms:
             return False
-        if self.text is None:
-            return True
-        everything = f"{job.id}\n{error}\n{job.payload.decode('utf-8', 'replace')}"
-        in_json = self.text.replace("\\", "\\\\").replace('"', '\\"')
-        return self._contains(everything, self.text) or self._contains(everything, in_json)
+        if self.times and not self.times.has(job.time_ms, job.now_ms):
+            return False
+        if self.error is not None and not self._contains(messages(job.last_error or ""), self.error):
+            return False
+        return self.text is None or has_text(job, self.text, self.writer)
 
     def _contains(self, text: str, part: str) -> bool:
         return part in text if self.match_case else part.casefold() in text.casefold()
 
 
 class Search:
-    """A search under way: queue by queue, and place by place in each.
+    """A search under way: queue by queue, and place by place in each. The completed jobs of all queues come last.
 
     It meets each job that stays where it is exactly once. Of several queues, it skips what cannot be read.
     """
@@ -102,7 +115,12 @@ class Search:
         self._query = query
         self._skips_unreadable = len(queues) > 1
         self._queue, self._place, self._lane_id, self._mark = ("", 0, "", START) if after is None else _parse(after)
-        self._queues = deque(sorted(queue for queue in queues if queue >= self._queue))
+        self._all_queues = queues
+        self._completed_to_come = "completed" in query.places and bool(queues)
+        self._completed: CompletedWalk | None = None
+        began_completed = self._place == _COMPLETED
+        self._queues = deque(() if began_completed else sorted(queue for queue in queues if queue >= self._queue))
+        self._times_are_fixed = not query.times
         self._occupied: dict[str, list[str]] = {}
         self._lane_ids: deque[str] | None = None
         self.looked_at = 0
@@ -111,12 +129,19 @@ class Search:
     def next(self) -> str | None:
         """What a new search takes as `after` to go on from here; None at the end."""
         position = (self._queue, self._place, self._lane_id, self._mark)
-        return urlsafe_b64encode(msgspec.msgpack.encode(position)).decode() if self._queues else None
+        return (
+            urlsafe_b64encode(msgspec.msgpack.encode(position)).decode()
+            if self._queues or self._completed_to_come
+            else None
+        )
 
     def take(self, most: int = sys.maxsize, scan: int = sys.maxsize) -> Plan[list[JobView]]:
         """Return the next matches: up to `most`, among up to `scan` jobs."""
         # By id, because a job that moves meanwhile may be met again.
         found: dict[tuple[str, str], JobView] = {}
+        if not self._times_are_fixed:
+            now_ms: int = yield discovery.clock(next(iter(self._all_queues), ""))
+            self._query, self._times_are_fixed = replace(self._query, times=self._query.times.fixed(now_ms)), True
         until, calls = self.looked_at + scan, max(scan, SCAN) // _MIN_COST
         while (yield from self._skip_empty()) and len(found) < most and self.looked_at < until and calls:
             calls -= 1
@@ -132,18 +157,23 @@ class Search:
                     return list(found.values())
                 self._mark = mark
                 self.looked_at += 1
-                if self._query.matches(job):
-                    found.setdefault((self._queue, job.id), job)
+                # An entry of the completed is made just before its job completes, and removed some time after expiry.
+                if (self._place != _COMPLETED or job.state is State.COMPLETED) and self._query.matches(job):
+                    found.setdefault((job.queue, job.id), job)
             self._move_to(batch.next)
         return list(found.values())
 
     def _move_to(self, mark: Mark | None) -> None:
         """Go on at a mark; without one, at the next lane or place."""
         self._mark = mark or START
-        if mark is None and self._lane_ids:
+        if self._place == _COMPLETED:
+            self._completed_to_come = mark is not None
+        elif mark is None and self._lane_ids:
             self._lane_id = self._lane_ids.popleft()
         elif mark is None:
             self._place, self._lane_id, self._lane_ids = self._place + 1, "", None
+            if self._place == _COMPLETED:
+                self._place = len(PLACES)
 
     def _skip_empty(self) -> Plan[bool]:
         """Move on to a place that may have jobs. Return False if none is left."""
@@ -153,25 +183,33 @@ class Search:
             if self._queue not in self._occupied:
                 some = list(islice(self._queues, _STEP))
                 self._occupied = dict(zip(some, (yield from together(map(self._occupied_in, some))), strict=True))
-            if not 0 <= self._place < len(PLACES):
+            if not 0 <= self._place < _COMPLETED:
                 self._queues.popleft()
             elif PLACES[self._place] in self._occupied[self._queue]:
                 return True
             else:
                 self._move_to(None)
-        return False
+        if self._place != _COMPLETED:
+            self._place, self._mark = _COMPLETED, START
+        return self._completed_to_come
 
     def _occupied_in(self, queue: str) -> Plan[list[str]]:
         """Return the places worth reading. If the server refuses to say, reading them will show why."""
         places = [place for place in self._query.places if place != "pending" or self._query.lane_id is None]
         with suppress(ServerError):
             for place in tuple(places):
-                if place != "awaiting_children" and not (yield job_walk.may_have_jobs(queue, place)):
+                if place not in ("awaiting_children", "completed") and not (yield job_walk.may_have_jobs(queue, place)):
                     places.remove(place)
         return places
 
     def _read(self, count: int) -> Plan[Batch]:
         queue, place, query = self._queue, PLACES[self._place], self._query
+        if place == "completed":
+            if self._completed is None or self._completed.mark != self._mark:
+                self._completed = CompletedWalk(
+                    self._all_queues, self._mark, query.times, query.cut, newest_first=not query.oldest_first
+                )
+            return (yield from self._completed.read(count))
         if place == "lane" and self._lane_ids is None:
             self._enter_lanes([query.lane_id] if query.lane_id else (yield from lane_view.lane_ids(queue)))
         return (

@@ -227,8 +227,8 @@ def _timing(each: ScheduleView, info: ScheduleInfo) -> str:
 
 
 def _when(info: ScheduleInfo) -> str:
-    from echomq.cli.instants import in_zone
     from echomq.cli.schedule_report import why_no_run, zone_or_utc
+    from echomq.identity.instants import in_zone
 
     return why_no_run(info) if info.next_run is None else in_zone(info.next_run, zone_or_utc(info.tz))
 

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from echomq.cli.instants import parse_instant
 from echomq.cli.schedule_flags import End, Exclude, Start, Zone, calendar_options, zone_of
 from echomq.cli.shared import Imports, Json, WireText, chosen_action, integer, parse_wire, seconds
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.instants import parse_instant
 from echomq.identity.times import utc_datetime
 
 if TYPE_CHECKING:

@@ -4,20 +4,17 @@ from __future__ import annotations
 
 from typing import Final
 
-from echomq.app.inspect.failures import FailureInfo
+from echomq.app.inspect.failures import FailureInfo, key_of
+from echomq.app.inspect.time_range import Bound, TimeRange
 from echomq.dashboard import page_parts, shared_reads
-from echomq.dashboard.markup import Html, html, join
+from echomq.dashboard.job_filter import chosen_times, time_fields
+from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import empty, link, number, short, table
 from echomq.identity.text import counted
 
-_HOUR: Final = 3_600
-_PERIODS: Final = {
-    None: "any time",
-    _HOUR: "the last hour",
-    24 * _HOUR: "the last 24 hours",
-    168 * _HOUR: "the last 7 days",
-}
+_LAST_HOUR: Final = TimeRange(Bound(3_600_000, ago=True))
+_NOTHING: Final = "No failed job was found."
 _COLUMNS: Final = {
     "Job and error": "name",
     "Dead": "n",
@@ -30,25 +27,20 @@ _COLUMNS: Final = {
 
 
 def page(visit: Visit) -> Page:
-    since, text = visit.number("since"), visit.param("error").casefold()
-    read = shared_reads.failed(visit, since)
-    groups = [each for each in read if text in each.error.casefold()]
-    options = (
-        html('<option value="{}"{}>{}</option>', s, " selected" * (s == since), name) for s, name in _PERIODS.items()
-    )
+    chosen = {name: visit.param(name) for name in ("error", "since", "until", "tz")}
+    groups, unfinished = shared_reads.failed(visit, chosen_times(visit), chosen["error"] or None)
     form = page_parts.filter_form(
         visit,
-        page_parts.field(visit, "error", "Text in the error", style="wide"),
-        html('<label><span>Died</span><select name="since">{}</select></label>', join(options)),
+        page_parts.field(visit, "error", "Type or message of the error", style="wide"),
         page_parts.field(visit, "queue", "Queue", visit.queues()),
+        time_fields(visit),
     )
-    partly = (
-        f" Only the newest {shared_reads.scan(visit):,} of each queue were read."
-        if any(each.at_least for each in read)
-        else ""
-    )
+    partly = Html()
+    if unfinished or any(each.at_least for each in groups):
+        everything = link(visit.url("jobs", state="dead", queue=visit.queue, **chosen), "Search all dead jobs")
+        partly = html(" Only the newest {:,} of each queue were read. {}", shared_reads.scan(visit), everything)
     if not groups:
-        return Page("Failures", form + empty(f"No failed job was found.{partly}"))
+        return Page("Failures", form + (html('<p class="empty">{}</p>', partly) if partly else empty(_NOTHING)))
     lead = html(
         '<p class="lead">{} and {:,} being retried, in {} by name and error.{}</p>',
         counted(sum(each.dead for each in groups), "dead job"),
@@ -58,12 +50,12 @@ def page(visit: Visit) -> Page:
     )
     shown, pager = page_parts.paged(visit, groups)
     rows = {
-        (each.queue, each.name, each.error): [
-            *_cells(visit, each, since),
+        (each.queue, *key_of(each)): [
+            *_cells(visit, each, chosen),
             page_parts.relative(visit, each.first_failure),
             page_parts.relative(visit, each.last_failure),
             link(visit.url("job", queue=each.queue, id=each.example), html("<code>{}</code>", each.example)),
-            _button(visit, "Run again", "retry", each, since) + _button(visit, "Delete", "remove", each, since),
+            _button(visit, "Run again", "retry", each, chosen) + _button(visit, "Delete", "remove", each, chosen),
         ]
         for each in shown
     }
@@ -72,23 +64,22 @@ def page(visit: Visit) -> Page:
 
 def brief(visit: Visit, most: int) -> Html:
     """Return the largest groups of the last hour, for the overview."""
+    chosen = {"since": "1h"}
     rows = {
-        (each.queue, each.name, each.error): [
-            *_cells(visit, each, _HOUR),
-            _button(visit, "Run again", "retry", each, _HOUR),
-        ]
-        for each in shared_reads.failed(visit, _HOUR)[:most]
+        (each.queue, *key_of(each)): [*_cells(visit, each, chosen), _button(visit, "Run again", "retry", each, chosen)]
+        for each in shared_reads.failed(visit, _LAST_HOUR)[0][:most]
     }
     columns = {"Job and error": "name", "Dead": "n", "Retrying": "n m", "Actions": "acts"}
     return table("Failures", columns, rows, "stack") if rows else empty("Nothing has failed in the last hour.")
 
 
-def _filter(group: FailureInfo, since: int | None) -> dict[str, object]:
-    return {"queue": group.queue, "failure": page_parts.digest(group.name, group.error), "since": since}
+def _filter(group: FailureInfo, chosen: dict[str, str]) -> dict[str, object]:
+    return {"queue": group.queue, "failure": page_parts.digest(*key_of(group)), **chosen}
 
 
-def _cells(visit: Visit, group: FailureInfo, since: int | None) -> list[Html]:
-    dead, failing = (visit.url("jobs", state=state, **_filter(group, since)) for state in ("dead", "failing"))
+def _cells(visit: Visit, group: FailureInfo, chosen: dict[str, str]) -> list[Html]:
+    dead = visit.url("jobs", state="dead", **_filter(group, chosen))
+    failing = visit.url("jobs", state="failing", **_filter(group, chosen | {"since": ""}))
     name = link(dead if group.dead else failing, short(group.name))
     retrying = f", {group.retrying:,} retrying" if group.retrying else ""
     return [
@@ -98,10 +89,10 @@ def _cells(visit: Visit, group: FailureInfo, since: int | None) -> list[Html]:
     ]
 
 
-def _button(visit: Visit, text: str, do: str, group: FailureInfo, since: int | None) -> Html:
+def _button(visit: Visit, text: str, do: str, group: FailureInfo, chosen: dict[str, str]) -> Html:
     subject = f"{counted(group.dead, 'dead job')} of {short(group.name)}"
     return (
-        page_parts.button(visit, text, subject, "ask", do, state="dead", **_filter(group, since))
+        page_parts.button(visit, text, subject, "ask", do, state="dead", **_filter(group, chosen))
         if group.dead
         else Html()
     )

@@ -1,6 +1,6 @@
 #!lua flags=no-writes
 -- view jobs after: the jobs that follow a position in a place, even if the job at it has left (protocol §7).
--- KEYS[1] -> the place
+-- KEYS[1] -> the place, or completed
 -- ARGV[1], ARGV[2] -> how many bytes of a long value, and of the error, to return   ARGV[3] -> the most jobs
 -- ARGV[4] -> `reverse` or ''   ARGV[5], ARGV[6] -> score and id of the position; '' for the beginning
 -- returns now ms, 1 if more follow or 0, then for each job its score and what describe_job gives. It stops early once
@@ -29,7 +29,7 @@ end
 local found = redis.call(reverse and 'ZREVRANGE' or 'ZRANGE', place, first, first + ARGV[3] - 1, 'WITHSCORES')
 local out, bytes = { now, 0 }, 0
 for i = 1, #found, 2 do
-  local job, weight = describe_job(found[i], tonumber(ARGV[1]), tonumber(ARGV[2]))
+  local job, weight = describe_job(found[i], tonumber(ARGV[1]), tonumber(ARGV[2]), place == base .. 'completed')
   out[i + 2], out[i + 3] = found[i + 1], job
   first, bytes = first + 1, bytes + weight
   if bytes > 1000000 then break end

@@ -61,6 +61,12 @@ class JobView(Record, frozen=True):
     worker: str | None
     """With `started_ms`: those of its latest run, unless it waits for another."""
     priority: int = 0
+    finished_ms: int | None = None
+    lane_name: str | None = None
+    """With `finished_ms`: what a completed job has left, if it keeps its info."""
+    result: bytes = b""
+    result_bytes: int = 0
+    """With `result`: only in the list of completed jobs."""
 
     @property
     def created_ms(self) -> int | None:
@@ -84,6 +90,11 @@ class JobView(Record, frozen=True):
         """When a dead job died; when it was sent, if its row does not say."""
         return self.created_ms if self.died_ms is None else self.died_ms
 
+    @property
+    def time_ms(self) -> int | None:
+        """When it ended, or else when it was sent: what `since` and `until` go by."""
+        return self.dead_since_ms if self.state is State.DEAD else self.finished_ms or self.created_ms
+
 
 def run_of(started: str | None, token: int) -> tuple[int | None, str | None]:
     """Return the start and the worker of a run from the field `started`, which may be an earlier run's."""
@@ -97,7 +108,8 @@ def from_row(
     """Decode a row. A listing has only the fields that `lua/lib/describe_job.lua` names."""
     field = row.get
     attempts = number(field(b"attempts")) or 0
-    has_run = state in (State.ACTIVE, State.DEAD, State.COMPLETED)
+    completed = state is State.COMPLETED
+    has_run = completed or state in (State.ACTIVE, State.DEAD)
     started_ms, worker = run_of(text_or_none(field(b"started")), attempts) if has_run else (None, None)
     progress = text_of(row[b"progress"]) if b"progress" in row else None
     return JobView(
@@ -124,6 +136,10 @@ def from_row(
         started_ms=started_ms,
         worker=worker,
         priority=priority_in(field(b"priority")),
+        finished_ms=number(field(b"finished_ms")) if completed else None,
+        lane_name=text_or_none(field(b"lane")) if completed else None,
+        result=field(b"result", b"") if completed else b"",
+        result_bytes=(number(field(b"result_bytes")) or 0) if completed else 0,
     )
 
 

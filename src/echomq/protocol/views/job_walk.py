@@ -31,7 +31,7 @@ class Batch:
 
 
 def may_have_jobs(queue: str, *places: str) -> Call[bool]:
-    """Whether any of the places exists: `active`, `pending`, `lane`, `scheduled`, `dead` or `failing`."""
+    """Whether any of the places exists: `active`, `pending`, `lane`, `scheduled`, `dead`, `failing` or `completed`."""
     k = keys(queue)
     others = {"lane": (k.ring, k.paused, k.glimit), "scheduled": (k.schedule,), "failing": (k.metrics_failing,)}
     names = tuple(key for place in places for key in others.get(place) or (getattr(k, place),))
@@ -59,9 +59,9 @@ def read(
     if place == "failing":
         return (yield from _failing(queue, after, count, cut, reverse=reverse))
     k = keys(queue)
-    key = {"active": k.active, "pending": k.pending, "scheduled": k.schedule, "dead": k.dead}.get(place)
+    key = k.lane(lane_id) if place == "lane" else k.schedule if place == "scheduled" else getattr(k, place)
     args = (*cut, count, "reverse" if reverse else "", *after)
-    batch: Batch = yield Call("survey jobs", (key or k.lane(lane_id),), args, partial(_batch, queue), _VIEW_JOBS_AFTER)
+    batch: Batch = yield Call("survey jobs", (key,), args, partial(_batch, queue), _VIEW_JOBS_AFTER)
     return batch
 
 

@@ -11,17 +11,25 @@ local function state_of(id, group, stored)
 end
 local LISTED = {
   'state', 'group', 'payload', 'last_error', 'attempts', 'failures', 'stalled', 'died_ms', 'cancel', 'parent',
-  'parent_queue', 'dedup', 'progress', 'progress_number', 'behind', 'started', 'own_id', 'priority',
+  'parent_queue', 'dedup', 'progress', 'progress_number', 'behind', 'started', 'own_id', 'priority', 'finished_ms', 'lane',
 }
 -- Return id, state, score on active or schedule or '', bytes of the payload, then field, value ... of the listed fields
 -- that the row has. The error is cut at `error_cap` bytes, and other values at `cap`. The second result is its weight in bytes.
-local function describe_job(id, cap, error_cap)
-  local row = read_row(id, unpack(LISTED))
-  if not row then return { id, 'absent', '', 0 }, 0 end
-  local state, at = state_of(id, row[2], row[1])
+-- A `completed` job is read from its `:info`, and also has `result` and `result_bytes`. Without a result it is absent.
+local function describe_job(id, cap, error_cap, completed)
+  local row = read_row(completed and id .. ':info' or id, unpack(LISTED, 1, completed and #LISTED or #LISTED - 2))
+  local result = completed and row_of(id) .. ':result'
+  local size = row and result and redis.call('STRLEN', result)
+  if not row or (size == 0 and redis.call('EXISTS', result) == 0) then return { id, 'absent', '', 0 }, 0 end
+  local state, at = 'completed', ''
+  if not completed then state, at = state_of(id, row[2], row[1]) end
   local job = { id, state, at, #(row[3] or '') }
   for n = 2, #LISTED do
     if row[n] then job[#job + 1], job[#job + 2] = LISTED[n], string.sub(row[n], 1, n == 4 and error_cap or cap) end
   end
-  return job, job[4] + math.min(#(row[4] or ''), error_cap)
+  if completed and size > 0 then
+    job[#job + 1], job[#job + 2] = 'result', redis.call('GETRANGE', result, 0, cap - 1)
+    job[#job + 1], job[#job + 2] = 'result_bytes', tostring(size)
+  end
+  return job, job[4] + math.min(#(row[4] or ''), error_cap) + math.min(size or 0, cap)
 end

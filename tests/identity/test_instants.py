@@ -7,8 +7,8 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from echomq.cli.instants import parse_instant
 from echomq.errors import InvalidInputError
+from echomq.identity.instants import parse_instant
 
 SATURDAY = datetime(2027, 3, 27, 12, tzinfo=ZoneInfo("Europe/Berlin"))
 """The day before the clocks go forward."""

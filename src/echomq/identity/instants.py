@@ -16,6 +16,9 @@ _WRITTEN: Final = re.compile(
     re.ASCII,
 )
 _DAY_LAST: Final = re.compile(r"^(\d.*?) (?:on )?([a-z]+day|tomorrow)$")
+_PAST_FORMS: Final = (
+    "write a span such as 12h, or a time: 18:00, yesterday, 'monday 9:00', '2027-01-04 9:00'"
+)
 _SPAN: Final = re.compile(r"(?:in |\+)\d.*|(?:\d+[smhdw])+")
 _FORMS: Final = (
     "write it as 18:00, 'tomorrow 9:00', 'monday 9:00', '2027-01-04 9:00' or 2027-01-04T09:00+01:00, "
@@ -23,28 +26,39 @@ _FORMS: Final = (
 )
 
 
-def parse_instant(option: str, text: str, now: datetime, *, day_at: time = time.min) -> datetime:
+def is_span(text: str) -> bool:
+    """Whether a text is meant as a span of time, such as `90s` or `1d12h`, and not as an instant."""
+    return re.fullmatch(r"(?:[0-9.]+(?:ms|[smhdw]))+", text) is not None
+
+
+def parse_instant(option: str, text: str, now: datetime, *, day_at: time = time.min, past: bool = False) -> datetime:
     """Read an instant in the zone of `now`, and return it in UTC.
 
-    A time alone or with a weekday is the next such time. A day alone means `day_at`. A time that the clocks skip or
-    repeat raises `InvalidInputError`, like any unreadable text.
+    A time alone or with a weekday is the next such time, or with `past` the latest. A day alone means `day_at`. A time
+    that the clocks skip or repeat raises `InvalidInputError`, like any unreadable text.
     """
     given, words = f"{option} {text!r:.100}", " ".join(text.lower().split())
+    forms = _PAST_FORMS if past else _FORMS
     if words == "now":
         return now.astimezone(UTC)
     if option == "--at" and _SPAN.fullmatch(words):
         raise InvalidInputError(f"{given} is not a time but a span: for a delay use --after 5m, or {_FORMS}")
     found = _WRITTEN.fullmatch(_DAY_LAST.sub(r"\2 \1", re.sub(r"\bnoon\b", "12:00", words)))
     if not words or found is None:
-        raise InvalidInputError(f"{given} is not a time: {_FORMS}")
+        raise InvalidInputError(f"{given} is not a time: {forms}")
     try:
         clock = day_at if found["hour"] is None else _time_of(found)
         zone = clock.tzinfo or now.tzinfo
-        choices = [datetime.combine(day, clock, zone) for day in _days(found["day"], now.astimezone(zone).date())]
-        when = next((each for each in choices if max(_readings(each)) > now), choices[-1])
+        days = _days(found["day"], now.astimezone(zone).date(), -1 if past else 1)
+        choices = [datetime.combine(day, clock, zone) for day in days]
+        if past:  # a day alone has begun, even if its `day_at` is still to come
+            fitting = (each for each in choices if found["hour"] is None or min(_readings(each)) <= now)
+        else:
+            fitting = (each for each in choices if max(_readings(each)) > now)
+        when = next(fitting, choices[-1])
         first, second = _readings(when)
     except (ValueError, OverflowError) as error:
-        raise InvalidInputError(f"{given} is not a time ({error}): {_FORMS}") from None
+        raise InvalidInputError(f"{given} is not a time ({error}): {forms}") from None
     if first != second and found["hour"] is not None:
         earlier, later = (each.astimezone(zone).isoformat() for each in sorted((first, second)))
         why = "comes twice" if first < second else "does not exist"
@@ -62,15 +76,17 @@ def _time_of(found: re.Match[str]) -> time:
     return time.fromisoformat(f"{hour:02}{found['rest'] or ':00'}{'Z' if offset.isalpha() else offset}")
 
 
-def _days(word: str | None, today: date) -> list[date]:
-    """Return the days that a word may mean, the earliest first."""
-    coming = [today + timedelta(days) for days in range(8)]
+def _days(word: str | None, today: date, step: int) -> list[date]:
+    """Return the days that a word may mean, the nearest first. `step` is 1 to look ahead and -1 to look back."""
+    coming = [today + timedelta(step * days) for days in range(8)]
     if word is None:
         return coming[:2]
     if word[0].isdigit():
         return [date(*map(int, word.split("-")))]
     if word in ("today", "tomorrow"):
-        return [coming[word == "tomorrow"]]
+        return [today + timedelta(word == "tomorrow")]
+    if word == "yesterday" and step < 0:
+        return [coming[1]]
     if len(word) >= 3 and (days := [day for day in coming if _WEEKDAYS[day.weekday()].startswith(word)]):
         return days
     raise ValueError(f"{word!r:.40} is not a day")

@@ -1,0 +1,135 @@
+"""A job's arguments, meta and result as text. Pages show this text and searches look at it, so they agree."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from copy import deepcopy
+from dataclasses import dataclass, field
+from typing import Any, Final, TypeAlias, cast
+
+from msgspec.structs import replace
+
+from echomq.app.errors import EnvelopeError
+from echomq.app.payload.depends import signature_of
+from echomq.app.payload.encoding import Envelope, decode, decode_body
+from echomq.app.payload.return_values import CODED, ReturnValue
+from echomq.app.payload.user_codecs import Codecs
+from echomq.protocol.views.job_details import Field
+
+Mask: TypeAlias = Callable[[str, Any], object]
+
+_HIDDEN: Final = "(hidden)"
+_RECORD: Final = frozenset(("id", "name", "queue", "args", "kwargs"))
+"""Fields that the argument of every callback has."""
+
+_NO_CODECS: Final = Codecs(None)
+_as_json: Final = json.JSONEncoder(ensure_ascii=False, default=str).encode
+
+
+@dataclass(frozen=True, slots=True)
+class ValueWriter:
+    """Writes a job's values as one reader may see them."""
+
+    jobs: Mapping[str, Any] = field(default_factory=dict[str, Any])
+    """The app's job functions by name. They name the arguments that were sent by position."""
+    mask: Mask | None = None
+    codecs: Codecs | None = None
+    """Without these, what a codec has encoded stays closed."""
+    _positions: dict[tuple[str, int], list[str]] = field(default_factory=dict[tuple[str, int], list[str]])
+
+    def arguments(self, payload: Field) -> list[str]:
+        """Return each argument as `name=value`, or one remark on why they are not shown."""
+        if not payload.whole:
+            return [f"({payload.size:,} bytes)"]
+        try:
+            call = self.opened(decode(payload.value))
+        except EnvelopeError:
+            return [_HIDDEN if self.mask else payload.text]
+        if call.codec is None:
+            return self.named(call.job, call.args, call.kwargs)
+        tried = self.codecs is not None and self.codecs.get(call.codec) is not None
+        return [f"(encoded by {call.codec}{', which cannot decode it' * tried})"]
+
+    def opened(self, call: Envelope) -> Envelope:
+        """Return a call with its arguments decoded and no codec, or unchanged if they stay closed."""
+        if call.codec is None or self.codecs is None or (codec := self.codecs.get(call.codec)) is None:
+            return call
+        try:
+            return replace(decode_body(call, codec), codec=None)
+        except EnvelopeError:
+            return call
+
+    def named(self, job: str, args: Sequence[object], kwargs: Mapping[str, object]) -> list[str]:
+        """Return each argument as `name=value`, or as its value alone if its name is unknown."""
+        names = self._positional_names(job, len(args))
+        # A mask goes by name, so it cannot judge a value whose name is unknown.
+        return [
+            *(f"{name}={self.value(name, value)}" for name, value in zip(names, args, strict=False)),
+            *(_HIDDEN if self.mask else _written(value) for value in args[len(names) :]),
+            *(f"{name}={self.value(name, value)}" for name, value in kwargs.items()),
+        ]
+
+    def result(self, stored: Field) -> str:
+        """Return a result, which the mask sees under the name "result"."""
+        if not stored.whole:
+            return f"({stored.size:,} bytes)"
+        if stored.value.startswith(CODED) and self.codecs is None:
+            return "(encoded)"
+        value = ReturnValue("", None, self.codecs or _NO_CODECS, 0).plain(stored.value)
+        return "" if value is None else self.value("result", value)
+
+    def value(self, name: str, value: object) -> str:
+        """Write a value as the mask wants it shown."""
+        try:
+            return _written(self._through_mask(name, deepcopy(value)) if self.mask else value)
+        except Exception as error:  # noqa: BLE001  (a mask may raise anything, and its message may quote the secret)
+            return f"(hidden: the mask raised {type(error).__name__})"
+
+    def _through_mask(self, name: str, value: object) -> object:
+        assert self.mask is not None
+        self._mask_records(value)
+        return self.mask(name, value)
+
+    def _mask_records(self, value: object) -> None:
+        """Mask each `Success` and `Failure` in a value as on the page of the job that it describes, in place."""
+        if isinstance(value, list):
+            for each in cast("list[object]", value):
+                self._mask_records(each)
+        elif isinstance(value, dict):
+            fields = cast("dict[str, Any]", value)
+            if fields.get("type") in ("success", "failure") and fields.keys() >= _RECORD:
+                self._mask_record(fields)
+            else:
+                self._mask_records(list(fields.values()))
+
+    def _mask_record(self, record: dict[str, Any]) -> None:
+        if args := record["args"]:
+            names = self._positional_names(record["name"], len(args))
+            known = [self._through_mask(name, value) for name, value in zip(names, args, strict=False)]
+            record["args"] = known + [_HIDDEN] * (len(args) - len(known))
+        for part in ("kwargs", "meta"):
+            if record.get(part):
+                record[part] = {name: self._through_mask(name, value) for name, value in record[part].items()}
+        if record.get("result") is not None:
+            record["result"] = self._through_mask("result", record["result"])
+
+    def _positional_names(self, name: str, count: int) -> list[str]:
+        if not count or (job := self.jobs.get(name)) is None:
+            return []
+        if (name, count) not in self._positions:
+            names: list[str] = []
+            for each in signature_of(job.function).parameters.values():
+                if each.kind is each.VAR_POSITIONAL:
+                    names += [each.name] * count
+                elif each.kind < each.VAR_POSITIONAL and each.name not in job.arguments.needs:
+                    names.append(each.name)
+            self._positions[name, count] = names
+        return self._positions[name, count]
+
+
+def _written(value: object) -> str:
+    try:
+        return f'"{value}"' if isinstance(value, str) else _as_json(value)
+    except RecursionError:
+        return "(nested too deeply)"

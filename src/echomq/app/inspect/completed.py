@@ -1,0 +1,78 @@
+"""The list of completed jobs: those of several queues in one order, and what to say if there are none."""
+
+from __future__ import annotations
+
+import heapq
+from collections import deque
+from collections.abc import Sequence
+from typing import Final
+
+from echomq.app.inspect.time_range import TimeRange
+from echomq.protocol.call import Plan
+from echomq.protocol.composition import or_refusal, together
+from echomq.protocol.errors import ServerError
+from echomq.protocol.views import job_walk
+from echomq.protocol.views.job_view import Cut, JobView
+from echomq.protocol.views.job_walk import START, Batch, Mark
+
+BYTES_A_JOB: Final = 450
+"""What `keep_info` adds to the result of a job with a few small arguments, as `bench/completed.py` measures it."""
+
+HOW_TO_KEEP: Final = "EchoMQ(keep_info=True, result_ttl=timedelta(days=7))"
+NONE_KEPT: Final = (
+    "Completed jobs are listed only if they have keep_info, and for as long as their result: an hour by default. "
+    f"Each takes about {BYTES_A_JOB} bytes more on the server, plus its arguments. To keep a week of them, write"
+)
+
+
+class CompletedWalk:
+    """Merges the queues' completed jobs by when they ended. A mark is such a time and an id, so it suits all queues."""
+
+    def __init__(self, queues: Sequence[str], after: Mark, times: TimeRange, cut: Cut, *, newest_first: bool) -> None:
+        first, last = (times.until, times.since) if newest_first else (times.since, times.until)
+        self.mark = after
+        self._sign = -1 if newest_first else 1
+        self._last_ms = last.ms if last else None
+        self._cut = cut
+        self._skips_unreadable = len(queues) > 1
+        # No id is below the empty one, so this mark stands before all jobs of its millisecond.
+        start = (str(first.ms + newest_first), b"") if first and after == START else after
+        self._to_read = dict.fromkeys(queues, start)
+        self._read: dict[str, tuple[deque[tuple[Mark, JobView]], Mark | None]] = {}
+        self._heads: list[tuple[float, tuple[int, ...], str]] = []
+
+    def read(self, count: int) -> Plan[Batch]:
+        """Return up to `count` jobs. There are fewer whenever a queue has to be read again."""
+        yield from self._fill(count)
+        jobs: list[tuple[Mark, JobView]] = []
+        while self._heads and not self._to_read and len(jobs) < count:
+            queue = heapq.heappop(self._heads)[2]
+            mark, job = self._read[queue][0].popleft()
+            if self._last_ms is not None and self._sign * (float(mark[0]) - self._last_ms) > 0:
+                return Batch(jobs, None)
+            jobs.append((mark, job))
+            self.mark = mark
+            self._line_up(queue)
+        return Batch(jobs, self.mark if self._heads or self._to_read else None)
+
+    def _fill(self, count: int) -> Plan[None]:
+        marks, self._to_read = self._to_read, {}
+        share = -(-count // max(len(marks), 1))
+        batches = yield from together(
+            or_refusal(job_walk.read(queue, "completed", mark, count=share, reverse=self._sign < 0, cut=self._cut))
+            for queue, mark in marks.items()
+        )
+        for queue, batch in zip(marks, batches, strict=True):
+            if not isinstance(batch, ServerError):
+                self._read[queue] = deque(batch.jobs), batch.next
+                self._line_up(queue)
+            elif not self._skips_unreadable:
+                raise batch
+
+    def _line_up(self, queue: str) -> None:
+        jobs, more = self._read[queue]
+        if jobs:
+            score, job_id = jobs[0][0]
+            heapq.heappush(self._heads, (self._sign * float(score), tuple(self._sign * b for b in job_id), queue))
+        elif more:
+            self._to_read[queue] = more

@@ -1,0 +1,61 @@
+"""Whether a job has a text in what the pages show of it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from functools import lru_cache
+from typing import Final
+
+import msgspec
+
+from echomq.app.errors import EnvelopeError
+from echomq.app.inspect.arguments import ValueWriter
+from echomq.app.payload.encoding import decode
+from echomq.app.payload.return_values import CODED
+from echomq.protocol.views.job_details import Field
+from echomq.protocol.views.job_view import JobView
+
+_ARGUMENT: Final = re.compile(r"([^\W\d]\w*)=(.+)", re.DOTALL)
+_TRACE: Final = "otel"
+"""The entry of `meta` in which `echomq.opentelemetry` passes on random ids."""
+
+
+def names_an_argument(text: str) -> bool:
+    """Whether a text has the form `name=value`."""
+    return _ARGUMENT.fullmatch(text) is not None
+
+
+def has_text(job: JobView, text: str, writer: ValueWriter) -> bool:
+    """Look for a text, ignoring case. `name=value` must have the whole name and value; quotes may be left out."""
+    return bool(_finder(text)("\n".join(_shown(job, writer)).casefold()))
+
+
+@lru_cache(maxsize=16)
+def _finder(text: str) -> Callable[[str], object]:
+    text = text.casefold()
+    if argument := _ARGUMENT.fullmatch(text):
+        name, value = map(re.escape, argument.groups())
+        ends = r"(?!\w|\.\d)" if text[-1].isalnum() else ""
+        return re.compile(rf'(?<!\w){name}=(?:{value}{ends}|"{value}")').search
+    in_json = text.replace("\\", "\\\\").replace('"', '\\"')
+    return lambda shown: text in shown or in_json in shown
+
+
+def _shown(job: JobView, writer: ValueWriter) -> Iterator[str]:
+    """Yield the job's texts after the mask, so that a search tells no more than a page."""
+    yield from (job.id, job.own_id or "", job.last_error or "")
+    if job.result and (writer.codecs or not job.result.startswith(CODED)):
+        yield writer.result(Field(job.result_bytes, job.result))
+    try:
+        call = writer.opened(decode(job.payload))
+    except EnvelopeError:
+        yield "" if writer.mask else job.payload.decode("utf-8", "replace")
+        return
+    yield call.job
+    yield ", ".join(writer.named(call.job, call.args, call.kwargs))
+    if call.meta:
+        yield from writer.named(call.job, (), {name: value for name, value in call.meta.items() if name != _TRACE})
+    if not writer.mask:
+        # As `echomq jobs --payload` shows them.
+        yield from (msgspec.json.encode(each).decode() for each in (call.args, call.kwargs) if each)

@@ -1,0 +1,90 @@
+"""`since` and `until` of a search, from Python's values or as people type them."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from datetime import date, datetime, time
+from typing import Final, NamedTuple
+
+from echomq.app.times import Seconds, instant_ms, span_ms
+from echomq.identity.instants import is_span, parse_instant
+from echomq.identity.times import format_duration, parse_duration, utc_text
+from echomq.protocol.errors import InvalidInputError
+from echomq.protocol.validation import MAX_MS
+
+_END_OF_DAY: Final = time(23, 59, 59, 999_000)
+
+
+class Bound(NamedTuple):
+    """An instant in Unix ms, or so many ms `ago` by the server's clock."""
+
+    ms: int
+    ago: bool = False
+
+    def at(self, now_ms: int) -> int:
+        return now_ms - self.ms if self.ago else self.ms
+
+    def __str__(self) -> str:
+        return f"{format_duration(self.ms)} ago" if self.ago else utc_text(self.ms)
+
+
+@dataclass(frozen=True, slots=True)
+class TimeRange:
+    """From `since` to `until`, both included. None leaves that end open."""
+
+    since: Bound | None = None
+    until: Bound | None = None
+
+    def __bool__(self) -> bool:
+        return self.since is not None or self.until is not None
+
+    def __str__(self) -> str:
+        return " ".join(f"{word} {end}" for word, end in (("since", self.since), ("until", self.until)) if end)
+
+    def fixed(self, now_ms: int) -> TimeRange:
+        """Return the range as two instants, which stay the same however long a search takes."""
+        return TimeRange(*(end and Bound(end.at(now_ms)) for end in (self.since, self.until)))
+
+    def has(self, ms: int | None, now_ms: int) -> bool:
+        """Whether an instant is in the range. An unknown one is only in a range that is open at both ends."""
+        if ms is None:
+            return not self
+        return (not self.since or self.since.at(now_ms) <= ms) and (not self.until or ms <= self.until.at(now_ms))
+
+
+ANY_TIME: Final = TimeRange()
+
+
+def time_range(since: datetime | Seconds | None, until: datetime | Seconds | None) -> TimeRange:
+    """Read aware datetimes, or spans before now."""
+    return _in_order(TimeRange(_bound("since", since), _bound("until", until)), datetime.now().astimezone())
+
+
+def typed_range(since: str | None, until: str | None, now: datetime, prefix: str = "") -> TimeRange:
+    """Read spans before now (`12h`), or the latest such times in the zone of `now`. A day alone is all of that day."""
+
+    def read(what: str, text: str | None, day_at: time) -> Bound | None:
+        if text is None:
+            return None
+        if is_span(span := text.strip().removesuffix(" ago")):
+            return Bound(parse_duration(what, span), ago=True)
+        return Bound(instant_ms(what, parse_instant(what, text, now, day_at=day_at, past=True)))
+
+    ends = read(f"{prefix}since", since, time.min), read(f"{prefix}until", until, _END_OF_DAY)
+    return _in_order(TimeRange(*ends), now)
+
+
+def _bound(what: str, given: datetime | Seconds | None) -> Bound | None:
+    if given is None:
+        return None
+    if isinstance(given, date | str):
+        return Bound(instant_ms(what, given))
+    return Bound(MAX_MS if given == math.inf else span_ms(what, given), ago=True)
+
+
+def _in_order(times: TimeRange, now: datetime) -> TimeRange:
+    now_ms = instant_ms("now", now)
+    if times.since and times.until and times.since.at(now_ms) > times.until.at(now_ms):
+        raise InvalidInputError(f"no time is {times}: since must be the earlier of the two")
+    return times
