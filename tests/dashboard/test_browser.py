@@ -40,14 +40,15 @@ async def test_every_page_is_accessible_and_fits_a_phone(lively):
     mq, url = lively
     (dead,) = (await mq.inspect.jobs("mail", state="dead").apage(size=1)).jobs
     queries = {"job": f"?id={dead.id}", "jobs": "?queue=billing", "time": "?queue=reports"}
+    queries["schedule-info"] = "?queue=billing&name=subscriptions"
     wrong = []
     async with browsing(url, timezone_id="Europe/Berlin") as page:
         for path in PAGES:
             answer = await page.goto(url + path + queries.get(path, ""))
             assert "default-src 'self'" in answer.headers["content-security-policy"]
             assert re.search(r"CES?T \(\d\d:\d\d UTC\)", await page.locator("h1 + small").inner_text())
-            if path in ("", "failures"):
-                await picture(page, path or "overview")
+            if path in ("", "failures", "queue-info"):
+                await picture(page, path.removesuffix("-info") or "overview")
             wrong += await check_looks(page)
 
         wide = page.viewport_size

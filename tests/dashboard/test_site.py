@@ -107,7 +107,7 @@ def left(mq: EchoMQ, state: str) -> set[str]:
 
 
 def test_every_page_opens_on_an_empty_server(mq: EchoMQ) -> None:
-    assert {path for path in PAGES if show(mq, path).status != 200} == {"job"}
+    assert {path for path in PAGES if show(mq, path).status != 200} == {"job", "schedule-info"}
 
 
 def test_the_overview_says_what_nobody_will_take(mq: EchoMQ, queue: str, send: Any) -> None:
@@ -370,7 +370,7 @@ def test_each_text_of_a_job_is_text(server: Server) -> None:
         job.cron("0 3 * * *", name=odd).register(wild)
         mq.run(workers.beat(odd, odd, json.dumps({"host": long, "version": wild, "queues": [long], "jobs": []})))
         typed = urlencode(dict.fromkeys(("queue", "name", "lane", "text", "error", "parent"), odd))
-        paths = [*PAGES.keys() - {"job", "server"}, f"jobs?{typed}"]
+        paths = [*PAGES.keys() - {"job", "server", "schedule-info"}, f"jobs?{typed}", f"schedule-info?{typed}"]
         lists = [*(show(mq, path) for path in paths), show(mq, "failures").press("Delete")]
         singles = [show(mq, f"job?id={each}") for each in ids]
         for page in lists + singles:

@@ -11,7 +11,7 @@ from echomq.app.inspect import actions
 from echomq.app.inspect.actions import Action, FoundJob
 from echomq.app.inspect.lanes import id_of_lane
 from echomq.app.inspect.queue_names import all_queues
-from echomq.dashboard import edit_and_resend, lane_settings
+from echomq.dashboard import edit_and_resend, lane_settings, queue_settings
 from echomq.dashboard.job_filter import FIELDS, job_filter
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
@@ -49,6 +49,7 @@ _DONE: Final = {
     "promote": "Made {} due now.",
     "pause-queue": "The queue is paused: none of its jobs starts until you resume it.",
     "resume-queue": "The queue is resumed.",
+    "set-queue": "The limit is changed, for all workers.",
     "pause-lane": "The lane is paused: none of its jobs starts until you resume it.",
     "resume-lane": "The lane is resumed.",
     "limit-lane": "The lane's limit is changed.",
@@ -72,6 +73,8 @@ def ask(visit: Visit) -> Page:
     if do in lane_settings.ACTIONS:
         title, text, yes, other = lane_settings.question(visit, name)
         return _question(visit, title, text, yes, "Leave it", other=other)
+    if do == queue_settings.ACTION:
+        return _question(visit, *queue_settings.question(visit), "Set the limit", "Leave it")
     if do not in _ON_JOBS:
         raise InvalidInputError(f"there is no question for {do!r:.60}: use a button on one of the pages")
     yes, no, effect = _ON_JOBS[do]
@@ -91,13 +94,21 @@ def ask(visit: Visit) -> Page:
     )
 
 
+def warning(visit: Visit) -> Page | None:
+    """Return a second question, if the answer to the first would delete jobs."""
+    if visit.param("do") != queue_settings.ACTION or (found := queue_settings.warning(visit)) is None:
+        return None
+    jobs, text = found
+    return _question(visit, f"Delete {jobs}?", text, f"Set it, and delete {jobs}", "Leave it", loses=True)
+
+
 def act(visit: Visit) -> str:
     """Make a change, log it, and return the address to go on to."""
     _check_filter(visit)
     do = visit.param("do")
     if do not in _DONE:
         raise InvalidInputError(f"there is no action {do!r:.60}; there are: {', '.join(_DONE)}")
-    names = (*FIELDS, *lane_settings.FIELDS, "job", "id")
+    names = (*FIELDS, *lane_settings.FIELDS, *queue_settings.FIELDS, "job", "id")
     given = [(name, value) for name in names for value in visit.values(name) if value]
     what = " ".join([do, *(f"{name}={cut(value)!r}" for name, value in given)])
     try:
@@ -147,6 +158,9 @@ def _change(visit: Visit, do: str) -> int:
         if verb == "run":
             return int(not schedule.run_now().duplicate)
         return int(schedule.pause() if verb == "pause" else schedule.resume())
+    if do == queue_settings.ACTION:
+        queue_settings.change(visit)
+        return 1
     if kind == "queue":
         (mq.queue(queue).pause if verb == "pause" else mq.queue(queue).resume)()
         return 1

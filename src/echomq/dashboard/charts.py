@@ -2,12 +2,57 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
+from typing import NamedTuple
 
 from echomq.dashboard.markup import Html, html, join
 from echomq.identity.text import cut
 from echomq.identity.times import format_duration
+
+
+class Bar(NamedTuple):
+    """`bad` is drawn in red, on top of `value`."""
+
+    value: float
+    bad: float
+    tip: str
+
+
+def bars(values: Sequence[Bar], write: Callable[[int], str], ago: tuple[str, str], label: str) -> Html:
+    """Draw a bar for each period up to now. `ago` names the start and the middle."""
+    top = _round_up(max(each.value + each.bad for each in values))
+
+    def bar(at: int, each: Bar) -> Html:
+        good, bad = (value and max(100 * value / top, 1.0) for value in (each.value, each.bad))
+        return html(
+            '<g><title>{0}</title><rect class="halo" x="{1}" width="1" height="100"/>'
+            '<path class="part" d="M{1}.1 100h.8v-{2:.1f}h-.8"/>'
+            '<path class="last" d="M{1}.1 {3:.1f}h.8v-{4:.1f}h-.8"/></g>',
+            *(each.tip, at, good, 100 - good, bad),
+        )
+
+    return html(
+        '<svg height="132" role="img" aria-label="{label}">'
+        '<line class="grid" x2="100%" y1="16" y2="16"/><line class="grid" x2="100%" y1="64" y2="64"/>'
+        '<line class="zero" x2="100%" y1="112" y2="112"/><text y="12">{top}</text><text y="60">{half}</text>'
+        '<svg class="bars" x="15%" y="16" width="85%" height="96" viewBox="0 0 {count} 100" preserveAspectRatio="none">'
+        '{bars}</svg><text x="15%" y="128">{start}</text><text x="57%" y="128" text-anchor="middle">{middle}</text>'
+        '<text x="100%" y="128" text-anchor="end">now</text></svg>',
+        label=label,
+        top=write(top),
+        half=write(top // 2),
+        count=len(values),
+        bars=join(bar(at, each) for at, each in enumerate(values) if each.value or each.bad),
+        start=ago[0],
+        middle=ago[1],
+    )
+
+
+def compact(count: int) -> str:
+    """Write a round number briefly, as in 30k."""
+    size, letter = next((each for each in ((10**9, "G"), (10**6, "M"), (1_000, "k")) if count >= each[0]), (1, ""))
+    return f"{count / size:g}{letter}"
 
 
 def spark(rates: Sequence[float]) -> Html:
@@ -27,7 +72,7 @@ def waits(by_queue: Mapping[str, Sequence[float]]) -> Html:
     """Draw an hour of waiting times in ms, and name the queue with the longest."""
     *others, worst = sorted(by_queue, key=lambda queue: max(by_queue[queue]))
     peak = max(by_queue[worst])
-    top = next(step * 10**power for power in range(1, 30) for step in (1, 2, 6) if step * 10**power >= peak)
+    top = _round_up(max(peak, 10))
     return html(
         '<svg height="140" role="img" aria-label="The longest wait was {peak}, in {worst}">'
         '<line class="zero" x2="100%" y1="120" y2="120"/><line class="grid" x2="100%" y1="68" y2="68"/>'
@@ -71,6 +116,11 @@ def attempts(runs: Sequence[tuple[datetime, datetime]]) -> Html:
         '<svg class="tries" height="17" aria-hidden="true"><line class="zero" x2="100%" y1="8.5" y2="8.5"/>{}</svg>',
         join(bars),
     )
+
+
+def _round_up(peak: float) -> int:
+    """Return the top of a scale, which has a round half."""
+    return next(top for zeros in range(30) for step in (2, 4, 6, 10) if (top := int(step * 10**zeros)) >= peak)
 
 
 def _line(values: Sequence[float], top: float, style: str) -> Html:

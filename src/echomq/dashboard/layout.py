@@ -8,6 +8,7 @@ from typing import Final
 from echomq.dashboard import shared_reads
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
+from echomq.dashboard.page_parts import wrapping
 from echomq.dashboard.read_cache import AWAY, StillReadingError
 from echomq.protocol.errors import EchoMQError
 
@@ -48,7 +49,7 @@ def framed(visit: Visit, page: Page, notes: Html, clock: Html) -> Html:
 </nav>
 <main id="main"{live}>
 <div id="notes" role="status">{notes}</div>
-<div class="head"><h1 class="typed">{title}</h1><small>{clock}</small></div>
+<div class="head"><h1 class="typed">{heading}</h1><small>{clock}</small></div>
 {body}
 </main>
 </body>
@@ -56,6 +57,7 @@ def framed(visit: Visit, page: Page, notes: Html, clock: Html) -> Html:
 """,
         reload=html('<meta id="placeholder" http-equiv="refresh" content="1">' if page.placeholder else ""),
         title=page.title,
+        heading=wrapping(page.title),
         static=visit.url("static/"),
         scripts=join(html('<script src="{}" defer></script>', visit.url(f"static/{name}")) for name in scripts),
         about=", ".join(filter(None, [visit.mq.scope()[0], "" if visit.request.may_write else "read-only"])),

@@ -120,6 +120,16 @@ class Visit:
         self.read_at = min(self.read_at, at)
         return value
 
+    def read_if_ready(self, key: Hashable, plan: Callable[[], Plan[T]]) -> T | None:
+        """Like `read`, for what takes too long for a page: return None until it has come."""
+        brief = replace(self, wait_s=_HURRIED_S, _began=time.monotonic())
+        try:
+            return brief.read(key, plan)
+        except StillReadingError:
+            return None
+        finally:
+            self.read_at = brief.read_at
+
     def as_preview(self) -> Visit:
         """Return a second try at the page, about a few queues."""
         return replace(self, preview=True, wait_s=_PREVIEW_S, late=False, outdated=False)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 from hashlib import blake2s
@@ -9,6 +10,7 @@ from typing import Final, TypeVar
 from urllib.parse import urlencode
 
 from echomq.app.inspect.jobs import JobInfo
+from echomq.app.inspect.queues import QueueInfo
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Visit
 from echomq.identity.text import cut
@@ -17,6 +19,8 @@ from echomq.identity.times import MS, format_duration
 T = TypeVar("T")
 
 ROWS: Final = 50
+
+_PART_OF_A_NAME: Final = re.compile(r"(?<=[._:/])(?=[^\W\d_])")
 
 
 def digest(*values: object) -> str:
@@ -32,8 +36,21 @@ def sentence(text: str) -> str:
     return f"{text[:1].upper()}{text[1:].removesuffix('.')}."
 
 
+def wrapping(name: str) -> Html:
+    """Let a name such as `shop.reports.nightly` wrap between its parts, rather than within one."""
+    return join(_PART_OF_A_NAME.split(name), "<wbr>")
+
+
 def link(url: str, text: object) -> Html:
-    return html('<a href="{}">{}</a>', url, text)
+    return html('<a href="{}">{}</a>', url, wrapping(text) if isinstance(text, str) else text)
+
+
+def queue_link(visit: Visit, queue: str) -> Html:
+    return link(visit.url("queue-info", queue=queue), short(queue))
+
+
+def schedule_link(visit: Visit, queue: str, name: str) -> Html:
+    return link(visit.url("schedule-info", queue=queue, name=name), short(name))
 
 
 def job_link(visit: Visit, job: JobInfo) -> Html:
@@ -73,6 +90,11 @@ def section(title: str, body: Html, aside: object = None) -> Html:
 
 def duration(span: timedelta | None) -> str:
     return "" if span is None else format_duration(span // MS)
+
+
+def oldest(queue: QueueInfo) -> str:
+    """Return how long a queue's oldest pending job has been due, be it held back or not."""
+    return duration(max((age for age in (queue.oldest_age, queue.held_age) if age is not None), default=None))
 
 
 def moment(at: datetime | None) -> Html:
@@ -210,5 +232,15 @@ def job_key(job: JobInfo) -> str:
     return f"{job.state.value} {job.queue} {job.id}"
 
 
-def progress(job: JobInfo) -> str | None:
-    return f"progress: {job.progress:g}" if isinstance(job.progress, (int, float)) else job.progress
+def progress(job: JobInfo) -> Html:
+    """Draw a number up to 1 as a part of the whole, and one up to 100 as a part of 100. Anything else is text."""
+    value = job.progress
+    if not isinstance(value, (int, float)) or not 0 <= value <= 100:
+        return below(None if value is None else str(value))
+    whole, text = (1, f"{int(round(value * 100, 6))}%") if value <= 1 else (100, f"{value:.3g}")
+    return html(
+        '<small class="progress"><progress aria-label="Progress" value="{:f}" max="{}"></progress> {}</small>',
+        value,
+        whole,
+        text,
+    )

@@ -48,13 +48,13 @@ class Site:
             if (page := _refusal(visit.request, path)) is None:
                 if path not in PAGES:
                     visit.check_server()
-                if path == "act":
+                if path == "act" and (page := actions.warning(visit)) is None:
                     return Response(303, location=actions.act(visit))
                 clock = html("{}, by the server's clock", moment(instant(visit.now_ms)))
-                page = _page_or_preview(visit, path) if path in PAGES else actions.ask(visit)
+                page = page or (_page_or_preview(visit, path) if path in PAGES else actions.ask(visit))
         except StillReadingError:
             waiting = empty("Still reading from the server. This page appears as soon as that is done.")
-            page = Page(path.capitalize() or "Overview", waiting, live=False, placeholder=True)
+            page = Page(path.removesuffix("-info").capitalize() or "Overview", waiting, live=False, placeholder=True)
         except InvalidInputError as error:
             page = _problem(400, "That cannot be done", error)
         except AWAY as error:

@@ -64,6 +64,8 @@ class QueueInfo:
     """What keeps its work from starting until somebody acts. Empty if it is healthy."""
     awaiting_children: int = 0
     """The parents of flows that wait for a child."""
+    held_age: timedelta | None = None
+    """How long the oldest `held` job has been due. `oldest_age` covers only those that could start."""
 
 
 def overviews(
@@ -140,6 +142,7 @@ def explained(each: QueueOverview) -> Plan[QueueInfo]:
         pending=each.pending,
         claimable=each.claimable,
         held=sum(hold.jobs for hold in each.holds),
+        held_age=span(max((each.age_ms(hold) or 0 for hold in each.holds), default=None)),
         lanes_estimated=each.estimated,
         active=seen.active,
         scheduled=seen.scheduled,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping
 from dataclasses import replace
 
@@ -26,8 +27,11 @@ def change_settings(queue: str, changes: Mapping[str, int | None]) -> Plan[None]
     yield from calls
 
 
-def dead_to_delete(queue: str, seen: QueueView, new: QueueSettings) -> Plan[int]:
-    """Count the dead jobs beyond new limits, as `lua/trim_dead.lua` will find them; 0 if the limits are unchanged."""
+def dead_to_delete(queue: str, seen: QueueView, new: QueueSettings, scan: int = sys.maxsize) -> Plan[int]:
+    """Count the dead jobs beyond new limits, as `lua/trim_dead.lua` will find them; 0 if the limits are unchanged.
+
+    It reads the age of about `scan` jobs, and counts the others as too old.
+    """
     most, age_ms = new.keep_dead, new.keep_dead_for_ms
     if (most, age_ms) == (seen.settings.keep_dead, seen.settings.keep_dead_for_ms):
         return 0
@@ -36,10 +40,10 @@ def dead_to_delete(queue: str, seen: QueueView, new: QueueSettings) -> Plan[int]
         return over
     looked_at = to_delete = 0
     after: job_walk.Mark | None = job_walk.START
-    while after:
+    while after and looked_at < scan:
         batch = yield from job_walk.read(queue, "dead", after, count=100, cut=Cut(20, 0))
         for _, job in batch.jobs:
             looked_at += 1
             to_delete += looked_at <= over or (job.died_ms is not None and job.died_ms <= job.now_ms - age_ms)
         after = batch.next
-    return to_delete
+    return to_delete + (max(seen.dead - looked_at, 0) if after else 0)

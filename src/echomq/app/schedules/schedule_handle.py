@@ -119,11 +119,11 @@ class Schedule:
     def info(self) -> ScheduleInfo | None:
         """Return the schedule's next run, last run, lateness and so on, or None if it does not exist."""
         self.mq.warn_on_a_loop("info")
-        return self.mq.run(_info(self._store(), self.name))
+        return self.mq.run(schedule_info(self._store(), self.name))
 
     async def ainfo(self) -> ScheduleInfo | None:
         """Async version of `info`."""
-        return await self.mq.arun(_info(self._store(), self.name))
+        return await self.mq.arun(schedule_info(self._store(), self.name))
 
     def preview(self, count: int = 10, /) -> list[datetime]:
         """Return its next runs, in its own zone, beginning with one that is overdue.
@@ -223,7 +223,8 @@ def _last_runs(store: ScheduleStore, name: str) -> Plan[list[JobInfo]]:
     return (yield from last_runs(store.queue, (history.last_id, *history.earlier_ids)))
 
 
-def _info(store: ScheduleStore, name: str) -> Plan[ScheduleInfo | None]:
+def schedule_info(store: ScheduleStore, name: str) -> Plan[ScheduleInfo | None]:
+    """See `Schedule.info`."""
     records: ScheduleRecords = yield store.look(name)
     entry = records.entry
     if entry is None:

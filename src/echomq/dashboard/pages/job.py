@@ -132,7 +132,7 @@ def _facts(visit: Visit, job: JobInfo) -> Html:
         "Id": html("<code>{}</code>", job.id),
         "Own id": job.own_id and html("<code>{}</code>", job.own_id),
         "Name": job.name and job.name != page_parts.short(job.name) and _box(listed(job.name)),
-        "Queue": link(visit.url("jobs", queue=job.queue), listed(job.queue)),
+        "Queue": link(visit.url("queue-info", queue=job.queue), listed(job.queue)),
         "Lane": job.lane and link(visit.url("lanes", queue=job.queue, lane=job.lane), listed(job.lane)),
         "Priority": str(job.priority) if job.priority else None,
         "Sent": moment(job.enqueued),
@@ -140,7 +140,7 @@ def _facts(visit: Visit, job: JobInfo) -> Html:
         "Started": moment(job.started),
         "Ended": moment(job.finished),
         "Worker": job.worker,
-        "Progress": job.progress is not None and cut(str(job.progress), 600),
+        "Progress": cut(job.progress, 600) if isinstance(job.progress, str) else page_parts.progress(job),
         "Attempts": job.attempts,
         "Backoff": job.name in visit.mq.jobs and link(visit.url("backoff", job=job.name), "See its curve"),
     }

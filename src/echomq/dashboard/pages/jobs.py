@@ -15,6 +15,7 @@ from echomq.dashboard.page_parts import below, field, link, short
 from echomq.identity.text import counted, cut, first_line
 from echomq.protocol.call import Plan
 from echomq.protocol.limits import listed
+from echomq.protocol.replies import State
 from echomq.protocol.views.job_details import Field
 from echomq.protocol.views.job_view import LONG
 
@@ -110,13 +111,14 @@ def _row(visit: Visit, job: JobInfo, payload: Field) -> list[object]:
             cut(", ".join(arguments(visit, payload)), 120),
             reasons,
         ),
-        short(job.queue),
+        page_parts.queue_link(visit, job.queue),
         job.lane and short(job.lane),
         page_parts.number(job.attempts or 0),
         html(
-            "{}<small>{}</small>",
+            "{}<small>{}</small>{}",
             page_parts.dot(job.state.value),
             page_parts.relative(visit, job.finished or job.due or job.started or job.enqueued),
+            page_parts.progress(job) if job.state is State.ACTIVE else None,
         ),
         html('<code class="soft">{}</code>', short(job.id)),
     ]

@@ -108,7 +108,7 @@ def _row(visit: Visit, lane: LaneInfo, holders: Sequence[JobInfo], active: int) 
         html(
             '{} <span class="soft">in {}</span>{}{}{}{}',
             page_parts.link(jobs(""), short(name)),
-            short(lane.queue),
+            page_parts.queue_link(visit, lane.queue),
             page_parts.below("; ".join(filter(None, settings))),
             page_parts.below(lane.why, "slow"),
             _opens(visit, lane),

@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from echomq.app.inspect.health import QueueProblem
-from echomq.app.inspect.history import JobHistory, history, ring_of
+from echomq.app.inspect.history import HistoryPoint
 from echomq.app.inspect.queues import QueueInfo
 from echomq.app.inspect.server_memory import any_is_full
 from echomq.app.inspect.why import WORKERS_STUCK
-from echomq.dashboard import charts, page_parts, shared_reads
+from echomq.dashboard import charts, page_parts, run_history, shared_reads
 from echomq.dashboard.arguments import job_with_arguments
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
@@ -18,7 +18,6 @@ from echomq.dashboard.page_parts import below, empty, link, number, section, sho
 from echomq.dashboard.pages import failures, schedules
 from echomq.identity.text import counted, cut
 from echomq.identity.times import MS
-from echomq.protocol.call import Plan
 
 _FEW: Final = 5
 _NOTES: Final = 3
@@ -28,7 +27,7 @@ _COLUMNS: Final = {
     "Active": "n m",
     "Scheduled": "n m",
     "Dead": "n",
-    "Oldest ready": "n m",
+    "Oldest": "n m",
     "Per second": "n w",
     "Last hour": "n w",
     "Actions": "acts",
@@ -47,9 +46,11 @@ def page(visit: Visit) -> Page:
         return Page("Overview", _full_note(visit) + first if visit.read("full", any_is_full) else first)
     shown, pager = page_parts.paged(visit, queues)
     names = tuple(sorted(each.name for each in shown))
-    hours = visit.read(("hours", names), lambda: _hours(names))
+    history = run_history.read(visit, names, "hour")
+    hours = {each.total.queue: _hour(each.total.points) for each in history or ()}
     waits = {queue: hour.waits_ms for queue, hour in hours.items()}
-    chart = charts.waits(waits) if waits else empty("No run was recorded in the last hour.")
+    nothing = run_history.STILL_READING if history is None else empty("No run was recorded in the last hour.")
+    chart = charts.waits(waits) if waits else nothing
     body = html(
         '{}{}{}{}<div class="two">{}{}</div><div class="two">{}{}</div>',
         _verdict(visit, queues),
@@ -127,13 +128,12 @@ def _row(visit: Visit, queue: QueueInfo, hour: _Hour | None) -> list[object]:
 
     tone = "bad" if queue.problems else "slow" if queue.held or queue.paused else ""
     return [
-        link(visit.url("jobs", queue=queue.name), short(queue.name))
-        + below(queue.why if tone or queue.pending else None, tone),
+        page_parts.queue_link(visit, queue.name) + below(queue.why if tone or queue.pending else None, tone),
         html("about " if queue.lanes_estimated else "") + jobs(queue.pending, "pending"),
         jobs(queue.active, "active"),
         jobs(queue.scheduled, "scheduled"),
         jobs(queue.dead, "dead"),
-        page_parts.duration(queue.oldest_age),
+        page_parts.oldest(queue),
         hour and f"{hour.rates[-1]:,.1f}",
         hour and charts.spark(hour.rates),
         page_parts.pause_button(visit, "queue", queue.name, paused=queue.paused, queue=queue.name),
@@ -144,7 +144,7 @@ def _running(visit: Visit, most: int) -> Html:
     rows = {
         (job.queue, job.id): [
             job_with_arguments(visit, job) + below(job.worker and f"on {job.worker}"),
-            page_parts.relative(visit, job.started) + below(page_parts.progress(job)),
+            page_parts.relative(visit, job.started) + page_parts.progress(job),
             page_parts.job_button(visit, "Cancel", "ask", "cancel", job),
         ]
         for job in shared_reads.active(visit)[:most]
@@ -153,19 +153,8 @@ def _running(visit: Visit, most: int) -> Html:
     return table("Active jobs", columns, rows, "stack") if rows else empty("No job is running.")
 
 
-def _hours(queues: Sequence[str]) -> Plan[dict[str, _Hour]]:
-    by_queue: dict[str, list[JobHistory]] = {}
-    for each in (yield from history(queues, (), ring_of("period", "hour"))):
-        by_queue.setdefault(each.queue, []).append(each)
-    hours = {queue: _Hour([], []) for queue in by_queue}
-    for queue, names in by_queue.items():
-        for minute in zip(*(each.points for each in names), strict=True):
-            waits = [
-                (each.mean_wait / MS, each.completed + each.failed) for each in minute if each.mean_wait is not None
-            ]
-            hours[queue].rates.append(sum(each.rate for each in minute))
-            hours[queue].waits_ms.append(sum(ms * runs for ms, runs in waits) / max(1, sum(runs for _, runs in waits)))
-        # A minute that has just begun says little, so the one before fills it up.
-        rates, begun = hours[queue].rates, names[0].points[-1].length.total_seconds() / 60
-        rates[-1] = rates[-1] * begun + rates[-2] * (1 - begun)
-    return hours
+def _hour(minutes: Sequence[HistoryPoint]) -> _Hour:
+    # A minute that has just begun says little, so the one before fills it up.
+    rates, begun = [each.rate for each in minutes], minutes[-1].length.total_seconds() / 60
+    rates[-1] = rates[-1] * begun + rates[-2] * (1 - begun)
+    return _Hour(rates, [each.mean_wait / MS if each.mean_wait else 0 for each in minutes])

@@ -45,14 +45,16 @@ def page(visit: Visit) -> Page:
     dead = _dead_runs(visit, shown)
     rows = {
         (each.queue, each.kind, each.name): [
-            html("{}{}", short(each.name), below(f"{short(each.job)} in {short(each.queue)}")),
-            _when(each),
-            html("{}<small>{}</small>", _next(visit, each), page_parts.moment(each.next_run)),
-            html('<span class="unit soft">Last run: </span>') + _last(visit, each, dead),
-            page_parts.button(visit, "Run now", each.name, "ask", "run-schedule", queue=each.queue, name=each.name)
-            + page_parts.pause_button(
-                visit, "schedule", each.name, paused=each.paused, queue=each.queue, name=each.name
+            html(
+                "{}<small>{} in {}</small>",
+                page_parts.schedule_link(visit, each.queue, each.name),
+                page_parts.wrapping(short(each.job)),
+                page_parts.queue_link(visit, each.queue),
             ),
+            _when(each),
+            html("{}<small>{}</small>", next_run(visit, each), page_parts.moment(each.next_run)),
+            html('<span class="unit soft">Last run: </span>') + _last(visit, each, dead),
+            buttons(visit, each),
         ]
         for each in shown
     }
@@ -72,14 +74,21 @@ def brief(visit: Visit, most: int) -> Html:
     dead = _dead_runs(visit, coming)
     rows = {
         (each.queue, each.kind, each.name): [
-            link(visit.url("schedules", queue=each.queue, name=each.name[:60]), short(each.name)),
+            page_parts.schedule_link(visit, each.queue, each.name),
             _last(visit, each, dead),
-            _next(visit, each),
+            next_run(visit, each),
         ]
         for each in sorted(coming, key=lambda each: each.last_id not in dead)[:most]
     }
     columns = {"Schedule": "name", "Last run": "", "Next run": "n"}
     return page_parts.table("Schedules", columns, rows) if rows else page_parts.empty("There is no schedule.")
+
+
+def buttons(visit: Visit, schedule: ScheduleInfo) -> Html:
+    """Return the buttons that run a schedule now, and pause or resume it."""
+    which = {"queue": schedule.queue, "name": schedule.name}
+    run = page_parts.button(visit, "Run now", schedule.name, "ask", "run-schedule", **which)
+    return run + page_parts.pause_button(visit, "schedule", schedule.name, paused=schedule.paused, **which)
 
 
 def _names(schedule: ListedSchedule) -> str:
@@ -122,7 +131,8 @@ def _when(schedule: ScheduleInfo) -> Html:
     return html("every {}", duration(schedule.every)) if plain and schedule.every else html("{}", schedule.text or "")
 
 
-def _next(visit: Visit, schedule: ScheduleInfo) -> Html:
+def next_run(visit: Visit, schedule: ScheduleInfo) -> Html:
+    """Say how far off the next run is, or why there is none."""
     if schedule.resting:
         return html('<span class="soft">{}</span>', "resting, paused" if schedule.paused else "resting")
     if schedule.paused:

@@ -11,10 +11,11 @@ from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.arguments import job_with_arguments
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
-from echomq.dashboard.page_parts import duration, short
-from echomq.identity.text import counted, cut
+from echomq.dashboard.page_parts import duration, queue_link, short
+from echomq.identity.text import counted
 
 _JOBS: Final = 8
+_QUEUES: Final = 20
 
 
 def page(visit: Visit) -> Page:
@@ -41,8 +42,8 @@ def _worker(visit: Visit, worker: WorkerInfo, jobs: Sequence[JobInfo]) -> Html:
     rows = {
         (job.queue, job.id): [
             job_with_arguments(visit, job)
-            + page_parts.below(f"in {short(job.queue)}" + (f", lane {short(job.lane)}" if job.lane else "")),
-            page_parts.relative(visit, job.started) + page_parts.below(page_parts.progress(job)),
+            + html("<small>in {}{}</small>", queue_link(visit, job.queue), job.lane and f", lane {short(job.lane)}"),
+            page_parts.relative(visit, job.started) + page_parts.progress(job),
         ]
         for job in jobs[:_JOBS]
     }
@@ -55,11 +56,12 @@ def _worker(visit: Visit, worker: WorkerInfo, jobs: Sequence[JobInfo]) -> Html:
     load = f"{worker.in_hand or 0:,} of {counted(worker.concurrency, 'slot')}" if worker.concurrency else None
     held = f"Threads that have timed out and still run hold {counted(worker.timed_out, 'slot')}."
     body = html(
-        '{}<p class="soft">Serves {}</p>{}<p class="soft small">{}</p>',
+        '{}<p class="soft">Serves {}{}</p>{}<p class="soft small">{}</p>',
         page_parts.note("It is stuck." if worker.stuck else "It has fewer slots.", held, bad=worker.stuck)
         if worker.alive and worker.timed_out
         else None,
-        cut(", ".join(worker.queues)),
+        join((queue_link(visit, each) for each in worker.queues[:_QUEUES]), ", "),
+        f" and {len(worker.queues) - _QUEUES:,} more" if len(worker.queues) > _QUEUES else None,
         page_parts.table(f"Active on {short(worker.name)}", {"Job": "name", "Started": "n"}, rows) if rows else None,
         ", ".join(f"{name} {short(str(value))}" for name, value in facts.items() if value),
     )

@@ -1,0 +1,126 @@
+"""One schedule: its arguments and options, its next runs, and how the last ones went."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Final, NamedTuple
+
+from echomq.app.inspect.jobs import JobInfo
+from echomq.app.inspect.schedule_runs import last_runs
+from echomq.app.schedules.schedule_handle import ScheduleInfo, preview, schedule_info
+from echomq.dashboard import page_parts, run_history
+from echomq.dashboard.arguments import arguments
+from echomq.dashboard.markup import Html, html, join
+from echomq.dashboard.page_context import Page, Visit
+from echomq.dashboard.page_parts import below, dot, duration, empty, link, moment, relative, section, short
+from echomq.dashboard.pages import schedules
+from echomq.identity.text import cut, first_line
+from echomq.identity.times import format_duration, instant
+from echomq.protocol.call import Plan
+from echomq.protocol.errors import InvalidInputError
+from echomq.protocol.replies import State
+from echomq.protocol.schedule_records import ScheduleDefinition
+from echomq.protocol.schedule_store import ScheduleStore
+from echomq.protocol.views import queue_view
+from echomq.protocol.views.job_details import LONG, Field
+
+_NEXT: Final = 5
+_OVERLAPS: Final = {
+    "allow": "runs even if the last run has not ended",
+    "skip": "leaves a run out if the last has not ended",
+    "wait": "waits for the last run to end",
+    "cancel": "cancels the last run if that has not ended",
+}
+
+
+class _Details(NamedTuple):
+    info: ScheduleInfo
+    coming: list[datetime]
+    last: list[JobInfo]
+    queue_paused: bool
+
+
+def page(visit: Visit) -> Page:
+    queue, name = visit.queue or visit.mq.default_queue, visit.param("name")
+    found = visit.read(("schedule", queue, name), lambda: _read(queue, name)) if name else None
+    if found is None:
+        gone = empty(f"Queue {short(queue)} has no such schedule.")
+        return Page(short(name), gone, place="schedules", status=404)
+    info, definition = found.info, found.info.definition
+    template = definition and Field(len(definition.template), definition.template[:LONG])
+    given = "\n".join(arguments(visit, template)) if template else ""
+    paused = page_parts.note("Its queue is paused.", "It makes no job until that is resumed.", bad=False)
+    jobs = link(visit.url("jobs", queue=queue, name=info.job), "Its jobs")
+    body = html(
+        '<div class="head"><p class="typed">{}</p><div class="acts">{}</div></div>{}'
+        '<div class="job typed"><div>{}{}{}</div><div>{}</div></div>{}',
+        page_parts.sentence(cut(info.text or "its record cannot be read", 600)),
+        schedules.buttons(visit, info),
+        paused if found.queue_paused else None,
+        section("Arguments", html('<pre class="box">{}</pre>', given) if given else empty("None.")),
+        section("Next runs", _coming(visit, found), link(visit.url("time", queue=queue), "On the clock")),
+        section("Last runs", _last(visit, found)),
+        section("Schedule", _facts(visit, info)),
+        info.job and run_history.of_job(visit, queue, info.job, visit.param("period", "month"), jobs),
+    )
+    return Page(f"Schedule {short(name)}", body, place="schedules")
+
+
+def _read(queue: str, name: str) -> Plan[_Details | None]:
+    store, coming = ScheduleStore(queue), list[datetime]()
+    if (info := (yield from schedule_info(store, name))) is None:
+        return None
+    with suppress(InvalidInputError):  # this host cannot read its timing, so only the next run is known
+        coming = yield from preview(store, name, _NEXT)
+    last = yield from last_runs(queue, (info.last_id, *info.earlier_ids))
+    return _Details(info, coming, last, (yield queue_view.queue(queue)).paused)
+
+
+def _coming(visit: Visit, found: _Details) -> Html:
+    first = schedules.next_run(visit, found.info)
+    if found.info.next_run is None:
+        return html("<p>{}</p>", first)
+    rows = {
+        at: [moment(run.astimezone(UTC)), relative(visit, run.astimezone(UTC)) if at else first]
+        for at, run in enumerate(found.coming or [found.info.next_run])
+    }
+    return page_parts.table("Next runs", {"Time": "name", "Due": "n"}, rows)
+
+
+def _last(visit: Visit, found: _Details) -> Html:
+    def row(run: JobInfo) -> list[object]:
+        took = run.started and run.finished and duration(run.finished - run.started)
+        if run.state is State.ABSENT:
+            return [moment(run.enqueued) + below("It has completed or was deleted, and left nothing."), "", dot("gone")]
+        remark = first_line(run.error) if run.state is not State.COMPLETED else None
+        when = link(visit.url("job", queue=run.queue, id=run.id), moment(run.enqueued))
+        return [when + below(remark or run.why), took, dot(run.state.value) + page_parts.progress(run)]
+
+    rows = {run.id: row(run) for run in found.last}
+    columns = {"Sent": "name", "Ran for": "n m", "State": "n"}
+    return page_parts.table("Last runs", columns, rows) if rows else empty("None yet.")
+
+
+def _facts(visit: Visit, info: ScheduleInfo) -> Html:
+    options = info.definition or ScheduleDefinition(b"")
+    catch_up = f"all, up to {options.catch_up_limit:,}" if options.catch_up_limit else options.catch_up
+    overlap = html("{}{}", options.overlap, below(_OVERLAPS[options.overlap]))
+    facts: dict[str, object] = {
+        "Job": info.job and page_parts.wrapping(short(info.job)),
+        "Queue": page_parts.queue_link(visit, info.queue),
+        "Lane": options.lane and link(visit.url("lanes", queue=info.queue, lane=options.lane), short(options.lane)),
+        "Priority": options.priority,
+        "Line": info.line and html("<code>{}</code>", cut(info.line, 600)),
+        "Zone": info.tz and short(info.tz),
+        "Jitter": options.jitter_ms and format_duration(options.jitter_ms),
+        "Start": moment(instant(options.start_ms)),
+        "End": moment(instant(options.end_ms)),
+        "Overlap": info.definition and not options.after_end and overlap,
+        "Catch up": info.definition and not options.after_end and catch_up,
+        "Runs": info.runs is not None and f"{info.runs:,}" + (f" of {options.max_runs:,}" if options.max_runs else ""),
+        "Skipped": info.skipped and f"{info.skipped:,}",
+        "Lateness": info.lateness is not None and f"{duration(info.lateness)} at the last run",
+        "Declared by": info.declared_by and short(info.declared_by),
+    }
+    return html("<dl>{}</dl>", join(html("<dt>{}</dt><dd>{}</dd>", *fact) for fact in facts.items() if fact[1]))

@@ -1,0 +1,114 @@
+"""A queue's limits: their table, the question for each, and the change."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+from typing import Any, Final, NamedTuple
+
+from echomq.app.inspect.queues import QueueInfo, queue_info
+from echomq.app.inspect.settings import dead_to_delete
+from echomq.dashboard import page_parts, shared_reads
+from echomq.dashboard.markup import Html, html
+from echomq.dashboard.page_context import Visit
+from echomq.dashboard.page_parts import short
+from echomq.identity.text import counted
+from echomq.identity.times import MS, format_duration, parse_duration
+from echomq.protocol.errors import InvalidInputError
+from echomq.protocol.views import queue_view
+
+ACTION: Final = "set-queue"
+FIELDS: Final = ("setting", "value")
+
+
+class _Limit(NamedTuple):
+    name: str
+    meaning: str
+    field: str
+
+
+_LIMITS: Final = {
+    "ceiling": _Limit("Ceiling", "At most so many jobs run at once, over all workers.", "Jobs at once"),
+    "rate": _Limit("Rate", "At most so many jobs start in a period, over all workers.", "Rate, as in 10/s or 100/1m"),
+    "keep_dead": _Limit("Keep dead", "Workers delete the oldest dead jobs beyond this number.", "Dead jobs to keep"),
+    "keep_dead_for": _Limit("Keep dead for", "Workers delete jobs that died longer ago.", "How long, as in 12h or 7d"),
+}
+"""By their names in `QueueInfo` and `Queue.set`."""
+
+
+def table(visit: Visit, queue: QueueInfo) -> Html:
+    """List the limits, each with its button."""
+    rows = {
+        setting: [
+            html("{}{}", limit.name, page_parts.below(limit.meaning)),
+            _written(getattr(queue, setting), ",") or html('<span class="soft">no limit</span>'),
+            page_parts.button(visit, "Change", limit.name, "ask", ACTION, queue=queue.name, setting=setting),
+        ]
+        for setting, limit in _LIMITS.items()
+    }
+    return page_parts.table("Limits", {"Limit": "name", "Value": "n", "Actions": "acts"}, rows, "limits")
+
+
+def question(visit: Visit) -> tuple[str, Html]:
+    """Return the title, and the field with the present value."""
+    queue, setting = _which(visit)
+    limit = _LIMITS[setting]
+    return f"{limit.name}, for queue {short(queue)}", html(
+        '<p>{}</p><label><span>{}</span><input name="value" value="{}" autofocus></label>'
+        '<p class="soft">Leave it empty for no limit.</p>',
+        limit.meaning,
+        limit.field,
+        _written(getattr(visit.mq.run(queue_info(queue)), setting)),
+    )
+
+
+def warning(visit: Visit) -> tuple[str, Html] | None:
+    """If the answer would cost dead jobs and that is not confirmed yet, return how many, and a text that carries it."""
+    (queue, setting), value = _which(visit), _value(visit)
+    if visit.param("sure") or value is None or setting not in ("keep_dead", "keep_dead_for"):
+        return None
+    seen = visit.mq.run(queue_view.queue(queue))
+    change: dict[str, Any] = {"keep_dead_for_ms": value // MS} if isinstance(value, timedelta) else {setting: value}
+    new = replace(seen.settings, **change)
+    if not (count := visit.mq.run(dead_to_delete(queue, seen, new, shared_reads.SCAN))):
+        return None
+    is_exact = new.keep_dead_for_ms is None or seen.dead <= shared_reads.SCAN
+    return ("" if is_exact else "up to ") + counted(count, "dead job"), html(
+        "<p>Queue {} has {}. With this limit, workers delete the oldest for good, with their arguments, errors and "
+        'logs.</p><input type="hidden" name="value" value="{}"><input type="hidden" name="sure" value="1">',
+        short(queue),
+        counted(seen.dead, "dead job"),
+        visit.param("value"),
+    )
+
+
+def change(visit: Visit) -> None:
+    """Set the limit, or lift it."""
+    (queue, setting), value = _which(visit), _value(visit)
+    given: dict[str, Any] = {setting: "none" if value is None else value}
+    visit.mq.queue(queue).set(**given)
+
+
+def _which(visit: Visit) -> tuple[str, str]:
+    if (setting := visit.param("setting")) not in _LIMITS:
+        raise InvalidInputError(f"there is no setting {setting!r:.60}; there are: {', '.join(_LIMITS)}")
+    return visit.mq.queue_name(visit.param("queue")), setting
+
+
+def _value(visit: Visit) -> int | str | timedelta | None:
+    if not visit.values("value"):
+        raise InvalidInputError("the value is missing: give one, or an empty one for no limit")
+    text, setting = visit.param("value").strip(), visit.param("setting")
+    if text in ("", "none"):
+        return None
+    if setting == "keep_dead_for":
+        return parse_duration("the time", text.replace(" ", "")) * MS
+    return text if setting == "rate" else visit.number("value")
+
+
+def _written(value: int | str | timedelta | None, separator: str = "") -> str:
+    if isinstance(value, timedelta):
+        # Two units may not say all, and the form must give back what is set.
+        text = format_duration(ms := value // MS)
+        return text if parse_duration("", text.replace(" ", "")) == ms else f"{ms}ms"
+    return format(value, separator) if isinstance(value, int) else value or ""
