@@ -19,6 +19,7 @@ __all__ = [
     "Child",
     "Codec",
     "Cron",
+    "Cursor",
     "Dedup",
     "Depends",
     "Discard",
@@ -56,10 +57,12 @@ __all__ = [
     "Schedule",
     "ScheduleInfo",
     "Sending",
+    "Signal",
     "Snooze",
     "State",
     "Success",
     "Supervisor",
+    "Suspended",
     "Worker",
     "WorkerInfo",
     "aconnect",
@@ -126,8 +129,10 @@ if TYPE_CHECKING:
     from echomq.app.jobs.job_context import JobContext, current_job
     from echomq.app.jobs.job_function import Bound
     from echomq.app.jobs.middleware import Middleware
-    from echomq.app.jobs.retry_snooze_discard import Cancel, Cancelled, Discard, Retry, Snooze
+    from echomq.app.jobs.resumable import Cursor
+    from echomq.app.jobs.retry_snooze_discard import Cancel, Cancelled, Discard, Retry, Snooze, Suspended
     from echomq.app.payload.depends import Depends
+    from echomq.app.payload.memo_values import Signal
     from echomq.app.payload.placeholders import Child, previous, results
     from echomq.app.payload.user_codecs import Codec
     from echomq.app.schedules.declared import Cron, Every
@@ -154,6 +159,7 @@ else:
         "Child": "echomq.app.payload.placeholders",
         "Codec": "echomq.app.payload.user_codecs",
         "Cron": "echomq.app.schedules.declared",
+        "Cursor": "echomq.app.jobs.resumable",
         "Dedup": "echomq.app.client.send_options",
         "Depends": "echomq.app.payload.depends",
         "Discard": "echomq.app.jobs.retry_snooze_discard",
@@ -191,10 +197,12 @@ else:
         "Schedule": "echomq.app.schedules.schedule_handle",
         "ScheduleInfo": "echomq.app.schedules.schedule_handle",
         "Sending": "echomq.app.client.send_hooks",
+        "Signal": "echomq.app.payload.memo_values",
         "Snooze": "echomq.app.jobs.retry_snooze_discard",
         "State": "echomq.protocol.replies",
         "Success": "echomq.app.jobs.callback_arguments",
         "Supervisor": "echomq.app.worker.supervisor",
+        "Suspended": "echomq.app.jobs.retry_snooze_discard",
         "Worker": "echomq.app.worker.worker",
         "WorkerInfo": "echomq.app.inspect.workers",
         "aconnect": "echomq.wire",

@@ -37,7 +37,7 @@ GROWS = {
         "schedule",
         "repeat_upsert",
     ),
-    *("add_log", "update_data", "enqueue_owed_callback"),
+    *("add_log", "update_data", "enqueue_owed_callback", "signal"),
 }
 # These have no `#!lua` line, so that a server that takes no writes runs them too.
 BEST_EFFORT = {"queue_index_add", "queue_index_forget", "queue_index_scanned"}
@@ -88,7 +88,7 @@ def files_with(pattern: str) -> set[str]:
 
 def test_one_piece_creates_rows() -> None:
     assert files_with(r"'attempts', '?0\b") == {"lib/new_job.lua", "enqueue.lua"}
-    replace_a_payload = {"lib/dedup_follower.lua", "update_data.lua"}
+    replace_a_payload = {"lib/dedup_follower.lua", "lib/note_reached.lua", "update_data.lua"}
     assert files_with(r"'HSET(NX)?'.*'payload'") - replace_a_payload == {"lib/new_job.lua", "enqueue.lua"}
 
 

@@ -23,6 +23,7 @@ from echomq.protocol.verbs import (
     jobs,
     lanes,
     lapses,
+    memo,
     repeat,
     workers,
 )
@@ -372,7 +373,35 @@ SCHEDULES: dict[str, Verb] = {
     "hasten": lambda s: _then((later(s), _registered(s), put(s)), lambda: for_tests.make_due(s.queue, 50)),
 }
 
-ALONE: dict[str, Verb] = {**FLAT, **LANES, **QUEUES, **SCHEDULES}
+
+def _waiting(scene: Scene, entry: str = "signal:s") -> str:
+    job_id = _active_jobs(scene)[0]
+    scene.run(memo.suspend(scene.queue, job_id, 1, entry, delay_ms=HOUR))
+    return job_id
+
+
+def _dead_in_a_wait(scene: Scene) -> str:
+    job_id = _waiting(scene)
+    scene.run(admin.cancel_job(scene.queue, job_id))
+    return job_id
+
+
+MEMOS: dict[str, Verb] = {
+    "memo load": lambda s: next(memo.load(s.queue, _active_jobs(s)[0], 1, b"p")),
+    "memo check": lambda s: memo.check(s.queue, _active_jobs(s)[0], 1),
+    "memo put": lambda s: memo.put(s.queue, _active_jobs(s)[0], 1, "step:s", b"1", max_bytes=9),
+    "memo put of a gather": lambda s: memo.put(
+        s.queue, _active_jobs(s)[0], 1, "gather:g", b"1", max_bytes=9, children=1
+    ),
+    "suspend": lambda s: memo.suspend(s.queue, _active_lane_job(s), 1, "sleep:s", at_ms=2**50),
+    "suspend of a cancelled one": lambda s: memo.suspend(
+        s.queue, _cancelled(s, _active_jobs(s)[0]), 1, "sleep:s", at_ms=5
+    ),
+    "signal": lambda s: memo.signal(s.queue, _waiting(s), "s", b"1", max_bytes=9),
+    "reprocess of a wait": lambda s: admin.reprocess_job(s.queue, _dead_in_a_wait(s)),
+}
+
+ALONE: dict[str, Verb] = {**FLAT, **LANES, **QUEUES, **SCHEDULES, **MEMOS}
 """Calls whose jobs have no parent."""
 
 

@@ -228,6 +228,7 @@ _ADVICE: dict[str, str] = {
     "not dead": "only a dead job can be reprocessed",
     "is a deleted child": "the job would wait for it forever, so it stays dead: remove it, and send a new flow",
     "has no copy": "each time, its first parts expired or were deleted before the rest arrived: add it again",
+    "memo is full": "the job has as many names or bytes as it may have: send fewer or smaller signals",
     "not paused": "queue {subject!r} is not paused: pause it, then try again",
     "active jobs present": "queue {subject!r} has active jobs: wait until they have ended, or force it, and "
     "their work is lost",

@@ -31,6 +31,14 @@ MAX_LOG_LINES: Final = 100_000
 """The number of lines in a job's log. The oldest are dropped."""
 MAX_LANE_RATE: Final = 100_000
 """The number of starts in a lane's rate, each of which the server remembers. Refused."""
+MAX_STEP_NAME: Final = 200
+"""The name of a step, cursor, sleep, signal or gather. The job is dead."""
+MAX_MEMO_NAMES: Final = 1_000
+"""The number of those names in one job. The job is dead, and a signal is refused."""
+MAX_MEMO_PAYLOADS: Final = 4
+"""All their values together, in multiples of the app's `max_payload`. The job is dead, and a signal is refused."""
+MAX_GATHERED: Final = 10_000
+"""The children of one gather. The job is dead."""
 
 
 def within(what: str, text: str, limit: int, error: type[InvalidInputError] = InvalidInputError) -> str:

@@ -73,6 +73,17 @@ class Later(Outcome):
 
 
 @dataclass(frozen=True, slots=True)
+class Waiting(Later):
+    """The job waits for an `entry` of its memo, such as `signal:paid` (protocol §15), for at most `delay_ms`.
+
+    With `at_ms` it waits until that instant, and `delay_ms` is an estimate.
+    """
+
+    entry: str = ""
+    at_ms: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class Bury(Outcome):
     """The job can never succeed: it becomes a dead job with this error, even if it has attempts left.
 

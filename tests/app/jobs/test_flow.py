@@ -28,6 +28,7 @@ from echomq.app.jobs.flow import _add_plan, _checked_nodes
 from echomq.app.payload.placeholders import read_children
 from echomq.errors import DisconnectedError, InvalidInputError, JobFailed, ResultError, ServerFullError, StateError
 from echomq.protocol.keys import keys
+from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs.flows import OnDeath
 from support.apps import burst, state_is
 from support.servers import wait_until
@@ -357,7 +358,7 @@ def test_a_stalled_run_of_a_completed_parent_takes_no_expired_value_for_none(mq,
     burst(mq)
     wait_until(lambda: b"!expired" in mq.run(flows.children_values(sent.job.queue, sent.job.id)).values())
     with pytest.raises(ResultError, match="expired"):
-        mq.run(read_children(sent.job.queue, sent.job.id, mq.codecs))
+        mq.run(read_children(sent.job.queue, Claimed(sent.job.id, b"", 1, 0, 0, None), mq.codecs))
 
 
 def test_a_flow_whose_reply_was_lost_is_not_called_refused_by_the_server_that_it_filled(mq) -> None:

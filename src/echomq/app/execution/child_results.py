@@ -56,7 +56,7 @@ class ChildResults:
         return run(*call)
 
     def _arguments(self) -> Plan[CallArguments]:
-        children = yield from read_children(self._queue, self._claimed.id, self._job.mq.codecs)
+        children = yield from read_children(self._queue, self._claimed, self._job.mq.codecs)
         return self._job.arguments.decode_arguments(*with_results(self._envelope, children))
 
     def _outcome(self, error: Exception) -> Outcome:

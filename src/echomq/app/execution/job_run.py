@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import threading
 import time
 from collections.abc import Callable, Mapping
 from functools import lru_cache
@@ -15,12 +16,16 @@ from echomq.app.execution.job_log import LogEntry
 from echomq.app.execution.middleware_runner import MiddlewareRunner
 from echomq.app.execution.retry_decision import outcome_of_error
 from echomq.app.jobs.job_context import ContextSource, JobContext
+from echomq.app.jobs.memo import Memo, MemoState
+from echomq.app.jobs.retry_snooze_discard import Suspended
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken, current
 from echomq.runtime.consumer.handler_runner import is_awaitable
 from echomq.runtime.outcomes import DONE, Done, Outcome
 
 log: Final = logging.getLogger("echomq.worker")
+
+_creating_memo: Final = threading.Lock()
 
 
 async def _cancelled_by_worker() -> bool:
@@ -56,6 +61,8 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
     """None if no callbacks are to be attached to its outcome."""
     state: dict[str, object] | None = None
     """`JobContext.state`, created on first use."""
+    memo_state: MemoState | None = None
+    """Created at the job's first step, cursor or wait."""
 
     @property
     def function(self) -> Callable[..., Any]:
@@ -67,8 +74,20 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
             self.state = dict(self.lifespan_state)
         job = self._job
         return JobContext(
-            job.mq, self.queue, self._claimed, self._envelope, token, self.state, job.defaults, self.worker
+            job.mq, self.queue, self._claimed, self._envelope, token, self.state, job.defaults, self.worker, self
         )
+
+    def memo(self, token: CancelToken | None) -> Memo:
+        """See `ContextSource`."""
+        with _creating_memo:
+            if self.memo_state is None:
+                self.memo_state = MemoState()
+        active = token if isinstance(token, ActiveJob) and token.run is self else None
+        return Memo(self._job.mq, self.queue, self._claimed, active, self.memo_state)
+
+    def real_error(self, error: BaseException) -> BaseException:
+        """Return what the run ends with, now that its function has raised `error`."""
+        return error if self.memo_state is None else self.memo_state.real_error(error)
 
     async def run_async(
         self,
@@ -95,6 +114,8 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
                     value = await (
                         function(*args, **kwargs) if middleware is None else middleware.call(function, args, kwargs)
                     )
+            if self.memo_state is not None:
+                self.memo_state.raise_if_ended()
         except asyncio.CancelledError as error:
             if await _cancelled_by_worker():
                 if middleware is not None:
@@ -103,8 +124,8 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
             return await self._fail_and_leave(middleware, error)
         except BaseException as error:  # noqa: BLE001  (also SystemExit, KeyboardInterrupt: signals go elsewhere)
             if context is not None and limit is not None and limit.expired:
-                error = timeouts.coroutine_error(context, error)
-            return await self._fail_and_leave(middleware, error)
+                return await self._fail_and_leave(middleware, timeouts.coroutine_error(context, error))
+            return await self._fail_and_leave(middleware, self.real_error(error))
         outcome = self.returned(value)
         if middleware is not None and (raised := await middleware.leave(value, None)) is not None:
             return await self._raised(raised)
@@ -143,6 +164,8 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
 
     def failed(self, error: BaseException) -> Outcome:
         self.stop_timer()
+        if type(error) is Suspended and self.memo_state is not None and isinstance(self.memo_state.ending, Outcome):
+            return self.memo_state.ending
         return self.ended(outcome_of_error(error, self._job, self._claimed, self._envelope))
 
     def timed_out(self, context: JobContext, what_became_of_it: str) -> Outcome:
@@ -177,8 +200,10 @@ class ThreadRun:
             return self._run_with_middleware(self._middleware, args, kwargs)
         try:
             value = self._run.function(*args, **kwargs)
+            if self._run.memo_state is not None:
+                self._run.memo_state.raise_if_ended()
         except BaseException as error:  # noqa: BLE001  (a SystemExit in a job is the job's failure)
-            return self._run.failed(error)
+            return self._run.failed(self._run.real_error(error))
         if is_awaitable(value):
             return self._run.run_async(self._active, self._context, None, lambda: value, (), {})
         return self._run.returned(value)
@@ -188,10 +213,15 @@ class ThreadRun:
     ) -> Outcome:
         try:
             value = middleware.call_in_thread(self._run.function, args, kwargs)
+            if self._run.memo_state is not None:
+                self._run.memo_state.raise_if_ended()
         except BaseException as error:  # noqa: BLE001  (a SystemExit in a job is the job's failure)
-            outcome = self._run.failed(error)
-            raised = middleware.leave_in_thread(None, error)
-            return outcome if raised is None else self._run.failed(raised)
+            return self._fail_and_leave(middleware, self._run.real_error(error))
         outcome = self._run.returned(value)
         raised = middleware.leave_in_thread(value, None)
+        return outcome if raised is None else self._run.failed(raised)
+
+    def _fail_and_leave(self, middleware: MiddlewareRunner, error: BaseException) -> Outcome:
+        outcome = self._run.failed(error)
+        raised = middleware.leave_in_thread(None, error)
         return outcome if raised is None else self._run.failed(raised)

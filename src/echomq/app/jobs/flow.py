@@ -260,31 +260,32 @@ def group(*calls: CallOrFlow[R] | Iterable[CallOrFlow[R]]) -> Group[R]:
 
 def may_fail(child: CallOrFlow[R]) -> Flow[R]:
     """Let a child die without failing its parent. Its result is then None."""
-    return replace(_as_flow(child), on_death=OnDeath.IGNORE)
+    # A gather takes calls with a time or a lane, so whatever takes this checks the options.
+    return replace(Flow(child, ()) if isinstance(child, Bound) else _as_flow(child), on_death=OnDeath.IGNORE)
 
 
-Step: TypeAlias = Bound[Any] | Flow[Any] | Group[Any]
+Link: TypeAlias = Bound[Any] | Flow[Any] | Group[Any]
 
 
 @overload
-def chain(first: Step, last: CallOrFlow[R], /) -> Flow[R]: ...
+def chain(first: Link, last: CallOrFlow[R], /) -> Flow[R]: ...
 @overload
-def chain(first: Step, last: Group[R], /) -> Group[R]: ...
+def chain(first: Link, last: Group[R], /) -> Group[R]: ...
 @overload
-def chain(first: Step, second: Step, last: CallOrFlow[R], /) -> Flow[R]: ...
+def chain(first: Link, second: Link, last: CallOrFlow[R], /) -> Flow[R]: ...
 @overload
-def chain(first: Step, second: Step, last: Group[R], /) -> Group[R]: ...
+def chain(first: Link, second: Link, last: Group[R], /) -> Group[R]: ...
 @overload
-def chain(first: Step, second: Step, third: Step, last: CallOrFlow[R], /) -> Flow[R]: ...
+def chain(first: Link, second: Link, third: Link, last: CallOrFlow[R], /) -> Flow[R]: ...
 @overload
-def chain(first: Step, second: Step, third: Step, last: Group[R], /) -> Group[R]: ...
+def chain(first: Link, second: Link, third: Link, last: Group[R], /) -> Group[R]: ...
 @overload
-def chain(first: Step, second: Step, third: Step, fourth: CallOrFlow[Any], /, *more: CallOrFlow[Any]) -> Flow[Any]: ...
+def chain(first: Link, second: Link, third: Link, fourth: CallOrFlow[Any], /, *more: CallOrFlow[Any]) -> Flow[Any]: ...
 @overload
-def chain(first: Step, second: Step, third: Step, fourth: Step, /, *more: Step) -> Any: ...
+def chain(first: Link, second: Link, third: Link, fourth: Link, /, *more: Link) -> Any: ...
 
 
-def chain(first: Step, /, *steps: Step) -> Flow[Any] | Group[Any]:
+def chain(first: Link, /, *steps: Link) -> Flow[Any] | Group[Any]:
     """Run jobs in sequence: `chain(fetch.s(url), parse.s(previous()), store.s(previous(), table="pages"))`.
 
     A group may stand anywhere but after another. A chain that ends with one gives a handle for each member. If a job
@@ -312,7 +313,7 @@ def chain(first: Step, /, *steps: Step) -> Flow[Any] | Group[Any]:
     return Group(before) if isinstance(steps[-1], Group) else before[0]
 
 
-def _members(step: Step) -> tuple[Flow[Any], ...]:
+def _members(step: Link) -> tuple[Flow[Any], ...]:
     return step.members if isinstance(step, Group) else (_as_flow(step),)
 
 
@@ -351,7 +352,10 @@ def _as_list(what: str, given: Iterable[T]) -> list[T]:
 
 
 def _as_flow(step: CallOrFlow[R]) -> Flow[R]:
-    return step if isinstance(step, Flow) else _checked(Flow(_bound(step), ()))
+    if isinstance(step, Flow):
+        _bound(step.parent)
+        return step
+    return _checked(Flow(_bound(step), ()))
 
 
 def _bound(call: Bound[R]) -> Bound[R]:

@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Final, Unpack
 
 from echomq.app.client.client import Client
 from echomq.app.jobs.decorator_options import JobOptions, attempts_allowed
+from echomq.app.jobs.memo import Memo
+from echomq.app.jobs.resumable import Resumable
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Snooze
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.placeholders import Child, read_children
@@ -43,8 +45,12 @@ class ContextSource:
         """Create the context that `current_job()` returns."""
         raise NotImplementedError
 
+    def memo(self, token: CancelToken | None) -> Memo:
+        """Return the memo, whose state all contexts of this run share."""
+        raise NotImplementedError
 
-class JobContext:
+
+class JobContext(Resumable):
     """A running job. It is safe to pass to threads that the job starts."""
 
     __slots__ = (
@@ -55,6 +61,7 @@ class JobContext:
         "_limit_ms",
         "_move",
         "_mq",
+        "_run",
         "_started",
         "_state",
         "_timed_out",
@@ -73,7 +80,9 @@ class JobContext:
         state: dict[str, object],
         defaults: JobOptions,
         worker: str | None,
+        run: ContextSource,
     ) -> None:
+        self._run = run
         self._defaults = defaults
         self.worker = worker
         """The worker's name, as `echomq workers` lists it. None in eager mode."""
@@ -230,11 +239,11 @@ class JobContext:
         Raises like `mq.run`, and `ResultError` for an unreadable result (protocol §8).
         """
         self._mq.warn_on_a_loop("children")
-        return self._mq.run(read_children(self.queue, self.id, self._mq.codecs))
+        return self._mq.run(read_children(self.queue, self._claimed, self._mq.codecs))
 
     async def achildren(self) -> tuple[Child, ...]:
         """Async version of `children`."""
-        return await self._mq.arun(read_children(self.queue, self.id, self._mq.codecs))
+        return await self._mq.arun(read_children(self.queue, self._claimed, self._mq.codecs))
 
     def pause_lane(self, span: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> None:
         """Start no job of this job's lane for a span, on any worker: `job.pause_lane(seconds=30)`.
@@ -306,6 +315,9 @@ class JobContext:
         """Mark the run as finished or timed out. Used by the worker."""
         self._move = _too_late if outlasted else None
         self._timed_out = outlasted
+
+    def _memo(self) -> Memo:
+        return self._run.memo(self._token)
 
     @contextmanager
     def _dropped_in_outage(self) -> Generator[None, None, None]:

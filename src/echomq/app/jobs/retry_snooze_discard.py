@@ -13,6 +13,13 @@ class Instruction(Exception):  # noqa: N818  (an instruction, not an error)
     """Base class of the exceptions that a job raises to choose its outcome."""
 
 
+class Suspended(BaseException):
+    """Unwinds a job that waits, or that leaves its worker at a step. Catching it does not change the outcome.
+
+    Middleware sees it as the run's error. It is no failure: the job goes on later.
+    """
+
+
 class Snooze(Instruction):
     """Raise this in a job to run it again later without using up an attempt.
 

@@ -17,7 +17,8 @@ from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.user_codecs import Codecs
 from echomq.identity.text import cut
 from echomq.protocol.call import Plan
-from echomq.protocol.verbs import flows
+from echomq.protocol.replies import Claimed
+from echomq.protocol.verbs import flows, memo
 
 
 class TakesFrom(Enum):
@@ -111,12 +112,18 @@ def read_child_results(queue: str, job_id: str) -> Plan[tuple[Results, Results]]
     return done, ignored
 
 
-def read_children(queue: str, job_id: str, codecs: Codecs) -> Plan[tuple[Child, ...]]:
-    """Return a job's children in id order, which is the order given. Raises `ResultError` for an unreadable result."""
-    done, ignored = yield from read_child_results(queue, job_id)
+def read_children(queue: str, job: Claimed, codecs: Codecs) -> Plan[tuple[Child, ...]]:
+    """Return a job's children in id order, which is the order given. Raises `ResultError` for an unreadable result.
+
+    Those that an earlier run has gathered are left out.
+    """
+    done, ignored = yield from read_child_results(queue, job.id)
+    children = done.keys() | ignored.keys()
+    if children and job.attempts > 1:
+        children -= yield from memo.gathered_ids(queue, job.id)
     returns = ReturnValue("child", None, codecs, 0)
     out: list[Child] = []
-    for child in sorted(done.keys() | ignored.keys()):
+    for child in sorted(children):
         if child in done:
             try:
                 out.append(Child(child, returns.value(done[child])))

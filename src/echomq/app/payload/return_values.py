@@ -32,6 +32,9 @@ _decode: Final = msgspec.json.Decoder().decode
 class ReturnValue:
     """Encodes and decodes one job's results, up to `max_bytes` each. The first of `codecs` is applied to the JSON."""
 
+    _subject = "it is done, but its result"
+    """What errors say of a value that cannot be decoded."""
+
     def __init__(self, job: str, function: Callable[..., object] | None, codecs: Codecs, max_bytes: int) -> None:
         self._job = job
         self._codecs = codecs
@@ -76,15 +79,13 @@ class ReturnValue:
             return None
         if data.startswith(NOT_KEPT):
             why = data[1:].decode("utf-8", "replace")
-            raise ResultError(f"it is done, but its result could not be kept, {why}")
+            raise ResultError(f"{self._subject} could not be kept, {why}")
         plain = self._json(data)
         try:
             return self._parameter.decode(plain)
         except Exception as error:  # noqa: BLE001  (a model's own checks may raise anything)
             # Do not chain the original error, which may quote the value.
-            raise ResultError(
-                f"it is done, but its result does not fit the annotation: {reason_without_value(error)}"
-            ) from None
+            raise ResultError(f"{self._subject} does not fit the annotation: {reason_without_value(error)}") from None
 
     def plain(self, data: bytes) -> Any:
         """Decode a result as plain JSON, or return None if it was not stored or is unreadable."""
@@ -99,7 +100,7 @@ class ReturnValue:
                 name, body = data[1:].split(b"\n", 1)
                 if (codec := self._codecs.get(name.decode())) is None:
                     raise ResultError(
-                        f"it is done, but its result is encoded by the codec {cut(name.decode())!r}, "
+                        f"{self._subject} is encoded by the codec {cut(name.decode())!r}, "
                         f"which this EchoMQ does not have; it has {self._codecs.known()}"
                     )
                 data = codec.decode(body)
@@ -107,7 +108,7 @@ class ReturnValue:
         except ResultError:
             raise
         except Exception as error:
-            raise ResultError(f"it is done, but its result cannot be read: {full_reason(error)}") from error
+            raise ResultError(f"{self._subject} cannot be read: {full_reason(error)}") from error
 
 
 def _why_changed(value: object, data: bytes, parse: Callable[[bytes], object]) -> str | None:
@@ -124,12 +125,20 @@ def _kind(value: object) -> str:
     return cut(type(value).__qualname__)
 
 
-def _parameter(function: Callable[..., object]) -> Parameter:
-    """Return the converter for the return annotation, or one for plain JSON if it is missing or unsupported."""
+def return_annotation(function: Callable[..., object]) -> Any:
+    """Return the type of a function's result once it is awaited, or `Any` if that is missing or cannot be resolved."""
     try:
         found = annotation_of(function, "return", default=Any)
         if get_origin(found) in (Awaitable, Coroutine):
             found = get_args(found)[-1]
-        return Parameter(Any if found in (Never, NoReturn) else found)
+    except Exception:  # noqa: BLE001  (evaluating an annotation may raise anything)
+        return Any
+    return Any if found is Never or found is NoReturn else found
+
+
+def _parameter(function: Callable[..., object]) -> Parameter:
+    """Return the converter for the return annotation, or one for plain JSON if it is missing or unsupported."""
+    try:
+        return Parameter(return_annotation(function))
     except Exception:  # noqa: BLE001  (an unusable return annotation is no reason to reject the job)
         return _UNTYPED

@@ -25,7 +25,7 @@ from echomq.app.processes.app_loader import Address
 from echomq.app.processes.process_link import Frames, ProcessLink, current_folder, encode_frame, exit_text, start
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.replies import Claimed
-from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Mismatched, Outcome, Released, Retry
+from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Mismatched, Outcome, Released, Retry, Waiting
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -36,7 +36,7 @@ _EXIT_TIMEOUT_S: Final = 1.0
 _LAST_MESSAGE_S: Final = 0.2
 
 _KINDS: Final[dict[str, Any]] = {
-    each.__name__: each for each in (Done, Retry, Later, Bury, Mismatched, Released, Lapsed)
+    each.__name__: each for each in (Done, Retry, Later, Waiting, Bury, Mismatched, Released, Lapsed)
 }
 
 JobProcessMain = Callable[[Address, int, ProcessLink], int]

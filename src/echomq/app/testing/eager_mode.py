@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from types import TracebackType
-from typing import Any, Final, NoReturn, Self, TypeVar
+from typing import Any, Final, NoReturn, Self, TypeVar, cast
 
 from echomq.app.app import App, remotes_of
 from echomq.app.client.loop_thread import LoopThread
@@ -22,6 +22,7 @@ from echomq.app.execution.unknown_jobs import UnknownJobs
 from echomq.app.inspect.jobs import JobInfo, with_arguments, with_result
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
+from echomq.app.jobs.retry_snooze_discard import Suspended
 from echomq.app.payload import encoding
 from echomq.app.testing.clock import Clock
 from echomq.app.testing.drain import Drained, DrainOptions
@@ -31,19 +32,20 @@ from echomq.app.testing.sent_options import by_name
 from echomq.identity.id_format import unix_ms
 from echomq.identity.minter import mint, wall_clock_ms
 from echomq.identity.times import instant, utc_datetime
-from echomq.protocol.call import Call, Plan
+from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.composition import one
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import Admission, Claimed, State
-from echomq.protocol.validation import flag, payload_of
+from echomq.protocol.validation import MAX_SPAN_MS, flag, payload_of
 from echomq.protocol.verbs.admin import Cancellation
 from echomq.protocol.verbs.admission import Admitted, Throttle
 from echomq.protocol.verbs.callbacks import Callback
 from echomq.protocol.verbs.lanes import lane_id
+from echomq.protocol.verbs.memo import FIELD_PREFIX
 from echomq.protocol.verbs.results import JobStatus
 from echomq.protocol.views.handle_view import progress_value
 from echomq.runtime.consumer.handler_runner import InThread, is_awaitable
-from echomq.runtime.outcomes import DONE, Bury, Done, Outcome, Retry
+from echomq.runtime.outcomes import DONE, Bury, Done, Outcome, Retry, Waiting
 from echomq.wire.calls import run_plan_blocking
 
 T = TypeVar("T")
@@ -65,6 +67,21 @@ class _EagerJob:
     progress: str | None = None
     progress_is_number: bool = False
     log: list[str] = field(default_factory=list[str])
+    memo: dict[str, bytes] = field(default_factory=dict[str, bytes])
+    """The fields of its memo, as a row would have them."""
+
+    def record(self, entry: str, value: bytes) -> None:
+        self.memo[FIELD_PREFIX + entry] = b"%d %b" % (wall_clock_ms(), value)
+
+    def memo_reply(self, call: Call[Any]) -> Reply:
+        """Reply as the memo's scripts would to a run that nothing interrupts."""
+        standing: Reply = [MAX_SPAN_MS, 0, b""]
+        if call.verb == "memo load":
+            return [standing, [name.encode() for name in self.memo], list(self.memo.values())]
+        if call.verb == "memo put":
+            self.record(_text(call.args[2]), cast("bytes", call.args[3]))
+            return [standing, 0]
+        return standing
 
     def claimed(self) -> Claimed:
         self.claims += 1
@@ -82,9 +99,10 @@ class Eager(Trial):
     the loop by calling `enqueue` itself, another loop is used. `aenqueue` awaits a coroutine on the caller's loop and
     runs a plain function in a thread.
 
-    Delays from `at`, `after` and retries are skipped. A job that snoozes stays `SCHEDULED` forever. Callbacks run right
-    after their job. Startup hooks, lifespans and worker-scoped dependencies start on entry: on the caller's loop with
-    `async with`, otherwise on the private one. A lane's limits and its pauses with an end are ignored.
+    Delays from `at`, `after` and retries are skipped, and so is a `sleep`, after which the function starts again. A job
+    that snoozes stays `SCHEDULED` forever. Callbacks run right after their job. Startup hooks, lifespans and
+    worker-scoped dependencies start on entry: on the caller's loop with `async with`, otherwise on the private one. A
+    lane's limits and its pauses with an end are ignored.
     """
 
     def __init__(self, mq: App, *, raise_errors: bool = False) -> None:
@@ -188,7 +206,7 @@ class Eager(Trial):
         """Raise `EagerError` for a feature that needs a server."""
         raise _no_server(what)
 
-    def _reply_to(self, call: Call[Any]) -> Any:
+    def _reply_to(self, call: Call[Any]) -> Any:  # noqa: C901  (a case for each verb)
         job = self._jobs.get(call.subject)
         match call.verb:
             case "own id":
@@ -209,6 +227,8 @@ class Eager(Trial):
             case "add log" if job is not None:
                 job.log.append(_text(call.args[0]))
                 return len(job.log)
+            case "memo load" | "memo put" | "memo check" if job is not None:
+                return call.decode(job.memo_reply(call))
             case "pause lane for":
                 return None
             case "cancel job":
@@ -313,6 +333,13 @@ class Eager(Trial):
                     return True, _present(then)
                 job.ending = JobStatus(State.DEAD, error=error, failures=job.failures)
                 return False, _present(then, at_death)
+            case Waiting(entry=entry):
+                kind = entry.partition(":")[0]
+                if kind != "sleep":
+                    job.ending = _SNOOZED
+                    self.refuse("receive" if kind == "signal" else kind)
+                job.record(entry, b"")
+                return True, []
             case Bury(error, at_death):
                 job.ending = JobStatus(State.DEAD, error=error, failures=job.failures)
                 return False, _present(at_death)
@@ -331,7 +358,8 @@ class Eager(Trial):
             raise raised or failure_of(job.id, name, job.queue, reason=reason, failures=failures, stalled=0)
 
     async def _record_error(self, job: JobContext, error: BaseException) -> None:
-        self._raised[job.id] = error
+        if not isinstance(error, Suspended):
+            self._raised[job.id] = error
 
     # Opening and closing
 

@@ -1,7 +1,8 @@
 #!lua
 -- admit many: add up to 1,000 jobs, each as `admit` would, but none with a deduplication key (protocol §5, §6, §12.3).
 -- KEYS[1] -> the first job's row
--- ARGV -> id, payload, options, id ...; the options are those of admit.lua, as a JSON object of strings
+-- ARGV -> id, payload, options, id ...; the options are those of admit.lua, as a JSON object of strings, and for a
+--   gathered child the row's `parent`, `parent_policy` and `parent_queue` (protocol §15)
 -- returns per job, in order: 1 pending, 2 scheduled, 0 if the id has a row or a stored result, or the text of a refusal;
 --   ERR arity, EMQKIND, before the first write
 -- @include check_shape
@@ -40,7 +41,9 @@ local function new_kind(text)
   end
   local lane = lanes[group or ''] or { group = group, name = options.lane, before = check_lane_types(group), count = 0 }
   lanes[group or ''] = lane
-  return { options = options, lane = lane, due = due and string.format('%.0f', due) }
+  local link = options.parent and { 'parent', options.parent, 'parent_policy', options.parent_policy }
+  if options.parent_queue then link[5], link[6] = 'parent_queue', options.parent_queue end
+  return { options = options, lane = lane, link = link, due = due and string.format('%.0f', due) }
 end
 local any_taken = any_id_is_taken(1, #ARGV, 3)
 local answers, seen, filled, timed, priorities = {}, {}, {}, {}, {}
@@ -57,6 +60,7 @@ for i = 1, #ARGV, 3 do
     local lane = kind.lane
     answer, seen[id], lane.count = kind.due and 2 or 1, true, lane.count + 1
     new_row(id, ARGV[i + 1], kind.due and 'scheduled' or 'pending', kind.options)
+    if kind.link then redis.call('HSET', row_of(id), unpack(kind.link)) end
     if apply_rule then lane.rule = kind.options.lane_rule or lane.rule end
     if kind.options.priority then priorities[id] = kind.options.priority end
     if kind.due then

@@ -11,16 +11,10 @@ local wrong = check_shape('EMQ.DELAY', 3, 4)
 if wrong then return wrong end
 -- @include parse_due
 -- @include check_job_id
--- @include hand_back
+-- @include delay_job
 local due, refused = parse_due('EMQ.DELAY', ARGV[3], ARGV[4])
 if not due then return refused end
 local id = ARGV[1]
 refused = check_job_id(id)
 if refused then return refused end
-local reply, _, opened = hand_back('delay', id, ARGV[2], 'schedule')
-if reply then return reply end
-redis.call('HSET', row_of(id), 'state', 'scheduled', 'due_ms', string.format('%.0f', math.max(due, now)))
-redis.call('ZADD', base .. 'schedule', due, id)
-wake_freed(1, opened)
-wake_if_first(base .. 'schedule', id)
-return 1
+return delay_job(id, ARGV[2], due) or 1

@@ -6,7 +6,7 @@
 --   starts, which move too
 -- returns how many moved in each set of jobs or schedules
 -- invariant: order is kept, and paused or ended schedules stay so. Of a record only `ended_ms` changes, and of a row
---   only `due` and `latest`.
+--   only `due` and `latest`, and the `due_ms` of a job that waits, even a dead one (protocol §15).
 -- @include key_prefix
 -- @include wake
 local span, moved = tonumber(ARGV[1]), {}
@@ -33,6 +33,12 @@ for place, key in ipairs(waiting) do
     end
   end
   moved[place] = count
+end
+for _, set in ipairs({ 'schedule', 'dead' }) do
+  for _, id in ipairs(best_effort('ZRANGE', base .. set, 0, -1) or {}) do
+    local row = base .. 'job:' .. id
+    if best_effort('HEXISTS', row, 'waits') == 1 then best_effort('HINCRBY', row, 'due_ms', '-' .. ARGV[1]) end
+  end
 end
 local function move_starts(key)
   local starts = best_effort('LRANGE', key, 0, -1) or {}

@@ -5,7 +5,7 @@
 -- KEYS[1] -> row   KEYS[2] -> dead   KEYS[3] -> pending
 -- ARGV[1] -> id
 -- returns 1; -1 no row; EMQSTATE not dead; EMQSTATE <child> is a deleted child. A job with a lane returns to it; a
---   parent with outstanding children waits again.
+--   parent with outstanding children waits again, and a job that died in a wait has the rest of that (protocol §15).
 -- invariant: an undelivered notice of its death is now outdated, and is removed from the outbox by value (protocol §8).
 -- @include make_pending
 -- @include check_types
@@ -14,13 +14,16 @@
 -- @include dedup_key_holder
 -- @include deleted_child
 local id = ARGV[1]
-local row = read_row(id, 'state', 'group', 'parent_queue', 'parent', 'parent_policy', 'last_error', 'dedup', 'deleted_child', 'also')
+local row = read_row(id, 'state', 'group', 'parent_queue', 'parent', 'parent_policy', 'last_error', 'dedup', 'deleted_child', 'also',
+  'child_news', 'waits', 'due_ms')
 if not row then
   redis.call('ZREM', base .. 'dead', id)
   return -1
 end
 if not redis.call('ZSCORE', base .. 'dead', id) then return redis.error_reply('EMQSTATE not dead') end
+local rest_ends = row[11] and tonumber(row[12] or nil)
 check_types('pending')
+if rest_ends then check_types('schedule') end
 check_lane_types(row[2])
 local waits_for = tonumber(redis.call('GET', row_of(id) .. ':dependencies') or nil) or 0
 local deleted = deleted_child(id, row[8], row[6])
@@ -42,7 +45,11 @@ elseif window then
 elseif key and redis.call('GET', base .. 'de:' .. key) ~= id then
   redis.call('SET', base .. 'de:' .. key, id)
 end
-if waits_for > 0 then
+if rest_ends and rest_ends > now then
+  redis.call('HSET', row_of(id), 'state', 'scheduled')
+  redis.call('ZADD', base .. 'schedule', rest_ends, id)
+  wake_if_first(base .. 'schedule', id)
+elseif waits_for > 0 and not row[10] then
   redis.call('HSET', row_of(id), 'state', 'awaiting_children')
   best_effort('ZADD', base .. 'flow:parents', 0, id)
 else

@@ -464,6 +464,28 @@ def was_added(root: Node) -> Plan[bool]:
     return need is not Need.NO_PARENT
 
 
+def live_children(parent: Node) -> Plan[set[str]]:
+    """Find the children that have yet to end, or whose notice is still in their queue's outbox."""
+    found: set[str] = set()
+    for queue in dict.fromkeys(child.queue for child in parent.children):
+        in_queue = [(child, parent) for child in parent.children if child.queue == queue]
+        for start in range(0, len(in_queue), _STEP):
+            found |= yield from _existing_children(queue, in_queue[start : start + _STEP])
+    return found
+
+
+def unsent_children(parent: Node) -> Plan[list[str]]:
+    """Find the children that an existing parent lacks. It is asked last, so that no child's end is missed."""
+    live = yield from live_children(parent)
+    others, unsent = [child.id for child in parent.children if child.id not in live], list[str]()
+    for start in range(0, len(others), _STEP):
+        part = others[start : start + _STEP]
+        unsent += [
+            child for child, need in zip(part, (yield _recorded(parent, part)), strict=True) if need is Need.WAITS
+        ]
+    return unsent
+
+
 def finish_interrupted(queue: str) -> Plan[None]:
     """Finish adding the queue's flows whose senders have died or given up. Costs one plain command if there is none."""
     names = (keys(queue).flow_adding, keys(queue).flow_backups)

@@ -17,14 +17,14 @@ from echomq.protocol.errors import FINAL, Refusal, ServerError, StaleTokenError,
 from echomq.protocol.fast_values import Record
 from echomq.protocol.replies import Claimed, Completion, RetryReply
 from echomq.protocol.validation import MAX_SPAN_MS, check_job, integer, payload_of
-from echomq.protocol.verbs import admin, jobs, lapses
+from echomq.protocol.verbs import admin, jobs, lapses, memo
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer.recording import Recording
 from echomq.runtime.error_text import LINE, one_line, shortened
 from echomq.runtime.events.observers import Cancelled, Completed, Dead, Delayed, Failed, Telemetry, hub
 from echomq.runtime.events.observers import Retried as RetriedStep
 from echomq.runtime.maintenance.parent_deaths import ParentDeaths, read_fields
-from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Outcome, Released, Retry
+from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Outcome, Released, Retry, Waiting
 from echomq.runtime.periodic_loop import log
 from echomq.wire import AsyncConnector
 
@@ -234,6 +234,9 @@ class Settler:
         if isinstance(outcome, Bury):
             outcome = Retry(outcome.error, max_attempts=1, at_death=outcome.at_death)  # this attempt was the last
         match outcome:
+            case Waiting(delay, _, entry, at_ms):
+                span_ms = delay if at_ms is None else None
+                return memo.suspend(self._queue, job.id, job.attempts, entry, at_ms=at_ms, delay_ms=span_ms)
             case Later(delay):
                 return jobs.delay(self._queue, job.id, job.attempts, delay_ms=delay)
             case Released():

@@ -10,16 +10,17 @@ local function replace_payload(id, payload)
 end
 -- Keep a follower waiting and return true, unless the job before it has ended. If that job waits for a retry, it gets
 -- the newer arguments and the earlier time, so that old arguments that keep failing do not hold up the new ones.
+-- One that has begun (protocol §15) keeps its own.
 local function hold_follower(id)
   local own = read_row(id, 'behind', 'due')
   if not own or not own[1] then return false end
   local before, due = own[1], tonumber(own[2] or nil) or now
-  local row = read_row(before, 'state', 'dedup')
+  local row = read_row(before, 'state', 'dedup', 'reached')
   if not row or row[1] == 'dead' then
     redis.call('HDEL', row_of(id), 'behind', 'due', 'passed')
     return false
   end
-  local payload = row[1] == 'scheduled' and redis.call('HGET', row_of(id), 'payload')
+  local payload = row[1] == 'scheduled' and not row[3] and redis.call('HGET', row_of(id), 'payload')
   -- Once for each send, and for equal arguments too: they may name something that has changed.
   if payload and redis.call('HSETNX', row_of(id), 'passed', '1') == 1 then
     replace_payload(before, payload)

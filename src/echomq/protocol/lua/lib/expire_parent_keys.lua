@@ -1,5 +1,6 @@
 -- Keep a finished parent's subkeys for a day, to guard against redelivery (protocol §8). If it is an app's job, its
--- children's values stay no longer than its own result, and their ids for the day. Call before deleting the row.
+-- children's values stay no longer than its own result, and their ids for the day. A job that has gathered
+-- leaves none (protocol §15). Call before deleting the row.
 local GUARD_MS = 86400000
 local function is_envelope(payload) return string.find(payload or '', '^%s*{%s*"v"%s*:%s*1%s*,%s*"job"%s*:') end
 local function expire_values(row, ttl)
@@ -16,8 +17,8 @@ local function expire_values(row, ttl)
 end
 local function expire_parent_keys(row, ttl)
   if redis.call('EXISTS', row .. ':dependencies') == 0 then return end
-  for _, subkey in ipairs({ ':dependencies', ':processed', ':failed', ':unsuccessful' }) do
-    redis.call('PEXPIRE', row .. subkey, GUARD_MS)
-  end
+  local subkeys = { row .. ':dependencies', row .. ':processed', row .. ':failed', row .. ':unsuccessful' }
+  if redis.call('HEXISTS', row, 'child_news') == 1 then return redis.call('UNLINK', unpack(subkeys)) end
+  for _, subkey in ipairs(subkeys) do redis.call('PEXPIRE', subkey, GUARD_MS) end
   if tonumber(ttl) < GUARD_MS and is_envelope(redis.call('HGET', row, 'payload')) then expire_values(row, ttl) end
 end

@@ -26,9 +26,20 @@ local function parent_state(parent)
   if row and redis.call('EXISTS', row_of(parent) .. ':dependencies') == 1 then return row[1] or '' end
   return nil
 end
+-- Wake a job that gathers. If it is running, its suspend finds the news (protocol §15).
+local function tell_gatherer(parent)
+  local row = redis.call('HMGET', row_of(parent), 'child_news', 'waits')
+  if not row[1] then return end
+  -- Included here so that flows do not create the function.
+  -- @include end_wait
+  redis.call('HSET', row_of(parent), 'child_news', '1')
+  if string.sub(row[2] or '', 1, 7) == 'gather:' then end_wait(parent) end
+end
 local function count_down(parent)
   local row = row_of(parent)
   local left = (tonumber(redis.call('GET', row .. ':dependencies') or nil) or 0) - 1
+  -- The children of an abandoned gather may have used up the count of the next.
+  if left <= 0 then tell_gatherer(parent) end
   if left < 0 then return end
   redis.call('SET', row .. ':dependencies', string.format('%.0f', left), 'KEEPTTL')
   local stored = left == 0 and redis.call('HMGET', row, 'state', 'priority')
@@ -89,6 +100,7 @@ local function child_dead(parent, child, policy, reason)
   if is_deletion(reason) then redis.call('HSET', row, 'deleted_child', child) end
   if state ~= 'awaiting_children' then
     redis.call('HSETNX', row .. ':failed', child, reason)
+    tell_gatherer(parent)
     return false
   end
   redis.call('HSET', row .. ':failed', child, reason)

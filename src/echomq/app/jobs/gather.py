@@ -1,0 +1,176 @@
+"""`current_job().gather(...)`: sends a job's children, and suspends it until they have ended (protocol §15).
+
+Their ids are recorded first, so a run that is interrupted while it sends leaves the rest to the next. They report to
+the job as a flow's children do.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Iterator
+from typing import Any, Final
+
+from echomq.app.client.sender_events import announce_added, is_observed
+from echomq.app.errors import ResultError
+from echomq.app.jobs.flow import CallOrFlow, Flow
+from echomq.app.jobs.job_function import Bound, call_text
+from echomq.app.jobs.memo import Memo, words
+from echomq.app.jobs.retry_snooze_discard import Discard
+from echomq.identity.errors import InvalidInputError
+from echomq.identity.minter import minter
+from echomq.protocol.call import Plan
+from echomq.protocol.composition import one, together
+from echomq.protocol.errors import ServerError, ServerFullError
+from echomq.protocol.keys import Subkey, keys
+from echomq.protocol.limits import MAX_GATHERED
+from echomq.protocol.replies import Admission, State
+from echomq.protocol.verbs import flows
+from echomq.protocol.verbs.admission import Admitted, admit_many
+from echomq.protocol.verbs.memo import of_child, read_in_steps
+from echomq.protocol.verbs.results import statuses
+
+_log: Final = logging.getLogger("echomq.worker")
+
+_LOOK_AGAIN_MS: Final = 900_000
+"""An older client counts a child, but does not wake a job that gathers."""
+_FULL_AGAIN_MS: Final = 5_000
+_PART: Final = 100
+_PART_BYTES: Final = 256 * 1024
+
+
+class Gather:
+    """One call of `gather`. Calls that it does not take make the job dead."""
+
+    def __init__(self, memo: Memo, entry: str, calls: Iterable[CallOrFlow[Any]]) -> None:
+        self._memo, self._entry = memo, entry
+        if memo.mq.backend.eager is not None:
+            memo.suspend(entry, 0)  # which eager mode refuses
+        if not isinstance(calls, Iterable):
+            memo.end(Discard(f"{words(entry)} takes a list of calls such as send.s(...), not {calls!r:.200}"))
+        self._calls: list[Flow[Any]] = []
+        for call in calls:
+            try:
+                self._calls.append(self._checked(call))
+            except InvalidInputError as error:
+                memo.end(Discard(f"{words(entry)}: {error}"))
+        self._children: dict[str, Flow[Any]] = {}
+        """The calls by id."""
+
+    def _checked(self, call: CallOrFlow[Any]) -> Flow[Any]:
+        if len(self._calls) == MAX_GATHERED:
+            raise InvalidInputError(f"it has more than {MAX_GATHERED:,} calls: let each child do a share of the work")
+        each = Flow(call, ()) if isinstance(call, Bound) else call
+        if not isinstance(each, Flow) or each.children:
+            raise InvalidInputError(f"it takes calls such as send.s(...), not {each!r:.200}")
+        each.check(self._memo.mq)
+        if each.parent.options.packed() is None:
+            raise InvalidInputError(f"{call_text(each.parent)} has a key or an id, which no child can have")
+        return each
+
+    def results(self) -> Plan[list[Any]]:
+        """Return the children's results in order, or end the run."""
+        memo, entry, count = self._memo, self._entry, len(self._calls)
+        minted = None
+        if (recorded := memo.entries.get(entry)) is None:
+            yield from memo.ask(entry)
+            memo.check_holds_job()
+            minted = " ".join(minter.mint_many(count)).encode()
+            recorded = yield from memo.write(entry, minted, count)
+        if len(ids := recorded.decode().split()) != count:
+            why = f"had {len(ids):,} calls and now has {count:,}: build them from arguments and recorded values"
+            memo.end(Discard(f"{words(entry)} {why}"))
+        self._children = dict(zip(ids, self._calls, strict=True))
+        if ids and self._sent not in memo.entries:
+            yield from self._send(ids if recorded is minted else (yield from self._unsent()))
+            if recorded is minted:
+                memo.suspend(entry, _LOOK_AGAIN_MS)
+        done = yield from self._read("processed", ids)
+        left = [child for child in ids if child not in done]
+        ignored = yield from self._read("unsuccessful", left)
+        if left := [child for child in left if child not in ignored]:
+            yield from self._end_if_one_is_dead(left)
+            memo.suspend(entry, _LOOK_AGAIN_MS)
+        return [self._result(child, done.get(child, b"")) for child in ids]
+
+    @property
+    def _sent(self) -> str:
+        return "sent:" + self._entry.partition(":")[2]
+
+    def _read(self, kind: Subkey, children: list[str]) -> Plan[dict[str, bytes]]:
+        return read_in_steps(keys(self._memo.queue).subkey(self._memo.id, kind), children)
+
+    def _result(self, child: str, data: bytes) -> object:
+        try:
+            return self._children[child].parent.job.returns.value(data)
+        except ResultError as error:
+            self._memo.end(ResultError(f"{words(self._entry)}: child {child}: {error}"))
+
+    def _as_parent(self, children: Iterable[str]) -> flows.Node:
+        below = tuple(flows.Node(self._children[child].parent.queue, child, b"") for child in children)
+        return flows.Node(self._memo.queue, self._memo.id, b"", below)
+
+    def _unsent(self) -> Plan[list[str]]:
+        """A child that has ended may have left no result, so that the server would take its id again."""
+        return flows.unsent_children(self._as_parent(self._children))
+
+    def _send(self, children: list[str]) -> Plan[None]:
+        from echomq.runtime.outcomes import Later
+
+        memo, backend = self._memo, self._memo.mq.backend
+        expire = any(each.parent.options.expires_ms is not None for each in self._calls)
+        if expire and backend.test is None and backend.server_clock.is_stale:
+            yield from backend.server_clock.read()
+        try:
+            for queue, part in self._parts(children):
+                yield from memo.ask(self._sent)
+                memo.check_holds_job()
+                yield from self._send_part(queue, part)
+        except ServerFullError as error:
+            _log.warning("%s: %s is put off for %d ms: %s", memo.id, words(self._entry), _FULL_AGAIN_MS, error)
+            memo.end(Later(_FULL_AGAIN_MS))
+        yield from memo.write(self._sent, b"")
+
+    def _parts(self, children: list[str]) -> Iterator[tuple[str, list[str]]]:
+        by_queue: dict[str, list[str]] = {}
+        for child in children:
+            by_queue.setdefault(self._children[child].parent.queue, []).append(child)
+        for queue, ids in by_queue.items():
+            start = size = 0
+            for end, child in enumerate(ids, 1):
+                size += len(self._children[child].parent.encoded)
+                if end == len(ids) or end - start == _PART or size >= _PART_BYTES:
+                    yield queue, ids[start:end]
+                    start, size = end, 0
+
+    def _send_part(self, queue: str, ids: list[str]) -> Plan[None]:
+        memo, calls = self._memo, [self._children[child] for child in ids]
+        elsewhere = None if queue == memo.queue else memo.queue
+        options = [of_child(each.parent.options.packed() or b"{}", memo.id, elsewhere, each.on_death) for each in calls]
+        answers = yield admit_many(queue, ids, [each.parent.payload for each in calls], options)
+        if memo.mq.events or is_observed():
+            added = [Admitted(each, child) for child, each in zip(ids, answers, strict=True) if _is_added(each)]
+            if publications := [call for each in added if (call := announce_added(queue, each, events=memo.mq.events))]:
+                yield publications
+        if refusal := next((each for each in answers if isinstance(each, ServerError)), None):
+            raise refusal
+
+    def _end_if_one_is_dead(self, children: list[str]) -> Plan[None]:
+        """A death stays on record while the child is retried, so the child itself is asked."""
+        failed = yield from self._read("failed", children)
+        asked = (one(statuses(self._children[child].parent.queue, (child,))) for child in failed)
+        gone: list[str] = []
+        for child, (status,) in zip(failed, (yield from together(asked)), strict=True):
+            if status.state is State.DEAD:
+                self._memo.end(Discard(f"child {child} failed: {status.error}"))
+            if status.state is State.ABSENT and status.result is None:
+                gone.append(child)
+        # It was deleted, unless its notice is on the way or has just arrived.
+        reporting = yield from flows.live_children(self._as_parent(gone))
+        for child, reason in (
+            yield from self._read("failed", [each for each in gone if each not in reporting])
+        ).items():
+            self._memo.end(Discard(f"child {child} failed: {reason.decode(errors='replace')}"))
+
+
+def _is_added(answer: object) -> bool:
+    return answer is Admission.ADMITTED or answer is Admission.SCHEDULED

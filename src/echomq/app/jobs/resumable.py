@@ -1,0 +1,217 @@
+"""What `current_job()` offers a job that resumes: `step`, `cursor`, `sleep`, `receive` and `gather`."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import math
+from collections.abc import Awaitable, Callable, Iterable
+from datetime import datetime
+from typing import Any, Generic, ParamSpec, TypeVar, Unpack, cast, overload
+
+from echomq.app.client.client import Client
+from echomq.app.jobs.flow import CallOrFlow
+from echomq.app.jobs.gather import Gather
+from echomq.app.jobs.job_function import Bound
+from echomq.app.jobs.memo import Memo, words
+from echomq.app.jobs.retry_snooze_discard import Discard
+from echomq.app.payload.memo_values import Signal, checked_signal, returned_by
+from echomq.app.times import Seconds, SpanDict, instant_ms, wait_ms
+from echomq.identity.errors import InvalidInputError
+from echomq.protocol.validation import MAX_SPAN_MS
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Cursor(Generic[T]):
+    """How far a loop has come, as `current_job().cursor(...)` returns it."""
+
+    __slots__ = ()
+
+    @property
+    def value(self) -> T:
+        """What was saved last, in this run or an earlier one; at first, the start."""
+        raise NotImplementedError
+
+    def save(self, value: T) -> None:
+        """Record that all up to `value` is done. If the worker is stopping, the job goes on elsewhere from here."""
+        raise NotImplementedError
+
+    async def asave(self, value: T) -> None:
+        """Async version of `save`."""
+        raise NotImplementedError
+
+
+class _MemoCursor(Cursor[T]):
+    __slots__ = ("_entry", "_form", "_memo", "_value")
+
+    def __init__(self, memo: Memo, entry: str, start: T) -> None:
+        self._memo, self._entry = memo, entry
+        self._form = memo.form(entry, Any if start is None else type(start))
+        self._value: T = memo.restored(entry, self._form) if entry in memo.entries else start
+
+    def __repr__(self) -> str:
+        return f"<{words(self._entry)}>"
+
+    @property
+    def value(self) -> T:
+        return self._value
+
+    def save(self, value: T) -> None:
+        self._memo.mq.warn_on_a_loop("save")
+        self._value = self._memo.run(self._memo.keep, self._entry, self._form, value)
+        self._memo.check_may_go_on()
+
+    async def asave(self, value: T) -> None:
+        self._value = await self._memo.arun(self._memo.keep, self._entry, self._form, value)
+        self._memo.check_may_go_on()
+
+
+class Resumable:
+    """A job that resumes starts again at its top, and skips what it has recorded under each name."""
+
+    __slots__ = ()
+
+    _mq: Client
+
+    def _memo(self) -> Memo:
+        raise NotImplementedError
+
+    def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Call `function` and record what it returns. A later run of the job gets that value without the call.
+
+        The value is stored like a result, by the return annotation. An interrupted step runs again, so it must be safe
+        to repeat. If it raises, nothing is recorded.
+        """
+        self._mq.warn_on_a_loop("step")
+        memo = self._memo()
+        with memo.open_step(name, function) as entry:
+            form = memo.form(entry, returned_by(function))
+            if memo.must_ask(entry):
+                memo.run(memo.ask, entry)
+            if not memo.starts(entry):
+                return cast("T", memo.restored(entry, form))
+            if inspect.iscoroutine(value := function(*args, **kwargs)):
+                value.close()
+                memo.end(Discard(f"{words(entry)} got a coroutine function: write await job.astep(...)"))
+            return cast("T", memo.run(memo.keep, entry, form, value))
+
+    async def astep(self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Async version of `step`. Several may run side by side."""
+        memo = self._memo()
+        with memo.open_step(name, function) as entry:
+            form = memo.form(entry, returned_by(function))
+            if memo.must_ask(entry):
+                await memo.arun(memo.ask, entry)
+            if not memo.starts(entry):
+                return cast("T", memo.restored(entry, form))
+            value: object = function(*args, **kwargs)
+            if inspect.isawaitable(value):  # else its work is done, and a refusal would only repeat it
+                value = await value
+            return cast("T", await memo.arun(memo.keep, entry, form, value))
+
+    def cursor(self, name: str, start: T) -> Cursor[T]:
+        """Return a loop's position, which has the type of `start`. With None it takes any JSON value."""
+        self._mq.warn_on_a_loop("cursor")
+        memo = self._memo()
+        entry = memo.take("cursor", name)
+        memo.run(memo.ask, entry)
+        return _cursor(memo, entry, start)
+
+    async def acursor(self, name: str, start: T) -> Cursor[T]:
+        """Async version of `cursor`."""
+        memo = self._memo()
+        entry = memo.take("cursor", name)
+        await memo.arun(memo.ask, entry)
+        return _cursor(memo, entry, start)
+
+    def sleep(self, name: str, when: Seconds | datetime | None = None, /, **parts: Unpack[SpanDict]) -> None:
+        """Go on after a span or at an aware datetime, holding no worker meanwhile: `job.sleep("trial", days=3)`."""
+        self._mq.warn_on_a_loop("sleep")
+        memo, moment = self._memo(), _moment(name, when, parts)
+        memo.wait(_take_wait(memo, "sleep", name), *moment)
+
+    async def asleep(self, name: str, when: Seconds | datetime | None = None, /, **parts: Unpack[SpanDict]) -> None:
+        """Async version of `sleep`."""
+        memo, moment = self._memo(), _moment(name, when, parts)
+        memo.wait(await _atake_wait(memo, "sleep", name), *moment)
+
+    def receive(self, signal: Signal[T], *, timeout: Seconds) -> T | None:
+        """Return the value that the job's handle was given with `signal`, holding no worker meanwhile.
+
+        Returns None if it has not come after `timeout`. `math.inf` waits for ever.
+        """
+        self._mq.warn_on_a_loop("receive")
+        memo, limit_ms = self._memo(), _limit_ms(timeout)
+        return _received(memo, _take_wait(memo, "signal", checked_signal(signal).name), signal, limit_ms)
+
+    async def areceive(self, signal: Signal[T], *, timeout: Seconds) -> T | None:  # noqa: ASYNC109  (on the server)
+        """Async version of `receive`."""
+        memo, limit_ms = self._memo(), _limit_ms(timeout)
+        return _received(memo, await _atake_wait(memo, "signal", checked_signal(signal).name), signal, limit_ms)
+
+    @overload
+    def gather(self, name: str, calls: Iterable[Bound[T]]) -> list[T]: ...  # pyright: ignore[reportOverlappingOverload]
+    @overload
+    def gather(self, name: str, calls: Iterable[CallOrFlow[T]]) -> list[T | None]: ...
+
+    def gather(self, name: str, calls: Iterable[CallOrFlow[Any]]) -> list[Any]:
+        """Send the calls as children and return their results in order, holding no worker meanwhile.
+
+        A later run does not send them again. If a child dies so does this job, unless the call is wrapped in
+        `may_fail`, whose result is then None.
+        """
+        self._mq.warn_on_a_loop("gather")
+        memo = self._memo()
+        return memo.run(Gather(memo, _take_wait(memo, "gather", name), calls).results)
+
+    @overload
+    async def agather(self, name: str, calls: Iterable[Bound[T]]) -> list[T]: ...
+    @overload
+    async def agather(self, name: str, calls: Iterable[CallOrFlow[T]]) -> list[T | None]: ...
+
+    async def agather(self, name: str, calls: Iterable[CallOrFlow[Any]]) -> list[Any]:
+        """Async version of `gather`."""
+        memo = self._memo()
+        return await memo.arun(Gather(memo, await _atake_wait(memo, "gather", name), calls).results)
+
+
+def _cursor(memo: Memo, entry: str, start: T) -> Cursor[T]:
+    memo.check_room(entry)
+    return _MemoCursor(memo, entry, start)
+
+
+def _take_wait(memo: Memo, kind: str, name: str) -> str:
+    entry = memo.take(kind, name)
+    memo.run(memo.load)
+    memo.check_is_alone(entry)
+    return entry
+
+
+async def _atake_wait(memo: Memo, kind: str, name: str) -> str:
+    entry = memo.take(kind, name)
+    await memo.arun(memo.load)
+    await asyncio.sleep(0)  # a step in a task that was just made has yet to show itself
+    memo.check_is_alone(entry)
+    return entry
+
+
+def _received(memo: Memo, entry: str, signal: Signal[T], limit_ms: int) -> T | None:
+    memo.wait(entry, limit_ms)
+    return cast("T", memo.restored(entry, memo.form(entry, signal.kind))) if memo.entries[entry] else None
+
+
+def _moment(name: str, when: Seconds | datetime | None, parts: SpanDict) -> tuple[int, int | None]:
+    """Return a sleep's span, or 0 and its instant."""
+    if isinstance(when, datetime) and not parts:
+        return 0, instant_ms("sleep", when)
+    if when is None and not parts:
+        raise InvalidInputError(f"sleep takes a name and a time, as in sleep('trial', days=3), not only {name!r:.200}")
+    return wait_ms("sleep", cast("Seconds | None", when), parts), None
+
+
+def _limit_ms(timeout: Seconds) -> int:
+    if cast("object", timeout) is None:
+        raise InvalidInputError("receive needs a timeout: a span of time, or math.inf to wait for ever")
+    return MAX_SPAN_MS if timeout == math.inf else wait_ms("timeout", timeout)

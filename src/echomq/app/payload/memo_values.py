@@ -1,0 +1,96 @@
+"""`Signal`, and how the values of steps, cursors and signals are stored: like results, but never dropped."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import lru_cache, partial
+from typing import Any, Generic, TypeVar
+
+from echomq.app.errors import ResultError, SerializationError
+from echomq.app.payload.return_values import NOT_KEPT, ReturnValue, return_annotation
+from echomq.app.payload.signature import Parameter
+from echomq.app.payload.user_codecs import Codecs
+from echomq.identity.errors import InvalidInputError
+from echomq.protocol.limits import MAX_STEP_NAME
+from echomq.protocol.validation import new_name
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Signal(Generic[T]):
+    """A message for one job, with the type of its value: `PAID = Signal("paid", Payment)`."""
+
+    name: str
+    kind: type[T]
+
+    def __post_init__(self) -> None:
+        new_name("the name of a signal", self.name, MAX_STEP_NAME)
+        kind: object = self.kind
+        if not (callable(kind) or hasattr(kind, "__args__") or hasattr(kind, "__value__")):
+            raise InvalidInputError(f"signal {self.name!r} needs the type of its value, not {kind!r:.200}")
+
+
+def checked_signal(given: Signal[T]) -> Signal[T]:
+    """Raise `InvalidInputError` for anything but a `Signal`."""
+    if not isinstance(given, Signal):
+        raise InvalidInputError(f"{given!r:.200} is not a signal: define one, as in PAID = Signal('paid', Payment)")
+    return given
+
+
+_cached_parameter = lru_cache(maxsize=1_024)(Parameter)
+
+
+def converter_for(annotation: Any) -> Parameter:
+    """Return the converter for a type, or one for plain JSON if the type is unsupported."""
+    for make in (_cached_parameter, Parameter):  # not every annotation can be hashed
+        try:
+            return make(annotation)
+        except Exception:  # noqa: BLE001, S112  (as for results, an unusable annotation counts as none)
+            continue
+    return _cached_parameter(Any)
+
+
+def returned_by(function: Callable[..., object]) -> Any:
+    """Return the type of what a step's function returns. A class returns itself."""
+    called: Any = function
+    while isinstance(called, partial):
+        called = called.func  # pyright: ignore[reportUnknownMemberType, reportUnknownVariableType]
+    if isinstance(called, type):
+        return called
+    return return_annotation(called if inspect.isroutine(called) or hasattr(called, "__wrapped__") else called.__call__)
+
+
+class MemoValue(ReturnValue):
+    """Encodes and decodes the value of one entry, which errors call `what`."""
+
+    def __init__(self, what: str, annotation: Any, codecs: Codecs, max_bytes: int) -> None:
+        super().__init__(what, None, codecs, max_bytes)
+        self._subject = f"the value of {what}"
+        self._warned = True
+        self._parameter = converter_for(annotation)
+        self._names_enums = bool(self._parameter.adapted.enums)
+
+    def stored(self, value: object) -> tuple[bytes, Any]:
+        """Encode a value, and return it also as it will come back. Raises `SerializationError`."""
+        data = self.encoded(value)
+        if data.startswith(NOT_KEPT):
+            raise SerializationError(f"{self._subject} cannot be kept, {data[1:].decode()}")
+        return data, self.restored(data)
+
+    def restored(self, data: bytes) -> Any:
+        """Decode a value. Unlike a result, None has to fit the type too. Raises `SerializationError`."""
+        try:
+            return self.value(data or b"null")
+        except ResultError as error:
+            raise SerializationError(str(error)) from error.__cause__
+
+
+def signal_value(signal: Signal[T], value: T, codecs: Codecs, max_bytes: int) -> bytes:
+    """Encode a signal's value. Raises `InvalidInputError` unless it has the signal's type."""
+    what = f"signal {checked_signal(signal).name!r}"
+    if value is None:
+        raise SerializationError(f"{what} got None, which is what `receive` returns after its timeout: send True")
+    return MemoValue(what, signal.kind, codecs, max_bytes).stored(value)[0]

@@ -1,0 +1,21 @@
+-- A job's memo is the fields `m:<kind>:<name>` of its row, each `<ms> <value>` (protocol §15). `memo_size` counts the
+-- bytes of the values.
+-- @include read_row
+-- @include now
+local STAMP = string.format('%.0f ', now)
+local function memo_fields(id)
+  local fields = {}
+  for _, field in ipairs(redis.call('HKEYS', row_of(id))) do
+    if string.sub(field, 1, 2) == 'm:' then fields[#fields + 1] = field end
+  end
+  return fields
+end
+local function value_size(id, field) return math.max(redis.call('HSTRLEN', row_of(id), field) - #STAMP, 0) end
+-- Write an entry and return true, unless the values would then be over `most` bytes.
+local function put_entry(id, entry, value, most)
+  local row, field = row_of(id), 'm:' .. entry
+  local size = (tonumber(redis.call('HGET', row, 'memo_size') or nil) or 0) + #value - value_size(id, field)
+  if #value > 0 and size > tonumber(most) then return false end
+  redis.call('HSET', row, field, STAMP .. value, 'memo_size', string.format('%.0f', size))
+  return true
+end

@@ -1,0 +1,10 @@
+-- check_token for a run that uses its memo (protocol §15). Returns the row, in which the named fields begin at 4, and
+-- the run's standing: {ms left of its lease, 1 if its worker is stopping, a cancel request or ''}. Or nil and a refusal.
+-- @include check_token
+-- @include now
+local function run_standing(id, token, ...)
+  local row, stale = check_token('step', id, token, 'run', 'cancel', ...)
+  if not row then return nil, stale end
+  local lease_ends = tonumber(redis.call('ZSCORE', base .. 'active', id) or nil) or now
+  return row, { math.max(lease_ends - now, 0), row[2] == token .. ' stopping' and 1 or 0, row[3] or '' }
+end

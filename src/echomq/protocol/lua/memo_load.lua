@@ -1,0 +1,33 @@
+#!lua flags=allow-oom
+-- memo load: begin a run's use of its memo (protocol §15). A job that is claimed was due, so the wait in `waits` is over.
+-- What was recorded for another payload is deleted, except the signals that have arrived. Safe to repeat.
+-- KEYS[1] -> row
+-- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> the digest of the payload
+-- returns {the run's standing, the memo's fields, their values}, without the values if they are too much for one step;
+--   EMQSTALE job gone, EMQSTALE step token mismatch, EMQSTALE step not active
+-- @include run_standing
+-- @include memo
+local id, digest = ARGV[1], ARGV[3]
+local row, standing = run_standing(id, ARGV[2], 'state', 'memo', 'waits', 'child_news', 'memo_size')
+if not row then return standing end
+if row[4] ~= 'active' then return redis.error_reply('EMQSTALE step not active') end
+local waits, size = row[6], tonumber(row[8] or nil) or 0
+if row[5] and row[5] ~= digest then
+  local void = { 'reached' }
+  size = 0
+  for _, field in ipairs(memo_fields(id)) do
+    local kept = string.sub(field, 1, 9) == 'm:signal:' and value_size(id, field) or 0
+    size = size + kept
+    if kept == 0 then void[#void + 1] = field end
+  end
+  for i = 1, #void, 1000 do redis.call('HDEL', KEYS[1], unpack(void, i, math.min(i + 999, #void))) end
+  redis.call('HSET', KEYS[1], 'memo_size', string.format('%.0f', size))
+elseif waits then
+  redis.call('HSETNX', KEYS[1], 'm:' .. waits, STAMP)
+end
+if row[5] ~= digest then redis.call('HSET', KEYS[1], 'memo', digest) end
+if waits then redis.call('HDEL', KEYS[1], 'waits') end
+if row[7] == '1' then redis.call('HSET', KEYS[1], 'child_news', '0') end
+local fields = memo_fields(id)
+local is_short = #fields > 0 and #fields <= 250 and size <= 65536
+return { standing, fields, is_short and redis.call('HMGET', KEYS[1], unpack(fields)) or {} }

@@ -1,0 +1,26 @@
+#!lua flags=allow-oom
+-- memo put: record an entry (protocol §15). The first value stays, except a cursor's, so it is safe to repeat. Only the
+-- token counts, not the lease: what has been done is worth recording as long as nobody else has the job.
+-- KEYS[1] -> row
+-- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> entry   ARGV[4] -> value   ARGV[5] -> the most bytes of all values
+-- ARGV[6] -> for a gather, the number of its children; else 0
+-- returns {the run's standing, 1 if the entry was there before}; EMQSTALE job gone, EMQSTALE step token mismatch;
+--   EMQSTATE memo is full
+-- @include run_standing
+-- @include memo
+-- @include note_reached
+local id, entry = ARGV[1], ARGV[3]
+local row, standing = run_standing(id, ARGV[2], 'stalled')
+if not row then return standing end
+local kind, stalled = string.match(entry, '^%l+'), tonumber(row[4] or nil)
+if kind ~= 'cursor' and redis.call('HEXISTS', KEYS[1], 'm:' .. entry) == 1 then return { standing, 1 } end
+local advances = stalled and string.sub(redis.call('HGET', KEYS[1], 'm:' .. entry) or '', #STAMP) ~= ' ' .. ARGV[4]
+if not put_entry(id, entry, ARGV[4], ARGV[5]) then return redis.error_reply('EMQSTATE memo is full') end
+if kind ~= 'sent' then note_reached(id, entry) end
+if ARGV[6] ~= '0' then
+  redis.call('SET', KEYS[1] .. ':dependencies', ARGV[6])
+  redis.call('HSETNX', KEYS[1], 'child_news', '0')
+end
+-- A job that advances stays isolated, but does not die of its stalls.
+if advances then redis.call('HSET', KEYS[1], 'stalled', math.min(stalled, 2), 'stalled_alone', '0') end
+return { standing, 0 }

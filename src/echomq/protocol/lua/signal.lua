@@ -1,0 +1,18 @@
+#!lua
+-- signal: store a value for a job, and make the job due if it waits for it (protocol §15).
+-- KEYS[1] -> row
+-- ARGV[1] -> id   ARGV[2] -> entry   ARGV[3] -> value   ARGV[4] -> the most bytes of all values   ARGV[5] -> most names
+-- returns 1; 0 if the job is gone, has this signal already or has gone on without it; EMQSTATE memo is full
+-- @include memo
+-- @include end_wait
+local id, entry, most_names = ARGV[1], ARGV[2], tonumber(ARGV[5])
+local row = read_row(id, 'waits')
+if not row or redis.call('HEXISTS', KEYS[1], 'm:' .. entry) == 1 then return 0 end
+local names = 0
+for _, field in ipairs(redis.call('HLEN', KEYS[1]) >= most_names and memo_fields(id) or {}) do
+  if string.sub(field, 1, 7) ~= 'm:sent:' then names = names + 1 end
+end
+local has_room = names < most_names or row[1] == entry
+if not (has_room and put_entry(id, entry, ARGV[3], ARGV[4])) then return redis.error_reply('EMQSTATE memo is full') end
+if row[1] == entry then end_wait(id) end
+return 1

@@ -1,0 +1,23 @@
+#!lua flags=allow-oom
+-- suspend: delay a job, and note what it waits for (protocol §15). If that has come meanwhile, it is due at once.
+-- KEYS[1] -> row   KEYS[2] -> active   KEYS[3] -> schedule
+-- ARGV[1] -> id    ARGV[2] -> token    ARGV[3] -> in | at   ARGV[4] -> ms   ARGV[5] -> entry
+-- returns as delay.lua
+-- @include parse_due
+-- @include delay_job
+-- @include note_reached
+local id, entry = ARGV[1], ARGV[5]
+local due, refused = parse_due('suspend', ARGV[3], ARGV[4])
+if not due then return refused end
+local has_come
+if string.sub(entry, 1, 7) == 'gather:' then
+  has_come = best_effort('HGET', KEYS[1], 'child_news') == '1'
+else
+  has_come = best_effort('HEXISTS', KEYS[1], 'm:' .. entry) == 1
+end
+local reply = delay_job(id, ARGV[2], has_come and now or math.max(due, now))
+if reply then return reply end
+note_reached(id, entry)
+redis.call('HSET', KEYS[1], 'waits', entry)
+redis.call('HDEL', KEYS[1], 'stalled', 'stalled_alone')
+return 1

@@ -1,0 +1,142 @@
+"""A job's memo: the entries `<kind>:<name>` by which it resumes, its waits and its signals (protocol §15)."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from hashlib import sha256
+from typing import Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from echomq.protocol.call import Call, Plan, Reply
+from echomq.protocol.keys import keys
+from echomq.protocol.limits import MAX_MEMO_NAMES
+from echomq.protocol.replies import RetryReply, as_bytes, as_flag, as_int, as_list, as_texts, text_of
+from echomq.protocol.scripts import script
+from echomq.protocol.validation import check_job
+from echomq.protocol.verbs import jobs
+from echomq.protocol.verbs.flows import OnDeath
+
+FIELD_PREFIX: Final = "m:"
+"""What the fields of a row's memo begin with. The entry follows."""
+
+_PAGE: Final = 250
+_PAGE_BYTES: Final = 256 * 1024
+_EXPIRY: Final = re.compile(rb', ?"expires_ms": ?\d+}$')
+
+_LOAD = script("memo_load")
+_CHECK = script("memo_check")
+_PUT = script("memo_put")
+_SUSPEND = script("suspend")
+_SIGNAL = script("signal")
+_FIELD_SIZES = script("field_sizes")
+
+
+class Standing(NamedTuple):
+    """What a run has to know before it starts another step."""
+
+    lease_left_ms: int
+    is_stopping: bool
+    """Its worker has been told to stop."""
+    cancel_reason: str
+    """Empty unless it has been asked to end."""
+
+
+def _standing(reply: Reply) -> Standing:
+    left_ms, stopping, reason = as_list(reply)
+    return Standing(as_int(left_ms), stopping == 1, text_of(reason))
+
+
+def _value(stored: Reply) -> bytes:
+    return as_bytes(stored).partition(b" ")[2]
+
+
+def digest_of(payload: bytes) -> str:
+    """Identify the payload that a memo is for. Its expiry is left out, since the first record removes that."""
+    expiry = _EXPIRY.search(payload, max(0, len(payload) - 40))
+    return sha256(payload if expiry is None else payload[: expiry.start()] + b"}").hexdigest()[:32]
+
+
+def load(queue: str, job_id: str, token: int, payload: bytes) -> Plan[tuple[Standing, dict[str, bytes]]]:
+    """End the job's wait, if it had one, and return the values by entry. A timed-out signal's is empty."""
+    row = keys(queue).job(check_job(job_id))
+    standing, names, values = yield Call(
+        "memo load", (row,), (job_id, token, digest_of(payload)), as_list, _LOAD, subject=job_id
+    )
+    fields = as_texts(names)
+    stored = dict(zip(fields, values, strict=True)) if values else (yield from read_in_steps(row, fields))
+    return _standing(standing), {field.removeprefix(FIELD_PREFIX): _value(each) for field, each in stored.items()}
+
+
+def check(queue: str, job_id: str, token: int) -> Call[Standing]:
+    """Ask for a run's standing."""
+    return Call("memo check", (keys(queue).job(check_job(job_id)),), (job_id, token), _standing, _CHECK, subject=job_id)
+
+
+def _written(reply: Reply) -> tuple[Standing, bool]:
+    standing, was_there = as_list(reply)
+    return _standing(standing), was_there == 1
+
+
+def put(
+    queue: str, job_id: str, token: int, entry: str, value: bytes, *, max_bytes: int, children: int = 0
+) -> Call[tuple[Standing, bool]]:
+    """Record an entry, and return whether it had a value that stays. Raises `StateError` if the memo is full."""
+    args = (job_id, token, entry, value, max_bytes, children)
+    return Call("memo put", (keys(queue).job(check_job(job_id)),), args, _written, _PUT, subject=job_id)
+
+
+def get(queue: str, job_id: str, entry: str) -> Call[bytes | None]:
+    """Read an entry's value."""
+
+    def decode(reply: Reply) -> bytes | None:
+        return None if reply is None else _value(reply)
+
+    row = keys(queue).job(check_job(job_id))
+    return Call("memo get", (row,), (FIELD_PREFIX + entry,), decode, command="HGET", subject=job_id)
+
+
+def suspend(
+    queue: str, job_id: str, token: int, entry: str, *, at_ms: int | None = None, delay_ms: int | None = None
+) -> Call[RetryReply | None]:
+    """Like `jobs.delay`, and note that the job waits for `entry`."""
+    delay = jobs.delay(queue, job_id, token, at_ms=at_ms, delay_ms=delay_ms)
+    return replace(delay, verb="suspend", script=_SUSPEND, args=(*delay.args, entry))
+
+
+def signal(queue: str, job_id: str, name: str, value: bytes, *, max_bytes: int) -> Call[bool]:
+    """Store a signal, and return whether it counts. Raises `StateError` if the memo is full."""
+    args = (job_id, f"signal:{name}", value, max_bytes, MAX_MEMO_NAMES)
+    return Call("signal", (keys(queue).job(check_job(job_id)),), args, as_flag, _SIGNAL, subject=job_id)
+
+
+def of_child(packed: bytes, parent: str, parent_queue: str | None, on_death: OnDeath) -> bytes:
+    """Add a parent to the `packed_options` of an admission. `parent_queue` is None if they share a queue."""
+    link = {"parent": parent, "parent_policy": on_death.value, "parent_queue": parent_queue}
+    return msgspec.json.encode(msgspec.json.decode(packed) | {name: text for name, text in link.items() if text})
+
+
+def gathered_ids(queue: str, job_id: str) -> Plan[set[str]]:
+    """Return the children of all the job's gathers."""
+    row = keys(queue).job(check_job(job_id))
+    fields = yield Call("memo fields", (row,), (), as_texts, command="HKEYS", subject=job_id)
+    stored = yield from read_in_steps(row, [each for each in fields if each.startswith(f"{FIELD_PREFIX}gather:")])
+    return {child for ids in stored.values() for child in _value(ids).decode().split()}
+
+
+def read_in_steps(key: str, fields: Sequence[str]) -> Plan[dict[str, bytes]]:
+    """Read those of a hash's fields that exist. Each call is short, unless a single value is large."""
+    found: dict[str, bytes] = {}
+    for first in range(0, len(fields), _PAGE):
+        page = tuple(fields[first : first + _PAGE])
+        sizes: list[int] = yield Call("field sizes", (key,), page, as_list, _FIELD_SIZES)
+        start = total = 0
+        for end, size in enumerate(sizes, 1):
+            total += size
+            if end == len(page) or total + sizes[end] > _PAGE_BYTES:
+                values = yield Call("fields", (key,), page[start:end], as_list, command="HMGET")
+                found |= {name: each for name, each in zip(page[start:end], values, strict=True) if each is not None}
+                start, total = end, 0
+    return found
