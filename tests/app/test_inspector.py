@@ -116,7 +116,10 @@ def test_all_that_match_are_cancelled_retried_and_removed(mq: EchoMQ, queue: str
     ("ask", "words"),
     [
         (lambda look: look.jobs(state="ded"), "nearest: 'dead'"),
-        (lambda look: look.jobs(state="completed"), "by its id"),
+        (lambda look: look.jobs().send_again(), "name the state completed"),
+        (lambda look: look.jobs(since="yesterday"), "aware datetime"),
+        (lambda look: look.jobs(since=datetime(2027, 1, 1)), "naive"),  # noqa: DTZ001
+        (lambda look: look.jobs(since=60, until=3_600), "since must be the earlier"),
         (lambda look: look.jobs(name=print), "a job or its name"),
         (lambda look: look.jobs(error=ValueError), "the text to look for"),
         (lambda look: look.jobs().page("nonsense"), "the page before"),

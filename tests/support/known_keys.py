@@ -23,6 +23,7 @@ _OF_QUEUE: list[tuple[str, str, bool]] = [
     (_JOB + ":expired", "hash", True),
     (_JOB + ":result", "string", True),
     (_JOB + ":info", "hash", True),
+    ("completed(:ends)?", "zset", True),
     ("history", "zset", True),
     ("history:.+", "hash", True),
     ("(pending|active|schedule|dead|resting)", "zset", False),

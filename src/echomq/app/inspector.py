@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import logging
-import math
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, Final, TypeVar
 
 from echomq.app.client.client import Client
 from echomq.app.inspect import actions
+from echomq.app.inspect.arguments import ValueWriter, functions_of
+from echomq.app.inspect.completed import NONE_KEPT_HINT, any_kept
 from echomq.app.inspect.failures import FailureInfo, failures
 from echomq.app.inspect.history import JobHistory, Period, history, ring_of
 from echomq.app.inspect.jobs import JobInfo, described, running
@@ -17,16 +19,17 @@ from echomq.app.inspect.lanes import LaneInfo, id_of_lane, lanes
 from echomq.app.inspect.queue_names import all_queues
 from echomq.app.inspect.queues import QueueInfo, queue_infos
 from echomq.app.inspect.search import SCAN, Query, Search, places_of
+from echomq.app.inspect.time_range import LAST_HOUR, time_range
 from echomq.app.inspect.workers import WorkerInfo, workers
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.schedules.schedule_handle import ScheduleInfo, schedules
-from echomq.app.times import Seconds, span_ms
+from echomq.app.times import Seconds
 from echomq.identity.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import of_readable
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.replies import State
-from echomq.protocol.validation import MAX_MS, integer
+from echomq.protocol.validation import integer
 
 T = TypeVar("T")
 
@@ -68,19 +71,32 @@ class Inspect:
         """Async version of `workers`."""
         return await self._mq.arun(self._over(queue, workers))
 
-    def failures(self, queue: str | None = None, *, since: Seconds = 3600, scan: int = SCAN) -> list[FailureInfo]:
-        """Group the jobs that died within `since`, and those being retried, by name and the first line of the error.
+    def failures(
+        self,
+        queue: str | None = None,
+        *,
+        since: datetime | Seconds | None = None,
+        until: datetime | Seconds | None = None,
+        scan: int = SCAN,
+    ) -> list[FailureInfo]:
+        """Group the jobs that died between `since` and `until`, and those being retried, by name and error.
 
-        The largest group comes first. It looks at the newest `scan` dead jobs of each queue.
+        Without either it covers the last hour. Ids and numbers in an error's first line make no difference, and the
+        largest group comes first. It looks at the newest `scan` dead jobs of each queue.
         """
         self._mq.warn_on_a_loop("failures")
-        return self._mq.run(self._failures(queue, since, scan))
+        return self._mq.run(self._failures(queue, since, until, scan))
 
     async def afailures(
-        self, queue: str | None = None, *, since: Seconds = 3600, scan: int = SCAN
+        self,
+        queue: str | None = None,
+        *,
+        since: datetime | Seconds | None = None,
+        until: datetime | Seconds | None = None,
+        scan: int = SCAN,
     ) -> list[FailureInfo]:
         """Async version of `failures`."""
-        return await self._mq.arun(self._failures(queue, since, scan))
+        return await self._mq.arun(self._failures(queue, since, until, scan))
 
     def history(
         self, queue: str | None = None, *, name: str | JobFunction[..., Any] | None = None, period: Period = "hour"
@@ -122,26 +138,36 @@ class Inspect:
         error: str | None = None,
         text: str | None = None,
         lane: str | None = None,
+        since: datetime | Seconds | None = None,
+        until: datetime | Seconds | None = None,
     ) -> JobSearch:
         """Describe a search, without contacting the server. A job must match everything that is given.
 
-        `error` is looked for in the last error, and `text` also in the id and payload, both ignoring case. Flow
-        parents are found only with `state="awaiting_children"`; `state="failing"` finds jobs that are being retried.
+        `error` is looked for in the types and messages of the last error, and `text` in the id, name, arguments, meta,
+        result and whole error, both ignoring case. `text="order_id=17"` does not find 170. `since` and `until` are
+        aware datetimes or spans before now, and go by when a job ended, or else when it was sent.
+
+        Only `state="completed"` finds completed jobs, which need `keep_info`, and only `state="awaiting_children"`
+        flow parents. `state="failing"` finds jobs that are being retried.
         """
         for what, value in (("error", error), ("text", text)):
             if value is not None and not isinstance(value, str):
                 raise InvalidInputError(f"{what} must be the text to look for, not {value!r:.200}")
         places = places_of([] if state is None else [str(state)])
-        query = Query(places, _names(name), error, text, None if lane is None else id_of_lane(lane), reverse=True)
+        lane_id, times = None if lane is None else id_of_lane(lane), time_range(since, until)
+        writer = ValueWriter(functions_of(self._mq))
+        query = Query(places, _names(name), error, text, lane_id, times, reverse=True, writer=writer)
         return JobSearch(self._mq, None if queue is None else self._mq.queue_name(queue), query)
 
     def _over(self, queue: str | None, read: Callable[[Sequence[str]], Plan[T]]) -> Plan[T]:
         return (yield from read((yield from _queues(self._mq, queue))))
 
-    def _failures(self, queue: str | None, since: Seconds, scan: int) -> Plan[list[FailureInfo]]:
-        since_ms = MAX_MS if since == math.inf else span_ms("since", since)
+    def _failures(
+        self, queue: str | None, since: datetime | Seconds | None, until: datetime | Seconds | None, scan: int
+    ) -> Plan[list[FailureInfo]]:
+        times = time_range(since, until) or LAST_HOUR
         integer("scan", scan, least=1)
-        found, _ = yield from failures((yield from _queues(self._mq, queue)), since_ms, scan)
+        found, _ = yield from failures((yield from _queues(self._mq, queue)), times, scan)
         return found
 
     def _history(self, queue: str | None, names: Sequence[str], period: str) -> Plan[list[JobHistory]]:
@@ -161,12 +187,15 @@ class JobPage:
     """What to pass as `after` for the next page. It is safe in a URL."""
     looked_at: int
     """How many jobs were read for this page."""
+    hint: str | None = None
+    """If completed jobs were asked for and none is kept: how to keep them, and what that costs."""
 
 
 class JobSearch:
     """The jobs that match, for `for` or `async for`. Each use asks the server anew, as it goes.
 
     Jobs come by queue, state and lane, and within those newest first; scheduled ones by due time, the last first.
+    Completed jobs come newest first, whatever their queue.
     """
 
     def __init__(self, mq: Client, queue: str | None, query: Query) -> None:
@@ -182,12 +211,14 @@ class JobSearch:
         search = self._mq.run(self._start())
         while search.next:
             yield from self._mq.run(_next_jobs(search, _BATCH))
+        self._mq.run(self._warn(search))
 
     async def __aiter__(self) -> AsyncIterator[JobInfo]:
         search = await self._mq.arun(self._start())
         while search.next:
             for job in await self._mq.arun(_next_jobs(search, _BATCH)):
                 yield job
+        await self._mq.arun(self._warn(search))
 
     def page(self, after: str | None = None, size: int = 50) -> JobPage:
         """Return up to `size` matches, looking at no more than 10,000 jobs. `after` is the `next` of a page."""
@@ -246,23 +277,43 @@ class JobSearch:
         """Async version of `remove`."""
         return await self._mq.arun(self._apply("remove"))
 
+    def send_again(self) -> int:
+        """Send a copy of each matching completed job, and return how many. See `Job.send_again`."""
+        self._mq.warn_on_a_loop("send_again")
+        return self._mq.run(self._apply("resend"))
+
+    async def asend_again(self) -> int:
+        """Async version of `send_again`."""
+        return await self._mq.arun(self._apply("resend"))
+
+    def _hint(self, search: Search) -> Plan[str | None]:
+        if self._query.places != ("completed",) or search.looked_at:
+            return None
+        return None if (yield from any_kept((yield from _queues(self._mq, self._queue)))) else NONE_KEPT_HINT
+
+    def _warn(self, search: Search) -> Plan[None]:
+        if not getattr(self._mq, "info_kept", None) and (hint := (yield from self._hint(search))):
+            _log.warning("%s", hint)
+
     def _start(self, after: str | None = None) -> Plan[Search]:
         return Search((yield from _queues(self._mq, self._queue)), self._query, after)
 
     def _page(self, after: str | None, size: int) -> Plan[JobPage]:
         integer("size", size, least=1)
         search = yield from self._start(after)
-        return JobPage((yield from _next_jobs(search, size)), search.next, search.looked_at)
+        found = yield from _next_jobs(search, size)
+        return JobPage(found, search.next, search.looked_at, (yield from self._hint(search)))
 
     def _count(self) -> Plan[int]:
         search, total = (yield from self._start()), 0
         while search.next:
             total += len((yield from search.take(_BATCH)))
+        yield from self._warn(search)
         return total
 
     def _apply(self, action: actions.Action, reason: str = "cancelled") -> Plan[int]:
         chosen = yield from actions.targets((yield from _queues(self._mq, self._queue)), self._query, action)
-        outcome = yield from actions.apply(action, chosen, self._mq.scope(), reason)
+        outcome = yield from actions.apply(action, chosen, self._mq.scope(), reason, functions=functions_of(self._mq))
         if outcome.cancelled:
             _log.warning("%s retried%s", counted(outcome.done, "job"), outcome.besides)
         return outcome.done

@@ -46,6 +46,10 @@ def _cells(job: JobView, info: JobInfo) -> dict[str, str]:
         "name": info.name or "-",
         "state": "no row" if job.state is State.ABSENT else job.state.value,
         "died": utc_text(job.died_ms),
+        "completed": utc_text(job.finished_ms),
+        ">took": format_duration(job.finished_ms and job.started_ms and job.finished_ms - job.started_ms),
+        "worker": info.worker or "-",
+        "result": payload_text(job.result, job.result_bytes) or "-",
         ">age": format_duration(job.age_ms),
         "run-at / deadline": "-" if job.at_ms is None else f"{utc_text(job.at_ms)}, {relative_time(job, job.at_ms)}",
         ">attempts": f"{job.attempts:,}",
@@ -109,4 +113,5 @@ def _listed_json(job: JobView, info: JobInfo, *, payload: bool) -> dict[str, obj
         "parent": job.parent,
         "payload_bytes": job.payload_bytes,
         **(payload_json(job.payload, job.payload_bytes) if payload else {}),
+        **({"result": info.result} if payload and job.state is State.COMPLETED else {}),
     }

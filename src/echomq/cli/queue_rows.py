@@ -159,6 +159,7 @@ def settings_text(limits: QueueSettings) -> list[tuple[str, str]]:
         ("rate", rate_text(limits)),
         ("keeps dead", "all" if limits.keep_dead is None else f"{limits.keep_dead:,}"),
         ("keeps dead for", "no limit" if age_ms is None else format_duration(age_ms)),
+        *([] if limits.keep_completed is None else [("keeps completed", f"{limits.keep_completed:,}")]),
     ]
 
 

@@ -12,7 +12,7 @@ from echomq.app.inspect.actions import Action, FoundJob
 from echomq.app.inspect.lanes import id_of_lane
 from echomq.app.inspect.queue_names import all_queues
 from echomq.dashboard import edit_and_resend, lane_settings, queue_settings
-from echomq.dashboard.job_filter import FIELDS, job_filter
+from echomq.dashboard.job_filter import FIELDS, chosen_times, job_filter
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import link, short
@@ -40,11 +40,13 @@ _ON_JOBS: Final[dict[Action, _Question]] = {
     "promote": _Question("Run {} now", "Let {} wait", "Each is due at once, and the next free worker takes it."),
     "remove": _Question("Delete {}", "Keep {}", "Arguments, errors and logs are deleted for good."),
     "cancel": _Question("Cancel {}", "Let {} run", "Active jobs are asked to stop. Cancelled jobs are kept as dead."),
+    "resend": _Question("Send {} again", "Leave {} done", "Each runs once more, as a new job with the same arguments."),
 }
 _DONE: Final = {
     "retry": "{} will run again.",
     "remove": "Deleted {}.",
     "cancel": "Cancelled {}.",
+    "resend": "Sent {} again.",
     "copy": "The copy is sent. This is its page.",
     "promote": "Made {} due now.",
     "pause-queue": "The queue is paused: none of its jobs starts until you resume it.",
@@ -149,7 +151,7 @@ def _change(visit: Visit, do: str) -> int:
         count = visit.number("count")
         if count is None and not visit.param("job"):
             raise InvalidInputError("a change to all matching jobs needs their count: use the button below the list")
-        outcome = mq.run(actions.apply(do, _targets(visit, do)[:count], mq.scope()))
+        outcome = mq.run(actions.apply(do, _targets(visit, do)[:count], mq.scope(), functions=mq.names))
         return outcome.done + outcome.along
     queue = mq.queue_name(visit.param("queue"))
     verb, _, kind = do.partition("-")
@@ -195,6 +197,7 @@ def _which(visit: Visit, chosen: Sequence[FoundJob]) -> Html:
         "State": ", ".join(sorted({each.state.value for each in chosen})),
         "Queue": ", ".join(sorted({each.queue for each in chosen})),
         **{name.capitalize(): visit.param(name) for name in ("name", "lane", "text", "error", "parent")},
+        "Time": str(chosen_times(visit)),
     }
     if visit.param("failure"):
         facts["Error"] = first_line(visit.mq.run(details(chosen[0].queue, chosen[0].id)).job.last_error)

@@ -16,9 +16,7 @@ _WRITTEN: Final = re.compile(
     re.ASCII,
 )
 _DAY_LAST: Final = re.compile(r"^(\d.*?) (?:on )?([a-z]+day|tomorrow)$")
-_PAST_FORMS: Final = (
-    "write a span such as 12h, or a time: 18:00, yesterday, 'monday 9:00', '2027-01-04 9:00'"
-)
+_PAST_FORMS: Final = "write a span such as 12h, or a time: 18:00, yesterday, 'monday 9:00', '2027-01-04 9:00'"
 _SPAN: Final = re.compile(r"(?:in |\+)\d.*|(?:\d+[smhdw])+")
 _FORMS: Final = (
     "write it as 18:00, 'tomorrow 9:00', 'monday 9:00', '2027-01-04 9:00' or 2027-01-04T09:00+01:00, "

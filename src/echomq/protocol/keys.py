@@ -60,6 +60,8 @@ class Keys:
     active = _Fixed("active", "zset")
     schedule = _Fixed("schedule", "zset")
     dead = _Fixed("dead", "zset")
+    completed = _Fixed("completed", "zset")
+    completed_ends = _Fixed("completed:ends", "zset")
     wake = _Fixed("wake", "list")
     meta = _Fixed("meta", "hash")
     limiter = _Fixed("limiter", "string")

@@ -85,6 +85,7 @@ def test_obliterate_goes_on_only_when_the_name_was_typed(answer: str, run_cli: A
 def test_settings_are_shown_changed_and_lifted(run_cli: Any, shop: Any) -> None:
     shop.put()
     none = {"ceiling": None, "rate": None, "rate_period_ms": None, "keep_dead": None, "keep_dead_for_ms": None}
+    none |= {"keep_completed": None}
     assert run_cli("set", shop.queue, "--json").json == {"queue": shop.queue, "settings": none}
     result = run_cli(
         "set", shop.queue, "--ceiling", "5", "--rate", "10/s", "--keep-dead", "100", "--keep-dead-for", "7d"

@@ -197,6 +197,28 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
 
         return await self.mq.arun(promote(await self._aqueue(), self.id))
 
+    def send_again(self) -> Job[R_co]:
+        """Send a completed job again, and return the new one. It has the same arguments, queue, lane and priority.
+
+        The new job is due now, in no flow, and has no own id, key or expiry. Raises `StateError` unless this job has
+        completed with `keep_info`, or if it took its arguments from children.
+        """
+        from echomq.app.inspect.arguments import functions_of
+        from echomq.app.inspect.send_again import send_again
+
+        self.mq.warn_on_a_loop("send_again")
+        queue = self._queue()
+        return Job(self.mq.run(send_again(queue, self.id, functions_of(self.mq))), self.name, queue, False, self.mq)
+
+    async def asend_again(self) -> Job[R_co]:
+        """Async version of `send_again`."""
+        from echomq.app.inspect.arguments import functions_of
+        from echomq.app.inspect.send_again import send_again
+
+        queue = await self._aqueue()
+        copy = await self.mq.arun(send_again(queue, self.id, functions_of(self.mq)))
+        return Job(copy, self.name, queue, False, self.mq)
+
     def remove(self) -> bool:
         """Delete the job. Return False if it is running, has completed or is gone."""
         from echomq.app.inspect.actions import remove

@@ -27,6 +27,8 @@ class QueueSettingsDict(TypedDict, total=False):
     """How many dead jobs are kept. Workers delete the oldest."""
     keep_dead_for: Seconds | Literal["none"] | None
     """How long dead jobs are kept."""
+    keep_completed: float | Literal["none"] | None
+    """How many completed jobs with `keep_info` are kept. Those closest to expiry go first; their results stay."""
 
 
 class Queue:

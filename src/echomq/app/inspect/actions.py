@@ -1,16 +1,17 @@
-"""Retry, cancel, remove or promote jobs: one, or all that a search finds."""
+"""Retry, cancel, remove, promote or send again: one, or all that a search finds."""
 
 from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from itertools import compress
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
 from echomq.app.inspect.dead_flows import Scope, revival
-from echomq.app.inspect.search import PLACES, SCAN, Query, Search
+from echomq.app.inspect.search import PLACES, SCAN, Progress, Query, Search
+from echomq.app.inspect.send_again import send_again
 from echomq.identity.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
@@ -23,13 +24,17 @@ from echomq.protocol.views.relatives import Place
 
 _log: Final = logging.getLogger("echomq")
 
-Action: TypeAlias = Literal["retry", "promote", "cancel", "remove"]
+_COPIES: Final = 100
+"""So many jobs are sent again at once. Each is read whole."""
+
+Action: TypeAlias = Literal["retry", "promote", "cancel", "remove", "resend"]
 
 _APPLIES: Final = {
     "retry": ({"dead"}, "only dead jobs can be retried"),
     "promote": ({"scheduled", "failing"}, "only scheduled jobs wait for a time"),
-    "cancel": (set(PLACES) - {"dead"}, "they have ended already, and can be retried or removed"),
-    "remove": (set(PLACES) - {"active"}, "cancel them first"),
+    "cancel": (set(PLACES) - {"dead", "completed"}, "they have ended already, and can be retried or removed"),
+    "remove": (set(PLACES) - {"active", "completed"}, "cancel them first"),
+    "resend": ({"completed"}, "only completed jobs are sent again, so name the state completed"),
 }
 """The places that each action applies to, and why not to the others."""
 
@@ -64,15 +69,17 @@ def check_not_blank(what: str, value: str | None) -> None:
         raise InvalidInputError(f"nothing was changed: the filter {what!r} is empty; give it a value, or leave it out")
 
 
-def targets(queues: Sequence[str], query: Query, action: Action, most: int = sys.maxsize) -> Plan[list[FoundJob]]:
+def targets(
+    queues: Sequence[str], query: Query, action: Action, most: int = sys.maxsize, progress: Progress | None = None
+) -> Plan[list[FoundJob]]:
     """List the matching jobs that an action applies to, so that their number is known before anything changes."""
     for what, value in (("error", query.error), ("text", query.text), *(("name", name) for name in query.names)):
         check_not_blank(what, value)
     allowed, why_not = _APPLIES[action]
     places = tuple(place for place in query.places if place in allowed)
-    if not places:
+    if not places and query.places != ("completed",):
         raise InvalidInputError(f"cannot {action} {query.places[0]} jobs: {why_not}")
-    search = Search(queues, replace(query, places=places))
+    search = Search(queues, replace(query, places=places), progress=progress)
     found: dict[tuple[str, str], State] = {}
     while search.next and len(found) < most:
         for job in (yield from search.take(most - len(found), SCAN)):
@@ -96,8 +103,21 @@ def remarks(action: Action, chosen: Sequence[FoundJob], scope: Scope) -> Plan[li
     return said
 
 
-def apply(action: Action, chosen: Sequence[FoundJob], scope: Scope, reason: str = "cancelled") -> Plan[Outcome]:
-    """Act on the jobs. Others may have got there first."""
+def apply(
+    action: Action,
+    chosen: Sequence[FoundJob],
+    scope: Scope,
+    reason: str = "cancelled",
+    *,
+    functions: Mapping[str, Any] | None = None,
+) -> Plan[Outcome]:
+    """Act on the jobs. Others may have got there first. `functions` are the app's jobs, for `send_again`."""
+    if action == "resend":
+        done = 0
+        for start in range(0, len(chosen), _COPIES):
+            some = chosen[start : start + _COPIES]
+            done += sum((yield from together(_resend(each, functions or {}, alone=len(chosen) == 1) for each in some)))
+        return Outcome(done)
     if action == "retry":
         return (yield from _retry([(each.queue, each.id) for each in chosen], scope))
     done = sum((yield from together(_apply(action, each, reason) for each in chosen)))
@@ -138,6 +158,16 @@ def _reprocess(job: Place, *, alone: bool) -> Plan[bool]:
             if alone:
                 raise
             _log.warning("%s", error)
+        return False
+
+
+def _resend(job: FoundJob, functions: Mapping[str, Any], *, alone: bool) -> Plan[bool]:
+    try:
+        return bool((yield from send_again(job.queue, job.id, functions)))
+    except StateError as error:
+        if alone:
+            raise
+        _log.warning("%s", error)
         return False
 
 

@@ -128,6 +128,11 @@ class ValueWriter:
         return self._positions[name, count]
 
 
+def functions_of(mq: object) -> Mapping[str, Any]:
+    """Return an app's job functions by name and alias. A bare client, or None, has none."""
+    return getattr(mq, "names", {})
+
+
 def _written(value: object) -> str:
     try:
         return f'"{value}"' if isinstance(value, str) else _as_json(value)

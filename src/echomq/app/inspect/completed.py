@@ -9,7 +9,7 @@ from typing import Final
 
 from echomq.app.inspect.time_range import TimeRange
 from echomq.protocol.call import Plan
-from echomq.protocol.composition import or_refusal, together
+from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
 from echomq.protocol.views import job_walk
 from echomq.protocol.views.job_view import Cut, JobView
@@ -23,6 +23,12 @@ NONE_KEPT: Final = (
     "Completed jobs are listed only if they have keep_info, and for as long as their result: an hour by default. "
     f"Each takes about {BYTES_A_JOB} bytes more on the server, plus its arguments. To keep a week of them, write"
 )
+NONE_KEPT_HINT: Final = f"{NONE_KEPT} {HOW_TO_KEEP}"
+
+
+def any_kept(queues: Sequence[str]) -> Plan[bool]:
+    """Whether any of the queues has a list of completed jobs."""
+    return any((yield from together(one(job_walk.may_have_jobs(queue, "completed")) for queue in queues)))
 
 
 class CompletedWalk:

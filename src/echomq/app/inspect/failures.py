@@ -9,7 +9,7 @@ from datetime import datetime
 from echomq.app.inspect.error_parts import cause_of, common_line, pattern_of
 from echomq.app.inspect.overview import job_name
 from echomq.app.inspect.search import SCAN, Query, Search
-from echomq.app.inspect.time_range import Bound, TimeRange
+from echomq.app.inspect.time_range import TimeRange
 from echomq.identity.text import first_line
 from echomq.identity.times import instant
 from echomq.protocol.call import Plan
@@ -43,13 +43,12 @@ class FailureInfo:
 
 
 def failures(
-    queues: Sequence[str], times: TimeRange | int, scan: int = SCAN, error: str | None = None
+    queues: Sequence[str], times: TimeRange, scan: int = SCAN, error: str | None = None
 ) -> Plan[tuple[list[FailureInfo], list[str]]]:
     """Return the groups, largest first, and the queues that have more than `scan` jobs to look at.
 
     A job that is being retried has not ended, so it counts if it was sent before the end of `times`.
     """
-    times = TimeRange(Bound(times, ago=True)) if isinstance(times, int) else times
     found: list[FailureInfo] = []
     unfinished: list[str] = []
     answers = yield from together(or_refusal(one(job_walk.may_have_jobs(q, "dead", "failing"))) for q in queues)

@@ -64,6 +64,9 @@ class QueueInfo:
     """What keeps its work from starting until somebody acts. Empty if it is healthy."""
     awaiting_children: int = 0
     """The parents of flows that wait for a child."""
+    completed_kept: int = 0
+    """The completed jobs that can be listed. `completed` counts all that ever were."""
+    keep_completed: int | None = None
     held_age: timedelta | None = None
     """How long the oldest `held` job has been due. `oldest_age` covers only those that could start."""
 
@@ -162,6 +165,8 @@ def explained(each: QueueOverview) -> Plan[QueueInfo]:
         keep_dead_for=span(limits.keep_dead_for_ms),
         dead_warning=each.dead_warning,
         awaiting_children=seen.awaiting_children,
+        completed_kept=seen.completed_kept,
+        keep_completed=limits.keep_completed,
         why=why_queue(each, names, workers),
         problems=problems(each, unknown_names=bool(unknown_names(names, workers))),
     )

@@ -5,11 +5,11 @@ from __future__ import annotations
 import sys
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections import deque
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import islice
-from typing import Final
+from typing import Final, TypeAlias
 
 import msgspec
 
@@ -35,6 +35,9 @@ PLACES: Final = ("active", "pending", "lane", "scheduled", "dead", "awaiting_chi
 _UNLESS_NAMED: Final = PLACES[: PLACES.index("awaiting_children")]
 _COMPLETED: Final = PLACES.index("completed")
 
+Progress: TypeAlias = Callable[[int], None]
+"""Is told after each step how many jobs a search has looked at."""
+
 SCAN: Final = 10_000
 """How many jobs are looked at before a search reports back."""
 
@@ -46,12 +49,10 @@ _MIN_COST: Final = 10
 def places_of(states: Collection[str]) -> tuple[str, ...]:
     """Return where jobs of these states are. No state means neither completed jobs nor parents that wait."""
     for state in states:
-        if state == "completed":
-            raise InvalidInputError("completed jobs are in no list that could be searched: look one up by its id")
         if state == "failed":
             raise InvalidInputError("there is no state 'failed': write 'dead', or 'failing' for jobs being retried")
         if state not in PLACES:
-            raise InvalidInputError(f"there is no state {state!r:.200}; nearest: {nearest(str(state), PLACES[:-1])}")
+            raise InvalidInputError(f"there is no state {state!r:.200}; nearest: {nearest(str(state), PLACES)}")
     named = tuple(each for each in PLACES if each in states or (each == "lane" and "pending" in states))
     return named or _UNLESS_NAMED
 
@@ -65,7 +66,6 @@ class Query:
     error: str | None = None
     text: str | None = None
     lane_id: str | None = None
-    dead_for_ms: int | None = None
     times: TimeRange = ANY_TIME
     """When a job ended, or if it has not, when it was sent."""
     match_case: bool = False
@@ -81,7 +81,7 @@ class Query:
     @property
     def filters(self) -> bool:
         """Whether it looks at what a job contains, and not only at where it is."""
-        return bool(self.names or self.times) or (self.error, self.text, self.lane_id, self.dead_for_ms) != (None,) * 4
+        return bool(self.names or self.times) or (self.error, self.text, self.lane_id) != (None,) * 3
 
     @property
     def cut(self) -> Cut:
@@ -92,8 +92,6 @@ class Query:
         if (self.lane_id is not None and job.lane_id != self.lane_id) or (
             self.names and job_name(job) not in self.names
         ):
-            return False
-        if self.dead_for_ms is not None and (job.time_ms or job.now_ms) > job.now_ms - self.dead_for_ms:
             return False
         if self.times and not self.times.has(job.time_ms, job.now_ms):
             return False
@@ -111,7 +109,10 @@ class Search:
     It meets each job that stays where it is exactly once. Of several queues, it skips what cannot be read.
     """
 
-    def __init__(self, queues: Sequence[str], query: Query, after: str | None = None) -> None:
+    def __init__(
+        self, queues: Sequence[str], query: Query, after: str | None = None, progress: Progress | None = None
+    ) -> None:
+        self._progress = progress
         self._query = query
         self._skips_unreadable = len(queues) > 1
         self._queue, self._place, self._lane_id, self._mark = ("", 0, "", START) if after is None else _parse(after)
@@ -161,6 +162,8 @@ class Search:
                 if (self._place != _COMPLETED or job.state is State.COMPLETED) and self._query.matches(job):
                     found.setdefault((job.queue, job.id), job)
             self._move_to(batch.next)
+            if self._progress:
+                self._progress(self.looked_at)
         return list(found.values())
 
     def _move_to(self, mark: Mark | None) -> None:

@@ -20,6 +20,8 @@ def change_settings(queue: str, changes: Mapping[str, int | None]) -> Plan[None]
         calls.append(admin.set_ceiling(queue, changes["ceiling"]))
     if "rate" in changes:
         calls.append(admin.set_rate(queue, changes["rate"], period_ms=changes["rate_period_ms"]))
+    if "keep_completed" in changes:
+        calls.append(admin.set_completed_max(queue, changes["keep_completed"]))
     if "keep_dead" in changes or "keep_dead_for_ms" in changes:
         seen: QueueView = yield queue_view.queue(queue)
         new = replace(seen.settings, **changes)

@@ -54,6 +54,7 @@ class TimeRange:
 
 
 ANY_TIME: Final = TimeRange()
+LAST_HOUR: Final = TimeRange(Bound(3_600_000, ago=True))
 
 
 def time_range(since: datetime | Seconds | None, until: datetime | Seconds | None) -> TimeRange:

@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from echomq.cli.searching import Until, Zone, chosen_times
 from echomq.cli.shared import AnyQueue, Fence, Json, Url, WireText, connected, integer, known_queues
 from echomq.identity.text import counted
-from echomq.identity.times import as_ms, format_duration, parse_duration, utc_text
+from echomq.identity.times import as_ms, format_duration, utc_text
 
 if TYPE_CHECKING:
     from echomq.app.inspect.failures import FailureInfo
@@ -18,7 +19,12 @@ HEADINGS: Final = ("queue", "name", ">dead", ">retrying", "last death", "example
 
 def failures(
     queue: AnyQueue = None,
-    since: Annotated[str, typer.Option("--since", metavar="SPAN", help="How far back deaths count.")] = "1h",
+    since: Annotated[
+        str | None,
+        typer.Option("--since", metavar="TIME", help="From when deaths count: 12h, 22:00, yesterday. Default: 1h."),
+    ] = None,
+    until: Until = None,
+    tz: Zone = None,
     limit: Annotated[int, typer.Option("--limit", "-n", metavar="N", parser=integer(1), help="How many to list.")] = 50,
     scan: Annotated[
         int, typer.Option("--scan", metavar="N", parser=integer(1), help="Look at each queue's newest N dead jobs.")
@@ -30,8 +36,9 @@ def failures(
 ) -> None:
     """Group failed jobs by name and error.
 
-    Counts the jobs that died recently and those that are being retried, the most frequent error first. Cancelled jobs
-    are left out. For the whole error, pass the example's id to echomq job.
+    Counts the jobs that died recently and those that are being retried, the most frequent error first. Errors
+    that differ only in ids and numbers are one group, with a star in their place. Cancelled jobs are left out.
+    For the whole error, pass the example's id to echomq job.
 
     Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue.
 
@@ -42,12 +49,16 @@ def failures(
     """
     from echomq.app.inspect import failures as reading
     from echomq.app.inspect import values
+    from echomq.app.inspect.time_range import LAST_HOUR
     from echomq.cli import output
+    from echomq.protocol import discovery
 
-    since_ms = parse_duration("--since", since)
+    times = chosen_times(since, until, tz) or LAST_HOUR
     with connected(url, fence, wire) as conn:
         queues = known_queues(conn, [queue] if queue else [])
-        found, unfinished = conn.run(reading.failures(queues, since_ms, scan))
+        found, unfinished = conn.run(reading.failures(queues, times, scan))
+        now_ms = conn.run(discovery.clock())
+    since_ms = now_ms - (times.since.at(now_ms) if times.since else 0)
     warnings = [f"queue {name} has more than {scan:,} jobs to look at: raise --scan" for name in unfinished]
     shown = found[:limit]
     if json:
@@ -56,10 +67,12 @@ def failures(
         return
     if shown:
         output.table(HEADINGS, [_row(each) for each in shown])
+    recently = times.since and times.since.ago and not times.until
+    when = f"in the last {format_duration(since_ms)}" if recently else times
     dead, retrying = sum(each.dead for each in found), sum(each.retrying for each in found)
     output.line(
         f"{len(shown):,} listed, of {counted(len(found), 'error')}; "
-        f"{counted(dead, 'job')} died in the last {format_duration(since_ms)}, {retrying:,} being retried"
+        f"{counted(dead, 'job')} died {when}, {retrying:,} being retried"
     )
     for warning in warnings:
         output.warn(warning)

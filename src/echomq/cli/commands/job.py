@@ -61,6 +61,9 @@ def job(
         bool,
         typer.Option("--remove", help="Delete the job; refused once a worker has been running it for 0.35 s."),
     ] = False,
+    send_again: Annotated[
+        bool, typer.Option("--send-again", help="Send a copy of a completed job that has keep_info.")
+    ] = False,
     cancel: Annotated[bool, typer.Option("--cancel", help="Make the job dead, or ask its worker to stop.")] = False,
     reason: Annotated[str | None, typer.Option("--reason", metavar="TEXT", help="With --cancel: why.")] = None,
     payload: Annotated[bool, typer.Option("--payload", help="Show payload and results (may be private).")] = False,
@@ -95,13 +98,26 @@ def job(
     from echomq.protocol.replies import State
     from echomq.protocol.views.job_details import details
 
-    action = chosen_action({"--retry": retry, "--now": promote, "--remove": remove, "--cancel": cancel})
+    action = chosen_action(
+        {"--retry": retry, "--now": promote, "--remove": remove, "--cancel": cancel, "--send-again": send_again}
+    )
     if reason is not None and action != "--cancel":
         raise InvalidInputError("--reason says why a job is cancelled: give --cancel, too")
     if not (0 < len(job_id) <= MAX_OWN_ID and job_id.isprintable()):
         raise InvalidInputError(f"{job_id!r:.200} is neither a job's id nor an own id, which is short printable text")
     with connected(url, fence, wire) as conn:
         where, job_id = _locate(conn, job_id, queue)
+        if send_again:
+            copy = _send_again(conn, where, job_id)
+            about: dict[str, object] = {
+                "id": job_id,
+                "queue": where,
+                "action": "send_again",
+                "outcome": "sent",
+                "copy": copy,
+            }
+            report(about, f"job {job_id} of queue {where} is sent again as {copy}", json=json)
+            return
         if action:
             outcome, sentence = _cancel(conn, where, job_id, reason) if cancel else _act(conn, where, job_id, action)
             name = "promote" if promote else action[2:]
@@ -172,6 +188,16 @@ def _act(conn: Connector, queue: str, job_id: str, flag: str) -> tuple[dict[str,
     more = f"; that took along {counted(along, 'more dead job')} of its flow" if along else ""
     about: dict[str, object] = {"outcome": outcome, "taken_along": along} if flag == "--retry" else {"outcome": outcome}
     return about, f"job {job_id} {sentence.format(queue=queue)}{more}"
+
+
+def _send_again(conn: Connector, queue: str, job_id: str) -> str:
+    from echomq.app.inspect.send_again import send_again
+    from echomq.protocol.errors import StateError
+
+    try:
+        return conn.run(send_again(queue, job_id, {}))
+    except StateError as error:
+        raise NotNowError(str(error)) from None
 
 
 def _cancel(conn: Connector, queue: str, job_id: str, reason: str | None) -> tuple[dict[str, object], str]:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 
 import typer
 
+from echomq.cli.searching import Since, Until, Zone, chosen_times, progress
 from echomq.cli.shared import (
     AnyQueue,
     Fence,
@@ -27,7 +28,7 @@ from echomq.cli.shared import (
 )
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import counted
-from echomq.identity.times import format_duration, parse_duration
+from echomq.identity.times import parse_duration
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
 _COUNTS: Final = (">attempts", ">failures", ">stalled")
 HEADINGS: Final = ("id", "name", "state", ">age", "run-at / deadline", *_COUNTS, "lane", "why it waits", "last error")
 DEAD_HEADINGS: Final = ("id", "name", "died", ">age", *_COUNTS, "lane", "last error")
+COMPLETED_HEADINGS: Final = ("id", "name", "completed", ">took", "worker", "lane")
 
 _LISTED: Final = 50
 
@@ -55,12 +57,14 @@ _ACTIONS: Final[dict[str, Action]] = {
     "--now": "promote",
     "--cancel": "cancel",
     "--remove": "remove",
+    "--send-again": "resend",
 }
 _WORDS: Final = {
     "retry": ("Retry {}?", "retried", "retried"),
     "promote": ("Run {} now?", "promoted", "made due now"),
     "cancel": ("Cancel {}?", "cancelled", "cancelled"),
     "remove": ("Permanently delete {}?", "removed", "removed"),
+    "resend": ("Send {} again?", "sent_again", "sent again"),
 }
 """Each action's question, its outcome in JSON, and what is said of the jobs then."""
 
@@ -73,28 +77,38 @@ def jobs(
             "--state",
             "-s",
             metavar="STATE",
-            help="active, pending, lane, scheduled, dead, awaiting_children or failing; may be repeated.",
+            help="active, pending, lane, scheduled, dead, awaiting_children, failing or completed; may be repeated.",
         ),
     ] = None,
     lane: Annotated[str | None, typer.Option("--lane", metavar="LANE", help="Only jobs of this lane.")] = None,
     name: _Name = None,
     error: Annotated[
-        str | None, typer.Option("--error", metavar="TEXT", help="Only jobs with this in their last error.")
+        str | None,
+        typer.Option("--error", metavar="TEXT", help="Only jobs with this in their error's type or message."),
     ] = None,
     text: Annotated[
-        str | None, typer.Option("--text", metavar="TEXT", help="Only jobs with this in their id, payload or error.")
+        str | None,
+        typer.Option(
+            "--text", metavar="TEXT", help="Only jobs with this in their id, arguments or error; or order_id=17."
+        ),
     ] = None,
+    since: Since = None,
+    until: Until = None,
+    tz: Zone = None,
     retry: Annotated[bool, typer.Option("--retry", help="Retry the dead ones, after confirmation.")] = False,
     now: Annotated[
         bool, typer.Option("--now", "--promote", help="Run the scheduled ones now, after confirmation.")
     ] = False,
     cancel: Annotated[bool, typer.Option("--cancel", help="Cancel all but dead ones, after confirmation.")] = False,
     remove: Annotated[bool, typer.Option("--remove", help="Delete all but active ones, after confirmation.")] = False,
+    send_again: Annotated[
+        bool, typer.Option("--send-again", help="Send a copy of the completed ones, after confirmation.")
+    ] = False,
     limit: _Limit = None,
     reverse: Annotated[bool, typer.Option("--reverse", "-r", help="Reverse the order within each state.")] = False,
     scan: Annotated[
-        int, typer.Option("--scan", metavar="N", parser=integer(1), help="A listing searches at most N jobs.")
-    ] = 10_000,
+        int | None, typer.Option("--scan", metavar="N", parser=integer(1), help="A listing searches at most N jobs.")
+    ] = None,
     after: Annotated[str | None, typer.Option("--after", metavar="MARK", help="Go on where a listing ended.")] = None,
     yes: Yes = False,
     payload: _Payload = False,
@@ -108,6 +122,10 @@ def jobs(
     Lists each queue's active jobs (by end of lease), then pending (by priority and age), scheduled (by run time)
     and dead jobs. Flow parents are found only with --state awaiting_children, because that scans the server's keys.
     --state failing lists up to 200 jobs that have failed and are being retried, those that failed most often first.
+    --state completed lists the jobs that have keep_info, newest first, for as long as their results are kept.
+
+    A search goes on until it has found enough, or to the end. --since and --until go by when a job ended, or if it
+    has not, when it was sent. --text order_id=17 finds that argument and not 170.
 
     --retry, --now, --cancel and --remove search to the end, and say how many jobs match before they change any.
     With --lane and no --state, --cancel and --remove touch only the jobs that wait in the lane.
@@ -119,6 +137,8 @@ def jobs(
       echomq jobs
       echomq jobs mail --state scheduled --limit 10
       echomq jobs --text ada@example.org
+      echomq jobs --state completed --text order_id=17 --since yesterday
+      echomq jobs --state dead --since 22:00 --retry
       echomq jobs mail --lane acme --payload --json
       echomq jobs --name tasks.send --error timeout --retry
       echomq jobs --state failing --now
@@ -127,13 +147,17 @@ def jobs(
     from echomq.app.inspect.lanes import id_of_lane
     from echomq.app.inspect.search import Query, Search, places_of
 
-    flag = chosen_action({"--retry": retry, "--now": now, "--cancel": cancel, "--remove": remove, "--after": after})
+    flags = {"--retry": retry, "--now": now, "--cancel": cancel, "--remove": remove, "--send-again": send_again}
+    flag = chosen_action({**flags, "--after": after})
     action = _ACTIONS.get(flag)
     if action:
         require_yes(json=json, yes=yes)
     places = places_of(state or (["lane"] if lane is not None and (cancel or remove) else []))
     lane_id = None if lane is None else id_of_lane(lane)
-    query = Query(places, () if name is None else (name,), error, text, lane_id, reverse=reverse)
+    if action not in (None, "resend") and places == ("completed",):
+        raise InvalidInputError(f"{flag} does not apply to completed jobs: they expire, and --send-again copies them")
+    names, times = () if name is None else (name,), chosen_times(since, until, tz)
+    query = Query(places, names, error, text, lane_id, times, reverse=reverse, oldest_first=reverse)
     with connected(url, fence, wire) as conn:
         queues = known_queues(conn, [queue] if queue else [])
         if action:
@@ -141,14 +165,16 @@ def jobs(
             if queue and lane is not None and not done.done + left:
                 find_lane(conn, queue, lane)
             why_left = "had moved on, or had a child that is deleted" if retry else "had moved on"
+            why_left = "had expired, or took their arguments from children" if send_again else why_left
             _, outcome, said = _WORDS[action]
             _report(queue, outcome, f"{counted(done.done, 'job')} {said}", done, left, why_left, json=json)
             return
-        search = Search(queues, query, after)
-        found = conn.run(search.take(limit or _LISTED, scan if query.filters else sys.maxsize))
+        with progress() as show:
+            search = Search(queues, query, after, show)
+            found = conn.run(search.take(limit or _LISTED, scan if scan and query.filters else sys.maxsize))
         if queue and lane is not None and not (found or search.next or after):
             find_lane(conn, queue, lane)
-        _list(conn, queue, queues, search, found, filtered=query.filters, payload=payload, json=json)
+        _list(conn, queue, queues, search, found, query, payload=payload, json=json)
 
 
 def dead(
@@ -157,11 +183,15 @@ def dead(
     purge: Annotated[bool, typer.Option("--purge", help="Delete the jobs permanently, after confirmation.")] = False,
     name: _Name = None,
     error: Annotated[
-        str | None, typer.Option("--error", metavar="TEXT", help="Only jobs whose last error contains this text.")
+        str | None,
+        typer.Option("--error", metavar="TEXT", help="Only jobs with this in their error's type or message."),
     ] = None,
     older_than: Annotated[
         str | None, typer.Option("--older-than", metavar="SPAN", help="Only jobs dead for longer than this: 2h.")
     ] = None,
+    since: Since = None,
+    until: Until = None,
+    tz: Zone = None,
     limit: _Limit = None,
     yes: Yes = False,
     payload: _Payload = False,
@@ -193,8 +223,11 @@ def dead(
         raise InvalidInputError(f"{action} needs a queue: write echomq dead QUEUE {action}; echomq dead lists them all")
     if action:
         require_yes(json=json, yes=yes)
-    dead_for_ms = None if older_than is None else parse_duration("--older-than", older_than)
-    query = Query(("dead",), () if name is None else (name,), error, dead_for_ms=dead_for_ms, match_case=True)
+    if older_than is not None:
+        chosen_action({"--older-than": older_than, "--until": until})
+        until = f"{parse_duration('--older-than', older_than)}ms"
+    times = chosen_times(since, until, tz)
+    query = Query(("dead",), () if name is None else (name,), error, times=times, match_case=True)
 
     def which(count: int) -> str:
         return f"{counted(count, 'dead job')} of queue {queue}{_in_words(query)}"
@@ -224,7 +257,8 @@ def _change(
     """Ask, naming `which` jobs match, and then act. Return on how many it worked, and on how many it did not."""
     from echomq.app.inspect import actions
 
-    chosen = conn.run(actions.targets(queues, query, action, limit or sys.maxsize))
+    with progress() as show:
+        chosen = conn.run(actions.targets(queues, query, action, limit or sys.maxsize, show))
     if chosen and not yes:
         remarks = conn.run(actions.remarks(action, chosen, scope()))
         confirm(" ".join([_WORDS[action][0].format(which(chosen)), *remarks]), yes=False)
@@ -252,7 +286,10 @@ def _by_state(chosen: list[FoundJob]) -> str:
 def _in_words(query: Query) -> str:
     text = f" named {query.names[0]!r}" if query.names else ""
     text += f" with {query.error!r} in the error" if query.error is not None else ""
-    return text + (f" that died over {format_duration(query.dead_for_ms)} ago" if query.dead_for_ms is not None else "")
+    since, until = query.times.since, query.times.until
+    if until and until.ago and not since:
+        return f"{text} that died over {until}"
+    return f"{text} that died {query.times}" if query.times else text
 
 
 def _list(
@@ -261,8 +298,8 @@ def _list(
     queues: Sequence[str],
     search: Search,
     found: list[JobView],
+    query: Query,
     *,
-    filtered: bool,
     payload: bool,
     json: bool,
 ) -> None:
@@ -278,7 +315,11 @@ def _list(
         parts["pending"] += f" ({sums['pending_in_lanes']:,} in {counted(sums['lanes_waiting'], 'lane')})"
     if sums["awaiting_children"]:
         parts["awaiting_children"] = f"{sums['awaiting_children']:,} awaiting children"
-    looked = f" that match, of {search.looked_at:,} looked at" if filtered else ""
+    kept = sum(each.seen.completed_kept for each in read)
+    if "completed" in query.places:
+        parts["completed"] = f"{kept:,} completed"
+    looked = f" that match, of {search.looked_at:,} looked at" if query.filters else ""
+    looked += f" ({query.times})" if query.times else ""
     more = f"; go on with --after {search.next}" if search.next else ""
     has = "the queue has" if queue else "the queues have"
     summary = f"{len(found):,} listed{looked}; {has} {', '.join(parts.values())}{more}"
@@ -286,8 +327,32 @@ def _list(
         name: sums[name]
         for name in ("active", "pending", "pending_flat", "pending_in_lanes", "scheduled", "dead", "awaiting_children")
     }
-    about = {"total": total, "looked_at": search.looked_at, "next": search.next}
-    job_rows.show(conn, queue, found, HEADINGS, about, summary, payload=payload, json=json)
+    hint = None if found else _hint(query, kept)
+    about = {
+        "total": total,
+        "completed_kept": kept,
+        "looked_at": search.looked_at,
+        "next": search.next,
+        "hint": hint,
+    }
+    headings = HEADINGS if query.places != ("completed",) else (*COMPLETED_HEADINGS, *["result"] * payload)
+    job_rows.show(conn, queue, found, headings, about, summary, payload=payload, json=json)
+    if hint and not json:
+        output.warn(hint)
+
+
+def _hint(query: Query, kept: int) -> str | None:
+    """Say what a search that has found nothing could not see."""
+    from echomq.app.inspect.completed import NONE_KEPT_HINT
+    from echomq.app.inspect.text_search import names_an_argument
+
+    if "completed" in query.places and not kept:
+        return NONE_KEPT_HINT
+    if "completed" not in query.places and kept and query.text:
+        return "completed jobs are searched only with --state completed"
+    if names_an_argument(query.text or "") and not query.writer.jobs:
+        return "arguments that were sent by position have names only with --app; without it, search for the value"
+    return None
 
 
 def _list_dead(
@@ -298,8 +363,9 @@ def _list_dead(
     from echomq.protocol.composition import one, or_refusal, together
     from echomq.protocol.views import queue_view
 
-    search = Search(queues, query)
-    found = conn.run(search.take(limit))
+    with progress() as show:
+        search = Search(queues, query, progress=show)
+        found = conn.run(search.take(limit))
     views = conn.run(together(or_refusal(one(queue_view.queue(each))) for each in queues))
     if queue and isinstance(views[0], Exception):
         raise views[0]

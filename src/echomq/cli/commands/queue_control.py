@@ -179,6 +179,10 @@ def set_(
         str | None,
         typer.Option("--keep-dead-for", metavar="SPAN", help="How long to keep them, as in 7d; none is forever."),
     ] = None,
+    keep_completed: Annotated[
+        str | None,
+        typer.Option("--keep-completed", metavar="N", help="How many completed jobs with keep_info are kept, or none."),
+    ] = None,
     yes: Yes = False,
     new: New = False,
     url: Url = None,
@@ -211,6 +215,8 @@ def set_(
         changes["rate"], changes["rate_period_ms"] = parse_rate(rate) or (None, None)
     if keep_dead is not None:
         changes["keep_dead"] = number_or_none("--keep-dead", keep_dead, least=0)
+    if keep_completed is not None:
+        changes["keep_completed"] = number_or_none("--keep-completed", keep_completed, least=0)
     if keep_dead_for is not None:
         forever = keep_dead_for == "none"
         changes["keep_dead_for_ms"] = None if forever else parse_duration("--keep-dead-for", keep_dead_for)
@@ -220,6 +226,10 @@ def set_(
             require_yes(json=json, yes=yes)
             some = f"{to_delete:,} of {counted(seen.dead, 'dead job')}"
             confirm(f"Let the workers delete {some} of queue {queue} permanently?", yes=yes)
+        if (most := changes.get("keep_completed")) is not None and most < seen.completed_kept:
+            require_yes(json=json, yes=yes)
+            some = f"{seen.completed_kept - most:,} of {counted(seen.completed_kept, 'completed job')}"
+            confirm(f"Let the workers delete all but the results of {some} of queue {queue}?", yes=yes)
         conn.run(change_settings(queue, changes))
         settings = conn.run(queue_view.queue(queue)).settings
     if json:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from echomq.app.inspect.failures import FailureInfo, key_of
-from echomq.app.inspect.time_range import Bound, TimeRange
+from echomq.app.inspect.time_range import LAST_HOUR
 from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.job_filter import chosen_times, time_fields
 from echomq.dashboard.markup import Html, html
@@ -13,7 +13,6 @@ from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import empty, link, number, short, table
 from echomq.identity.text import counted
 
-_LAST_HOUR: Final = TimeRange(Bound(3_600_000, ago=True))
 _NOTHING: Final = "No failed job was found."
 _COLUMNS: Final = {
     "Job and error": "name",
@@ -67,7 +66,7 @@ def brief(visit: Visit, most: int) -> Html:
     chosen = {"since": "1h"}
     rows = {
         (each.queue, *key_of(each)): [*_cells(visit, each, chosen), _button(visit, "Run again", "retry", each, chosen)]
-        for each in shared_reads.failed(visit, _LAST_HOUR)[0][:most]
+        for each in shared_reads.failed(visit, LAST_HOUR)[0][:most]
     }
     columns = {"Job and error": "name", "Dead": "n", "Retrying": "n m", "Actions": "acts"}
     return table("Failures", columns, rows, "stack") if rows else empty("Nothing has failed in the last hour.")

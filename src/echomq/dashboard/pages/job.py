@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from echomq.app.inspect import send_again
 from echomq.app.inspect.jobs import JobInfo, described, info_of_details
 from echomq.app.inspect.search import Search, places_of
 from echomq.dashboard import charts, edit_and_resend, page_parts, shared_reads
@@ -75,6 +76,10 @@ def _verdict(visit: Visit, job: JobInfo) -> Html:
     if job.why:
         return html('<span class="soft">·</span> {}', page_parts.sentence(cut(job.why, 600)))
     when = page_parts.relative(visit, job.finished or job.started)
+    if job.state is State.COMPLETED and job.finished and job.started:
+        return html('<span class="soft">{}, in {}</span>', when, duration(job.finished - job.started))
+    if job.state is State.COMPLETED and job.name is None:
+        return html('<span class="soft">Only its result is kept, because the job has no keep_info.</span>')
     return html('<span class="soft">{}{}</span>', "started " if when and not job.finished else "", when)
 
 
@@ -82,6 +87,8 @@ def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
     if job.state is State.DEAD:
         in_flow = seen.failed.total or (seen.job.parent and not seen.may_fail)  # then it may take others along
         yield page_parts.job_button(visit, "Run again", "ask" if in_flow else "act", "retry", job)
+    if send_again.why_not(seen) is None:
+        yield page_parts.job_button(visit, "Send again", "ask", "resend", job)
     if job.state in (State.DEAD, State.COMPLETED) and edit_and_resend.editable(visit, seen):
         yield page_parts.button(visit, "Run a changed copy", job.name, "ask", "copy", queue=job.queue, id=job.id)
     if job.state is State.SCHEDULED:

@@ -1,14 +1,17 @@
 #!lua flags=allow-oom
 -- trim dead: delete dead jobs beyond the queue's `dead_max` and `dead_age_ms`, in bounded steps (protocol §7).
--- Skips up to 1,000 jobs whose parent has a key of the wrong type.
+-- Skips up to 1,000 jobs whose parent has a key of the wrong type. It also trims the list of completed jobs, which
+-- otherwise only a completion does.
 -- KEYS[1] -> dead   KEYS[2] -> meta
 -- ARGV[1] -> the id after which to look, or ''   ARGV[2] -> budget
--- returns {how many were purged, the id to go on after, or '' at the end}
+-- returns {how many were purged, the id to go on after, or '' at the end, how many completed jobs were trimmed}
 -- @include now
 -- @include delete_dead_job
+-- @include trim_completed
+local trimmed = trim_completed(math.min(tonumber(ARGV[2]), 500))
 local meta = redis.call('HMGET', base .. 'meta', 'dead_max', 'dead_age_ms')
 local most, age = tonumber(meta[1] or nil), tonumber(meta[2] or nil)
-if not most and not age then return { 0, '' } end
+if not most and not age then return { 0, '', trimmed } end
 local budget, purged = tonumber(ARGV[2]), 0
 local dead = base .. 'dead'
 if most then
@@ -39,4 +42,4 @@ if age then
   end
   if #ids == budget then last = ids[#ids] end
 end
-return { purged, last }
+return { purged, last, trimmed }

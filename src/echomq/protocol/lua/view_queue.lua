@@ -7,7 +7,8 @@
 --   flow:rejected; entries of lanes that can hold claimable jobs; workers alive, known; leases that have lapsed;
 --   jobs that the rate has let start and the ms until its window ends; the oldest flat id and the earliest scheduled
 --   id or ''; the first score of active, schedule, repeat, cron or ''; entries of metrics:failing; head_times of pending; 1 if
---   every live worker is stuck; entries of flow:parents; then field, value ... of meta. Here cron includes plans.
+--   every live worker is stuck; entries of flow:parents; those of completed:ends that have not expired; then field,
+--   value ... of meta. Here cron includes plans.
 -- @include now
 -- @include key_prefix
 -- @include best_effort
@@ -65,5 +66,6 @@ add(best_effort('ZCARD', base .. 'metrics:failing') or 0)
 add(times)
 add(all_stuck() and 1 or 0)
 add(best_effort('ZCARD', base .. 'flow:parents') or 0)
+add(best_effort('ZCOUNT', base .. 'completed:ends', now, '+inf') or 0)
 for _, each in ipairs(redis.call('HGETALL', base .. 'meta')) do add(each) end
 return out

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from enum import StrEnum
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -30,6 +30,8 @@ from echomq.protocol.validation import (
 )
 from echomq.protocol.verbs.flow_notices import deliver_outbox
 from echomq.protocol.verbs.flows import finish_interrupted
+
+T = TypeVar("T")
 
 __all__ = [
     "KEEP_LINES",
@@ -142,16 +144,30 @@ def set_retention(queue: str, *, dead_max: int | None, dead_age_ms: int | None) 
     )
 
 
-def _retained(reply: Reply) -> tuple[int, str]:
-    purged, after = as_list(reply)
-    return as_int(purged), as_text(after)
+def set_completed_max(queue: str, n: int | None) -> Call[None]:
+    """List at most `n` completed jobs; None means no limit. Their results stay."""
+    return _set(queue, "set retention", completed_max=None if n is None else integer("keep_completed", n, least=0))
+
+
+def _retained(reply: Reply) -> tuple[int, str, int]:
+    purged, after, trimmed = as_list(reply)
+    return as_int(purged), as_text(after), as_int(trimmed)
 
 
 def retain(queue: str, *, after: str = "", budget: int = DELETE_STEP) -> Call[tuple[int, str]]:
     """Delete one batch of dead jobs beyond the retention limits. Return the count and next `after` ("" if done)."""
+    return _retain(queue, after, budget, lambda reply: _retained(reply)[:2])
+
+
+def retention_step(queue: str, *, after: str, budget: int) -> Call[tuple[int, str, int]]:
+    """Like `retain`, but also return how many jobs it has taken off the list of completed jobs."""
+    return _retain(queue, after, budget, _retained)
+
+
+def _retain(queue: str, after: str, budget: int, decode: Callable[[Reply], T]) -> Call[T]:
     k = keys(queue)
     args = (after and check_job(after), integer("budget", budget, least=1, most=10_000))
-    return Call("retain", (k.dead, k.meta), args, _retained, _TRIM_DEAD, subject=queue)
+    return Call("retain", (k.dead, k.meta), args, decode, _TRIM_DEAD, subject=queue)
 
 
 def drain(queue: str, *, scheduled: bool = False, budget: int = DELETE_STEP) -> Plan[int]:

@@ -37,6 +37,7 @@ class QueueSettings:
     rate_period_ms: int | None
     keep_dead: int | None
     keep_dead_for_ms: int | None
+    keep_completed: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +79,8 @@ class QueueView:
     workers_stuck: bool
     """Whether it has live workers, and timed-out threads hold every slot of each."""
     awaiting_children: int
+    completed_kept: int
+    """How many completed jobs can be listed."""
 
     @property
     def schedules(self) -> int:
@@ -155,6 +158,7 @@ def _settings(meta: dict[str, str]) -> QueueSettings:
         rate_period_ms=rate and period_ms,
         keep_dead=setting("dead_max"),
         keep_dead_for_ms=setting("dead_age_ms"),
+        keep_completed=setting("completed_max", 0),
     )
 
 
@@ -162,7 +166,7 @@ def _queue_view(reply: Reply) -> QueueView:
     items = as_list(reply)
     numbers = iter([as_int(item) for item in items[:17]])
     heads = iter([score_ms(item) for item in items[19:23]])
-    meta = pairs(items[27:])
+    meta = pairs(items[28:])
     return QueueView(
         now_ms=next(numbers),
         pending=next(numbers),
@@ -191,6 +195,7 @@ def _queue_view(reply: Reply) -> QueueView:
         oldest_due_ms=earliest_due_ms(items[24]),
         workers_stuck=bool(as_int(items[25])),
         awaiting_children=as_int(items[26]),
+        completed_kept=as_int(items[27]),
         paused="paused" in meta,
         settings=_settings(meta),
     )

@@ -1,4 +1,4 @@
-"""Purges dead jobs according to the queue's retention settings, in short steps (protocol §7)."""
+"""Purges dead jobs and trims the list of completed ones, as the queue's settings say, in short steps (protocol §7)."""
 
 from __future__ import annotations
 
@@ -43,9 +43,9 @@ class Retention:
         after, self._after = self._after, ""
         total = empty_steps = 0
         while empty_steps < _MAX_EMPTY_STEPS:
-            purged, after = await conn.run(admin.retain(self._queue, after=after, budget=self._budget))
+            purged, after, trimmed = await conn.run(admin.retention_step(self._queue, after=after, budget=self._budget))
             total += purged
-            if purged == 0:
+            if purged == trimmed == 0:
                 empty_steps += 1
                 if not after:
                     break

@@ -1,0 +1,57 @@
+"""Send a completed job again, as a new job with the same call."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import msgspec
+
+from echomq.app.inspect.overview import envelope_of
+from echomq.app.payload.encoding import Envelope
+from echomq.identity import mint
+from echomq.protocol.call import Plan
+from echomq.protocol.errors import StateError
+from echomq.protocol.replies import State
+from echomq.protocol.verbs import admission
+from echomq.protocol.views.job_details import JobDetails, details
+
+COPIED: Final = frozenset(
+    ("v", "job", "args", "kwargs", "codec", "body", "max_attempts", "timeout_ms", "result_ttl_ms", "meta")
+) | {"on_success", "on_failure", "send_on_dead", "on_dead"}
+"""The call, and the envelope's options that `client/send_options.py` marks for a copy."""
+
+
+def why_not(seen: JobDetails) -> str | None:
+    """Say what keeps a job from being sent again, if anything."""
+    job = seen.job
+    if job.state is State.ABSENT:
+        return "it is gone"
+    if job.state is not State.COMPLETED:
+        return f"it is {job.state.value}, not completed"
+    if not isinstance(call := envelope_of(job.payload), Envelope):
+        return "its arguments were not kept, which takes keep_info=True"
+    if call.takes:
+        return "its arguments were the results of its children: send the flow again"
+    return None
+
+
+def send_again(queue: str, job_id: str, jobs: Mapping[str, Any]) -> Plan[str]:
+    """Return the new job's id, or raise `StateError`. The app's `jobs` know the limits that go with a lane.
+
+    The stored arguments are passed on as they are, so this needs no codec, and shows them to nobody.
+    """
+    seen: JobDetails = yield details(queue, job_id, logs=1, children=1, whole=True)
+    if why := why_not(seen):
+        raise StateError(f"job {job_id} of queue {queue} cannot be sent again: {why}", reply="")
+    job, call = seen.job, envelope_of(seen.job.payload)
+    assert isinstance(call, Envelope)
+    stored = msgspec.json.decode(job.payload, type=dict[str, msgspec.Raw])
+    payload = msgspec.json.encode({name: value for name, value in stored.items() if name in COPIED})
+    rule = jobs[call.job].defaults.sends.lane_rule if job.lane_id and call.job in jobs else None
+    copy = mint()
+    admit = admission.admit(
+        queue, copy, payload, group=job.lane_id, lane_text=job.lane_name or "", priority=job.priority
+    )
+    yield admit if rule is None else admission.with_lane_rule(admit, rule)
+    return copy

@@ -1,0 +1,56 @@
+"""What the commands that search share: the flags for a range of time, and a line of progress."""
+
+from __future__ import annotations
+
+import sys
+import time
+from contextlib import contextmanager
+from datetime import datetime
+from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
+
+import typer
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator
+
+    from echomq.app.inspect.time_range import TimeRange
+
+_EVERY_S: Final = 0.25
+
+Since: TypeAlias = Annotated[
+    str | None,
+    typer.Option("--since", metavar="TIME", help="Only from this time on: 12h, 22:00, yesterday, '2027-01-04 9:00'."),
+]
+Until: TypeAlias = Annotated[
+    str | None, typer.Option("--until", metavar="TIME", help="Only up to this time. A day alone is all of that day.")
+]
+Zone: TypeAlias = Annotated[
+    str | None,
+    typer.Option("--tz", metavar="ZONE", help="The zone of --since and --until. Default: the app's, else UTC."),
+]
+
+
+def chosen_times(since: str | None, until: str | None, tz: str | None) -> TimeRange:
+    """Read the three flags."""
+    from echomq.app.inspect.time_range import typed_range
+    from echomq.scheduling.time_zones import zone
+
+    return typed_range(since, until, datetime.now(zone(tz or "UTC")), "--")
+
+
+@contextmanager
+def progress() -> Generator[Callable[[int], None]]:
+    """Give a function that tells a terminal how many jobs were searched so far. The line is wiped at the end."""
+    shown, next_at = "", time.monotonic() + _EVERY_S
+
+    def show(looked_at: int) -> None:
+        nonlocal shown, next_at
+        if time.monotonic() >= next_at and sys.stderr.isatty():
+            shown, next_at = f"searching: {looked_at:,} jobs so far", time.monotonic() + _EVERY_S
+            print(f"\r{shown}", end="", file=sys.stderr, flush=True)
+
+    try:
+        yield show
+    finally:
+        if shown:
+            print(f"\r{' ' * len(shown)}\r", end="", file=sys.stderr, flush=True)

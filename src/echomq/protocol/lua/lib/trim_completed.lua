@@ -1,0 +1,17 @@
+-- Take up to `most` jobs off the list of completed jobs, and return how many: first those whose copy has expired, then
+-- those beyond the queue's `completed_max` that are closest to expiry, with their copies. Results stay (protocol §3).
+-- @include now
+-- @include read_row
+-- @include best_effort
+local COMPLETED, COMPLETED_ENDS = base .. 'completed', base .. 'completed:ends'
+local function trim_completed(most)
+  local over = best_effort('ZCOUNT', COMPLETED_ENDS, '-inf', string.format('(%d', now)) or 0
+  local expired, limit = over, tonumber(best_effort('HGET', base .. 'meta', 'completed_max') or nil)
+  if limit and limit >= 0 then over = math.max(over, (best_effort('ZCARD', COMPLETED_ENDS) or 0) - math.floor(limit)) end
+  if over < 1 then return 0 end
+  local ids = redis.call('ZRANGE', COMPLETED_ENDS, 0, math.min(over, most) - 1)
+  for i = expired + 1, #ids do redis.call('UNLINK', row_of(ids[i]) .. ':info') end
+  best_effort('ZREM', COMPLETED, unpack(ids))
+  redis.call('ZREMRANGEBYRANK', COMPLETED_ENDS, 0, #ids - 1)
+  return #ids
+end
