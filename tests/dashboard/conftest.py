@@ -37,7 +37,7 @@ def server_url() -> Iterator[str]:
 @pytest.fixture(autouse=True)
 def patient_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy machine a page would answer before its readings have come."""
-    for limit in ("_PATIENCE_S", "_PREVIEW_S", "_MENU_S", "_ANSWER_S"):
+    for limit in ("_PATIENCE_S", "_PREVIEW_S", "_MENU_S", "_SEARCH_S", "_ANSWER_S"):
         monkeypatch.setattr(f"echomq.dashboard.page_context.{limit}", 120)
 
 

@@ -9,7 +9,7 @@ from typing import Final
 from echomq.app.inspect.failures import group_key
 from echomq.app.inspect.lanes import id_of_lane
 from echomq.app.inspect.search import Query, places_of
-from echomq.app.inspect.time_range import TimeRange, typed_range
+from echomq.app.inspect.time_range import ANY_TIME, TimeRange, typed_range
 from echomq.dashboard.arguments import writer
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
@@ -30,13 +30,17 @@ class JobFilter(Query):
     """The digest of a `group_key`: exactly one row of the failures page."""
     parent: str = ""
     newest: str = ""
-    """With `asked_ms`, this spares the jobs that were sent, or died, after the visitor was told a number."""
+    """With `asked_ms`, this spares the jobs that were sent, or ended, after the visitor was told a number."""
     asked_ms: int | None = None
+
+    @property
+    def filters(self) -> bool:
+        return bool(self.failure or self.parent) or super(JobFilter, self).filters
 
     def matches(self, job: JobView) -> bool:
         if (self.newest and job.id > self.newest) or (self.parent and job.parent != self.parent):
             return False
-        if job.state is State.DEAD and self.asked_ms and (job.died_ms or 0) > self.asked_ms:
+        if self.asked_ms and ((job.died_ms if job.state is State.DEAD else job.finished_ms) or 0) > self.asked_ms:
             return False
         if self.failure and self.failure != digest(*group_key(job)):
             return False
@@ -65,6 +69,8 @@ def job_filter(visit: Visit) -> JobFilter:
 def chosen_times(visit: Visit) -> TimeRange:
     """Read `since` and `until` in the zone `tz`, as they were when the visitor was asked. A number is seconds ago."""
     since, until = (f"{text}s" if text.isdecimal() else text or None for text in map(visit.param, ("since", "until")))
+    if since is None and until is None:
+        return ANY_TIME
     asked_ms = visit.number("asked")
     now = (instant(asked_ms) or datetime.now(UTC)).astimezone(zone(visit.param("tz", "UTC")))
     times = typed_range(since, until, now)
@@ -72,10 +78,10 @@ def chosen_times(visit: Visit) -> TimeRange:
 
 
 def time_fields(visit: Visit) -> Html:
-    """Return the fields for `chosen_times`. The browser fills in its zone."""
+    """Return the fields for `chosen_times`. The browser fills in its zone; without scripts that is UTC."""
     return html(
         '{}{}<input type="hidden" name="tz" value="{}">',
-        field(visit, "since", "Since", ("1h", "12h", "24h", "7d", "today", "yesterday", "yesterday 18:00"), "time"),
-        field(visit, "until", "Until", ("1h", "yesterday", "today 6:00"), "time"),
+        field(visit, "since", "Since", ("1h", "12h", "24h", "7d", "today", "yesterday", "yesterday 18:00")),
+        field(visit, "until", "Until", ("1h", "yesterday", "today 6:00")),
         visit.param("tz"),
     )

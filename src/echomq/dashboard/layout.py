@@ -55,7 +55,7 @@ def framed(visit: Visit, page: Page, notes: Html, clock: Html) -> Html:
 </body>
 </html>
 """,
-        reload=html('<meta id="placeholder" http-equiv="refresh" content="1">' if page.placeholder else ""),
+        reload=_reload(page),
         title=page.title,
         heading=wrapping(page.title),
         static=visit.url("static/"),
@@ -67,6 +67,12 @@ def framed(visit: Visit, page: Page, notes: Html, clock: Html) -> Html:
         clock=clock,
         body=page.body,
     )
+
+
+def _reload(page: Page) -> Html:
+    if page.placeholder:
+        return html('<meta id="placeholder" http-equiv="refresh" content="1">')
+    return html('<noscript><meta http-equiv="refresh" content="2"></noscript>' if page.growing else "")
 
 
 def _counts(visit: Visit) -> dict[str, Html]:

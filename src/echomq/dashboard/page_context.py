@@ -32,6 +32,8 @@ _PREVIEW_S: Final = 0.075
 """The same for its preview, counted from the same start."""
 _MENU_S: Final = 0.02
 """The same for the counts in the menu."""
+_SEARCH_S: Final = 0.03
+"""The same for a search, counted from when the page asks for it."""
 _ANSWER_S: Final = 1.0
 """How long a change waits for a sign that the server is there."""
 
@@ -50,6 +52,8 @@ class Page:
     status: int = 200
     placeholder: bool = False
     """Whether it stands in for a page that is still being read."""
+    growing: bool = False
+    """Whether more of it is to come, so that a browser without scripts should load it again."""
 
 
 @dataclass(slots=True)
@@ -129,6 +133,18 @@ class Visit:
             return None
         finally:
             self.read_at = brief.read_at
+
+    def read_in_a_moment(self, key: Hashable, plan: Callable[[], Plan[T]]) -> T | None:
+        """Like `read_if_ready`, but it returns None in place of what was read before a change, or long ago."""
+        brief = replace(self, wait_s=_SEARCH_S, outdated=False, _began=time.monotonic())
+        try:
+            value = brief.read(key, plan)
+        except StillReadingError:
+            return None
+        if brief.outdated:
+            return None
+        self.read_at = brief.read_at
+        return value
 
     def as_preview(self) -> Visit:
         """Return a second try at the page, about a few queues."""

@@ -32,6 +32,9 @@ _LIMITS: Final = {
     "rate": _Limit("Rate", "At most so many jobs start in a period, over all workers.", "Rate, as in 10/s or 100/1m"),
     "keep_dead": _Limit("Keep dead", "Workers delete the oldest dead jobs beyond this number.", "Dead jobs to keep"),
     "keep_dead_for": _Limit("Keep dead for", "Workers delete jobs that died longer ago.", "How long, as in 12h or 7d"),
+    "keep_completed": _Limit(
+        "Keep completed", "Of completed jobs beyond this number, only the results stay.", "Completed jobs to list"
+    ),
 }
 """By their names in `QueueInfo` and `Queue.set`."""
 
@@ -63,11 +66,22 @@ def question(visit: Visit) -> tuple[str, Html]:
 
 
 def warning(visit: Visit) -> tuple[str, Html] | None:
-    """If the answer would cost dead jobs and that is not confirmed yet, return how many, and a text that carries it."""
+    """If the answer would cost jobs and that is not confirmed yet, return how many, and a text that carries it."""
     (queue, setting), value = _which(visit), _value(visit)
-    if visit.param("sure") or value is None or setting not in ("keep_dead", "keep_dead_for"):
+    if visit.param("sure") or value is None or setting not in ("keep_dead", "keep_dead_for", "keep_completed"):
         return None
     seen = visit.mq.run(queue_view.queue(queue))
+    sure = html(
+        '<input type="hidden" name="value" value="{}"><input type="hidden" name="sure" value="1">', visit.param("value")
+    )
+    if setting == "keep_completed" and isinstance(value, int):
+        text = html(
+            "<p>Queue {} lists {}. With this limit, those closest to expiry keep only their results.</p>{}",
+            short(queue),
+            counted(seen.completed_kept, "completed job"),
+            sure,
+        )
+        return (counted(seen.completed_kept - value, "completed job"), text) if seen.completed_kept > value else None
     change: dict[str, Any] = {"keep_dead_for_ms": value // MS} if isinstance(value, timedelta) else {setting: value}
     new = replace(seen.settings, **change)
     if not (count := visit.mq.run(dead_to_delete(queue, seen, new, shared_reads.SCAN))):
@@ -75,10 +89,10 @@ def warning(visit: Visit) -> tuple[str, Html] | None:
     is_exact = new.keep_dead_for_ms is None or seen.dead <= shared_reads.SCAN
     return ("" if is_exact else "up to ") + counted(count, "dead job"), html(
         "<p>Queue {} has {}. With this limit, workers delete the oldest for good, with their arguments, errors and "
-        'logs.</p><input type="hidden" name="value" value="{}"><input type="hidden" name="sure" value="1">',
+        "logs.</p>{}",
         short(queue),
         counted(seen.dead, "dead job"),
-        visit.param("value"),
+        sure,
     )
 
 

@@ -52,7 +52,10 @@ class Readings:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._kept: dict[Hashable, _Reading] = {}
-        self._generation = 0
+        self.generation = 0
+        """How many changes visitors have made."""
+        self.under_way: dict[Hashable, object] = {}
+        """What long readings have so far, by their keys."""
         self._why_away = ""
         self._no_hurry = threading.Event()
         self._no_hurry.set()
@@ -66,7 +69,7 @@ class Readings:
 
     def expire(self) -> None:
         """Have everything read anew, because something was changed."""
-        self._generation += 1
+        self.generation += 1
 
     def get(self, key: Hashable, read: Callable[[], T], wait_s: float | None = None) -> tuple[T, float]:
         """Return a value and when it was read. While the server is away, that is the last one known."""
@@ -74,7 +77,7 @@ class Readings:
             reading = self._kept[key] = self._kept.pop(key, _Reading())
             if len(self._kept) > _MOST:
                 del self._kept[next(iter(self._kept))]
-        generation = self._generation
+        generation = self.generation
         while renewal := self._renewal(reading, read):
             if self.away_since is not None:
                 wait([renewal], _SLOW_S)
@@ -132,12 +135,12 @@ class Readings:
         return reading.last
 
     def _is_recent(self, reading: _Reading) -> bool:
-        return reading.generation == self._generation and time.monotonic() < reading.fresh_until + _LONGEST_S
+        return reading.generation == self.generation and time.monotonic() < reading.fresh_until + _LONGEST_S
 
     def _renewal(self, reading: _Reading, read: Callable[[], object]) -> Future[None] | None:
         """Return the renewal under way, starting one if need be, or None if the reading is fresh."""
         with self._lock:
-            if reading.generation == self._generation and time.monotonic() < reading.fresh_until:
+            if reading.generation == self.generation and time.monotonic() < reading.fresh_until:
                 return None
             if reading.renewal is None or reading.renewal.done():
                 renewal: Future[None] = Future()
@@ -146,7 +149,7 @@ class Readings:
             return reading.renewal
 
     def _renew(self, reading: _Reading, read: Callable[[], object], renewal: Future[None]) -> None:
-        began, worked_s, generation = time.monotonic(), time.thread_time(), self._generation
+        began, worked_s, generation = time.monotonic(), time.thread_time(), self.generation
         try:
             value = read()
         except AWAY as error:

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from collections.abc import Iterator
+from typing import Final
 
-from echomq.app.inspect.jobs import JobInfo, described
-from echomq.app.inspect.search import Search
+from echomq.app.inspect.completed import HOW_TO_KEEP, NONE_KEPT
 from echomq.dashboard import page_parts, shared_reads
-from echomq.dashboard.arguments import arguments
-from echomq.dashboard.job_filter import FIELDS, job_filter
+from echomq.dashboard.arguments import arguments, result
+from echomq.dashboard.job_filter import FIELDS, JobFilter, job_filter, time_fields
+from echomq.dashboard.job_listing import Listing, Row, listing
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import below, field, link, short
 from echomq.identity.text import counted, cut, first_line
-from echomq.protocol.call import Plan
+from echomq.identity.times import instant
 from echomq.protocol.limits import listed
 from echomq.protocol.replies import State
-from echomq.protocol.views.job_details import Field
-from echomq.protocol.views.job_view import LONG
 
 _COUNTED: Final = {
     "pending": "Pending",
@@ -26,12 +25,14 @@ _COUNTED: Final = {
     "failing": "Retrying",
     "dead": "Dead",
     "awaiting_children": "Awaiting children",
+    "completed": "Completed",
 }
 _BUTTONS: Final = {
     "retry": ("Run", " again"),
     "promote": ("Run", " now"),
     "cancel": ("Cancel", ""),
     "remove": ("Delete", ""),
+    "resend": ("Send", " again"),
 }
 _ACTIONS: Final = {
     "": ("retry", "cancel", "remove"),
@@ -39,66 +40,104 @@ _ACTIONS: Final = {
     "active": ("cancel",),
     "scheduled": ("promote", "cancel", "remove"),
     "failing": ("promote", "cancel", "remove"),
+    "completed": ("resend",),
 }
 _COLUMNS: Final = {"Job": "name", "Queue": "w label", "Lane": "w label", "Attempts": "n m", "State": "n", "Id": "w fit"}
 
 
-class _Listing(NamedTuple):
-    jobs: list[tuple[JobInfo, Field]]
-    next: str | None
-    looked_at: int
-
-
 def page(visit: Visit) -> Page:
-    query, after, queues = job_filter(visit), visit.param("after") or None, visit.chosen_queues()
-    found = visit.read(("jobs", visit.queue, query, after), lambda: _read(Search(queues, query, after)))
-    searched = ("error", "Text in the error") if visit.mask else ("text", "Text in id, arguments or error")
-    body = _tabs(visit) + page_parts.filter_form(
+    query = job_filter(visit)
+    found, counts = listing(visit, query), _counts(visit)
+    body = _tabs(visit, counts) + page_parts.filter_form(
         visit,
-        field(visit, *searched, style="wide"),
+        field(visit, "text", "Text, or an argument as in order_id=17", style="wide"),
         field(visit, "queue", "Queue", visit.queues()),
         field(visit, "name", "Job name", sorted(visit.mq.jobs)),
         field(visit, "lane", "Lane"),
-        keep=("state", "failure", "since", "parent"),
+        time_fields(visit),
+        keep=("state", "failure", "error", "parent"),
     )
-    if query.failure or query.parent:
-        only = "one group of failures" if query.failure else f"the children of {short(query.parent)}"
-        everything = link(visit.here(failure="", since="", parent="", after=""), "Show the others too")
-        body += html('<p class="lead soft typed">Only {}. {}</p>', only, everything)
-    if (text := visit.param(searched[0])).startswith("JOB") and text.isalnum():
-        body += html('<p class="lead">{}</p>', link(visit.url("job", id=text), "Open the job with this id"))
+    body += join(_leads(visit, query)) + (_how_far(visit, query, found, counts) if found.searching else Html())
     skip = 0 if visit.request.may_write else 1
     columns = dict([("Pick", "fit"), *_COLUMNS.items()][skip:])
-    rows = {(job.queue, job.id): _row(visit, job, payload)[skip:] for job, payload in found.jobs}
-    nothing = f"No match among {counted(found.looked_at, 'job')}." if found.looked_at else "There is no such job."
-    listing = page_parts.table("Jobs", columns, rows) if rows else page_parts.empty(nothing)
-    bar = _bar(visit, found) if rows or found.next or after else None
-    return Page("Jobs", body + html('<form id="jobs" class="pickable" method="post">{}{}</form>', listing, bar))
+    rows = {(row.job.queue, row.job.id): _row(visit, row)[skip:] for row in found.rows}
+    table = page_parts.table("Jobs", columns, rows) if rows else _nothing(visit, query, found, counts["completed"])
+    bar = _bar(visit, found) if rows or visit.param("after") else None
+    body += html('<form id="jobs" class="pickable" method="post">{}{}</form>', table, bar)
+    return Page("Jobs", body, growing=found.searching)
 
 
-def _read(search: Search) -> Plan[_Listing]:
-    found = yield from search.take(page_parts.ROWS, shared_reads.SCAN)
-    payloads = (Field(job.payload_bytes, job.payload[:LONG]) for job in found)
-    return _Listing(list(zip((yield from described(found)), payloads, strict=True)), search.next, search.looked_at)
+def _leads(visit: Visit, query: JobFilter) -> Iterator[Html]:
+    """Say what the filter holds that its fields do not show."""
+    hidden = (
+        query.failure and "one group of failures",
+        query.parent and f"the children of {short(query.parent)}",
+        query.error and f'jobs with "{short(query.error)}" in their error',
+    )
+    if only := ", and only ".join(filter(None, hidden)):
+        everything = link(visit.here(failure="", error="", parent="", after=""), "Show the others too")
+        yield html('<p class="lead soft typed">Only {}. {}</p>', only, everything)
+    if query.times:
+        ends = (("since", query.times.since), ("until", query.times.until))
+        said = (
+            html("{} {}", word, page_parts.moment(instant(max(end.at(visit.now_ms), 0)))) for word, end in ends if end
+        )
+        what = "Ended" if query.places in (("dead",), ("completed",)) else "Ended, or else sent,"
+        yield html('<p class="lead soft">{} {}.</p>', what, join(said, " and "))
+    if query.text and query.text.startswith("JOB") and query.text.isalnum():
+        yield html('<p class="lead">{}</p>', link(visit.url("job", id=query.text), "Open the job with this id"))
 
 
-def _tabs(visit: Visit) -> Html:
+def _how_far(visit: Visit, query: JobFilter, found: Listing, counts: dict[str, int]) -> Html:
+    """The counts tell how long a search is, unless it covers only a part of its states."""
+    total = sum(counts.get(place, 0) for place in query.places)
+    is_part = visit.param("after") or query.lane_id or (query.times and "completed" in query.places)
+    if is_part or total <= found.looked_at:
+        return html('<p id="searching" class="lead">Searching: {} so far.</p>', counted(found.looked_at, "job"))
+    return html(
+        '<p id="searching" class="lead"><progress max="{1}" value="{0}" aria-hidden="true"></progress> '
+        "Searching: {0:,} of {1:,} jobs so far.</p>",
+        found.looked_at,
+        total,
+    )
+
+
+def _nothing(visit: Visit, query: JobFilter, found: Listing, completed: int) -> Html:
+    if found.searching:
+        return Html()
+    if "completed" in query.places and not completed:
+        return page_parts.empty(f"{NONE_KEPT}:", HOW_TO_KEEP)
+    said = f"No match among {counted(found.looked_at, 'job')}." if found.looked_at else "There is no such job."
+    if completed and query.filters and not visit.param("state"):
+        others = link(visit.here(state="completed", after=""), "Search the completed jobs")
+        return html('<p class="empty">{} {}</p>', said, others)
+    return page_parts.empty(said)
+
+
+def _counts(visit: Visit) -> dict[str, int]:
     queues = shared_reads.queues(visit)
-    counts = {
-        state: html("{} <small>{:,}</small>", name, sum(getattr(each, state) for each in queues))
-        for state, name in _COUNTED.items()
-    }
-    names = {"": html("All"), **counts}
+    fields = {state: "completed_kept" if state == "completed" else state for state in _COUNTED}
+    return {state: sum(getattr(each, name) for each in queues) for state, name in fields.items()}
+
+
+def _tabs(visit: Visit, counts: dict[str, int]) -> Html:
+    names = {"": html("All")}
+    names |= {state: html("{} <small>{:,}</small>", name, counts[state]) for state, name in _COUNTED.items()}
     return page_parts.tabs(
         "States",
         ((visit.here(state=state, after=""), name, state == visit.param("state")) for state, name in names.items()),
     )
 
 
-def _row(visit: Visit, job: JobInfo, payload: Field) -> list[object]:
-    reasons = below(first_line(job.error)) + below(
-        job.why or (job.worker and not job.error and f"on {job.worker}") or None
-    )
+def _row(visit: Visit, row: Row) -> list[object]:
+    job = row.job
+    where = job.worker and f"on {job.worker}"
+    if job.state is State.COMPLETED:
+        took = f"in {page_parts.duration(job.finished - job.started)}" if job.started and job.finished else None
+        value = cut(result(visit, row.result), 120)
+        reasons = below(" ".join(filter(None, [f"returned {value}" if value else "ran", took, where])))
+    else:
+        reasons = below(first_line(job.error)) + below(job.why or (None if job.error else where))
     return [
         html(
             '<input type="checkbox" name="job" value="{}" aria-label="Pick {}">',
@@ -108,7 +147,7 @@ def _row(visit: Visit, job: JobInfo, payload: Field) -> list[object]:
         html(
             '{} <code class="soft">{}</code>{}',
             page_parts.job_link(visit, job),
-            cut(", ".join(arguments(visit, payload)), 120),
+            cut(", ".join(arguments(visit, row.payload)), 120),
             reasons,
         ),
         page_parts.queue_link(visit, job.queue),
@@ -124,7 +163,7 @@ def _row(visit: Visit, job: JobInfo, payload: Field) -> list[object]:
     ]
 
 
-def _bar(visit: Visit, found: _Listing) -> Html:
+def _bar(visit: Visit, found: Listing) -> Html:
     def buttons(which: Html, **what: object) -> Html:
         offered = _ACTIONS.get(visit.param("state"), ("cancel", "remove")) if visit.request.may_write else ()
         return join(
@@ -140,10 +179,9 @@ def _bar(visit: Visit, found: _Listing) -> Html:
     return html(
         '<div class="bulk"><span class="all pager">{} shown {}{}</span><span class="some"><b class="picked"></b> picked'
         '</span><span class="acts all">{}</span><span class="acts some">{}</span></div>',
-        counted(len(found.jobs), "job"),
+        counted(len(found.rows), "job"),
         visit.param("after") and link(visit.here(after=""), "First"),
-        found.next
-        and link(visit.here(after=found.next), "Next" if len(found.jobs) == page_parts.ROWS else "Look further"),
+        found.next and link(visit.here(after=found.next), "Next"),
         buttons(html("all"), **{name: visit.param(name) for name in FIELDS}),
         buttons(html("picked"), picked=1),
     )

@@ -2,7 +2,7 @@
 (() => {
   const EVERY_MS = 3000, SOON_MS = 700, PATIENCE_MS = 20000;
   const main = document.getElementById("main");
-  let heard = new Date(), unfinished = document.getElementById("reading");
+  let heard = new Date(), unfinished = document.querySelector("#reading, #searching");
 
   function localize(root) {
     for (const time of root.querySelectorAll("time[data-local]")) {
@@ -29,7 +29,7 @@
       const fresh = page.getElementById("main");
       if (!fresh?.querySelector("#notes")) throw new Error("not a page of the dashboard");
       heard = new Date();
-      unfinished = page.querySelector("#reading, #placeholder");
+      unfinished = page.querySelector("#reading, #searching, #placeholder");
       if (busy() || page.getElementById("placeholder")) return;
       localize(fresh);
       Idiomorph.morph(main, [...fresh.childNodes], { morphStyle: "innerHTML", callbacks });
@@ -44,10 +44,13 @@
   }
 
   async function tick() {
-    if (!document.hidden) await refresh();
+    // The server gives up a search that nobody asks about.
+    if (!document.hidden || unfinished?.id === "searching") await refresh();
     setTimeout(tick, unfinished ? SOON_MS : EVERY_MS);
   }
 
+  // Times are typed as they are shown: in the reader's zone.
+  for (const zone of main.querySelectorAll(".filter [name=tz]")) zone.value ||= Intl.DateTimeFormat().resolvedOptions().timeZone;
   localize(main);
   if ("live" in main.dataset) setTimeout(tick, unfinished ? SOON_MS : EVERY_MS);
 })();
