@@ -63,14 +63,15 @@ async def test_every_page_is_accessible_and_fits_a_phone(lively):
         wrong += await check_looks(page)
 
         await page.goto("time")
+        await expect(page.locator("#rows a")).to_have_count(11)
+        await drag(page.locator(".grip .now"), 160)
+        await picture(page, "clock")
         await page.get_by_label("Queue").select_option("billing")
         await page.get_by_role("button", name="Show").click()
         await page.wait_for_url("**/time?queue=billing")
-        await page.get_by_label("6 h", exact=True).click()
-        await drag(page.locator(".grip .now"), 240)
+        await drag(page.locator(".grip .now"), 180)
         await expect(page.locator("#told")).to_contain_text(": 8 more due, 8 pending")
         await expect(page.locator(".mark:visible")).to_have_count(13)
-        await picture(page, "clock")
     assert not wrong, "\n".join(wrong)
 
 
@@ -180,6 +181,7 @@ async def test_the_clock_is_pulled_by_keys_mouse_and_finger(empty):
         told, handle = page.locator("#told"), page.get_by_role("slider", name="now")
         await page.goto("time")
         await expect(told).to_have_text("Now: 0 pending")
+        await page.get_by_label("1 h", exact=True).click()
         await handle.focus()
 
         retry = await call.aenqueue()
@@ -205,7 +207,7 @@ async def test_the_clock_is_pulled_by_keys_mouse_and_finger(empty):
         await expect(told).to_contain_text(": 4 more due")
 
         await page.keyboard.press("Home")
-        mark = page.locator(".mark[y='48']").last  # on the first track
+        mark = page.locator(".mark[y='36']").last  # on the queue's track
         await mark.tap()
         await expect(page.locator("#mark-job")).to_have_text("<b>call</b>")
         await expect(page.locator("#mark-score")).to_have_text(f"{at.timestamp():.0f}000")
@@ -220,6 +222,9 @@ async def test_the_clock_is_pulled_by_keys_mouse_and_finger(empty):
             await expect(told).to_contain_text(": 2 more due, 3 pending")
 
         await page.keyboard.press("PageUp")
+        await expect(page.locator("#delay")).to_be_hidden()
+        await page.get_by_text("How a new job gets its time").click()
+        await expect(page.locator("#gap")).to_be_empty()
         await page.locator("#delay").fill("8")
         await page.locator("#off").fill("-7")
         await expect(page.locator("#good")).to_contain_text(f"{at + timedelta(minutes=60):%T} UTC")

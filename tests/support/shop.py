@@ -64,7 +64,7 @@ async def tidy(days: int = 30) -> int:
 
 async def import_catalog(file: str) -> None:
     for percent in range(40, 100):
-        await current_job().aprogress(percent)
+        await current_job().aprogress(percent / 100)
         await asyncio.sleep(30)
 
 
@@ -168,7 +168,8 @@ def _write_history(mq: EchoMQ) -> None:
                 swell = 1 + 0.4 * math.sin(ago / 6 + per_minute) + chance.uniform(-0.15, 0.15)
                 runs = int(per_minute * ring.period_ms / 60_000 * swell)
                 failed = runs // 6 if name == "send_mail" and 8 < ago < 14 else runs // 200
-                totals = (runs - failed, failed, 0, runs, runs * run_ms * 1_000, runs, runs * 35, run_ms * 4_000, 600)
+                run_us, wait_ms = int(run_ms * chance.uniform(850, 1_150)), int(35 * swell**3)
+                totals = (runs - failed, failed, 0, runs, runs * run_us, runs, runs * wait_ms, run_us * 4, wait_ms * 9)
                 fields += [f"{ring.letter}{period % ring.size}", msgspec.msgpack.encode([period, *totals])]
         mq.run(Call("history", (f"{keys(job.queue).base}history:{job.name}",), tuple(fields), int, command="HSET"))
         mq.run(history.add(job.queue, [(job.name, history.Totals())]))

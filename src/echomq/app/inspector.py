@@ -99,17 +99,30 @@ class Inspect:
         return await self._mq.arun(self._failures(queue, since, until, scan))
 
     def history(
-        self, queue: str | None = None, *, name: str | JobFunction[..., Any] | None = None, period: Period = "hour"
+        self,
+        queue: str | None = None,
+        *,
+        name: str | JobFunction[..., Any] | None = None,
+        period: Period = "hour",
+        total: bool = False,
     ) -> list[JobHistory]:
-        """List rates, waiting times and run times by queue and job name, over the last "hour", "day" or "month"."""
+        """List rates, waiting times and run times by queue and job name, over the last "hour", "day" or "month".
+
+        With `total`, each queue has one entry, named "(all)", with the sum of its names.
+        """
         self._mq.warn_on_a_loop("history")
-        return self._mq.run(self._history(queue, _names(name), period))
+        return self._mq.run(self._history(queue, _names(name), period, total=total))
 
     async def ahistory(
-        self, queue: str | None = None, *, name: str | JobFunction[..., Any] | None = None, period: Period = "hour"
+        self,
+        queue: str | None = None,
+        *,
+        name: str | JobFunction[..., Any] | None = None,
+        period: Period = "hour",
+        total: bool = False,
     ) -> list[JobHistory]:
         """Async version of `history`."""
-        return await self._mq.arun(self._history(queue, _names(name), period))
+        return await self._mq.arun(self._history(queue, _names(name), period, total=total))
 
     def lanes(self, queue: str | None = None) -> list[LaneInfo]:
         """List the lanes, the longest first within each queue."""
@@ -170,9 +183,9 @@ class Inspect:
         found, _ = yield from failures((yield from _queues(self._mq, queue)), times, scan)
         return found
 
-    def _history(self, queue: str | None, names: Sequence[str], period: str) -> Plan[list[JobHistory]]:
+    def _history(self, queue: str | None, names: Sequence[str], period: str, *, total: bool) -> Plan[list[JobHistory]]:
         ring = ring_of("period", period)
-        return self._over(queue, lambda queues: history(queues, names, ring))
+        return self._over(queue, lambda queues: history(queues, names, ring, total=total))
 
     def _schedules(self, queues: Sequence[str]) -> Plan[list[ScheduleInfo]]:
         return of_readable([schedules([queue], self._mq.ahead_ms) for queue in queues])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
@@ -19,9 +19,10 @@ class Bar(NamedTuple):
     tip: str
 
 
-def bars(values: Sequence[Bar], write: Callable[[int], str], ago: tuple[str, str], label: str) -> Html:
+def bars(values: Sequence[Bar], ago: tuple[str, str], label: str, *, in_ms: bool) -> Html:
     """Draw a bar for each period up to now. `ago` names the start and the middle."""
-    top = _round_up(max(each.value + each.bad for each in values))
+    peak = max(each.value + each.bad for each in values)
+    top, write = (_round_time(peak), format_duration) if in_ms else (_round_up(peak), _compact)
 
     def bar(at: int, each: Bar) -> Html:
         good, bad = (value and max(100 * value / top, 1.0) for value in (each.value, each.bad))
@@ -49,12 +50,6 @@ def bars(values: Sequence[Bar], write: Callable[[int], str], ago: tuple[str, str
     )
 
 
-def compact(count: int) -> str:
-    """Write a round number briefly, as in 30k."""
-    size, letter = next((each for each in ((10**9, "G"), (10**6, "M"), (1_000, "k")) if count >= each[0]), (1, ""))
-    return f"{count / size:g}{letter}"
-
-
 def spark(rates: Sequence[float]) -> Html:
     """Draw an hour of completions per second, as high as a line of text."""
     if not any(rates):
@@ -72,7 +67,7 @@ def waits(by_queue: Mapping[str, Sequence[float]]) -> Html:
     """Draw an hour of waiting times in ms, and name the queue with the longest."""
     *others, worst = sorted(by_queue, key=lambda queue: max(by_queue[queue]))
     peak = max(by_queue[worst])
-    top = _round_up(max(peak, 10))
+    top = _round_time(max(peak, 10))
     return html(
         '<svg height="140" role="img" aria-label="The longest wait was {peak}, in {worst}">'
         '<line class="zero" x2="100%" y1="120" y2="120"/><line class="grid" x2="100%" y1="68" y2="68"/>'
@@ -118,9 +113,20 @@ def attempts(runs: Sequence[tuple[datetime, datetime]]) -> Html:
     )
 
 
+def _compact(count: int) -> str:
+    """Write a round number briefly, as in 30k."""
+    size, letter = next((each for each in ((10**9, "G"), (10**6, "M"), (1_000, "k")) if count >= each[0]), (1, ""))
+    return f"{count / size:g}{letter}"
+
+
 def _round_up(peak: float) -> int:
     """Return the top of a scale, which has a round half."""
     return next(top for zeros in range(30) for step in (2, 4, 6, 10) if (top := int(step * 10**zeros)) >= peak)
+
+
+def _round_time(peak_ms: float) -> int:
+    unit = next((each for each in (3_600_000, 60_000) if peak_ms > each), 1)
+    return _round_up(peak_ms / unit) * unit
 
 
 def _line(values: Sequence[float], top: float, style: str) -> Html:

@@ -147,13 +147,13 @@ def table(caption: str, columns: Mapping[str, str], rows: Mapping[T, Sequence[ob
     )
 
 
-def paged(visit: Visit, items: Sequence[T]) -> tuple[Sequence[T], Html]:
+def paged(visit: Visit, items: Sequence[T], size: int = ROWS) -> tuple[Sequence[T], Html]:
     """Return the part of a list that the address asks for, and links to the rest."""
-    if len(items) <= ROWS:
+    if len(items) <= size:
         return items, Html()
-    last = -(-len(items) // ROWS)
+    last = -(-len(items) // size)
     at = min(visit.number("page") or 1, last)
-    start, end = (at - 1) * ROWS, min(at * ROWS, len(items))
+    start, end = (at - 1) * size, min(at * size, len(items))
     links = (
         link(visit.here(page=to), text) for to, text in ((at - 1, "Previous"), (at + 1, "Next")) if 1 <= to <= last
     )

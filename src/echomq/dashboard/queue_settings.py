@@ -49,7 +49,7 @@ def table(visit: Visit, queue: QueueInfo) -> Html:
         ]
         for setting, limit in _LIMITS.items()
     }
-    return page_parts.table("Limits", {"Limit": "name", "Value": "n", "Actions": "acts"}, rows, "limits")
+    return page_parts.table("Limits", {"Limit": "name", "Value": "n", "Actions": "acts"}, rows)
 
 
 def question(visit: Visit) -> tuple[str, Html]:

@@ -13,7 +13,7 @@ from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import duration, empty, link, number, short
 from echomq.identity.text import counted
-from echomq.identity.times import MS, format_duration
+from echomq.identity.times import MS
 from echomq.protocol.call import Plan
 
 STILL_READING: Final = html('<p class="empty" id="reading">Still reading the history of many job names.</p>')
@@ -50,7 +50,7 @@ def of_queue(visit: Visit, queue: str) -> Html:
     """Draw all of a queue's runs and list them by job name, or draw those of the name in the address."""
     period, name = visit.param("period", "hour"), visit.param("name")
     if name:
-        return of_job(visit, queue, name, period, link(visit.here(name=""), "All job names"))
+        return of_job(visit, queue, name, period, link(_here(visit, name=""), "All job names"))
     found = read(visit, (queue,), period)
     by_name = _by_name(visit, found[0]) if found else Html()
     return _section(visit, "Runs", period, found, by_name, None)
@@ -61,18 +61,22 @@ def of_job(visit: Visit, queue: str, name: str, period: str, aside: object) -> H
     return _section(visit, f"All runs of {short(name)}", period, read(visit, (queue,), period, name), Html(), aside)
 
 
+def _here(visit: Visit, **changes: str) -> str:
+    return visit.here(**changes, page="") + "#runs"
+
+
 def _section(visit: Visit, title: str, period: str, found: Sequence[Summary] | None, more: Html, aside: object) -> Html:
-    periods = ((visit.here(period=each, page=""), f"Last {each}", each == period) for each in _STEPS)
+    periods = ((_here(visit, period=each), f"Last {each}", each == period) for each in _STEPS)
     if found:
         body = _charts(found[0].total, period) + more + _over_time(found[0].total, period)
     else:
         body = STILL_READING if found is None else empty(f"No run was recorded in the last {period}.")
-    return page_parts.section(title, page_parts.tabs("Periods", periods) + body, aside)
+    return html('<div id="runs">{}</div>', page_parts.section(title, page_parts.tabs("Periods", periods) + body, aside))
 
 
 def _charts(runs: JobHistory, period: str) -> Html:
-    def figure(title: str, summary: str, bars: Sequence[Bar], write: Callable[[int], str]) -> Html:
-        chart = charts.bars(bars, write, _AGO[period], f"{title}: {summary}")
+    def figure(title: str, summary: str, bars: Sequence[Bar], *, in_ms: bool) -> Html:
+        chart = charts.bars(bars, _AGO[period], f"{title}: {summary}", in_ms=in_ms)
         return html("<figure><figcaption>{}<small>{}</small></figcaption>{}</figure>", title, summary, chart)
 
     def times(title: str, of: Callable[[HistoryPoint], tuple[timedelta | None, timedelta | None]]) -> Html:
@@ -81,7 +85,7 @@ def _charts(runs: JobHistory, period: str) -> Html:
             return "not measured" if mean is None else f"{duration(mean)} on average, {duration(most)} at most"
 
         bars = [Bar((of(each)[0] or timedelta()) / MS, 0, f"{_start(each)}: {words(each)}") for each in runs.points]
-        return figure(title, words(runs), bars, format_duration)
+        return figure(title, words(runs), bars, in_ms=True)
 
     def counts(point: HistoryPoint) -> str:
         return f"{point.completed:,} completed, {counted(point.failed, 'failed attempt')}"
@@ -89,7 +93,7 @@ def _charts(runs: JobHistory, period: str) -> Html:
     bars = [Bar(each.completed, each.failed, f"{_start(each)}: {counts(each)}") for each in runs.points]
     return html(
         '<div class="charts">{}{}{}</div>',
-        figure(f"Runs per {_STEPS[period]}", counts(runs), bars, charts.compact),
+        figure(f"Runs per {_STEPS[period]}", counts(runs), bars, in_ms=False),
         times("Waiting time", lambda each: (each.mean_wait, each.max_wait)),
         times("Run time", lambda each: (each.mean_run, each.max_run)),
     )
@@ -102,7 +106,7 @@ def _start(point: HistoryPoint) -> str:
 def _by_name(visit: Visit, summary: Summary) -> Html:
     busiest = sorted(summary.by_name.items(), key=lambda each: -each[1].completed - each[1].failed)
     shown, pager = page_parts.paged(visit, busiest)
-    rows = {name: [link(visit.here(name=name, page=""), short(name)), *_numbers(each)] for name, each in shown}
+    rows = {name: [link(_here(visit, name=name), short(name)), *_numbers(each)] for name, each in shown}
     return page_parts.table("Runs by job name, the most first", {"Job": "name", **_COLUMNS}, rows) + pager
 
 

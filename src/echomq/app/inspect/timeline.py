@@ -1,64 +1,70 @@
-"""`Timeline`: what a queue has pending, and what comes due in the next 24 hours."""
+"""`Timeline`: what comes due in a queue in the next 24 hours."""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import pairwise
-from typing import Final, Literal
+from itertools import pairwise, takewhile
+from typing import Final, NamedTuple
 
-from echomq.app.inspect.queues import queue_info
+from echomq.app.inspect.queues import QueueInfo
 from echomq.app.inspect.search import Query, Search
-from echomq.app.payload.encoding import name_in
+from echomq.app.schedules.schedule_handle import ScheduleInfo, info_of_view
 from echomq.protocol.call import Plan
-from echomq.protocol.composition import one, together
+from echomq.protocol.composition import of_readable, one, together
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.replies import State
-from echomq.protocol.schedule_records import ScheduleDefinition
-from echomq.protocol.views import job_walk, schedule_view
-from echomq.protocol.views.job_view import JobView
-from echomq.protocol.views.schedule_view import SchedulePage, ScheduleView
+from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleKind, ScheduleRecord
+from echomq.protocol.views import job_view, job_walk, schedule_view
+from echomq.protocol.views.job_view import Cut, JobView
+from echomq.protocol.views.schedule_view import SchedulePage
 from echomq.scheduling.coming_runs import coming_runs
 
 DAY_MS: Final = 86_400_000
 MOST_PENDING: Final = 40
 MOST_MARKS: Final = 200
-"""How many scheduled jobs are listed, and how many occurrences. The rest is only counted."""
+"""How many scheduled jobs are listed over all queues, and how many occurrences. The rest is only counted."""
 
 _SPAN_MS: Final = 900_000
 
 
-@dataclass(frozen=True, slots=True)
-class ComingRun:
-    """A coming run of a schedule. `left` is how many more `max_runs` allows, including this one."""
+class Part(NamedTuple):
+    """A queue, and the places of the wanted schedules: plain intervals come first, and each kind by its next run."""
 
-    schedule: str
-    job: str | None
-    due_ms: int
-    definition: ScheduleDefinition
-    left: int | None
+    queue: QueueInfo
+    schedules: range
 
 
 @dataclass(frozen=True, slots=True)
 class Unlisted:
     """Scheduled jobs or occurrences that come due in a span of time. `count` is None if it is unknown."""
 
-    kind: Literal["job", "slot"]
     from_ms: int
     until_ms: int
     count: int | None
 
 
 @dataclass(slots=True)
-class Timeline:
-    """`jobs` has the first pending jobs outside lanes, then the first scheduled ones. `pending` counts all."""
+class ComingRuns:
+    """When a schedule's runs are due. However many it has missed, they count as one."""
 
+    schedule: ScheduleInfo
+    record: ScheduleRecord
+    most_pending: int | None
+    """How many of them become pending if no worker takes any. None means all."""
+    due_ms: list[int] = field(default_factory=list)
+    unlisted: list[Unlisted] = field(default_factory=list)
+
+
+@dataclass(slots=True)
+class Timeline:
+    """`jobs` has the first scheduled jobs; if it is read alone, after the first pending ones outside lanes."""
+
+    queue: QueueInfo
     now_ms: int
-    pending: int
-    paused: bool
+    schedules: list[ComingRuns]
     jobs: list[JobView] = field(default_factory=list)
-    occurrences: list[ComingRun] = field(default_factory=list)
     unlisted: list[Unlisted] = field(default_factory=list)
 
     @property
@@ -66,71 +72,87 @@ class Timeline:
         return self.now_ms + DAY_MS
 
 
-def timeline(queue: str) -> Plan[Timeline]:
-    """Read a queue's next 24 hours, with an effort that does not grow with the queue."""
-    pages = yield from together(
-        schedule_view.first_schedules(queue, MOST_MARKS // 2, cron=cron) for cron in (False, True)
-    )
-    info = yield from queue_info(queue)
-    line = Timeline(pages[0].now_ms, info.pending, info.paused)
-    pending = yield from Search([queue], Query(("pending",))).take(MOST_PENDING)
-    found = yield from Search([queue], Query(("scheduled",))).take(MOST_MARKS + 1)
+def timelines(parts: Sequence[Part]) -> Plan[list[Timeline]]:
+    """Read the next 24 hours of a few queues, with an effort that does not grow with them."""
+    sharing = max(sum(part.queue.scheduled > 0 for part in parts), 1)
+    lines = yield from of_readable([_timeline(part, sharing, alone=len(parts) == 1) for part in parts])
+    _add_occurrences(lines)
+    return lines
+
+
+def _timeline(part: Part, sharing: int, *, alone: bool) -> Plan[list[Timeline]]:
+    queue, most = part.queue.name, MOST_MARKS // sharing
+    line = Timeline(part.queue, *(yield from _schedules(queue, part.schedules)))
+    pending = (yield from Search([queue], Query(("pending",))).take(MOST_PENDING)) if alone else []
+    found = yield from Search([queue], Query(("scheduled",))).take(most + 1)
     coming = [job for job in found if job.at_ms is not None and job.at_ms <= line.end_ms]
-    line.jobs = [job for job in pending if job.state is State.PENDING] + coming[:MOST_MARKS]
-    if len(coming) > MOST_MARKS:
-        line.unlisted += yield from _count_the_rest(queue, max(coming[-1].at_ms or 0, line.now_ms), line.end_ms)
-    _add_occurrences(line, pages)
-    return line
+    line.jobs = [job for job in pending if job.state is State.PENDING] + coming[:most]
+    if len(coming) > most:
+        from_ms = max(coming[-1].at_ms or 0, line.now_ms)
+        line.unlisted = yield from _count_the_rest(queue, most, from_ms, line.end_ms, _SPAN_MS * sharing)
+    return [line]
 
 
-def _count_the_rest(queue: str, from_ms: int, end_ms: int) -> Plan[list[Unlisted]]:
-    times = [from_ms, *range((from_ms // _SPAN_MS + 1) * _SPAN_MS, end_ms, _SPAN_MS), end_ms]
+def _schedules(queue: str, places: range) -> Plan[tuple[int, list[ComingRuns]]]:
+    """Return the server's time, and the schedules by name, as yet without their runs."""
+    plain: SchedulePage = yield schedule_view.schedule_page(queue, first=places.start, count=len(places))
+    found = [(ScheduleKind.REPEAT, view) for view in plain.recurrences]
+    if count := len(places) - len(found):
+        first = max(places.start - plain.total, 0)
+        others: SchedulePage = yield schedule_view.schedule_page(queue, cron=True, first=first, count=count)
+        found += [(ScheduleKind.CRON, view) for view in others.recurrences]
+    schedules: list[ComingRuns] = []
+    for kind, view in sorted(found, key=lambda each: each[1].name):
+        info = info_of_view(queue, kind, view, plain.now_ms)
+        schedules.append(ComingRuns(info, view.parsed(), (yield from _most_pending(info))))
+    return plain.now_ms, schedules
+
+
+def _most_pending(schedule: ScheduleInfo) -> Plan[int | None]:
+    """A schedule whose runs do not overlap has one waiting at most, and that may be there already."""
+    options = schedule.definition
+    if options is None or (options.overlap == "allow" and not (options.dedup and not options.dedup_ms)):
+        return None
+    last: list[JobView] = yield job_view.jobs(schedule.queue, [schedule.last_id or ""], Cut(20, 0))
+    return 0 if last[0].state in (State.PENDING, State.SCHEDULED) else 1
+
+
+def _count_the_rest(queue: str, listed: int, from_ms: int, end_ms: int, span_ms: int) -> Plan[list[Unlisted]]:
+    times = [from_ms, *range((from_ms // span_ms + 1) * span_ms, end_ms, span_ms), end_ms]
     totals = yield from together(one(job_walk.due_by(queue, at_ms)) for at_ms in times)
-    spans = pairwise([(from_ms, MOST_MARKS), *zip(times, totals, strict=True)])
-    return [Unlisted("job", start, end, after - before) for (start, before), (end, after) in spans if after > before]
+    spans = pairwise([(from_ms, listed), *zip(times, totals, strict=True)])
+    return [Unlisted(start, end, after - before) for (start, before), (end, after) in spans if after > before]
 
 
-def _add_occurrences(line: Timeline, pages: list[SchedulePage]) -> None:
+def _add_occurrences(lines: Sequence[Timeline]) -> None:
     """Let the schedules take turns, so that a frequent one does not crowd out a nightly one."""
-    turns = deque(_occurrences(view, line) for page in pages for view in page.recurrences)
+    firing = [(each, line) for line in lines if not line.queue.paused for each in line.schedules]
+    turns, listed = deque((each, line, _occurrences(each.record, line)) for each, line in firing), 0
     while turns:
-        runs = turns.popleft()
-        if (run := next(runs, None)) is None:
+        runs, line, times = turn = turns.popleft()
+        if (due_ms := next(times, None)) is None:
             continue
-        if len(line.occurrences) < MOST_MARKS:
-            line.occurrences.append(run)
-            turns.append(runs)
-        else:
-            line.unlisted.append(_runs_from(run, line.end_ms))
-    for page in pages:
-        last_ms = page.recurrences[-1].next_ms if 0 < len(page.recurrences) < page.total else None
-        if last_ms is not None and last_ms <= line.end_ms:
-            line.unlisted.append(Unlisted("slot", last_ms, line.end_ms, None))
+        if listed < MOST_MARKS:
+            runs.due_ms.append(due_ms)
+            turns.append(turn)
+            listed += 1
+        elif definition := runs.record.definition:
+            done = runs.record.history.runs + len(runs.due_ms)
+            runs.unlisted.append(_runs_from(definition, done, due_ms, line.end_ms))
 
 
-def _runs_from(run: ComingRun, end_ms: int) -> Unlisted:
-    every_ms, end_ms = run.definition.every_ms, max(min(run.definition.end_ms or end_ms, end_ms), run.due_ms)
-    if run.definition.after_end:
-        return Unlisted("slot", run.due_ms, run.due_ms, 1)
-    if every_ms is None or run.definition.exclude:
-        return Unlisted("slot", run.due_ms, end_ms, None)
-    count = (end_ms - run.due_ms) // every_ms + 1
-    count = min(count, run.left or count)
-    return Unlisted("slot", run.due_ms, run.due_ms + (count - 1) * every_ms, count)
+def _runs_from(timing: ScheduleDefinition, done: int, due_ms: int, end_ms: int) -> Unlisted:
+    every_ms, end_ms = timing.every_ms, max(min(timing.end_ms or end_ms, end_ms), due_ms)
+    if every_ms is None or timing.exclude:
+        return Unlisted(due_ms, end_ms, None)
+    count = (end_ms - due_ms) // every_ms + 1
+    count = count if timing.max_runs is None else min(count, timing.max_runs - done)
+    return Unlisted(due_ms, due_ms + (count - 1) * every_ms, count)
 
 
-def _occurrences(view: ScheduleView, line: Timeline) -> Iterator[ComingRun]:
-    """Yield a schedule's runs up to the end of the line. However many it has missed, they count as one."""
-    entry = view.parsed()
-    if (definition := entry.definition) is None:
-        return
-    job = name_in(view.template, view.template_bytes)
-    left = None if definition.max_runs is None else definition.max_runs - entry.history.runs
+def _occurrences(record: ScheduleRecord, line: Timeline) -> Iterator[int]:
     try:
-        for n, due_ms in enumerate(coming_runs(entry, line.now_ms)):
-            if due_ms > line.end_ms:
-                return
-            yield ComingRun(view.name, job, due_ms, definition, None if left is None else left - n)
+        yield from takewhile(lambda due_ms: due_ms <= line.end_ms, coming_runs(record, line.now_ms))
     except InvalidInputError:  # this host lacks the zone, so only the next run is known
-        if view.next_ms is not None and view.next_ms <= line.end_ms:
-            yield ComingRun(view.name, job, view.next_ms, definition, left)
+        if record.next_ms is not None and record.next_ms <= line.end_ms:
+            yield record.next_ms

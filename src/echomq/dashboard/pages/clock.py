@@ -1,57 +1,66 @@
-"""The schedule clock: a table of what comes due in a queue, which static/clock.js draws as a line."""
+"""The schedule clock: a row for each queue and schedule, and a table of what comes due, which static/clock.js draws."""
 
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 from typing import Final
 
 from echomq.app.inspect.overview import envelope_of, job_name
-from echomq.app.inspect.timeline import ComingRun, Timeline, timeline
+from echomq.app.inspect.queues import QueueInfo
+from echomq.app.inspect.timeline import ComingRuns, Part, Timeline, Unlisted, timelines
 from echomq.app.payload.encoding import Envelope
-from echomq.dashboard import shared_reads
+from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
-from echomq.dashboard.page_parts import moment, short, time_tabs
+from echomq.dashboard.page_parts import digest, moment, short, time_tabs
 from echomq.identity.text import cut
-from echomq.identity.times import format_duration, utc_datetime
+from echomq.identity.times import as_ms, format_duration, utc_datetime
 from echomq.protocol.limits import listed
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_view import JobView
 
 _MOST_QUEUES: Final = 100
-_KINDS: Final = {"job": "job", "retry": "retry", "slot": "occurrence"}
+_PER_PAGE: Final = 20
+"""Schedules on a page. A queue without any counts as one."""
+_KINDS: Final = {"job": "job", "retry": "retry", "slot": "run", "maybe": "run, if the last has ended"}
 
-_PICTURE: Final = """<div id="clock" data-keep hidden>
-<div class="head">
+_PICTURE: Final = """<div id="clock">
+<div class="head" id="controls" data-keep>
 <p class="big" id="told"></p>
 <fieldset class="pick"><legend class="out">Zoom</legend>
 <label><input type="radio" name="zoom" value="900"><b>15 min</b></label>
-<label><input type="radio" name="zoom" value="3600" checked><b>1 h</b></label>
-<label><input type="radio" name="zoom" value="21600"><b>6 h</b></label>
+<label><input type="radio" name="zoom" value="3600"><b>1 h</b></label>
+<label><input type="radio" name="zoom" value="21600" checked><b>6 h</b></label>
 <label><input type="radio" name="zoom" value="86400"><b>24 h</b></label></fieldset>
-<p class="soft hint">Pull the clock: what is due by then joins the pending jobs, by priority and age, as if no worker
-took any. Nothing is changed. The counts cover the next 24 hours.</p>
+<p class="soft hint">Pull the clock to see what would be pending by then if no worker took any. Nothing is changed.</p>
 </div>
-<svg id="line" height="222" role="group" aria-label="Time line; the table below has the same"></svg>
-<div class="beside">
+<div id="chart"><svg id="line" role="group" aria-label="Time line; the table below has the same" data-keep></svg>
+<ul id="rows">{}</ul></div>
+<ul class="legend"><li class="dot solid">Scheduled job</li><li class="dot">Retry</li>
+<li class="solid">Run of a schedule</li><li>Run, if the last has ended</li></ul>
+<div class="beside" id="facts" data-keep>
 <section><h2 id="which">The next to come due</h2><dl class="typed">
-<dt>Job</dt><dd id="mark-job"></dd><dt>Due</dt><dd id="mark-due"></dd><dt>Score</dt><dd id="mark-score"></dd>
-<dt>Clock</dt><dd id="mark-by"></dd><dt>Id</dt><dd><a id="mark-id"></a></dd></dl></section>
-<section><h2>A new job, for later</h2>
+<dt>Job</dt><dd id="mark-job"></dd><dt>Due</dt><dd id="mark-due"></dd>
+<dt>Timed by</dt><dd id="mark-by"></dd><dt>Id</dt><dd><a id="mark-id"></a></dd></dl></section>
+<details id="pricing"><summary>How a new job gets its time</summary>
 <label><span>Delay: <b id="delay-says"></b></span><input type="range" id="delay" min="0" max="13" value="5"></label>
-<label><span>If the caller&rsquo;s clock is <b id="off-says"></b></span>
-<input type="range" id="off" min="-30" max="30" value="4"></label>
+<label><span>Suppose that the caller&rsquo;s clock is <b id="off-says"></b></span>
+<input type="range" id="off" min="-30" max="30" value="0"></label>
 <dl><dt><code>after</code></dt><dd><b id="good"></b><small>the server&rsquo;s now + delay</small></dd>
-<dt><code>at</code></dt><dd><b id="other"></b> <span class="slow" id="gap"></span>
-<small>the caller&rsquo;s now + delay, sent as a time</small></dd></dl></section>
-</div></div>"""
+<dt><code>at</code></dt><dd><b id="other"></b> <span id="gap"></span>
+<small>the caller&rsquo;s now + delay, sent as a time</small></dd>
+<dt>Score</dt><dd><span id="mark-score"></span>
+<small>the chosen mark&rsquo;s place, as the server stores it</small></dd>
+</dl></details></div></div>"""
 
 
 @dataclass(frozen=True, slots=True)
 class _Mark:
     """`score` is None once a job is pending. An occurrence has no `id` yet."""
 
+    row: str
     kind: str
     name: str
     created_ms: int
@@ -63,81 +72,125 @@ class _Mark:
 
 
 def clock(visit: Visit) -> Page:
-    """Draw the queue in the address, or else the one that has most coming."""
-    asked = visit.param("queue") or _most_coming(visit)
-    queue = visit.mq.queue_name(asked or visit.mq.default_queue)
-    line = visit.read(("timeline", queue), lambda: timeline(queue))
+    """Draw all queues, those with something coming first, or the one in the address."""
+    readable = (each for each in shared_reads.queues(visit) if not each.error)
+    queues = sorted(readable, key=lambda each: not (each.scheduled or each.schedules))
+    total = sum(each.schedules or 1 for each in queues)
+    places, pager = page_parts.paged(visit, range(total), _PER_PAGE)
+    parts = tuple(_parts(queues, places[0], places[-1] + 1)) if places else ()
+    # With the counts in the key, a queue whose numbers move would be read again at every refresh.
+    key = ("timelines", *((each.queue.name, each.schedules) for each in parts))
+    lines = visit.read(key, lambda: timelines(parts))
     body = html(
         '{}<form class="choose" action="{}"><label><span>Queue</span>{}</label><button>Show</button></form>{}{}{}',
         time_tabs(visit, "time"),
         visit.url("time"),
-        _queue_field(queue, visit.queues()),
-        html('<p class="note warn">This queue is paused: jobs come due, but none starts.</p>' if line.paused else ""),
-        html(_PICTURE),
-        _table(visit, queue, line),
+        _queue_field(visit.queue, visit.queues()),
+        pager and html('<div class="lead soft">The clock covers only the rows of this page.{}</div>', pager),
+        html(_PICTURE, join(row for line in lines for row in _rows(visit, line))),
+        _table(visit, lines),
     )
     return Page("Time", body, scripts=("drawing.js", "clock.js"))
 
 
-def _most_coming(visit: Visit) -> str:
-    coming = {each.name: each.scheduled + each.schedules for each in shared_reads.queues(visit) if not each.error}
-    return max(coming, key=coming.__getitem__, default="")
+def _parts(queues: Sequence[QueueInfo], start: int, end: int) -> Iterator[Part]:
+    for queue in queues:
+        size = queue.schedules or 1
+        if places := range(max(start, 0), min(end, size)):
+            yield Part(queue, places)
+        start, end = start - size, end - size
 
 
-def _queue_field(queue: str, queues: tuple[str, ...]) -> Html:
+def _queue_field(queue: str | None, queues: tuple[str, ...]) -> Html:
     if len(queues) > _MOST_QUEUES:
-        return html('<input id="queue" name="queue" value="{}" data-keep>', queue)
+        return html('<input id="queue" name="queue" value="{}" placeholder="all" data-keep>', queue)
     options = (
         html('<option value="{}"{}>{}</option>', listed(each), html(" selected" if each == queue else ""), short(each))
-        for each in sorted({queue, *queues})
+        for each in sorted({queue or "", *queues} - {""})
     )
-    return html('<select id="queue" name="queue" data-keep>{}</select>', join(options))
+    return html('<select id="queue" name="queue" data-keep><option value="">all</option>{}</select>', join(options))
 
 
-def _table(visit: Visit, queue: str, line: Timeline) -> Html:
-    marks = [*map(_of_job, line.jobs), *(_of_occurrence(each, line.now_ms) for each in line.occurrences)]
-    in_claim_order = sorted(marks, key=lambda mark: (-mark.priority, mark.created_ms, mark.id))
-    rows = sorted(enumerate(in_claim_order), key=lambda ranked: ranked[1].score or 0)
-    pending = sum(mark.score is None for mark in marks)
+def _row_id(queue: str, schedule: ComingRuns | None = None) -> str:
+    return "r" + digest(queue, schedule and (schedule.schedule.kind, schedule.schedule.name))
+
+
+def _as_json(unlisted: Sequence[Unlisted]) -> str:
+    return json.dumps([asdict(each) for each in unlisted])
+
+
+def _rows(visit: Visit, line: Timeline) -> Iterator[Html]:
+    """Yield the names beside the line: the queue's, and under it those of its schedules."""
+    queue = line.queue
+    yield html(
+        '<li id="{}" class="queue" data-undrawn="{}" data-unlisted="{}">{}<small class="slow">{}</small><b></b></li>',
+        _row_id(queue.name),
+        max(queue.pending - sum(job.state is State.PENDING for job in line.jobs), 0),
+        _as_json(line.unlisted),
+        page_parts.queue_link(visit, queue.name),
+        "paused" if queue.paused else None,
+    )
+    for runs in line.schedules:
+        info = runs.schedule
+        state = "resting" if info.resting else "paused" if info.paused else "ended" if info.over else None
+        yield html(
+            '<li id="{0}" data-unlisted="{1}" data-next="{2}"{3}>{4}<small class="{5}" title="{6}">{6}</small></li>',
+            _row_id(queue.name, runs),
+            _as_json(runs.unlisted),
+            None if queue.paused else as_ms(info.next_run),
+            html("" if runs.most_pending is None else " data-bounded"),
+            page_parts.schedule_link(visit, queue.name, info.name),
+            "slow" if info.paused else "",
+            state or cut(info.text or "unreadable", 100),
+        )
+
+
+def _table(visit: Visit, lines: Sequence[Timeline]) -> Html:
+    rows: list[tuple[int, Html]] = []
+    for line in lines:
+        marks = [*map(_of_job, line.jobs), *(mark for runs in line.schedules for mark in _of_runs(runs, line.now_ms))]
+        in_claim_order = sorted(marks, key=lambda mark: (-mark.priority, mark.created_ms, mark.id))
+        rows += ((mark.score or 0, _row(visit, line, mark, rank)) for rank, mark in enumerate(in_claim_order))
+    partly = any(line.unlisted or any(each.unlisted for each in line.schedules) for line in lines)
     return html(
         """<section id="as-table"><details><summary>As a table: {:,} pending, and {}{:,} due within 24 hours</summary>
-<table id="marks" data-queue="{}" data-now="{}" data-undrawn="{}" data-unlisted="{}">
+<table id="marks" data-now="{}">
 <thead><tr><th scope="col">Job</th><th scope="col" class="m">Kind</th><th scope="col">Due</th>
-<th scope="col" class="m">Score</th><th scope="col">Which clock made it</th><th scope="col" class="w">Id</th></tr>
+<th scope="col" class="m">Queue</th><th scope="col">Timed by</th><th scope="col" class="w">Id</th></tr>
 </thead><tbody>{}</tbody></table></details></section>""",
-        line.pending,
-        "the first " if line.unlisted else "",
-        len(marks) - pending,
-        queue,
-        line.now_ms,
-        max(line.pending - pending, 0),
-        json.dumps([asdict(each) for each in line.unlisted]),
-        join(_row(visit, queue, mark, rank, line.now_ms) for rank, mark in rows),
+        sum(line.queue.pending for line in lines),
+        "the first " if partly else "",
+        len(rows) - sum(job.state is State.PENDING for line in lines for job in line.jobs),
+        max((line.now_ms for line in lines), default=visit.now_ms),
+        join(row for _, row in sorted(rows, key=lambda each: each[0])),
     )
 
 
-def _row(visit: Visit, queue: str, mark: _Mark, rank: int, now_ms: int) -> Html:
-    at_ms = now_ms if mark.score is None else max(mark.score, 0)
-    link = visit.url("job", queue=queue, id=mark.id)
+def _row(visit: Visit, line: Timeline, mark: _Mark, rank: int) -> Html:
+    at_ms = line.now_ms if mark.score is None else max(mark.score, 0)
+    link = mark.id and visit.url("job", queue=line.queue.name, id=mark.id)
     return html(
-        '<tr data-at="{}" data-rank="{}" data-kind="{}" data-lane="{}"><th scope="row" class="typed">{}</th>'
-        '<td class="m">{}</td><td>{}</td><td class="m"><code>{}</code></td>'
+        '<tr data-row="{}" data-at="{}" data-rank="{}" data-kind="{}" data-lane="{}" data-score="{}">'
+        '<th scope="row" class="typed">{}</th><td class="m">{}</td><td>{}</td><td class="m typed">{}</td>'
         '<td class="typed">{}</td><td class="w">{}</td></tr>',
+        mark.row,
         at_ms,
         rank,
         mark.kind,
         "yes" if mark.in_lane else "",
+        -mark.priority if mark.score is None else mark.score,
         mark.name,
         _KINDS[mark.kind],
         moment(utc_datetime(at_ms)),
-        -mark.priority if mark.score is None else mark.score,
+        short(line.queue.name),
         mark.clock,
-        html('<a id="{0}" href="{1}"><code>{0}</code></a>', mark.id, link) if mark.id else "made when it fires",
+        html('<a id="{0}" href="{1}"><code>{0}</code></a>', mark.id, link) if link else "made when it fires",
     )
 
 
 def _of_job(job: JobView) -> _Mark:
     return _Mark(
+        row=_row_id(job.queue),
         kind="retry" if job.failures else "job",
         name=short(job_name(job)),
         created_ms=job.created_ms or 0,
@@ -162,15 +215,19 @@ def _which_clock(job: JobView) -> str:
     return "not known"
 
 
-def _of_occurrence(run: ComingRun, now_ms: int) -> _Mark:
-    timing = run.definition
+def _of_runs(runs: ComingRuns, now_ms: int) -> Iterator[_Mark]:
+    info, row = runs.schedule, _row_id(runs.schedule.queue, runs)
+    if (timing := info.definition) is None:
+        return
     when = f"every {format_duration(timing.every_ms)}" if timing.every_ms else f"{timing.line} in {timing.tz}"
-    return _Mark(
-        kind="slot",
-        name=f"{short(run.job)}, schedule {short(run.schedule)}",
-        created_ms=max(run.due_ms, now_ms),
-        score=run.due_ms,
-        clock=f"server: {cut(when, 100)}{', with jitter' if timing.jitter_ms else ''}",
-        in_lane=bool(timing.group),
-        priority=timing.priority,
-    )
+    for n, due_ms in enumerate(runs.due_ms):
+        yield _Mark(
+            row=row,
+            kind="slot" if runs.most_pending is None or n < runs.most_pending else "maybe",
+            name=f"{short(info.job)}, schedule {short(info.name)}",
+            created_ms=max(due_ms, now_ms),
+            score=due_ms,
+            clock=f"server: {cut(when, 100)}{', with jitter' if timing.jitter_ms else ''}",
+            in_lane=bool(timing.group),
+            priority=timing.priority,
+        )

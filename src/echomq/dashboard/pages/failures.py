@@ -80,9 +80,10 @@ def _cells(visit: Visit, group: FailureInfo, chosen: dict[str, str]) -> list[Htm
     dead = visit.url("jobs", state="dead", **_filter(group, chosen))
     failing = visit.url("jobs", state="failing", **_filter(group, chosen | {"since": ""}))
     name = link(dead if group.dead else failing, short(group.name))
+    queue = page_parts.queue_link(visit, group.queue)
     retrying = f", {group.retrying:,} retrying" if group.retrying else ""
     return [
-        html('{} <span class="soft">in {}</span>{}', name, short(group.queue), page_parts.below(group.error)),
+        html('{} <span class="soft">in {}</span>{}', name, queue, page_parts.below(group.error)),
         html('{}{}<span class="unit"> dead{}</span>', number(group.dead), "+" * group.at_least, retrying),
         number(group.retrying, failing),
     ]

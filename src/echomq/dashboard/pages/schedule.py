@@ -32,6 +32,11 @@ _OVERLAPS: Final = {
     "wait": "waits for the last run to end",
     "cancel": "cancels the last run if that has not ended",
 }
+_CATCH_UPS: Final = {
+    "one": "makes up for the latest missed run",
+    "all": "makes up for the latest {:,} missed runs",
+    "skip": "makes up for no missed run",
+}
 
 
 class _Details(NamedTuple):
@@ -104,7 +109,7 @@ def _last(visit: Visit, found: _Details) -> Html:
 
 def _facts(visit: Visit, info: ScheduleInfo) -> Html:
     options = info.definition or ScheduleDefinition(b"")
-    catch_up = f"all, up to {options.catch_up_limit:,}" if options.catch_up_limit else options.catch_up
+    catch_up = html("{}{}", options.catch_up, below(_CATCH_UPS[options.catch_up].format(options.catch_up_limit)))
     overlap = html("{}{}", options.overlap, below(_OVERLAPS[options.overlap]))
     facts: dict[str, object] = {
         "Job": info.job and page_parts.wrapping(short(info.job)),

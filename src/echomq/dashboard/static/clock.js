@@ -1,13 +1,12 @@
-// The schedule clock: draws the table of its page, and again whenever the page is refreshed.
+// The schedule clock: draws the table of its page beside the names of its rows, and again whenever the page is refreshed.
 (() => {
   const { $, set, put, long } = drawing
   const svg = $("line")
-  const TRACKS = { job: ["Scheduled", 48], retry: ["Retries", 82], slot: ["Schedules", 116] }
-  const LEFT = 112, FRESH = 150, FLOOR = 172, PENDING = 188, STEP = 17
+  const STEP = 17
   const DELAYS = [10, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200, 86400]
   const zooms = [...document.getElementsByName("zoom")]
-  // `real` is the server's time, `now` the handle's. `unlisted` and `undrawn` are only counted: coming, and pending.
-  let real, end, now, from, span, step, chosen, unlisted, undrawn, marks = []
+  // `real` is the server's time, `now` the handle's. A row's `unlisted` and `undrawn` are only counted: coming, and pending.
+  let real, end, now, from, span, step, chosen, left, rows = [], marks = []
 
   const offset = (t) => new Date(t).getTimezoneOffset() * 6e4
   const utc = (t) => new Date(t).toISOString().slice(11, 19)
@@ -23,28 +22,35 @@
   function read() {
     if (!$("marks")) return
     if (!svg.isConnected) return location.reload() // an error has stood in the picture's place
-    const data = $("marks").dataset, old = new Map(marks.map((m) => [m.key, m])), stacks = {}
-    if (now == real) now = +data.now
-    real = +data.now
+    const old = new Map(marks.map((m) => [m.key, m])), stacks = {}, time = +$("marks").dataset.now
+    if (now == real) now = time
+    real = time
     end = real + 864e5
-    unlisted = JSON.parse(data.unlisted)
-    undrawn = +data.undrawn
-    marks = [...$("marks").tBodies[0].rows].map((row) => {
-      const { at, rank, kind, lane } = row.dataset, [job, , , score, by, id] = [...row.cells].map((cell) => cell.textContent)
-      const key = kind == "slot" ? job + at : id
-      const mark = old.get(key) || { key, el: put(front, "rect", { display: "none", width: 12, height: 12, rx: kind == "slot" ? 2 : 6 }) }
+    let queue
+    rows = [...$("rows").children].map((el) => {
+      const { unlisted, undrawn, next, bounded } = el.dataset
+      const row = { el, unlisted: JSON.parse(unlisted), undrawn: +undrawn || 0, next: +next, bounded: bounded == "" }
+      return Object.assign(row, { queue: queue = el.matches(".queue") ? row : queue })
+    })
+    marks = [...$("marks").tBodies[0].rows].map((tr) => {
+      const { row, at, rank, kind, lane, score } = tr.dataset, [job, , , , by, id] = [...tr.cells].map((cell) => cell.textContent)
+      const link = tr.querySelector("a")?.href, key = link || row + at
+      const mark = old.get(key) || { key, el: put(front, "rect", { display: "none", width: 12, height: 12, rx: link ? 6 : 2 }) }
       old.delete(key)
       mark.el.onpointerenter = mark.el.onclick = () => { chosen = mark; draw() }
-      const second = kind + Math.floor(at / 1e3), nth = stacks[second] = (stacks[second] ?? -1) + 1
-      return Object.assign(mark, { at: +at, rank: +rank, nth: Math.min(nth, 2), kind, lane, job, score, by, id, link: row.querySelector("a")?.href })
+      const second = row + Math.floor(at / 1e3), nth = stacks[second] = (stacks[second] ?? -1) + 1
+      return Object.assign(mark, { row: rows.find((r) => r.el.id == row), at: +at, rank: +rank, nth: Math.min(nth, 2), kind, lane, job, score, by, id, link })
     })
+    for (const m of marks) m.gap = m.link ? Infinity : Math.min(...marks.map((o) => o.row == m.row && o != m ? Math.abs(o.at - m.at) : Infinity))
     old.forEach((m) => m.el.remove())
     if (!marks.includes(chosen)) chosen = null
   }
 
   // How many of the unlisted are due by t, if they are evenly spread over their span
   const share = (u, t) => !u.count || t < u.from_ms ? 0 : t >= u.until_ms ? u.count : 1 + Math.floor((u.count - 1) * (t - u.from_ms) / (u.until_ms - u.from_ms))
-  const dueBy = (t, some = unlisted) => some.reduce((n, u) => n + share(u, t), 0)
+  const dueBy = (t, some) => some.reduce((n, u) => n + share(u, t), 0)
+  const adding = (some) => some.flatMap((r) => r.bounded ? [] : r.unlisted)
+  const notDrawn = (some) => some.reduce((n, r) => n + r.undrawn, dueBy(now, adding(some)))
 
   const grip = put(svg, "g", { class: "grip", role: "slider", tabindex: 0, "aria-label": "now", "aria-valuemin": 0, "aria-valuemax": 1440 })
   const stem = put(grip, "path", { class: "line" })
@@ -55,50 +61,67 @@
 
   function draw() {
     if (!svg.clientWidth) return
-    const w = svg.clientWidth, x = (t) => LEFT + (t - from) / span * (w - LEFT), here = x(now)
-    const waiting = marks.filter((m) => m.at <= now).sort((a, b) => a.rank - b.rank)
-    const came = marks.filter((m) => m.at > real && m.at <= now), gone = now - real
-    const columns = Math.floor((w - LEFT) / STEP)
-    const hidden = undrawn + dueBy(now), total = waiting.length + hidden
-    const rows = Math.max(1, Math.ceil(waiting.length / columns))
-    set(svg, { height: PENDING + Math.max(2, rows + !!hidden) * STEP })
+    // On a phone, each name stands above its track
+    const w = svg.clientWidth, names = $("rows"), beside = names.offsetWidth < w
+    left = beside ? names.offsetWidth + 16 : 0
+    const x = (t) => left + (t - from) / span * (w - left), here = x(now)
+    const waiting = marks.filter((m) => m.at <= now && m.kind != "maybe").sort((a, b) => a.rank - b.rank)
+    const came = marks.filter((m) => m.at > real && m.at <= now && m.kind != "maybe"), gone = now - real
+    const unlisted = adding(rows), hidden = notDrawn(rows), total = waiting.length + hidden
+    // Only the jobs of one queue stand in a line
+    const queues = rows.filter((r) => r.queue == r), lined = queues.length == 1
+    const fresh = names.offsetHeight + (beside ? 8 : 24), floor = $("pricing").open ? fresh + 20 : names.offsetHeight
+    const pending = floor + 14, start = left || 96, columns = Math.floor((w - start) / STEP), lines = Math.ceil(waiting.length / columns)
+    for (const r of rows) Object.assign(r, { top: r.el.offsetTop, y: r.el.offsetTop + r.el.offsetHeight - 20 })
+    set(svg, { height: lined ? pending + Math.max(2, lines + !!hidden) * STEP : floor })
 
     // The ruler and the tracks
     back.replaceChildren()
-    const tick = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].find((m) => m == 720 || m * 6e4 / span * (w - LEFT) > 52) * 6e4
+    const tick = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].find((m) => m == 720 || m * 6e4 / span * (w - left) > 52) * 6e4
+    const middle = Math.min(Math.max(here, 42), w - 42)
     for (let t = Math.ceil((from - offset(from)) / tick) * tick + offset(from); x(t) < w - 14; t += tick) {
-      put(back, "path", { class: "grid", d: `M${x(t)} 28V${FLOOR}` })
-      if (Math.abs(x(t) - here) > 60) put(back, "text", { x: x(t), y: 15, "text-anchor": "middle" }, clock(t).slice(0, 5))
+      put(back, "path", { class: "grid", d: `M${x(t)} 28V${floor}` })
+      if (Math.abs(x(t) - middle) > 60 && x(t) > 14) put(back, "text", { x: x(t), y: 15, "text-anchor": "middle" }, clock(t).slice(0, 5))
     }
-    put(back, "path", { class: "band", d: `M${Math.max(LEFT, x(real))} 28H${here}V${FLOOR}H${Math.max(LEFT, x(real))}` })
+    put(back, "path", { class: "band", d: `M${Math.max(left, x(real))} 28H${here}V${floor}H${Math.max(left, x(real))}` })
+    const remark = (at, y, text) => put(back, "text", { x: at, y: y + 10, "text-anchor": "end" }, text)
+    for (const r of rows) {
+      const own = marks.filter((m) => m.row == r), rest = r.unlisted.filter((u) => u.until_ms > now)
+      const first = Math.max(here, Math.min(...rest.map((u) => x(u.from_ms)))), last = Math.min(w, Math.max(...rest.map((u) => x(u.until_ms))))
+      const next = own.find((m) => m.at > now)?.at ?? r.next
+      if (first < w) {
+        const more = dueBy(end, rest) - dueBy(now, rest), width = Math.max(12, last - first)
+        put(back, "rect", { class: "bar", x: first, y: r.y - 2, width, height: 16, rx: 8 })
+        remark(Math.min(w - 8, first + Math.max(width - 8, 96)), r.y, `${more ? number(more) : "and"} more`)
+      } else if (x(next) > w && !own.some((m) => x(m.at) > left && x(m.at) <= w)) remark(w, r.y, `in ${long(next - now)} ›`)
+    }
+    for (const q of queues) {
+      const count = waiting.filter((m) => m.row.queue == q).length + notDrawn(rows.filter((r) => r.queue == q))
+      q.el.lastChild.textContent = count ? `${short(count)} pending` : ""
+      put(back, "path", { class: "grid", d: `M0 ${q.top}H${w}` })
+    }
+    put(back, "path", { class: "zero", d: `M0 ${floor}H${w}` })
     const label = (y, text, n = "") => put(put(back, "text", { x: 0, y: y + 10 }, text + " "), "tspan", { class: "strong" }, n)
-    for (const [kind, [name, y]] of Object.entries(TRACKS)) {
-      const rest = unlisted.filter((u) => u.kind == kind && u.until_ms > now), more = dueBy(end, rest) - dueBy(now, rest)
-      const open = rest.some((u) => !u.count) ? "+" : ""
-      label(y, name, short(marks.filter((m) => m.kind == kind && m.at > now).length + more) + open)
-      const left = Math.max(here, Math.min(...rest.map((u) => x(u.from_ms)))), right = Math.min(w, Math.max(...rest.map((u) => x(u.until_ms))))
-      if (left >= w) continue
-      put(back, "rect", { class: "bar", x: left, y, width: Math.max(12, right - left), height: 12, rx: 6 })
-      put(back, "text", { x: Math.max(right, LEFT + 80), y: y - 4, "text-anchor": "end" }, `${more ? number(more) + open : "and"} more`)
-    }
-    put(back, "path", { class: "zero", d: `M0 ${FLOOR}H${w}` })
-    label(PENDING, "Pending", short(total))
-    if (hidden) put(back, "text", { x: LEFT, y: PENDING + 10 + (waiting.length && rows) * STEP }, `${number(hidden)} not drawn`)
+    if (lined) label(pending, "Pending", short(total))
+    if (lined && hidden) put(back, "text", { x: start, y: pending + 10 + lines * STEP }, `${number(hidden)} not drawn`)
 
     // The marks: on their track, and once due in line by id
     const told = chosen || came.at(-1) || marks.find((m) => m.at > now)
     for (const m of marks) {
-      const i = waiting.indexOf(m), p = x(m.at), y = TRACKS[m.kind][1] + m.nth * 8
-      const spot = i < 0 ? { x: p - 6, y } : { x: LEFT + i % columns * STEP, y: PENDING + Math.floor(i / columns) * STEP }
-      if (i >= 0 && m.at > real && p > LEFT) {
+      const i = lined ? waiting.indexOf(m) : -1, p = x(m.at), y = m.row.y + [0, -4, 4][m.nth]
+      // The runs of a frequent schedule become thinner, so that they stay apart
+      const width = i < 0 ? Math.min(12, Math.max(1.5, m.gap / span * (w - left) - 3)) : 12
+      const spot = i < 0 ? { x: p - width / 2, y } : { x: start + i % columns * STEP, y: pending + Math.floor(i / columns) * STEP }
+      if (i >= 0 && m.at > real && p > left) {
         put(back, "circle", { class: "part", cx: p, cy: y + 6, r: 1.5 })
         if (m == told) put(back, "path", { class: "thin", d: `M${p} ${y + 6}L${spot.x + 6} ${spot.y}` })
       }
-      set(m.el, { ...spot, class: `mark ${m.kind == "retry" ? "retry" : ""} ${i >= 0 && m.at > real ? "due" : ""} ${m == told ? "told" : ""}`, display: i < 0 && p > w ? "none" : "inline" })
+      const style = `mark ${m.kind == "job" ? "" : m.kind} ${came.includes(m) ? "due" : ""} ${m == told ? "told" : ""}`
+      set(m.el, { ...spot, width, class: style, display: i < 0 && (p > w || p < left) ? "none" : "inline" })
     }
     $("which").textContent = chosen ? "This mark" : came.length ? "The last to come due" : "The next to come due"
-    const place = told?.lane ? "waits for its lane’s turn" : `number ${waiting.filter((m) => !m.lane).indexOf(told) + 1} in line` +
-      (hidden || waiting.some((m) => m.lane) ? " or later" : "")
+    const place = told?.kind == "maybe" ? "only if the last run has ended" : told?.lane ? "waits for its lane’s turn" : !lined ? "pending by then"
+      : `number ${waiting.filter((m) => !m.lane).indexOf(told) + 1} in line` + (hidden || waiting.some((m) => m.lane) ? " or later" : "")
     const facts = told ? { ...told, due: `${both(told.at)}, ${told.at > now ? "in " + long(told.at - now) : place}` } : { job: "Nothing in the next 24 hours" }
     for (const k of ["job", "due", "score", "by", "id"]) say("mark-" + k, facts[k] ?? "–")
     if (facts.link) $("mark-id").href = facts.link
@@ -107,10 +130,10 @@
     // The handle
     const begun = unlisted.filter((u) => u.from_ms <= now)
     const roughly = begun.some((u) => !u.count) ? "at least " : begun.some((u) => u.from_ms < now && now < u.until_ms) ? "about " : ""
-    const due = number(came.length + dueBy(now) - dueBy(real))
+    const due = number(came.length + dueBy(now, unlisted) - dueBy(real, unlisted))
     const sum = (gone ? `By ${day(now)}, in ${long(gone)}: ${roughly}${due} more due, ` : "Now: " + roughly) + `${number(total)} pending`
-    set(stem, { d: `M${here} 22V${FLOOR}` })
-    set(pill, { transform: `translate(${Math.min(here, w - 42)})` })
+    set(stem, { d: `M${here} 22V${floor}` })
+    set(pill, { transform: `translate(${middle})` })
     set(grip, { "aria-valuenow": Math.round(gone / 6e4), "aria-valuetext": sum })
     flag.textContent = `‹ ${clock(now)} ›`
     say("told", sum)
@@ -123,8 +146,9 @@
     say("good", both(good))
     say("other", both(other))
     $("gap").textContent = gap ? `${long(Math.abs(gap))} too ${gap > 0 ? "late" : "early"}` : ""
-    label(FRESH, "A new job")
-    const [a, b] = [good, other].map((t) => Math.min(x(t), w + 6)), cy = FRESH + 6
+    if (!$("pricing").open) return
+    label(beside ? fresh : fresh - 18, "A new job")
+    const [a, b] = [good, other].map((t) => Math.min(x(t), w + 6)), cy = fresh + 6
     put(back, "path", { class: "thin", d: `M${a} ${cy}H${b}` })
     put(back, "circle", { class: "guess", cx: b, cy, r: 5 })
     put(back, "circle", { class: "now", cx: a, cy, r: 6 })
@@ -148,7 +172,7 @@
   }
   const pull = (e) => {
     const box = svg.getBoundingClientRect()
-    go(Math.round((from + (e.clientX - box.left - LEFT) / (box.width - LEFT) * span) / step) * step)
+    go(Math.round((from + (e.clientX - box.left - left) / (box.width - left) * span) / step) * step)
   }
   svg.onpointerdown = (e) => {
     if (!grip.contains(e.target) && (e.pointerType == "touch" || e.target.matches(".mark"))) return
@@ -171,11 +195,8 @@
     e.preventDefault()
   }
   zooms.forEach((z) => { z.onchange = () => zoom(0) })
-  $("delay").oninput = $("off").oninput = draw
+  $("delay").oninput = $("off").oninput = $("pricing").ontoggle = draw
   document.addEventListener("refreshed", () => { read(); go(now, chosen) })
-  // Which queue has most coming may change, but a refresh has to bring this one
-  history.replaceState(null, "", "?" + new URLSearchParams({ queue: $("marks").dataset.queue }))
-  $("clock").hidden = false
   read()
   zoom(0)
   new ResizeObserver(() => requestAnimationFrame(draw)).observe(svg)
