@@ -8,11 +8,16 @@ import time
 from collections.abc import Sequence
 from dataclasses import replace
 
+from adapters.steps import STEPS
 from contestant import Contestant
 from environments import ROOT
 from processes import resident, worked
 from server import Server
 from worker import Worker, faults
+
+sys.path.append(str(ROOT / "tests"))
+
+from support.postgres import Postgres
 
 WARM = 99_999_999
 """The number of the job that shows that a worker is up."""
@@ -65,11 +70,27 @@ def everyday(contestant: Contestant, count: int, kind: str, concurrency: int = 0
 
 def in_django(contestant: Contestant, count: int) -> Figures:
     """A drain of the tasks of a Django project, which has a PostgreSQL of its own."""
-    sys.path.append(str(ROOT / "tests"))
-    from support.postgres import Postgres
-
     with Postgres() as postgres:
         return drain(replace(contestant, variant=json.dumps(postgres.create_database().django)), count, 0)
+
+
+def steps(contestant: Contestant, count: int, kind: str) -> Figures:
+    """Processor time a recorded step, of `plain` or `async` jobs, ten at a time. Both servers sync every write."""
+    synced = ("--appendonly", "yes", "--appendfsync", "always")
+    with contestant.server(*synced) as server, Postgres(settings=()) as postgres:
+        contestant = replace(contestant, variant=f"{kind} {postgres.create_database().url}")
+        with contestant.worker(server, 10) as worker:
+
+            def after(jobs: int) -> tuple[float, ...]:
+                if not worker.reach(jobs):
+                    raise RuntimeError(f"the worker has stopped: {contestant.log} may say why")
+                servers = worked(server.pid) + worked(postgres.pid)
+                return worker.count() * STEPS, time.monotonic(), worked(worker.pid), servers
+
+            first, last = after(count // 10), after(count)
+    done, seconds, its, theirs = (end - start for start, end in zip(first, last, strict=True))
+    costs = {"worker_us": its, "server_us": theirs, "both_us": its + theirs}
+    return {"rate": done / seconds} | {name: cost / done * 1e6 for name, cost in costs.items()}
 
 
 def feature(contestant: Contestant, count: int, name: str, concurrency: int) -> Figures:

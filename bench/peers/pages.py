@@ -14,16 +14,20 @@ from chart import bars
 from environments import ROOT, run, versions
 from field import Field
 from report import Rounds, lines, median
-from rows import EVERYDAY, FEATURES, IN_DJANGO, LIBRARIES, ROWS, TUNED
+from rows import EVERYDAY, FEATURES, IN_DJANGO, LIBRARIES, RESUMING, ROWS, TUNED
 
 BEGIN = "<!-- `make bench` writes what follows -->\n"
 END = "<!-- `make bench` wrote what precedes -->\n"
-HEADLINES = (*EVERYDAY, *IN_DJANGO, "drain", "callers", "start")
+HEADLINES = (*EVERYDAY, *IN_DJANGO, "step", "drain", "callers", "start")
 """The rows whose figures README has."""
 
 
 def write(field: Field, rounds: Rounds, count: int) -> None:
-    figures = (table(rounds, (*EVERYDAY, *IN_DJANGO, *TUNED)), features(rounds), method(field, rounds, count))
+    figures = (
+        table(rounds, (*EVERYDAY, *IN_DJANGO, *RESUMING, *TUNED)),
+        features(rounds),
+        method(field, rounds, count),
+    )
     replace(ROOT / "docs" / "performance.md", "\n".join(figures))
     (ROOT / "docs" / "pictures" / "speed.svg").write_text(chart(rounds), encoding="utf-8")
     replace(ROOT / "bench" / "README.md", f"Microseconds of processor time a job:\n\n{costs(rounds)}")

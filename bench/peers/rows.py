@@ -32,6 +32,8 @@ LIBRARIES = {
     "ours_django": Library("EchoMQ", "in_django.ours", beside=DJANGO),
     "celery_django": Library("Celery", "in_django.celery", ("celery[redis]", "hiredis", *DJANGO)),
     "database": Library("the database backend", "in_django.database", ("django-tasks-db", *DJANGO)),
+    "ours_steps": Library("EchoMQ", "steps.ours"),
+    "dbos": Library("DBOS", "steps.dbos", ("dbos",)),
     "blitzq": Library("blitzq", "blitzq", ("blitzq", "uvloop", "hiredis")),
     "ardiq": Library("ardiq", "ardiq", ("ardiq", "uvloop")),
     "tarsk": Library("tarsk", "tarsk", ("tarsk-redis",)),
@@ -99,6 +101,15 @@ IN_DJANGO = {
         {"ours_django": 8_000, "celery_django": 1_500, "database": 800},
         rate("Django task, as shipped"),
     ),
+}
+
+RESUMING = {
+    name: Row(
+        partial(measures.steps, kind=kind),
+        {"ours_steps": 1_000, "dbos": 150},
+        (Line(f"processor time a recorded step, {title}, synced", "both_us", "{:,.0f} µs", more=False),),
+    )
+    for name, kind, title in (("step", "plain", "plain function"), ("astep", "async", "async"))
 }
 
 FEATURES = dict(
@@ -198,4 +209,4 @@ TUNED = {
     ),
 }
 
-ROWS = EVERYDAY | IN_DJANGO | TUNED | FEATURES
+ROWS = EVERYDAY | IN_DJANGO | RESUMING | TUNED | FEATURES

@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
@@ -16,6 +17,9 @@ from typing import Any, Self
 from support.servers import wait_until
 
 USER = "postgres"
+
+_QUICK = ("fsync=off", "shared_buffers=16MB")
+"""Without fsync a commit survives the end of the server, though not that of the machine."""
 
 _ENDS_WITH_ITS_PARENT = 'exec 3<&0 </dev/null; (read -r _ <&3 || kill -QUIT $$) & exec "$@" 3<&-'
 """Runs a command, and signals it if the standard input ends without a line, as it does when the parent is killed."""
@@ -56,9 +60,13 @@ class Database:
 
 
 class Postgres:
-    """One PostgreSQL server without TCP. What was committed survives `crash` and `restart`."""
+    """One PostgreSQL server without TCP. What was committed survives `crash` and `restart`.
 
-    def __init__(self) -> None:
+    `settings` replace the ones that make it small and quick.
+    """
+
+    def __init__(self, settings: Sequence[str] = _QUICK) -> None:
+        self._settings = settings
         programs = find_programs()
         if programs is None:
             raise RuntimeError("no PostgreSQL here: see CONTRIBUTING.md, Tests")
@@ -80,6 +88,12 @@ class Postgres:
         return self._process is not None and self._process.poll() is None
 
     @property
+    def pid(self) -> int:
+        """The id of the process from which all its others come."""
+        assert self._process is not None
+        return self._process.pid
+
+    @property
     def log(self) -> str:
         """What the server has said."""
         return (self.folder / "log").read_text(errors="replace")
@@ -87,8 +101,7 @@ class Postgres:
     def start(self) -> Self:
         """Start the server, the first time after `initdb`, and wait until it answers."""
         server = [self._programs / "postgres", "-D", "data", "-k", self.folder, "-c", "listen_addresses="]
-        # Without fsync a commit survives the end of the server, though not that of the machine.
-        server += ["-c", "fsync=off", "-c", "shared_buffers=16MB", "-c", "dynamic_shared_memory_type=mmap"]
+        server += [f"--{each}" for each in (*self._settings, "dynamic_shared_memory_type=mmap")]
         with (self.folder / "log").open("ab") as log:
             if not (self.folder / "data").exists():
                 initdb = [self._programs / "initdb", "-D", "data", "-U", USER, "-A", "trust", "-E", "UTF8", "--no-sync"]
