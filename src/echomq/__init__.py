@@ -60,6 +60,7 @@ __all__ = [
     "Signal",
     "Snooze",
     "State",
+    "StepInfo",
     "Success",
     "Supervisor",
     "Suspended",
@@ -119,7 +120,7 @@ if TYPE_CHECKING:
     from echomq.app.inspect.failures import FailureInfo
     from echomq.app.inspect.health import QueueProblem
     from echomq.app.inspect.history import HistoryPoint, JobHistory
-    from echomq.app.inspect.jobs import AttemptInfo, JobInfo
+    from echomq.app.inspect.jobs import AttemptInfo, JobInfo, StepInfo
     from echomq.app.inspect.lanes import LaneInfo
     from echomq.app.inspect.queues import QueueInfo
     from echomq.app.inspect.workers import WorkerInfo
@@ -200,6 +201,7 @@ else:
         "Signal": "echomq.app.payload.memo_values",
         "Snooze": "echomq.app.jobs.retry_snooze_discard",
         "State": "echomq.protocol.replies",
+        "StepInfo": "echomq.app.inspect.jobs",
         "Success": "echomq.app.jobs.callback_arguments",
         "Supervisor": "echomq.app.worker.supervisor",
         "Suspended": "echomq.app.jobs.retry_snooze_discard",

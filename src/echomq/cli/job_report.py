@@ -15,6 +15,7 @@ from echomq.identity.text import counted, first_line, printable
 from echomq.identity.times import format_duration, local_and_utc, utc_text
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_details import Children, FailedAttempt, JobDetails, parents_of
+from echomq.protocol.views.memo_view import Recorded
 
 _SHOWN_OPTIONS: Final = [
     each for each in BY_KEYWORD.values() if each.place in (Place.ENVELOPE, Place.ENVELOPE_END) and each.name != "meta"
@@ -26,6 +27,7 @@ _FORMATTED_FIELDS: Final = frozenset(
         *("state", "attempts", "failures", "stalled", "payload", "group", "last_error", "died_ms", "cancel"),
         *("parent", "parent_policy", "parent_queue", "also", "progress", "progress_number", "dedup"),
         *("started", "tries", "finished_ms", "lane", "own_id", "priority"),
+        *("memo", "memo_size", "reached", "waits", "child_news"),
     )
 )
 """Row fields with their own formatting. Any others are printed as stored."""
@@ -76,7 +78,7 @@ def _option_text(option: Option, value: Any) -> str:
     return f"{value:,}" if isinstance(value, int) else str(value)
 
 
-def show_details(info: JobInfo, details: JobDetails, *, payload: bool) -> None:
+def show_details(info: JobInfo, details: JobDetails, steps: Sequence[Recorded] = (), *, payload: bool) -> None:
     job, row = details.job, details.row
     holder = info.worker if job.state is State.ACTIVE else None
     # If we know that it is claimed, the row's `lock` field adds nothing.
@@ -109,6 +111,7 @@ def show_details(info: JobInfo, details: JobDetails, *, payload: bool) -> None:
         result = details.result
         fields.append(("result", payload_text(result.value, result.size) if payload else f"{result.size:,} bytes"))
     output.fields(fields, whole=True)
+    _block("steps", [_step(each, payload=payload) for each in steps])
     _block("failed attempts", [_attempt(each) for each in details.attempts])
     _block("last error", (job.last_error or "").splitlines())
     if details.log_lines:
@@ -122,7 +125,7 @@ def _times(details: JobDetails) -> list[tuple[str, str]]:
         fields.append(("started", f"{local_and_utc(job.started_ms)}, on {job.worker}"))
     if job.state is State.COMPLETED and details.finished_ms:
         fields.append(("finished", local_and_utc(details.finished_ms)))
-    if job.at_ms is not None:
+    if job.at_ms is not None and (job.due_ms or not job.waits):
         label = "run-at" if job.state is State.SCHEDULED else "lease ends"
         fields.append((label, f"{local_and_utc(job.at_ms)}, {relative_time(job, job.at_ms)}"))
     if job.died_ms:
@@ -133,6 +136,13 @@ def _times(details: JobDetails) -> list[tuple[str, str]]:
 def _attempt(run: FailedAttempt) -> str:
     ran = "" if run.started_ms is None else f", after {format_duration(run.failed_ms - run.started_ms)} on {run.worker}"
     return f"{utc_text(run.failed_ms)}{ran}: {first_line(run.error)}"
+
+
+def _step(entry: Recorded, *, payload: bool) -> str:
+    told = entry.remark
+    if entry.is_users:
+        told = payload_text(entry.value or b"null", 0) if payload else counted(len(entry.value), "byte")
+    return f"{utc_text(entry.at_ms)}  {entry.kind} {entry.name}: {told}"
 
 
 def _block(title: str, lines: Sequence[str]) -> None:
@@ -188,7 +198,9 @@ def _children_json(children: Children, *, values: bool) -> dict[str, object]:
     return {"total": children.total, "children": some}
 
 
-def details_json(info: JobInfo, details: JobDetails, *, payload: bool) -> dict[str, object]:
+def details_json(
+    info: JobInfo, details: JobDetails, steps: Sequence[Recorded] = (), *, payload: bool
+) -> dict[str, object]:
     """Return the job as JSON. Times are Unix ms or null."""
     job, field = details.job, details.payload
     document: dict[str, object] = {
@@ -212,6 +224,8 @@ def details_json(info: JobInfo, details: JobDetails, *, payload: bool) -> dict[s
             "ignored": _children_json(details.ignored, values=True),
         },
     }
+    if payload and steps:
+        document["step_values"] = {f"{each.kind}:{each.name}": payload_text(each.value, 0) for each in steps}
     if payload and details.result_ms is not None:
         document["result"] = details.result.text
     return document | payload_json(field.value, field.size) if payload and field else document

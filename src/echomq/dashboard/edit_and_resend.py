@@ -45,10 +45,11 @@ def form(visit: Visit) -> Html:
         lane = by and f" If its lane came from the argument {by}, the copy's lane follows that argument."
     return html(
         "<p>A new job with a new id, with the same queue, lane and priority but in no flow. This one stays as it is."
-        "{}</p><label>"
+        "{}{}</p><label>"
         '<span>Arguments, as JSON</span><textarea name="call" rows="12" spellcheck="false" autofocus>{}</textarea>'
         "</label>",
         lane,
+        seen.memo_fields and " The copy starts afresh: the steps that this job has recorded run again.",
         _as_json(call),
     )
 

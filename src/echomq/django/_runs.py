@@ -13,7 +13,8 @@ from asgiref.sync import sync_to_async
 from django.utils import timezone
 
 from echomq.app.inspect.jobs import AttemptInfo, JobInfo
-from echomq.app.jobs.job_context import JobContext, current_job, timeout_of
+from echomq.app.jobs.job_context import JobContext, current_job, ending_of, timeout_of
+from echomq.app.jobs.retry_snooze_discard import Suspended
 from echomq.app.payload.depends import signature_of
 from echomq.django._app import mq
 from echomq.django._framework import base, signals
@@ -58,6 +59,8 @@ class _Run:
         """Note the task's success, and return what to store."""
         if self._job.cancelled and (late := timeout_of(self._job)) is not None:
             raise late  # the worker has failed this attempt already
+        if ending_of(self._job) is not None:
+            raise Suspended  # the task has swallowed the first
         value = as_json(value)
         update(self.result, status=base.TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
         return value
@@ -68,6 +71,7 @@ class _Run:
 
         if self._job.will_retry(error):
             return False
+        error = ending_of(self._job) or error
         path, text = class_path(timeout_of(self._job) or error), "".join(format_exception(error))
         self.result.errors.append(base.TaskError(exception_class_path=path, traceback=text))
         update(self.result, status=base.TaskResultStatus.FAILED, finished_at=timezone.now())

@@ -6,7 +6,7 @@ import asyncio
 from datetime import UTC, datetime
 
 from echomq.app.jobs.job_context import JobContext, is_being_cancelled, timeout_of
-from echomq.app.jobs.retry_snooze_discard import Cancelled, Snooze, retry_in
+from echomq.app.jobs.retry_snooze_discard import Cancelled, Snooze, Suspended, retry_in
 from echomq.protocol.errors import JobCancelledError
 
 
@@ -17,11 +17,11 @@ def waited_s(job: JobContext) -> float | None:
 
 
 def failure_of(job: JobContext, raised: BaseException | None) -> BaseException | None:
-    """Return the error that a run which has just ended failed with. A snooze, cancel or shutdown is none."""
+    """Return the error that a run which has just ended failed with. A snooze, wait, cancel or shutdown is none."""
     if job.cancelled and (late := timeout_of(job)) is not None:
         return late  # the worker has failed it while it still ran
     kind = type(raised)  # not isinstance(): an exception can override `__class__`
-    if raised is None or issubclass(kind, Snooze | Cancelled | JobCancelledError):
+    if raised is None or issubclass(kind, Snooze | Suspended | Cancelled | JobCancelledError):
         return None
     if issubclass(kind, asyncio.CancelledError) and is_being_cancelled():
         return None

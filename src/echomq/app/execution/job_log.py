@@ -1,8 +1,8 @@
 """Logs one line per job to `echomq.worker.jobs`, once the server has confirmed its outcome.
 
 For formatters and filters, each record has the attributes `job_id`, `job_name`, `queue`, `attempt`, `outcome`,
-`duration_ms` and, when known, `lane`, `lateness_ms`, `retry_in_ms`, `error` and `traceback`. Arguments are included
-only on request. Above INFO, a round trip's completed jobs cost just a level check.
+`duration_ms` and, when known, `lane`, `lateness_ms`, `retry_in_ms`, `waits_for`, `error` and `traceback`. Arguments are
+included only on request. Above INFO, a round trip's completed jobs cost just a level check.
 
 `lateness_ms` is the time, by the server's clock, from when the job was due (`due_ms`) to the start of its first run.
 """
@@ -21,6 +21,7 @@ from echomq.app.disabled_loggers import enable_loggers
 from echomq.app.errors import split_traceback
 from echomq.app.jobs.job_context import due_ms
 from echomq.app.jobs.job_function import JobFunction
+from echomq.app.jobs.memo import words
 from echomq.app.log_batch import log_batch, only_reader
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.json_values import encode_value
@@ -30,7 +31,7 @@ from echomq.protocol.replies import Claimed, RetryReply
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer.settlement import BatchReporter
 from echomq.runtime.error_text import one_line
-from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Outcome, Released, Retry
+from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Outcome, Released, Retry, Waiting
 
 log: Final = logging.getLogger("echomq.worker.jobs")
 
@@ -46,6 +47,7 @@ class End(StrEnum):
     DEAD = "dead"
     CANCELLED = "cancelled"
     SNOOZED = "snoozed"
+    WAITS = "waits"
     RELEASED = "handed back"
     LAPSED = "lapsed"
 
@@ -106,6 +108,9 @@ class JobLog(BatchReporter):
 def _describe_outcome(fields: dict[str, object], end: End, outcome: Outcome | None) -> str:
     """Add the delay and the error to a record's fields, and return them as text."""
     text = ""
+    if end is End.WAITS and isinstance(outcome, Waiting):
+        fields["waits_for"] = outcome.entry
+        return f", for {escaped(words(outcome.entry))}"
     if isinstance(outcome, Later) or (end is End.FAILED and isinstance(outcome, Retry)):
         fields["retry_in_ms"] = outcome.delay_ms
         text = f", again in {outcome.delay_ms} ms"
@@ -180,6 +185,8 @@ def end_of(active: ActiveJob, verdict: object) -> End | None:
     match outcome:
         case Done():
             return End.DONE
+        case Waiting():
+            return End.WAITS
         case Later():
             return End.SNOOZED
         case Released():

@@ -85,6 +85,12 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         active = token if isinstance(token, ActiveJob) and token.run is self else None
         return Memo(self._job.mq, self.queue, self._claimed, active, self.memo_state)
 
+    def ending(self) -> BaseException | None:
+        """See `ContextSource`."""
+        if self.memo_state is None or (ending := self.memo_state.ending) is None:
+            return None
+        return ending if isinstance(ending, Exception) else Suspended()
+
     def real_error(self, error: BaseException) -> BaseException:
         """Return what the run ends with, now that its function has raised `error`."""
         return error if self.memo_state is None else self.memo_state.real_error(error)

@@ -70,14 +70,14 @@ class ValueWriter:
             *(f"{name}={self.value(name, value)}" for name, value in kwargs.items()),
         ]
 
-    def result(self, stored: Field) -> str:
-        """Return a result, which the mask sees under the name "result"."""
+    def result(self, stored: Field, name: str = "result") -> str:
+        """Return a result, or a value that is stored like one. The mask sees it under `name`."""
         if not stored.whole:
             return f"({stored.size:,} bytes)"
         if stored.value.startswith(CODED) and self.codecs is None:
             return "(encoded)"
         value = ReturnValue("", None, self.codecs or _NO_CODECS, 0).plain(stored.value)
-        return "" if value is None else self.value("result", value)
+        return "" if value is None else self.value(name, value)
 
     def value(self, name: str, value: object) -> str:
         """Write a value as the mask wants it shown."""

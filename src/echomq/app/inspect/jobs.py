@@ -28,6 +28,7 @@ from echomq.protocol.views import lane_view, queue_view
 from echomq.protocol.views.job_details import JobDetails, details
 from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.lane_view import LaneView
+from echomq.protocol.views.memo_view import recorded
 from echomq.protocol.views.queue_view import QueueView, minted_ms
 
 _PLAIN: Final = ReturnValue("", None, Codecs(None), 0)
@@ -43,6 +44,16 @@ class AttemptInfo:
     error: str
     error_class: str | None = None
     """The exception's class with its module, such as `builtins.KeyError`. None if the job raised nothing."""
+
+
+@dataclass(frozen=True, slots=True)
+class StepInfo:
+    """What a job that resumes has recorded. `kind` is "step", "cursor", "sleep", "signal" or "gather"."""
+
+    name: str
+    kind: str
+    at: datetime | None
+    """When a step or a sleep ended, a cursor was last saved, a signal came or timed out, or a gather began."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +89,8 @@ class JobInfo:
     """In lists as plain JSON, and None if a codec has encoded it or it is over 4 kB."""
     own_id: str | None = None
     priority: int | None = None
+    steps: tuple[StepInfo, ...] | None = field(default=None, repr=False)
+    """Oldest first. None in lists."""
 
 
 @dataclass(slots=True)
@@ -147,7 +160,8 @@ def info_of_details(seen: JobDetails) -> Plan[JobInfo]:
         AttemptInfo(instant(run.started_ms), instant(run.failed_ms), run.worker, run.error, run.error_class)
         for run in seen.attempts
     )
-    return replace(info, failed_attempts=tuple(failed))
+    steps = (StepInfo(each.name, each.kind, instant(each.at_ms)) for each in (yield from recorded(seen)))
+    return replace(info, failed_attempts=tuple(failed), steps=tuple(steps))
 
 
 def _surroundings(queue: str, jobs: Sequence[JobView]) -> Plan[_Surroundings]:
@@ -179,7 +193,7 @@ def _info(job: JobView, around: _Surroundings) -> JobInfo:
         meta=None if envelope is None else envelope.meta or {},
         lane=job.lane_name or (lane.name if lane and lane.name else job.lane_id),
         enqueued=instant(job.created_ms),
-        due=instant(job.at_ms) if job.state is State.SCHEDULED else None,
+        due=instant(job.due_ms),
         started=instant(job.started_ms),
         finished=instant(job.died_ms if job.state is State.DEAD else job.finished_ms),
         worker=job.worker or next(holders, None),

@@ -37,6 +37,8 @@ def why_job(
         reasons.append("its worker has stopped renewing the lease")
     elif job.state not in (State.PENDING, State.SCHEDULED):
         return None
+    elif job.waits:
+        reasons.append(_wait(job, job.waits))
     elif job.behind and ahead:
         reasons.append(f"job {job.behind}, which has the same key, must end first")
     elif job.at_ms is not None and ahead:
@@ -48,6 +50,14 @@ def why_job(
     if not ahead:
         reasons += _limited(seen)
     return _joined(reasons or [_busy(workers) or "it is waiting for its turn"], server_full=server_full)
+
+
+def _wait(job: JobView, entry: str) -> str:
+    kind, _, name = entry.partition(":")
+    until = f" until {utc_text(due)}, in {format_duration(due - job.now_ms)}" if (due := job.due_ms) else ""
+    if kind == "sleep":
+        return f"it sleeps ({name}){until}"
+    return f"it waits for the children of {name}" if kind == "gather" else f"it waits for {kind} {name}{until}"
 
 
 def why_lane(lane: LaneView) -> str | None:

@@ -17,7 +17,7 @@ from echomq.app.client.client import Client
 from echomq.app.jobs.decorator_options import JobOptions, attempts_allowed
 from echomq.app.jobs.memo import Memo
 from echomq.app.jobs.resumable import Resumable
-from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Snooze
+from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Snooze, Suspended
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.placeholders import Child, read_children
 from echomq.app.times import Seconds, SpanDict, duration, first_ms, wait_ms
@@ -47,6 +47,10 @@ class ContextSource:
 
     def memo(self, token: CancelToken | None) -> Memo:
         """Return the memo, whose state all contexts of this run share."""
+        raise NotImplementedError
+
+    def ending(self) -> BaseException | None:
+        """Return what the run ends with, if a step or a wait has decided that."""
         raise NotImplementedError
 
 
@@ -158,6 +162,7 @@ class JobContext(Resumable):
         from echomq.runtime.cancellation import LOST
         from echomq.runtime.outcomes import Released, Retry
 
+        error = ending_of(self) or error
         kind = type(error)  # not isinstance(): an exception can override `__class__`
         settled = getattr(self._token, "outcome", None)  # the worker may not have waited for the run's end
         if isinstance(settled, Released):
@@ -168,7 +173,7 @@ class JobContext(Resumable):
             error = TimeoutError()  # whatever it raises now, that is its failure
         elif issubclass(kind, Discard | Cancelled | JobCancelledError):
             return False
-        elif issubclass(kind, Snooze) or _is_handed_back(self._token, kind):
+        elif issubclass(kind, Snooze | Suspended) or _is_handed_back(self._token, kind):
             return True
         return self.attempt < attempts_allowed(self._defaults, self._envelope.max_attempts, error, self.attempt)
 
@@ -354,6 +359,11 @@ def due_ms(claimed: Claimed, sent: Envelope) -> int | None:
     if isinstance(sent.at_ms, int):
         return max(minted_ms, sent.at_ms)
     return minted_ms + sent.delay_ms if isinstance(sent.delay_ms, int) else minted_ms
+
+
+def ending_of(job: JobContext) -> BaseException | None:
+    """Return what a step or a wait has ended the run with, whatever its function does: `Suspended`, or an error."""
+    return job._run.ending()  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (no name for users)
 
 
 def timeout_of(job: JobContext) -> TimeoutError | None:

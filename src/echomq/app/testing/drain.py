@@ -91,6 +91,11 @@ class Drained:
         return self._count(End.SNOOZED)
 
     @property
+    def waited(self) -> int:
+        """The runs that ended at a sleep, a `receive` or a `gather`."""
+        return self._count(End.WAITS)
+
+    @property
     def lapsed(self) -> int:
         """The number of runs whose process died. A job's final lapse also counts in `dead`."""
         return self._count(End.LAPSED)

@@ -9,22 +9,27 @@ from echomq.app.inspect import send_again
 from echomq.app.inspect.jobs import JobInfo, described, info_of_details
 from echomq.app.inspect.search import Search, places_of
 from echomq.dashboard import charts, edit_and_resend, page_parts, shared_reads
-from echomq.dashboard.arguments import arguments, masked, result
+from echomq.dashboard.arguments import arguments, masked, result, writer
 from echomq.dashboard.job_filter import JobFilter
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import dot, duration, link, moment, section
 from echomq.identity.text import counted, cut, cut_to, first_line
+from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
 from echomq.protocol.limits import MAX_LOG_LINE, MAX_TEXT, listed
 from echomq.protocol.replies import State
-from echomq.protocol.views.job_details import LONG, JobDetails, details
+from echomq.protocol.views.job_details import LONG, Field, JobDetails, details
+from echomq.protocol.views.memo_view import recorded
 
 _CHILDREN: Final = 20
 _LARGEST: Final = 4 << 20
 """Of a payload or result with more bytes, only the size is shown."""
 _FOLDED: Final = 5_000
+_STEPS: Final = 100
+_RUN_NOW: Final = {"": "Run now", "sleep": "End its sleep now", "signal": "Go on without the signal"}
+"""By the kind of its wait. Only its children can end a gather."""
 
 
 class _Family(NamedTuple):
@@ -44,6 +49,7 @@ def page(visit: Visit) -> Page:
     log = "\n".join(cut_to(line, MAX_LOG_LINE) for line in seen.logs)
     story = {
         "Arguments": _box("\n".join(arguments(visit, payload)) if payload else ""),
+        "Steps": _steps(visit, seen),
         "Failed attempts": _attempts(job),
         "Last error": _box(cut_to(job.error or "", MAX_TEXT)),
         "Result": _box(result(visit, seen.result)),
@@ -91,8 +97,8 @@ def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
         yield page_parts.job_button(visit, "Send again", "ask", "resend", job)
     if job.state in (State.DEAD, State.COMPLETED) and edit_and_resend.editable(visit, seen):
         yield page_parts.button(visit, "Run a changed copy", job.name, "ask", "copy", queue=job.queue, id=job.id)
-    if job.state is State.SCHEDULED:
-        yield page_parts.job_button(visit, "Run now", "act", "promote", job)
+    if job.state is State.SCHEDULED and (text := _RUN_NOW.get((seen.job.waits or "").partition(":")[0])):
+        yield page_parts.job_button(visit, text, "ask" if seen.job.waits else "act", "promote", job)
     if job.state not in (State.DEAD, State.COMPLETED):
         yield page_parts.job_button(visit, "Cancel", "ask", "cancel", job)
     if job.state not in (State.ACTIVE, State.COMPLETED):
@@ -108,6 +114,26 @@ def _box(text: str) -> Html:
         len(text),
         text,
     )
+
+
+def _steps(visit: Visit, seen: JobDetails) -> Html:
+    entries = visit.read(("steps", seen.job.queue, seen.job.id, len(seen.memo_fields)), lambda: recorded(seen))
+    values, shown = writer(visit), entries[-_STEPS:]
+    items = [
+        html(
+            '<li class="done"><b>{}</b> <span class="soft">{}, {}</span><div>{}</div></li>',
+            each.name,
+            each.kind,
+            moment(instant(each.at_ms)),
+            html("<code>{}</code>", cut(values.result(Field(len(each.value), each.value[:LONG]), each.name), 600))
+            if each.is_users
+            else html('<span class="soft">{}</span>', each.remark),
+        )
+        for each in shown
+    ]
+    if earlier := len(entries) - len(shown):
+        items.insert(0, html('<li class="wait">{:,} earlier: <code>echomq job</code> lists all</li>', earlier))
+    return html('<ol class="steps">{}</ol>', join(items)) if items else Html()
 
 
 def _attempts(job: JobInfo) -> Html:

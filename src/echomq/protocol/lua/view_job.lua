@@ -6,7 +6,8 @@
 -- ARGV[4] -> about how many children of each kind
 -- returns now ms; state; score on active or schedule or ''; TTL in ms of the lock, of the stored result, -2 for none;
 --   bytes of the result, result; children outstanding or nil; a list of field, bytes, value ... of the row; how many
---   log lines; a list of the last; then for processed, failed and unsuccessful a list: how many, child, value ...
+--   log lines; a list of the last; then for processed, failed and unsuccessful a list: how many, child, value ...;
+--   the fields of its memo, whose values can be too much for one step
 -- @include now
 -- @include describe_job
 -- @include values_key
@@ -14,12 +15,16 @@ local id, cap = ARGV[1], tonumber(ARGV[2])
 local row = read_row(id, 'state', 'group')
 local state, at = 'absent', ''
 if row then state, at = state_of(id, row[2], row[1]) end
-local names = {}
+local names, memo = {}, {}
 if row or redis.call('EXISTS', KEYS[1] .. ':result') == 1 then
-  local all = redis.call('HGETALL', row and KEYS[1] or KEYS[1] .. ':info')
-  for i = 1, #all, 2 do
-    local n = #names
-    names[n + 1], names[n + 2], names[n + 3] = all[i], #all[i + 1], string.sub(all[i + 1], 1, cap)
+  local key = row and KEYS[1] or KEYS[1] .. ':info'
+  for _, field in ipairs(redis.call('HKEYS', key)) do
+    if string.sub(field, 1, 2) == 'm:' then
+      memo[#memo + 1] = field
+    else
+      local n, value = #names, redis.call('HGET', key, field)
+      names[n + 1], names[n + 2], names[n + 3] = field, #value, string.sub(value, 1, cap)
+    end
   end
 end
 local logs = redis.call('LRANGE', KEYS[1] .. ':logs', -tonumber(ARGV[3]), -1)
@@ -38,4 +43,5 @@ for _, kind in ipairs({ 'processed', 'failed', 'unsuccessful' }) do
   end
   out[#out + 1] = each
 end
+out[#out + 1] = memo
 return out

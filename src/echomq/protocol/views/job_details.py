@@ -81,6 +81,8 @@ class JobDetails:
     processed: Children
     failed: Children
     ignored: Children
+    memo_fields: tuple[str, ...]
+    """They are left out of `row`; `memo_view` reads them."""
 
     @property
     def payload(self) -> Field | None:
@@ -128,9 +130,8 @@ def _attempts(tries: Reply) -> tuple[FailedAttempt, ...]:
 
 
 def _details(queue: str, job_id: str, reply: Reply) -> JobDetails:
-    now_ms, place, at, lock, kept, size, result, outstanding, items, log_lines, logs, processed, failed, ignored = (
-        as_list(reply)
-    )
+    now_ms, place, at, lock, kept, size, result, outstanding, items, log_lines, logs, *more = as_list(reply)
+    processed, failed, ignored, memo_fields = more
     state, row = State(text_of(place)), _row(as_list(items))
     if state is State.ABSENT and _ttl(kept) is not None:
         state = State.COMPLETED
@@ -151,6 +152,7 @@ def _details(queue: str, job_id: str, reply: Reply) -> JobDetails:
         processed=_children(processed),
         failed=_children(failed),
         ignored=_children(ignored),
+        memo_fields=tuple(text_of(each) for each in as_list(memo_fields)),
     )
 
 

@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, cast
 
+from echomq.identity.times import instant
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import keys
@@ -67,6 +68,16 @@ class JobView(Record, frozen=True):
     result: bytes = b""
     result_bytes: int = 0
     """With `result`: only in the list of completed jobs."""
+    waits: str | None = None
+    """The entry of its memo that it waits for, such as `signal:paid`. None once that wait is over."""
+
+    @property
+    def due_ms(self) -> int | None:
+        """When a scheduled job may start. None for a wait that only children or a signal can end."""
+        if self.state is not State.SCHEDULED:
+            return None
+        is_open = self.waits is not None and (self.waits.startswith("gather:") or instant(self.at_ms) is None)
+        return None if is_open else self.at_ms
 
     @property
     def created_ms(self) -> int | None:
@@ -112,12 +123,14 @@ def from_row(
     has_run = completed or state in (State.ACTIVE, State.DEAD)
     started_ms, worker = run_of(text_or_none(field(b"started")), attempts) if has_run else (None, None)
     progress = text_of(row[b"progress"]) if b"progress" in row else None
+    at_ms = score_ms(at)
+    is_ahead = state is State.SCHEDULED and (at_ms or 0) > now_ms
     return JobView(
         queue=queue,
         id=job_id,
         state=state,
         now_ms=now_ms,
-        at_ms=score_ms(at),
+        at_ms=at_ms,
         payload_bytes=payload_bytes,
         payload=field(b"payload", b""),
         attempts=attempts,
@@ -140,6 +153,7 @@ def from_row(
         lane_name=text_or_none(field(b"lane")) if completed else None,
         result=field(b"result", b"") if completed else b"",
         result_bytes=(number(field(b"result_bytes")) or 0) if completed else 0,
+        waits=text_or_none(field(b"waits")) if is_ahead else None,
     )
 
 

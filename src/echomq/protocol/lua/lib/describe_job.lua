@@ -11,7 +11,8 @@ local function state_of(id, group, stored)
 end
 local LISTED = {
   'state', 'group', 'payload', 'last_error', 'attempts', 'failures', 'stalled', 'died_ms', 'cancel', 'parent',
-  'parent_queue', 'dedup', 'progress', 'progress_number', 'behind', 'started', 'own_id', 'priority', 'finished_ms', 'lane',
+  'parent_queue', 'dedup', 'progress', 'progress_number', 'behind', 'started', 'own_id', 'priority', 'waits',
+  'finished_ms', 'lane',
 }
 -- Return id, state, score on active or schedule or '', bytes of the payload, then field, value ... of the listed fields
 -- that the row has. The error is cut at `error_cap` bytes, and other values at `cap`. The second result is its weight in bytes.

@@ -1,0 +1,47 @@
+"""Read what a job that resumes has recorded (protocol §15)."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from echomq.identity.text import counted
+from echomq.protocol.call import Plan
+from echomq.protocol.keys import keys
+from echomq.protocol.replies import State
+from echomq.protocol.verbs.memo import FIELD_PREFIX, read_in_steps
+from echomq.protocol.views.job_details import JobDetails
+from echomq.protocol.views.queue_view import number
+
+
+class Recorded(NamedTuple):
+    """One entry of a memo."""
+
+    at_ms: int | None
+    kind: str
+    name: str
+    value: bytes
+
+    @property
+    def is_users(self) -> bool:
+        """Whether its value is the user's, and stored like a result."""
+        return self.kind in ("step", "cursor") or (self.kind == "signal" and bool(self.value))
+
+    @property
+    def remark(self) -> str:
+        """What there is to say of an entry without a value of the user's."""
+        if self.kind == "gather":
+            return f"sent {counted(len(self.value.split()), 'job')}"
+        return "timed out" if self.kind == "signal" else "ended"
+
+
+def recorded(seen: JobDetails) -> Plan[list[Recorded]]:
+    """Return a job's entries, oldest first."""
+    row = keys(seen.job.queue).job(seen.job.id)
+    key = f"{row}:info" if seen.job.state is State.COMPLETED else row
+    fields = [each for each in seen.memo_fields if not each.startswith(f"{FIELD_PREFIX}sent:")]
+    found: list[Recorded] = []
+    for field, stored in (yield from read_in_steps(key, fields)).items():
+        kind, _, name = field.removeprefix(FIELD_PREFIX).partition(":")
+        at, _, value = stored.partition(b" ")
+        found.append(Recorded(number(at), kind, name, value))
+    return sorted(found, key=lambda each: each.at_ms or 0)
