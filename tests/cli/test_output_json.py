@@ -39,7 +39,11 @@ def error_of(result: Any, code: int) -> dict[str, Any]:
 
 
 def test_every_command_that_knows_json_is_tried_here(run_cli: Any) -> None:
-    assert {name for name in program.COMMANDS if "--json" in run_cli(name, "--help").out} == set(ARGUMENTS)
+    assert {
+        name
+        for name in (*program.COMMANDS, "stats", "running", "dead", "drain")
+        if "--json" in run_cli(name, "--help").out
+    } == set(ARGUMENTS)
 
 
 @pytest.mark.parametrize("command", [name for name in ARGUMENTS if name not in ("demo", "cron")])
@@ -114,6 +118,9 @@ def test_help_and_success_are_as_ever(run_cli: Any, shop: Any) -> None:
     assert run_cli("drain", shop.queue, "--json", "--yes").json == {
         "queue": shop.queue,
         "outcome": "drained",
+        "left": dict.fromkeys(
+            ("pending_flat", "pending_in_lanes", "active", "scheduled", "awaiting_children", "dead"), 0
+        ),
         "jobs": 1,
     }
     assert run_cli("health", shop.queue, "--json").json["queues"]

@@ -106,6 +106,20 @@ def test_an_example_that_the_program_does_not_take_is_seen(line: str) -> None:
 
 
 def test_the_program_lists_each_command_with_a_whole_sentence() -> None:
-    listed = dict(re.findall(r"^  (\w+)  +(.+)$", helped().partition("Commands:")[2], re.MULTILINE))
+    listed = dict(re.findall(r"^  (\w+)  +(.+)$", helped().partition("\nRun:")[2], re.MULTILINE))
     assert list(listed) == list(program.COMMANDS)
     assert [name for name, says in listed.items() if not says.endswith(".") or says.endswith("...")] == []
+
+
+@pytest.mark.parametrize("path", PATHS, ids=lambda path: " ".join(("echomq", *path)))
+def test_no_help_shows_a_double(path: tuple[str, ...]) -> None:
+    doubles = r"echomq (stats|running|dead|drain|repeats)\b|--(promote|purge|drain|older-than|in)\b|state failing"
+    doubles += {"lanes": "", "schedules": "|--cancel|--limit", "jobs": "|--after|--limit"}.get(
+        "".join(path), "|--limit"
+    )
+    assert re.search(doubles, " ".join(helped(*path).split())) is None
+
+
+def test_the_commands_are_listed_in_groups_and_the_doubles_are_not() -> None:
+    assert re.findall(r"^(\w.*):$", helped(), re.MULTILINE)[1:3] == ["Run", "Look"]
+    assert not {"stats", "running", "dead", "drain", "repeats"} & set(program.COMMANDS)

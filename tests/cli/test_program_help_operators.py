@@ -21,12 +21,12 @@ def test_the_help_has_examples_of_options_that_exist(command: str, run_cli: Any)
     result = run_cli(command, "--help")
     assert result.code == 0
     _, _, rest = result.out.partition("Examples:")
-    examples, _, options = rest.partition("Options:")
+    examples, options = re.split("(?:Common o|O)ptions:", rest, maxsplit=1)
     own = re.findall(rf"echomq {command}\b([^\n|&#]*)", examples)
     assert own
     for option in re.findall(r"--[\w-]+", " ".join(own)):
         assert option in options, option
-    for option in ("--url", "--wire", "--json", "ECHOMQ_URL"):
+    for option in ("--app", "--url", "--wire", "--json", "ECHOMQ_URL"):
         assert option in options
 
 
@@ -48,9 +48,9 @@ def test_each_takes_the_wire(run_cli: Any, start_server: Callable[..., Server]) 
 
 
 def test_the_program_lists_them_with_a_whole_sentence(run_cli: Any) -> None:
-    listed = dict(re.findall(r"^  (\w+)  +(.+)$", run_cli("--help").out.partition("Commands:")[2], re.MULTILINE))
-    assert set(COMMANDS) <= set(listed)
-    assert [name for name in COMMANDS if listed[name].endswith("...")] == []
+    listed = dict(re.findall(r"^  (\w+)  +(.+)$", run_cli("--help").out.partition("\nRun:")[2], re.MULTILINE))
+    assert set(COMMANDS) - set(listed) == {"stats", "running", "dead", "drain"}
+    assert [name for name in listed if listed[name].endswith("...")] == []
 
 
 @pytest.mark.parametrize("module", ["echomq", "echomq.cli"])

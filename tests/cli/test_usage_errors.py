@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 WRONG = [
-    (("jobs", "mail", "--limit", "0"), "--limit is '0'; a whole number, 1 or more, is allowed"),
-    (("jobs", "mail", "-n", "x"), "--limit is 'x'; a whole number, 1 or more, is allowed"),
+    (("jobs", "mail", "--limit", "0"), "--most is '0'; a whole number, 1 or more, is allowed"),
+    (("jobs", "mail", "-n", "x"), "--most is 'x'; a whole number, 1 or more, is allowed"),
     (
         ("stats", "--watch", "nan"),
         "--watch is 'nan'; a number of seconds, 0.1 or more, is allowed, or a span such as 30s, 5m or 1h30m",
@@ -18,7 +18,7 @@ WRONG = [
     (("worker", "tasks:mq", "--log-format", "jsn"), "--log-format is 'jsn'; nearest: 'json'"),
     (("worker", "tasks:mq", "--log-format", "it's"), "--log-format is \"it's\"; nearest: 'json', 'text'"),
     (("retry",), "echomq has no command 'retry'; write echomq job ID --retry"),
-    (("jobs", "--state", "failed"), "there is no state 'failed': write 'dead', or 'failing' for jobs being retried"),
+    (("jobs", "--state", "failed"), "there is no state 'failed': write 'dead', or 'retrying' for jobs that"),
     (("wroker",), "echomq has no command 'wroker'; nearest: 'worker', 'workers'"),
     (("module", "pth"), "echomq module has no command 'pth'; nearest: 'path'"),
     (("--versio",), "echomq has no option '--versio'; nearest: '--version'"),
@@ -28,7 +28,8 @@ WRONG = [
     (("server", "--durable=3"), "--durable takes no value"),
     (("pause",), "QUEUE is missing: echomq pause QUEUE, see echomq pause --help"),
     (("jobs", "mail", "a", "b"), "'a b' is unexpected: echomq jobs takes [QUEUE], see echomq jobs --help"),
-    (("queues", "mail"), "'mail' is unexpected: echomq queues takes no argument, see echomq queues --help"),
+    (("queues", "a", "b"), "'b' is unexpected: echomq queues takes [QUEUE], see echomq queues --help"),
+    (("job", "x", "--promot"), "echomq job has no option '--promot'; nearest: '--remove'"),
     (("module", "path", "x"), "'x' is unexpected: echomq module path takes no argument, see echomq module path --help"),
 ]
 

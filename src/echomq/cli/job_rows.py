@@ -35,7 +35,8 @@ def show(
         return
     if listed:
         headings = ["queue"] * (queue is None) + [*headings] + ["payload"] * payload
-        output.table(headings, [[cells[name] for name in headings] for cells in (_cells(*each) for each in listed)])
+        rows = [[cells[name] for name in headings] for cells in (_cells(*each) for each in listed)]
+        output.table(headings, rows, spare=(">attempts", ">failures", ">stalled", *[">age"] * ("died" in headings)))
     output.line(summary)
 
 
@@ -51,7 +52,9 @@ def _cells(job: JobView, info: JobInfo) -> dict[str, str]:
         "worker": info.worker or "-",
         "result": payload_text(job.result, job.result_bytes) or "-",
         ">age": format_duration(job.age_ms),
-        "run-at / deadline": "-" if job.at_ms is None else f"{utc_text(job.at_ms)}, {relative_time(job, job.at_ms)}",
+        ">late": format_duration(job.late_ms or None),
+        ">running for": format_duration(job.started_ms and max(0, job.now_ms - job.started_ms)),
+        "progress": "-" if job.progress is None else first_line(str(job.progress)),
         ">attempts": f"{job.attempts:,}",
         ">failures": f"{job.failures:,}",
         ">stalled": f"{job.stalled:,}",

@@ -12,21 +12,11 @@ from echomq.identity.times import as_ms, format_duration
 _HEADINGS: Final = ("lane", "id", ">depth", ">oldest", ">active", ">limit", ">weight", ">rate", "opens")
 
 
-def print_lanes(lanes: Sequence[LaneInfo], now_ms: int) -> None:
-    """Print a table. On a terminal that is too narrow leave out the ids, or print one lane after the other."""
-    rows = [_row(each, now_ms) for each in lanes]
-    used = [at for at in range(2, len(_HEADINGS)) if any(row[at] not in ("", "-") for row in rows)]
-    for columns in (range(len(_HEADINGS)), [0, 1, *used], [0, *used]):
-        headings, cells = [_HEADINGS[at] for at in columns], [[row[at] for at in columns] for row in rows]
-        if 1 not in columns:
-            cells = [[each.name or each.id, *row[1:]] for each, row in zip(lanes, cells, strict=True)]
-        if output.fits(headings, cells):
-            output.table(headings, cells)
-            break
-    else:
-        for row in rows:
-            output.fields([(_HEADINGS[at].lstrip(output.RIGHT), row[at] or "-") for at in (0, 1, *used)], wrap=True)
-            output.line("")
+def print_lanes(lanes: Sequence[LaneInfo], now_ms: int, *, with_queue: bool) -> None:
+    """Print a table. A terminal that is too narrow gets no ids, if all lanes have names."""
+    rows = [[each.queue] * with_queue + _row(each, now_ms) for each in lanes]
+    spare = ("id",) if all(each.name for each in lanes) else ()
+    output.table(("queue",) * with_queue + _HEADINGS, rows, spare=spare)
     if any("code" in (each.limit_from, each.rate_from) for each in lanes):
         output.line("* from the code; any other limit or rate is an operator's")
 

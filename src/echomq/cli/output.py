@@ -8,21 +8,17 @@ import os
 import shutil
 import sys
 import textwrap
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final, cast
 
 from echomq.identity.text import cut_to, printable
 from echomq.identity.url_passwords import without_passwords
 from echomq.protocol.limits import MAX_TEXT, listed
 
-RIGHT: Final = ">"
-"""A heading with this prefix marks a right-aligned column."""
-
 _GAP: Final = 2
-"""Spaces between two columns."""
+"""Spaces after the longest name of `fields`."""
 
-_LAST_COLUMN_WIDTH: Final = 24
-"""The minimum width of the last column, which wraps."""
+_NARROWEST_VALUE: Final = 24
 
 
 def prepare() -> None:
@@ -67,74 +63,19 @@ def _listed(value: object) -> object:
     return listed(value) if isinstance(value, str) else value
 
 
-def _print_rich(headings: Sequence[str], cells: Sequence[Sequence[str]]) -> None:
-    """Print a table without truncating ids or numbers, even if the terminal then has to wrap lines."""
-    from rich.console import Console
-    from rich.table import Table
-    from rich.text import Text
+def table(headings: Sequence[str], rows: Sequence[Sequence[str]], *, spare: Collection[str] = ()) -> None:
+    """Print a table. A heading that begins with `>` is right-aligned.
 
-    console = Console()
-    kept = _visible_columns(headings, cells, console.width)
-    shown = Table(box=None, padding=(0, _GAP, 0, 0), pad_edge=False, header_style="bold")
-    for at in kept:
-        right = headings[at].startswith(RIGHT)
-        shown.add_column(
-            Text(headings[at].lstrip(RIGHT)),
-            justify="right" if right else "left",
-            no_wrap=right or at != kept[-1],
-            overflow="fold",
-        )
-    for row in cells:
-        shown.add_row(*(Text(row[at]) for at in kept))
-    widths = _widths(headings, cells)
-    last = widths[kept[-1]] if headings[kept[-1]].startswith(RIGHT) else min(widths[kept[-1]], _LAST_COLUMN_WIDTH)
-    needed = sum(widths[at] + _GAP for at in kept[:-1]) + last
-    (console if console.width >= needed else Console(width=needed)).print(shown)
+    In a pipe each row is one line. On a terminal the table fits, if need be without the `spare` columns.
+    """
+    from echomq.cli import tables
 
-
-def _widths(headings: Sequence[str], cells: Sequence[Sequence[str]]) -> list[int]:
-    from rich.cells import cell_len
-
-    names = [cell_len(heading.lstrip(RIGHT)) for heading in headings]
-    return [max([name, *(cell_len(row[at]) for row in cells)]) for at, name in enumerate(names)]
-
-
-def _visible_columns(headings: Sequence[str], cells: Sequence[Sequence[str]], width: int) -> list[int]:
-    """Choose the columns to show. On a narrow terminal, drop empty ones starting from the right."""
-    widths = _widths(headings, cells)
-    kept = list(range(len(headings)))
-    for at in reversed(range(1, len(headings))):
-        if sum(widths[each] + _GAP for each in kept) <= width:
-            break
-        if cells and all(row[at] in ("", "-", "0") for row in cells):
-            kept.remove(at)
-    return kept
-
-
-def table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
-    """Print a table. Prefix a heading with RIGHT to right-align its column."""
     cells = [[printable(listed(cell)) for cell in row] for row in rows]
     if on_terminal():
-        _print_rich(headings, cells)
-        return
-    names = [heading.lstrip(RIGHT).upper() for heading in headings]
-    widths = _widths(headings, cells)
-    for row in (names, *cells):
-        print((" " * _GAP).join(map(_padded, row, widths, headings)).rstrip())
-
-
-def _padded(cell: str, width: int, heading: str) -> str:
-    from rich.cells import cell_len
-
-    room = " " * (width - cell_len(cell))
-    return room + cell if heading.startswith(RIGHT) else cell + room
-
-
-def fits(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> bool:
-    """Whether the terminal, if there is one, is wide enough for a table."""
-    *widths, last = _widths(headings, [[listed(cell) for cell in row] for row in rows])
-    needed = sum(widths) + _GAP * len(widths) + min(last, _LAST_COLUMN_WIDTH)
-    return not on_terminal() or needed <= shutil.get_terminal_size().columns
+        top, *lines = tables.fitted(headings, cells, shutil.get_terminal_size().columns, spare)
+        print(f"\x1b[1m{top}\x1b[0m" if sys.stdout.isatty() else top, *lines, sep="\n")
+    else:
+        print(*tables.aligned(headings, cells), sep="\n")
 
 
 def fields(pairs: Sequence[tuple[str, str]], *, wrap: bool = False, whole: bool = False) -> None:
@@ -146,6 +87,6 @@ def fields(pairs: Sequence[tuple[str, str]], *, wrap: bool = False, whole: bool 
     for name, value in pairs:
         text = f"{name and name + ':':<{width}}{printable(value if whole else cut_to(value, MAX_TEXT))}".rstrip()
         if wrap and on_terminal():
-            columns = max(shutil.get_terminal_size().columns, width + _LAST_COLUMN_WIDTH)
+            columns = max(shutil.get_terminal_size().columns, width + _NARROWEST_VALUE)
             text = textwrap.fill(text, columns, subsequent_indent=" " * width, break_on_hyphens=False)
         print(text)

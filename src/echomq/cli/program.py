@@ -14,47 +14,66 @@ from typing import Annotated, Final
 import typer
 
 import echomq
+from echomq.cli.command_classes import Command, Program
 from echomq.cli.usage_errors import fail, sentence
 
-COMMANDS: Final = {
-    "worker": "worker.worker",
-    "send": "send.send",
-    "server": "server.server",
-    "demo": "demo.demo",
-    "dash": "dash.dash",
-    "prometheus": "prometheus.prometheus",
-    "conformance": "conformance.conformance",
-    "queues": "queues.queues",
-    "stats": "queues.stats",
-    "running": "running.running",
-    "failures": "failures.failures",
-    "history": "history.history",
-    "jobs": "jobs.jobs",
-    "dead": "jobs.dead",
-    "job": "job.job",
-    "lanes": "lanes.lanes",
-    "schedules": "schedules.schedules",
-    "cron": "cron.cron",
-    "workers": "workers.workers",
-    "health": "health.health",
-    "audit": "audit.audit",
-    "pause": "queue_control.pause",
-    "resume": "queue_control.resume",
-    "drain": "queue_control.drain",
-    "obliterate": "queue_control.obliterate",
-    "set": "queue_control.set_",
-    "module": "module.module",
+_GROUPS: Final = {
+    "Run": {
+        "worker": "worker.worker",
+        "send": "send.send",
+        "dash": "dash.dash",
+        "prometheus": "prometheus.prometheus",
+        "demo": "demo.demo",
+    },
+    "Look": {
+        "queues": "queues.queues",
+        "failures": "failures.failures",
+        "history": "history.history",
+        "workers": "workers.workers",
+        "health": "health.health",
+    },
+    "Look and act": {
+        "jobs": "jobs.jobs",
+        "job": "job.job",
+        "lanes": "lanes.lanes",
+        "schedules": "schedules.schedules",
+    },
+    "Change a queue": {
+        "pause": "queue_control.pause",
+        "resume": "queue_control.resume",
+        "set": "queue_control.set_",
+        "obliterate": "queue_control.obliterate",
+    },
+    "Set up and check": {
+        "cron": "cron.cron",
+        "server": "server.server",
+        "audit": "audit.audit",
+        "conformance": "conformance.conformance",
+        "module": "module.module",
+    },
 }
+
+COMMANDS: Final = {name: place for group in _GROUPS.values() for name, place in group.items()}
 """Maps each command to its function in `commands`, or to its `Typer` if it has commands of its own.
 
 `echomq --help` loads all of these modules, so they import anything heavy inside their functions.
 """
 
-_HIDDEN: Final = {"repeats": "schedules.schedules"}
+_HIDDEN: Final = {
+    "stats": "queues.stats",
+    "running": "running.running",
+    "dead": "jobs.dead",
+    "drain": "queue_control.drain",
+    "repeats": "schedules.schedules",
+}
+"""Doubles of other commands, which programs may still call."""
+
+_WITHOUT_APP: Final = ("demo",)
 
 _HELP: Final = """Jobs that run on time, on Valkey or Redis.
 
-Run any command with --help for details and examples.
+Run any command with --help for details and examples. Name your app with --app or ECHOMQ_APP, and the commands use its
+server and prefix.
 
 Exit codes: 0 success; 1 failure; 2 invalid arguments; 130 interrupted. Some commands have more; see their help.
 
@@ -62,17 +81,21 @@ Exit codes: 0 success; 1 failure; 2 invalid arguments; 130 interrupted. Some com
 Examples:
   echomq demo
   echomq worker tasks:mq
-  echomq queues --url valkey://localhost:6379/0
-  echomq stats --watch 2
-  echomq dead mail --error timeout --retry
-  echomq health
+  echomq queues --app tasks:mq
+  echomq queues --url valkey://localhost:6379/0 --watch 2
+  echomq jobs --error timeout --retry
 """
+
+
+class _Program(Program):
+    groups = _GROUPS
 
 
 def build(only: str | None = None) -> typer.Typer:
     """Build the program. If `only` names a command, load just its module, to start faster."""
     app = typer.Typer(
         name="echomq",
+        cls=_Program,
         help=_HELP,
         no_args_is_help=True,
         add_completion=False,
@@ -90,13 +113,13 @@ def build(only: str | None = None) -> typer.Typer:
         pass
 
     known = COMMANDS | _HIDDEN
-    for name in [only] if only in known else known:
+    for name in [only] if only in known else COMMANDS if only in ("-h", "--help") else known:
         module, _, attribute = known[name].partition(".")
         command = getattr(import_module(f"echomq.cli.commands.{module}"), attribute)
         if isinstance(command, typer.Typer):
             app.add_typer(command, name=name)
         else:
-            app.command(name, hidden=name in _HIDDEN)(command)
+            app.command(name, cls=None if name in _WITHOUT_APP else Command, hidden=name in _HIDDEN)(command)
     return app
 
 

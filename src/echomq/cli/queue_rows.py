@@ -1,4 +1,4 @@
-"""Format queue overviews as table rows or JSON, for `queues`, `stats`, `health` and `set`."""
+"""Format queue overviews as table rows or JSON, for `queues`, `health` and `set`."""
 
 from __future__ import annotations
 
@@ -18,9 +18,11 @@ _COUNTS: Final = ("pending", "pending_in_lanes", "active", "scheduled", "dead", 
 """The columns after the queue's name."""
 
 HEADINGS: Final = (
-    *("queue", ">pending", ">in lanes", ">active", ">scheduled", ">dead", ">completed", ">failed"),
+    *("queue", ">pending", ">in lanes", ">active", ">scheduled", ">dead", ">completed", ">died"),
     *(">workers", ">oldest", ">late", "notes"),
 )
+SPARE: Final = (">in lanes", ">died")
+"""What a narrow terminal can do without. `echomq queues QUEUE` has them."""
 
 
 def notes(each: QueueOverview) -> str:
@@ -28,6 +30,8 @@ def notes(each: QueueOverview) -> str:
     seen = each.seen
     parts = ["paused"] if seen.paused else []
     parts += blocked_notes(each)
+    if seen.awaiting_children:
+        parts.append(f"{seen.awaiting_children:,} awaiting children")
     if each.estimated:
         parts.append("jobs in lanes are estimated")
     if each.unserved:
@@ -73,7 +77,7 @@ def _blocked_by(hold: Backlog, seen: QueueView) -> str:
 
 def failing_note(each: QueueOverview) -> str:
     """Count the jobs that have failed and are being retried, and name the one that failed most often."""
-    count = f"{'at least ' if each.failing.at_least else ''}{each.failing.jobs:,} failing"
+    count = f"{'at least ' if each.failing.at_least else ''}{each.failing.jobs:,} retrying"
     if (job := each.failing.worst) is None:
         return count
     failures = counted(job.failures, "failure")
@@ -109,14 +113,14 @@ def unreadable(broken: Sequence[tuple[str, str]]) -> list[str]:
     return [f"queue {name} cannot be read: {why}" for name, why in broken]
 
 
-def stats_json(overviews: Sequence[QueueOverview]) -> dict[str, object]:
-    queues, sums = [as_json(each) for each in overviews], totals(overviews)
-    total = {name: sums[name] for name in _COUNTS if name != "pending_in_lanes"}
+def stats_json(overviews: Sequence[QueueOverview], infos: Sequence[QueueInfo] = ()) -> dict[str, object]:
+    queues, sums = list(map(as_json, overviews, infos) if infos else map(as_json, overviews)), totals(overviews)
+    total = {name: sums[name] for name in (*_COUNTS, "awaiting_children") if name != "pending_in_lanes"}
     return {"queues": queues, "total": total, "lanes_estimated": any(each.estimated for each in overviews)}
 
 
 def fields_of(each: QueueOverview) -> list[tuple[str, str]]:
-    """Return the (label, value) lines of `echomq stats QUEUE`."""
+    """Return the (label, value) lines of `echomq queues QUEUE`."""
     seen, jobs = each.seen, each.pending_in_lanes
     in_lanes = f" ({jobs:,} in {counted(each.lanes_waiting, 'lane')})" if jobs else ""
     known = f" ({seen.workers_known:,} registered)" if seen.workers_known != seen.workers_alive else ""
@@ -125,9 +129,10 @@ def fields_of(each: QueueOverview) -> list[tuple[str, str]]:
         ("pending", f"{each.pending:,}{in_lanes}"),
         ("active", f"{seen.active:,}"),
         ("scheduled", f"{seen.scheduled:,}"),
+        ("awaiting children", f"{seen.awaiting_children:,}"),
         ("dead", f"{seen.dead:,}"),
         ("completed", f"{seen.completed:,}"),
-        ("failed", f"{seen.failed:,}"),
+        ("died", f"{seen.failed:,}"),
         ("schedules", f"{seen.schedules:,}"),
         ("workers", f"{seen.workers_alive:,}{known}"),
         ("oldest job", format_duration(each.oldest_age_ms)),

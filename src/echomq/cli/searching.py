@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 
 import typer
 
+from echomq.cli import chosen_app
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
@@ -35,7 +37,7 @@ def chosen_times(since: str | None, until: str | None, tz: str | None) -> TimeRa
     from echomq.app.inspect.time_range import typed_range
     from echomq.scheduling.time_zones import zone
 
-    return typed_range(since, until, datetime.now(zone(tz or "UTC")), "--")
+    return typed_range(since, until, datetime.now(zone(tz or chosen_app.zone())), "--")
 
 
 @contextmanager

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias, cast
 
 import typer
 
+from echomq.cli import chosen_app
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.times import MAX_MS, parse_duration
 from echomq.identity.url_passwords import without_passwords
@@ -21,12 +22,17 @@ if TYPE_CHECKING:
     from echomq.app.echomq import EchoMQ
     from echomq.app.inspect.lanes import LaneInfo
     from echomq.wire import Connector, Source
+    from echomq.wire.embedded import EmbeddedSource
     from echomq.wire.native_or_script import Wire
 
 Url: TypeAlias = Annotated[
     str | None,
     typer.Option(
-        "--url", metavar="URL", envvar="ECHOMQ_URL", help="The server. Default: the embedded one.", show_default=False
+        "--url",
+        metavar="URL",
+        envvar="ECHOMQ_URL",
+        help="The server. Default: the app's, else the embedded one.",
+        show_default=False,
     ),
 ]
 AppUrl: TypeAlias = Annotated[
@@ -158,18 +164,23 @@ class NotNowError(EchoMQError):
     """The job, queue or schedule is in the wrong state for this action."""
 
 
-def embedded_server(*, creates: bool) -> Source:
+def embedded_server(source: EmbeddedSource | None = None, *, creates: bool) -> Source:
     """Return the embedded server and name it on stderr. Its folder must exist, unless the command `creates` things."""
     from echomq.wire import server_choice
 
-    source = server_choice.embedded_source()
+    source = source or server_choice.embedded_source()
     if not creates and source.is_missing:
         raise EmbeddedServerError(
-            f"there is no embedded server in {source.home}: run this in your project's folder, or give --url; "
+            f"there is no embedded server in {source.home}: run this in your project's folder, or give --app or --url; "
             f"{server_choice.url_advice()}"
         )
     print(server_choice.describe(source), file=sys.stderr)
     return source
+
+
+def _check_no_fence(fence: str | None, target: str) -> None:
+    if fence is not None:
+        raise InvalidInputError(f"the app {target!r:.200} has its own fence: leave out --fence")
 
 
 def app_or_server(target: str | None, url: str | None, fence: str | None) -> EchoMQ:
@@ -179,13 +190,27 @@ def app_or_server(target: str | None, url: str | None, fence: str | None) -> Ech
     from echomq.wire import FENCE
 
     if target is not None:
-        if fence is not None:
-            raise InvalidInputError(f"the app {target!r:.200} has its own fence: leave out --fence")
+        _check_no_fence(fence, target)
         return cast("EchoMQ", Address(target, server=None if url is None else (url, None)).load())
     if url or os.environ.get("ECHOMQ_URL"):
         return EchoMQ(url or None, fence=fence or FENCE)
     embedded_server(creates=False)
     return EchoMQ(embedded=True, fence=fence or FENCE)
+
+
+def server_and_fence(url: str | None, fence: str | None, *, creates: bool) -> tuple[str | Source, str]:
+    """Return where to connect: to `url`, else to the server of the chosen app, else to the embedded one."""
+    from echomq.wire import FENCE
+
+    if (chosen := chosen_app.choice()) is None:
+        return url or embedded_server(creates=creates), fence or FENCE
+    _check_no_fence(fence, chosen.target)
+    connections = chosen.app.backend.connections
+    server = connections.server.with_url(url or None)
+    source = server.source(quiet=True)
+    if server.target is None:
+        embedded_server(cast("EmbeddedSource", source), creates=creates)
+    return source, connections.fence
 
 
 @contextmanager
@@ -197,7 +222,7 @@ def connected(
     Only a command that `creates` a queue may create the embedded server's folder.
     """
     from echomq.cli.output import prepare
-    from echomq.wire import FENCE, connect
+    from echomq.wire import connect
 
     asked = parse_wire(wire)
     prepare()
@@ -206,16 +231,11 @@ def connected(
     # Leave warnings about the server's configuration to `echomq worker`.
     log.setLevel(logging.ERROR)
     try:
-        where = url or embedded_server(creates=creates)
-        with connect(where, fence=fence or FENCE, name="cli", lease_node=mints, wire=asked) as conn:
+        where, fence = server_and_fence(url, fence, creates=creates)
+        with connect(where, fence=fence, name="cli", lease_node=mints, wire=asked) as conn:
             yield conn
     finally:
         log.setLevel(level)
-
-
-def scope() -> tuple[str, tuple[str, ...]]:
-    """Return the prefix of the queues that a command is about, and those of them that are known beforehand."""
-    return "", ()
 
 
 def known_queue(conn: Connector, queue: str, *, new: bool = False) -> str:
@@ -237,12 +257,12 @@ def known_queue(conn: Connector, queue: str, *, new: bool = False) -> str:
 
 
 def known_queues(conn: Connector, queues: Sequence[str], *, exact: bool = False) -> tuple[str, ...]:
-    """Check that the given queues exist and return them, or return all queues if none is given."""
+    """Check that the given queues exist and return them, or return all of the app's if none is given."""
     from echomq.app.inspect.queue_names import all_queues
 
     if queues:
         return tuple(dict.fromkeys(known_queue(conn, queue) for queue in queues))
-    return conn.run(all_queues(scan_all=exact))
+    return conn.run(all_queues(*chosen_app.scope(), scan_all=exact))
 
 
 def find_lane(conn: Connector, queue: str, lane: str, *, new: bool = False) -> LaneInfo:

@@ -1,4 +1,4 @@
-"""`echomq stats --watch`: show queue counts and throughput at an interval."""
+"""`echomq queues --watch`: show queue counts and throughput at an interval."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from echomq.app.inspect.overview import QueueOverview
 from echomq.app.inspect.queue_names import all_queues
 from echomq.app.inspect.queues import overviews
-from echomq.cli import output, queue_rows
+from echomq.cli import chosen_app, output, queue_rows
 from echomq.wire import Connector
 
 _RESCAN_S: Final = 30.0
@@ -36,7 +36,7 @@ def watch_queues(
     looked = time.monotonic()
     for done in count(1):
         if all_ and time.monotonic() - looked > _RESCAN_S:
-            queues, looked = conn.run(all_queues(scan_all=exact)), time.monotonic()
+            queues, looked = conn.run(all_queues(*chosen_app.scope(), scan_all=exact)), time.monotonic()
         found, broken = conn.run(overviews(queues, exact=exact))
         speeds = {each.queue: speed for each in found if (speed := _speed(before.get(each.queue), each))}
         warnings = queue_rows.unreadable(broken)
@@ -72,7 +72,7 @@ def _print_table(found: list[QueueOverview], speeds: dict[str, _Speed], warnings
         if total:
             together = _Speed(*map(sum, zip(*speeds.values(), strict=True))) if speeds else None
             rows.append(_with_speed(queue_rows.total_row(found), together))
-        output.table(HEADINGS, rows)
+        output.table(HEADINGS, rows, spare=queue_rows.SPARE)
     elif not warnings:
         output.line("there are no queues on this server")
     for warning in warnings:

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from echomq.app.did_you_mean import nearest
+from echomq.cli.command_classes import spellings
 from echomq.identity.text import escaped
 from echomq.identity.url_passwords import without_passwords
 
@@ -44,8 +45,11 @@ def _describe(error: Any, message: str) -> str:
     if option is not None and option[1:].isdigit():
         return f"{command} has no option {option!r}; put -- before arguments that begin with a dash"
     if option is not None:
-        names = [name for each in context.command.params for name in each.opts if name.startswith("-")]
-        near = ", ".join(map(repr, error.possibilities or ())) or nearest(option, [*names, "--help"])
+        names = [
+            name for each in context.command.params if each.param_type_name == "option" for name in spellings(each)
+        ]
+        close = [name for name in error.possibilities or () if name in (*names, "--help")]
+        near = ", ".join(map(repr, close)) or nearest(option, [*names, "--help"])
         return f"{command} has no option {option!r}; nearest: {near}"
     if param is None:
         return message.rstrip(".")
@@ -61,8 +65,8 @@ def _describe(error: Any, message: str) -> str:
 
 def _instead_of(word: str, context: Any) -> str:
     if context.parent is None and word in ("retry", "cancel", "remove", "promote"):
-        return f"write echomq job ID --{word}"
-    return f"nearest: {nearest(word, context.command.commands)}"
+        return f"write echomq job ID --{word.replace('promote', 'now')}"
+    return f"nearest: {nearest(word, [name for name, each in context.command.commands.items() if not each.hidden])}"
 
 
 def _command_path(context: Any) -> str:

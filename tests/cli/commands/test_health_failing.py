@@ -30,7 +30,7 @@ def test_the_first_failure_shows_everywhere_and_the_exit_code_stays(run_cli: Any
     for command in (["health"], ["queues"], ["stats"], ["stats", shop.queue]):
         result = run_cli(*command)
         assert result.code == 0
-        assert "1 failing" in result.out
+        assert "1 retrying" in result.out
     assert f"call {job_id}, 1 failure: ConnectionError: away" in run_cli("health").out
     assert run_cli("queues", "--json").json["queues"][0]["failing"] == 1
 
@@ -39,7 +39,7 @@ def test_the_job_that_failed_most_is_named_and_listed_first(run_cli: Any, shop: 
     worst = fail(shop, run_again(shop, fail(shop, shop.hold())), "OSError: \x1b[2Jagain\nmore")
     other = fail(shop, shop.hold())
     (line,) = run_cli("health").lines
-    assert f"2 failing (held {worst}, 2 failures: OSError" in line
+    assert f"2 retrying (held {worst}, 2 failures: OSError" in line
     listed = run_cli("jobs", shop.queue, "--state", "failing", "--json").json["jobs"]
     assert [job["id"] for job in listed] == [worst, other]
 
@@ -62,5 +62,5 @@ def test_it_shows_while_it_runs_again_and_not_after_its_end(run_cli: Any, shop: 
 def test_a_queue_keeps_track_of_a_bounded_number(run_cli: Any, shop: Any) -> None:
     for _ in range(205):
         fail(shop, shop.hold())
-    assert "at least 200 failing" in run_cli("health").out
+    assert "at least 200 retrying" in run_cli("health").out
     assert shop.raw.execute("ZCARD", shop.keys.base + "metrics:failing") == 200

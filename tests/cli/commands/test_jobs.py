@@ -132,7 +132,7 @@ def test_an_unknown_state_is_reported_the_nearest(run_cli: Any, shop: Any) -> No
     result = run_cli("jobs", shop.queue, "--state", "schedule")
     assert result.code == 2
     assert result.err == "echomq: there is no state 'schedule'; nearest: 'scheduled'\n"
-    every = "'active', 'awaiting_children', 'completed', 'dead', 'failing', 'lane'"
+    every = "'active', 'awaiting_children', 'completed', 'dead', 'lane', 'pending'"
     assert run_cli("jobs", shop.queue, "--state", "xyz").err == f"echomq: there is no state 'xyz'; nearest: {every}\n"
 
 

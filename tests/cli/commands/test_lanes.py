@@ -210,7 +210,9 @@ def test_a_lane_with_only_a_rate_or_an_exemption_is_known(run_cli: Any, shop: An
     assert run_cli("lanes", shop.queue, "--json").json["total"] == 0
 
 
-@pytest.mark.parametrize(("name", "with_id"), [("[b]<b>'\"", True), ("crm:customer-1234567", False), ("x" * 60, True)])
+@pytest.mark.parametrize(
+    ("name", "with_id"), [("[b]<b>'\"", True), ("crm:customer-" + "7" * 20, False), ("x" * 60, False)]
+)
 def test_the_listing_fits_a_terminal_of_80_columns(
     name: str, with_id: bool, run_cli: Any, shop: Any, limited: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -35,10 +35,14 @@ def test_drain_asks_and_deletes_what_waits_flat(run_cli: Any, shop: Any) -> None
     assert f"Delete 3 jobs of queue {shop.queue} permanently?" in result.err
     assert shop.members(shop.keys.pending) == doomed
     assert run_cli("drain", shop.queue, answer="").code == 1
-    assert run_cli("drain", shop.queue, answer="y\n").out == f"3 jobs of queue {shop.queue} deleted\n"
+    assert run_cli("drain", shop.queue, answer="y\n").out == (
+        f"3 jobs of queue {shop.queue} deleted; left: 1 pending in lanes, 1 active, 1 scheduled. "
+        f"To delete those in lanes: echomq jobs {shop.queue} --state pending --remove\n"
+    )
     shop.put()
     result = run_cli("drain", shop.queue, "--json", "--yes")
-    assert result.json == {"queue": shop.queue, "outcome": "drained", "jobs": 1}
+    left = {"pending_flat": 0, "pending_in_lanes": 1, "active": 1, "scheduled": 1, "awaiting_children": 0, "dead": 0}
+    assert result.json == {"queue": shop.queue, "outcome": "drained", "jobs": 1, "left": left}
     assert shop.members(shop.keys.pending) == []
     assert shop.members(shop.keys.active) == [held]
     assert shop.members(shop.keys.schedule) == [later]

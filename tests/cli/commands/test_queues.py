@@ -26,7 +26,9 @@ def by_name(document: Any) -> dict[str, Any]:
 
 def test_an_empty_server_says_so(run_cli: Any) -> None:
     assert run_cli("queues").lines == ["there are no queues on this server"]
-    assert run_cli("queues", "--json").json == {"queues": [], "warnings": []}
+    reply = run_cli("queues", "--json").json
+    assert set(reply.pop("total").values()) == {0}
+    assert reply == {"queues": [], "warnings": [], "lanes_estimated": False}
     assert run_cli("stats").lines == ["there are no queues on this server"]
     assert run_cli("stats", "--json").json["queues"] == []
     assert run_cli("workers", "--json").json == {"workers": []}
@@ -173,14 +175,15 @@ def test_an_unknown_queue_is_reported_the_nearest(run_cli: Any, shop: Any) -> No
         assert f"nearest: '{shop.queue}'" in result.err
 
 
-def test_stats_of_one_queue_are_reported_with_its_settings(run_cli: Any, shop: Any) -> None:
+@pytest.mark.parametrize("command", ["queues", "stats"])
+def test_one_queue_is_reported_with_its_settings(command: str, run_cli: Any, shop: Any) -> None:
     shop.lane("acme")
     shop.run(admin.set_ceiling(shop.queue, 7))
-    result = run_cli("stats", shop.queue)
-    assert f"queue:           {shop.queue}" in result.lines
-    assert "pending:         1 (1 in 1 lane)" in result.lines
-    assert "ceiling:         7 active at once" in result.lines
-    assert run_cli("stats", shop.queue, "--json").json["queues"][0]["settings"]["ceiling"] == 7
+    result = run_cli(command, shop.queue)
+    assert f"queue:              {shop.queue}" in result.lines
+    assert "pending:            1 (1 in 1 lane)" in result.lines
+    assert "ceiling:            7 active at once" in result.lines
+    assert run_cli(command, shop.queue, "--json").json["queues"][0]["settings"]["ceiling"] == 7
 
 
 def test_stats_of_all_are_summed(run_cli: Any, open_queue: Callable[[str], Any], queue: str) -> None:

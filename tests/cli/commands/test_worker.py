@@ -215,7 +215,16 @@ def test_a_command_loads_no_other(run: Run) -> None:
     loaded = {name for name in done.stdout.split() if name.startswith("echomq.cli.")}
     assert loaded == {
         f"echomq.cli.{name}"
-        for name in ("program", "commands", "commands.worker", "log_format", "shared", "usage_errors")
+        for name in (
+            "program",
+            "commands",
+            "commands.worker",
+            "log_format",
+            "shared",
+            "usage_errors",
+            "command_classes",
+            "chosen_app",
+        )
     }
 
 

@@ -14,12 +14,13 @@ from echomq.app.inspect.search import PLACES, SCAN, Progress, Query, Search
 from echomq.app.inspect.send_again import send_again
 from echomq.identity.text import counted
 from echomq.protocol.call import Plan
-from echomq.protocol.composition import together
+from echomq.protocol.composition import one, together
 from echomq.protocol.errors import InvalidInputError, LockedError, Refusal, StateError, refusal_of
 from echomq.protocol.replies import Rescheduling, State
 from echomq.protocol.verbs import admin, jobs
 from echomq.protocol.verbs.admin import Cancellation
 from echomq.protocol.verbs.flow_notices import deliver_outbox
+from echomq.protocol.views.handle_view import sleeps_or_receives
 from echomq.protocol.views.relatives import Place
 
 _log: Final = logging.getLogger("echomq")
@@ -78,7 +79,8 @@ def targets(
     allowed, why_not = _APPLIES[action]
     places = tuple(place for place in query.places if place in allowed)
     if not places and query.places != ("completed",):
-        raise InvalidInputError(f"cannot {action} {query.places[0]} jobs: {why_not}")
+        state = query.places[0].replace("failing", "retrying")
+        raise InvalidInputError(f"cannot {action} {state} jobs: {why_not}")
     search = Search(queues, replace(query, places=places), progress=progress)
     found: dict[tuple[str, str], State] = {}
     while search.next and len(found) < most:
@@ -92,6 +94,9 @@ def targets(
 
 def remarks(action: Action, chosen: Sequence[FoundJob], scope: Scope) -> Plan[list[str]]:
     """Say what an action would do besides the obvious, in sentences for the question before it."""
+    if action == "promote":
+        count = sum((yield from together(one(sleeps_or_receives(each.queue, each.id)) for each in chosen)))
+        return [f"For {counted(count, 'job')}, this ends a sleep or times out a wait for a signal."] if count else []
     if action != "retry":
         return []
     found = yield from revival([(each.queue, each.id) for each in chosen], scope)

@@ -25,7 +25,7 @@ class Revival:
     """What retrying some jobs comes to."""
 
     levels: list[list[Place]]
-    """The jobs to retry, parents first, so that each waits again before its child can die again."""
+    """The jobs to retry, one level after the other."""
     along: set[Place]
     """Those of them that were not asked for."""
     cancelled: set[Place]
@@ -46,13 +46,8 @@ def revival(chosen: Collection[Place], scope: Scope) -> Plan[Revival]:
     while edge := {near for place in edge for near in flows.near(place) if near not in hopeless} - reached:
         reached |= edge
     along = {place for place in reached - asked if jobs[place].dead}
-    left = dict.fromkeys([*(place for place in chosen if place not in hopeless), *sorted(reached - asked)])
-    levels: list[list[Place]] = []
-    while left:
-        level = [place for place in left if place not in jobs or left.keys().isdisjoint(jobs[place].parents)]
-        levels.append([place for place in level or left if place in asked or place in along])
-        for place in level or list(left):  # only damaged data has a circle
-            del left[place]
+    order = flows.in_order([*(place for place in chosen if place not in hopeless), *sorted(reached - asked)])
+    levels = [[place for place in level if place in asked or place in along] for level in order]
     cancelled = {place for place in reached if jobs[place].cancelled}
     return Revival(levels, along, cancelled, {place: hopeless[place] for place in dead if place in hopeless})
 
@@ -104,6 +99,24 @@ class _Flows:
                 missing -= queue_of.keys()
         for parent, children in ids.items():
             self._children[parent] = [(queue_of[child], child) for child in children if child in queue_of]
+
+    def in_order(self, places: Iterable[Place]) -> list[list[Place]]:
+        """Put a flow's parent before its children, so that it waits again before one of them can die again.
+
+        A job that gathers comes after its children instead: it runs at once, and dies if it finds one of them dead.
+        """
+        left, jobs = dict.fromkeys(places), self.jobs
+        first: list[list[Place]] = []
+        last: list[list[Place]] = []
+        while left:
+            tops = [place for place in left if place not in jobs or left.keys().isdisjoint(jobs[place].parents)]
+            level = tops or list(left)  # only damaged data has a circle
+            gather = {place for place in level if place in jobs and jobs[place].gathers}
+            first.append([place for place in level if place not in gather])
+            last.insert(0, sorted(gather))
+            for place in level:
+                del left[place]
+        return first + last
 
     def hopeless(self) -> dict[Place, Place]:
         """Return the jobs that would wait forever, each with the one that lacks a child."""

@@ -48,11 +48,13 @@ _MIN_COST: Final = 10
 
 def places_of(states: Collection[str]) -> tuple[str, ...]:
     """Return where jobs of these states are. No state means neither completed jobs nor parents that wait."""
+    states = ["failing" if each == "retrying" else each for each in states]
     for state in states:
         if state == "failed":
-            raise InvalidInputError("there is no state 'failed': write 'dead', or 'failing' for jobs being retried")
+            raise InvalidInputError("there is no state 'failed': write 'dead', or 'retrying' for jobs that run again")
         if state not in PLACES:
-            raise InvalidInputError(f"there is no state {state!r:.200}; nearest: {nearest(str(state), PLACES)}")
+            names = [each.replace("failing", "retrying") for each in PLACES]
+            raise InvalidInputError(f"there is no state {state!r:.200}; nearest: {nearest(str(state), names)}")
     named = tuple(each for each in PLACES if each in states or (each == "lane" and "pending" in states))
     return named or _UNLESS_NAMED
 

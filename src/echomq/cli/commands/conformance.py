@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from echomq.cli.shared import WireText, parse_wire
+from echomq.cli.shared import WireText, parse_wire, server_and_fence
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -23,7 +23,9 @@ def conformance(
     url: Annotated[
         str | None,
         typer.Argument(
-            metavar="URL", help="The server. Default: $ECHOMQ_URL, else the embedded server.", show_default=False
+            metavar="URL",
+            help="The server. Default: the app's, else $ECHOMQ_URL, else the embedded one.",
+            show_default=False,
         ),
     ] = None,
     wire: WireText = None,
@@ -52,20 +54,20 @@ def conformance(
       echomq conformance valkey://localhost:6379 --wire 6
       echomq conformance --only claim --only stale --json
     """
-    from echomq.cli import output
+    from echomq.cli import chosen_app, output
     from echomq.cli.usage_errors import fail
     from echomq.conformance import ScenarioStatus, choose, run
     from echomq.conformance.server_under_test import ServerUnderTest
     from echomq.protocol.errors import WireError
-    from echomq.wire import FENCE
+    from echomq.wire import FENCE, Source
 
     asked = parse_wire(wire)
     scenarios = choose(only or [])
     results: list[ScenarioResult] = []
-    with (
-        _unwind_on_sigterm(),
-        ServerUnderTest(url or os.environ.get("ECHOMQ_URL") or None, wire=asked, fence=fence or FENCE) as target,
-    ):
+    where: str | Source | None = url or os.environ.get("ECHOMQ_URL") or None
+    if chosen_app.choice():
+        where, fence = server_and_fence(url, fence, creates=True)
+    with _unwind_on_sigterm(), ServerUnderTest(where, wire=asked, fence=fence or FENCE) as target:
         server, wire_used = target.server(), target.wire
         ended: WireError | None = None
         try:

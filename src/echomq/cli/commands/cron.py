@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from echomq.cli import chosen_app
 from echomq.cli.schedule_flags import End, Exclude, Next, Start, Zone, calendar_options, zone_of
 from echomq.cli.shared import Json
 from echomq.identity.errors import InvalidInputError
@@ -23,7 +24,8 @@ def cron(
 ) -> None:
     """Show a cron line in words, and its next runs.
 
-    It needs no server and registers nothing. Several lines make one schedule.
+    It needs no server and registers nothing. Several lines make one schedule. The zone is --tz, else the app's,
+    else UTC.
 
     Exit codes: 0 success; 1 the output could not be written; 2 invalid line or arguments.
 
@@ -39,9 +41,13 @@ def cron(
 
     if len(lines) >= 5 and not any(mark in lines[0] for mark in " @="):
         raise InvalidInputError(f'the line arrived as {len(lines)} words: quote it, as in echomq cron "0 9 * * *"')
-    where = zone_of(lines, tz, "UTC")
+    where = zone_of(lines, tz, chosen_app.zone())
     now = datetime.now(UTC).astimezone(where)
-    schedule = Cron(lines, tz=tz, **calendar_options(now, start=start, end=end, exclude=exclude))
+    schedule = Cron(
+        lines,
+        tz=str(where) if chosen_app.choice() else tz,
+        **calendar_options(now, start=start, end=end, exclude=exclude),
+    )
     runs = schedule.preview(count or 5)
     definition = schedule.timing.definition
     if json:

@@ -11,6 +11,7 @@ from typing import Annotated, Final
 
 import typer
 
+from echomq.cli import chosen_app
 from echomq.cli.shared import AppUrl, Fence, Host, Port, app_or_server
 from echomq.identity.errors import InvalidInputError
 
@@ -61,6 +62,7 @@ def dash(
             f"--host {host!r:.200} would let other machines in: add --password-file FILE, or leave out --host"
         )
     password = None if password_file is None else _password(password_file)
+    target = chosen_app.target(target)
     with app_or_server(target, url, fence) as mq:
         configure(Level.INFO, target=target or "")
         mq.connection()

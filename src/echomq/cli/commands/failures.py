@@ -25,7 +25,9 @@ def failures(
     ] = None,
     until: Until = None,
     tz: Zone = None,
-    limit: Annotated[int, typer.Option("--limit", "-n", metavar="N", parser=integer(1), help="How many to list.")] = 50,
+    limit: Annotated[
+        int, typer.Option("--most", "--limit", "-n", metavar="N", parser=integer(1), help="How many to list.")
+    ] = 50,
     scan: Annotated[
         int, typer.Option("--scan", metavar="N", parser=integer(1), help="Look at each queue's newest N dead jobs.")
     ] = 10_000,

@@ -60,8 +60,10 @@ def health(
       0  healthy
       1  the server cannot be reached, or a queue cannot be read
       2  invalid arguments or no such queue
-      3  jobs wait and no live worker serves their queue, or timed-out threads hold every slot of its workers
-      4  something has been overdue for longer than --late, or a lease lapsed 5 seconds ago
+      3  jobs wait and no live worker serves their queue, or timed-out
+         threads hold every slot of its workers
+      4  something has been overdue for longer than --late, or a lease lapsed
+         5 seconds ago
       5  the server is too full (maxmemory) to take a job
     If several apply, the lowest nonzero code is used.
 

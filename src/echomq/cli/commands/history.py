@@ -6,13 +6,15 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from echomq.cli import chosen_app
 from echomq.cli.shared import AnyQueue, Fence, Json, Url, WireText, connected, known_queues
 from echomq.identity.times import as_ms, format_duration
 
 if TYPE_CHECKING:
     from echomq.app.inspect.history import HistoryPoint
 
-_NUMBERS: Final = (">completed", ">failed", ">dead", ">per min", ">wait", ">max wait", ">run", ">max run")
+_NUMBERS: Final = (">completed", ">failed", ">died", ">per min", ">wait", ">max wait", ">run", ">max run")
+_SPARE: Final = (">per min", ">max wait", ">max run")
 
 
 def history(
@@ -44,7 +46,7 @@ def history(
     ring = reading.ring_of("--period", period)
     with connected(url, fence, wire) as conn:
         queues = known_queues(conn, [queue] if queue else [])
-        found = conn.run(reading.history(queues, [name] if name else [], ring))
+        found = conn.run(reading.history(queues, [chosen_app.full_name(name)] if name else [], ring))
     if json:
         output.document({"period": period, "history": [values.as_json(each) for each in found]})
     elif not found:
@@ -56,9 +58,11 @@ def history(
             for point in each.points
             if point.completed or point.failed
         ]
-        output.table(("queue", "from", *_NUMBERS), rows)
+        output.table(("queue", "from", *_NUMBERS), rows, spare=_SPARE)
     else:
-        output.table(("queue", "name", *_NUMBERS), [[each.queue, each.name, *_numbers(each)] for each in found])
+        output.table(
+            ("queue", "name", *_NUMBERS), [[each.queue, each.name, *_numbers(each)] for each in found], spare=_SPARE
+        )
 
 
 def _numbers(point: HistoryPoint) -> list[str]:

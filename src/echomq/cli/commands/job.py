@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from echomq.cli import chosen_app
 from echomq.cli.shared import (
     Fence,
     Json,
@@ -20,7 +21,6 @@ from echomq.cli.shared import (
     known_queues,
     queue_name,
     report,
-    scope,
 )
 from echomq.identity.errors import IdError, InvalidInputError
 from echomq.identity.text import counted
@@ -173,7 +173,9 @@ def _act(conn: Connector, queue: str, job_id: str, flag: str) -> tuple[dict[str,
 
     action: actions.Action = "retry" if flag == "--retry" else "promote" if flag == "--now" else "remove"
     try:
-        done, along, _ = conn.run(actions.apply(action, [actions.FoundJob(queue, job_id, State.UNKNOWN)], scope()))
+        done, along, _ = conn.run(
+            actions.apply(action, [actions.FoundJob(queue, job_id, State.UNKNOWN)], chosen_app.scope())
+        )
     except StateError as error:
         raise NotNowError(str(error)) from None
     seen = conn.run(details(queue, job_id, logs=1, children=1))
@@ -195,7 +197,7 @@ def _send_again(conn: Connector, queue: str, job_id: str) -> str:
     from echomq.protocol.errors import StateError
 
     try:
-        return conn.run(send_again(queue, job_id, {}))
+        return conn.run(send_again(queue, job_id, chosen_app.functions()))
     except StateError as error:
         raise NotNowError(str(error)) from None
 

@@ -1,4 +1,4 @@
-"""`echomq jobs`: search for jobs, and retry, cancel or remove all that match. `echomq dead` is a preset of it."""
+"""`echomq jobs`: search for jobs, and act on all that match. `echomq dead` is a hidden double of it."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 
 import typer
 
+from echomq.cli import chosen_app
 from echomq.cli.searching import Since, Until, Zone, chosen_times, progress
 from echomq.cli.shared import (
     AnyQueue,
@@ -24,7 +25,6 @@ from echomq.cli.shared import (
     known_queues,
     report,
     require_yes,
-    scope,
 )
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import counted
@@ -39,16 +39,19 @@ if TYPE_CHECKING:
     from echomq.wire import Connector
 
 _COUNTS: Final = (">attempts", ">failures", ">stalled")
-HEADINGS: Final = ("id", "name", "state", ">age", "run-at / deadline", *_COUNTS, "lane", "why it waits", "last error")
+HEADINGS: Final = ("id", "name", "state", ">age", ">late", *_COUNTS, "lane", "why it waits", "last error")
 DEAD_HEADINGS: Final = ("id", "name", "died", ">age", *_COUNTS, "lane", "last error")
+ACTIVE_HEADINGS: Final = ("id", "name", ">running for", ">attempts", "lane", "worker", "progress", "why it waits")
 COMPLETED_HEADINGS: Final = ("id", "name", "completed", ">took", "worker", "lane")
 
 _LISTED: Final = 50
 
-_Name: TypeAlias = Annotated[str | None, typer.Option("--name", metavar="NAME", help="Only jobs of this full name.")]
+_Name: TypeAlias = Annotated[str | None, typer.Option("--name", metavar="NAME", help="Only jobs of this name.")]
 _Limit: TypeAlias = Annotated[
     int | None,
-    typer.Option("--limit", "-n", metavar="N", parser=integer(1), help="At most N jobs. Listings default to 50."),
+    typer.Option(
+        "--most", "--limit", "-n", metavar="N", parser=integer(1), help="At most N jobs. Listings default to 50."
+    ),
 ]
 _Payload: TypeAlias = Annotated[bool, typer.Option("--payload", help="Show the payloads, which may hold private data.")]
 
@@ -77,7 +80,7 @@ def jobs(
             "--state",
             "-s",
             metavar="STATE",
-            help="active, pending, lane, scheduled, dead, awaiting_children, failing or completed; may be repeated.",
+            help="active, pending, lane, scheduled, dead, awaiting_children, retrying or completed; may be repeated.",
         ),
     ] = None,
     lane: Annotated[str | None, typer.Option("--lane", metavar="LANE", help="Only jobs of this lane.")] = None,
@@ -109,7 +112,9 @@ def jobs(
     scan: Annotated[
         int | None, typer.Option("--scan", metavar="N", parser=integer(1), help="A listing searches at most N jobs.")
     ] = None,
-    after: Annotated[str | None, typer.Option("--after", metavar="MARK", help="Go on where a listing ended.")] = None,
+    after: Annotated[
+        str | None, typer.Option("--page", "--after", metavar="MARK", help="Go on where a listing ended.")
+    ] = None,
     yes: Yes = False,
     payload: _Payload = False,
     url: Url = None,
@@ -120,14 +125,15 @@ def jobs(
     """List jobs, or act on all that match.
 
     Lists each queue's active jobs (by end of lease), then pending (by priority and age), scheduled (by run time)
-    and dead jobs. Flow parents are found only with --state awaiting_children, because that scans the server's keys.
-    --state failing lists up to 200 jobs that have failed and are being retried, those that failed most often first.
+    and dead jobs. Parents that wait for their children are found only with --state awaiting_children.
+    --state retrying lists up to 200 jobs that have failed and will run again, those that failed most often first.
     --state completed lists the jobs that have keep_info, newest first, for as long as their results are kept.
 
     A search goes on until it has found enough, or to the end. --since and --until go by when a job ended, or if it
     has not, when it was sent. --text order_id=17 finds that argument and not 170.
 
     --retry, --now, --cancel and --remove search to the end, and say how many jobs match before they change any.
+    A retry takes along the dead children and parents of a job's flow.
     With --lane and no --state, --cancel and --remove touch only the jobs that wait in the lane.
 
     Exit codes: 0 success; 1 not confirmed, or server unreachable; 2 invalid arguments or no such queue.
@@ -135,20 +141,21 @@ def jobs(
     \b
     Examples:
       echomq jobs
-      echomq jobs mail --state scheduled --limit 10
+      echomq jobs mail --state scheduled -n 10
       echomq jobs --text ada@example.org
       echomq jobs --state completed --text order_id=17 --since yesterday
       echomq jobs --state dead --since 22:00 --retry
       echomq jobs mail --lane acme --payload --json
       echomq jobs --name tasks.send --error timeout --retry
-      echomq jobs --state failing --now
+      echomq jobs --state retrying --now
       echomq jobs --name tasks.send --cancel
     """
+    from echomq.app.inspect.arguments import ValueWriter
     from echomq.app.inspect.lanes import id_of_lane
     from echomq.app.inspect.search import Query, Search, places_of
 
     flags = {"--retry": retry, "--now": now, "--cancel": cancel, "--remove": remove, "--send-again": send_again}
-    flag = chosen_action({**flags, "--after": after})
+    flag = chosen_action({**flags, "--page": after})
     action = _ACTIONS.get(flag)
     if action:
         require_yes(json=json, yes=yes)
@@ -156,8 +163,9 @@ def jobs(
     lane_id = None if lane is None else id_of_lane(lane)
     if action not in (None, "resend") and places == ("completed",):
         raise InvalidInputError(f"{flag} does not apply to completed jobs: they expire, and --send-again copies them")
-    names, times = () if name is None else (name,), chosen_times(since, until, tz)
-    query = Query(places, names, error, text, lane_id, times, reverse=reverse, oldest_first=reverse)
+    names, times = () if name is None else (chosen_app.full_name(name),), chosen_times(since, until, tz)
+    writer = ValueWriter(chosen_app.functions())
+    query = Query(places, names, error, text, lane_id, times, reverse=reverse, oldest_first=reverse, writer=writer)
     with connected(url, fence, wire) as conn:
         queues = known_queues(conn, [queue] if queue else [])
         if action:
@@ -260,9 +268,9 @@ def _change(
     with progress() as show:
         chosen = conn.run(actions.targets(queues, query, action, limit or sys.maxsize, show))
     if chosen and not yes:
-        remarks = conn.run(actions.remarks(action, chosen, scope()))
+        remarks = conn.run(actions.remarks(action, chosen, chosen_app.scope()))
         confirm(" ".join([_WORDS[action][0].format(which(chosen)), *remarks]), yes=False)
-    done = conn.run(actions.apply(action, chosen, scope()))
+    done = conn.run(actions.apply(action, chosen, chosen_app.scope(), functions=chosen_app.functions()))
     return done, len(chosen) - done.done
 
 
@@ -320,7 +328,7 @@ def _list(
         parts["completed"] = f"{kept:,} completed"
     looked = f" that match, of {search.looked_at:,} looked at" if query.filters else ""
     looked += f" ({query.times})" if query.times else ""
-    more = f"; go on with --after {search.next}" if search.next else ""
+    more = f"; go on with --page {search.next}" if search.next else ""
     has = "the queue has" if queue else "the queues have"
     summary = f"{len(found):,} listed{looked}; {has} {', '.join(parts.values())}{more}"
     total = {
@@ -335,7 +343,12 @@ def _list(
         "next": search.next,
         "hint": hint,
     }
-    headings = HEADINGS if query.places != ("completed",) else (*COMPLETED_HEADINGS, *["result"] * payload)
+    of_one_state: dict[Sequence[str], Sequence[str]] = {
+        ("active",): ACTIVE_HEADINGS,
+        ("dead",): DEAD_HEADINGS,
+        ("completed",): (*COMPLETED_HEADINGS, *["result"] * payload),
+    }
+    headings = of_one_state.get(query.places, HEADINGS)
     job_rows.show(conn, queue, found, headings, about, summary, payload=payload, json=json)
     if hint and not json:
         output.warn(hint)
@@ -352,6 +365,8 @@ def _hint(query: Query, kept: int) -> str | None:
         return "completed jobs are searched only with --state completed"
     if names_an_argument(query.text or "") and not query.writer.jobs:
         return "arguments that were sent by position have names only with --app; without it, search for the value"
+    if query.names and "." not in query.names[0] and not query.writer.jobs:
+        return f"without --app, --name takes a job's full name, such as tasks.{query.names[0]}"
     return None
 
 

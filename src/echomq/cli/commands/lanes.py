@@ -1,4 +1,4 @@
-"""`echomq lanes`: list a queue's lanes, or pause, resume, limit, pace, weight or drain one."""
+"""`echomq lanes`: list lanes, or pause, resume, limit, pace or weight one."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeAlias
 import typer
 
 from echomq.cli.shared import (
+    AnyQueue,
     Fence,
     Json,
     New,
-    Queue,
     Url,
     WireText,
-    Yes,
     chosen_action,
     confirm,
     connected,
     find_lane,
     integer,
     known_queue,
+    known_queues,
     number_or_none,
     report,
     require_yes,
@@ -46,7 +46,7 @@ def _weight(text: str) -> int:
 
 
 def lanes(
-    queue: Queue,
+    queue: AnyQueue = None,
     lane: Annotated[
         str | None, typer.Argument(metavar="LANE", help="One lane, by name or id.", show_default=False)
     ] = None,
@@ -65,29 +65,31 @@ def lanes(
     weight: Annotated[
         int | None, typer.Option("--weight", metavar="W", parser=_weight, help="Jobs in a row a turn, or none.")
     ] = None,
-    drain: Annotated[bool, typer.Option("--drain", help="Delete its pending jobs, after confirmation.")] = False,
+    drain: Annotated[bool, typer.Option("--drain", hidden=True)] = False,
     most: Annotated[
         int, typer.Option("--most", "-n", metavar="N", parser=integer(1), help="How many lanes to list.")
     ] = 50,
-    yes: Yes = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", hidden=True)] = False,
     new: New = False,
     url: Url = None,
     fence: Fence = None,
     wire: WireText = None,
     json: Json = False,
 ) -> None:
-    """List a queue's lanes, or act on one.
+    """List the lanes, or act on one.
 
     The lane with the most pending jobs comes first. A lane is listed while it has a job or a setting. Naming any other
     without --new gives a warning, or an error if the queue has never finished a job.
 
     A --limit or --rate wins over the jobs' lane_limit or lane_rate. With none the lane returns to the code's value, if
-    there is one, and with exempt it has no such limit at all.
+    there is one, and with exempt it has no such limit at all. To delete its pending jobs, use echomq jobs QUEUE --lane
+    LANE --remove.
 
-    Exit codes: 0 success; 1 not confirmed, or server unreachable; 2 invalid arguments or no such queue or lane.
+    Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue or lane.
 
     \b
     Examples:
+      echomq lanes
       echomq lanes mail
       echomq lanes mail acme --pause
       echomq lanes mail acme --pause --for 30s
@@ -96,10 +98,10 @@ def lanes(
       echomq lanes mail acme --rate 50/s
       echomq lanes mail acme --rate exempt
       echomq lanes mail acme --weight 3 --new
-      echomq lanes mail LAN0KHTOWnGLuC --drain
     """
     from echomq.app.inspect import lanes as reading
     from echomq.protocol import discovery
+    from echomq.protocol.composition import of_readable
 
     action = chosen_action(
         {"--pause": pause, "--resume": resume, "--limit": limit, "--rate": rate, "--weight": weight, "--drain": drain}
@@ -107,11 +109,16 @@ def lanes(
     if span is not None and not pause:
         raise InvalidInputError("--for is the length of a pause: add --pause, or leave --for out")
     if action and lane is None:
-        raise InvalidInputError(f"{action} acts on one lane: echomq lanes {queue} LANE {action}")
+        raise InvalidInputError(f"{action} acts on one lane: echomq lanes {queue or 'QUEUE'} LANE {action}")
     if drain:
         require_yes(json=json, yes=yes)
     value = _limit(limit) if limit is not None else _rate(rate) if rate is not None else weight or span
-    with connected(url, fence, wire, creates=new) as conn:
+    with connected(url, fence, wire, creates=new and queue is not None) as conn:
+        if queue is None:
+            found = conn.run(of_readable([reading.lanes(each) for each in known_queues(conn, ())]))
+            found.sort(key=lambda each: (-each.depth, -each.active))
+            _list(None, found, conn.run(discovery.clock()), most, json=json)
+            return
         known_queue(conn, queue, new=new)
         found = conn.run(reading.lanes(queue)) if lane is None else [find_lane(conn, queue, lane, new=new)]
         if not action:
@@ -124,7 +131,7 @@ def lanes(
         report(about | more, f"lane {lane} of queue {queue} {sentence}", json=json)
 
 
-def _list(queue: str, found: list[LaneInfo], now_ms: int, most: int, *, json: bool) -> None:
+def _list(queue: str | None, found: list[LaneInfo], now_ms: int, most: int, *, json: bool) -> None:
     from echomq.app.inspect.values import as_json
     from echomq.cli import output
     from echomq.cli.lane_rows import print_lanes
@@ -144,9 +151,10 @@ def _list(queue: str, found: list[LaneInfo], now_ms: int, most: int, *, json: bo
         )
         return
     if shown:
-        print_lanes(shown, now_ms)
+        print_lanes(shown, now_ms, with_queue=queue is None)
     depth = counted(sum(each.depth for each in found), "job")
-    output.line(f"{len(shown):,} listed, of {counted(len(found), 'lane')} in queue {queue} with {depth} waiting")
+    where = f"queue {queue}" if queue else "all queues"
+    output.line(f"{len(shown):,} listed, of {counted(len(found), 'lane')} in {where} with {depth} waiting")
 
 
 def _limit(text: str) -> float | None:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated, cast
 
 import typer
 
+from echomq.cli import chosen_app
 from echomq.cli.shared import AppUrl, Fence, Host, Port, app_or_server
 from echomq.identity.errors import InvalidInputError
 
@@ -48,6 +49,7 @@ def prometheus(
         raise InvalidInputError(str(error)) from None
     from echomq.integrations.prometheus import Collector
 
+    target = chosen_app.target(target)
     with app_or_server(target, url, fence) as mq:
         configure(Level.INFO, target=target or "")
         registry = CollectorRegistry()

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import asdict, replace
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
@@ -29,6 +30,16 @@ from echomq.identity.times import parse_duration, parse_rate
 
 if TYPE_CHECKING:
     from echomq.app.inspect.overview import QueueOverview
+
+_LEFT: Final = {
+    "pending_flat": "pending",
+    "pending_in_lanes": "pending in lanes",
+    "active": "active",
+    "scheduled": "scheduled",
+    "awaiting_children": "awaiting children",
+    "dead": "dead",
+}
+"""The counts that `drain` reports afterwards, each with its words."""
 
 
 def pause(
@@ -83,8 +94,8 @@ def drain(
 ) -> None:
     """Delete a queue's pending jobs.
 
-    Asks for confirmation. Active jobs, dead jobs and jobs in lanes are kept. To drain a lane, use echomq lanes QUEUE
-    LANE --drain.
+    Asks for confirmation. Active jobs, dead jobs and jobs in lanes are kept, and it says how many. To delete those in
+    lanes too, use echomq jobs QUEUE --state pending --remove.
 
     Exit codes: 0 success; 1 not confirmed, or server unreachable; 2 invalid arguments or no such queue.
 
@@ -93,6 +104,8 @@ def drain(
       echomq drain mail
       echomq drain mail --scheduled --yes
     """
+    from echomq.app.inspect.overview import overview
+    from echomq.app.inspect.queues import counts
     from echomq.protocol.verbs import admin
     from echomq.protocol.verbs.flow_notices import deliver_outbox
     from echomq.protocol.views import queue_view
@@ -105,11 +118,14 @@ def drain(
             confirm(f"Delete {counted(to_delete, 'job')} of queue {queue} permanently?", yes=yes)
         drained = conn.run(admin.drain(queue, scheduled=scheduled))
         conn.run(deliver_outbox(queue))
-    report(
-        {"queue": queue, "outcome": "drained", "jobs": drained},
-        f"{counted(drained, 'job')} of queue {queue} deleted",
-        json=json,
-    )
+        sums = counts(conn.run(overview(queue)))
+    sentence = f"{counted(drained, 'job')} of queue {queue} deleted"
+    if left := ", ".join(f"{sums[name]:,} {words}" for name, words in _LEFT.items() if sums[name]):
+        sentence += f"; left: {left}"
+    if sums["pending_in_lanes"]:
+        sentence += f". To delete those in lanes: echomq jobs {shlex.quote(queue)} --state pending --remove"
+    kept = {name: sums[name] for name in _LEFT}
+    report({"queue": queue, "outcome": "drained", "jobs": drained, "left": kept}, sentence, json=json)
 
 
 def obliterate(
@@ -159,7 +175,7 @@ def obliterate(
 
 def _describe_contents(each: QueueOverview) -> str:
     seen = each.seen
-    jobs = each.pending + seen.active + seen.scheduled + seen.dead
+    jobs = each.pending + seen.active + seen.scheduled + seen.awaiting_children + seen.dead
     return f"Queue {each.queue} with {counted(jobs, 'job')} and {counted(seen.schedules, 'schedule')}"
 
 

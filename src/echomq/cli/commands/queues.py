@@ -1,108 +1,111 @@
-"""`echomq queues` and `echomq stats`: list a server's queues and show their counts."""
+"""`echomq queues`: show the counts of all queues or of one, once or at an interval. `echomq stats` is its double."""
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, TypeAlias
 
 import typer
 
-from echomq.cli.shared import Exact, Fence, Json, Url, WireText, connected, integer, known_queues, queue_name, seconds
+from echomq.cli.shared import AnyQueue, Exact, Fence, Json, Url, WireText, connected, integer, known_queues, seconds
 from echomq.identity.errors import EchoMQError, InvalidInputError
+
+_Watch: TypeAlias = Annotated[
+    float | None,
+    typer.Option("--watch", "-w", metavar="SECONDS", parser=seconds(0.1), help="Refresh at this interval, with rates."),
+]
+_Times: TypeAlias = Annotated[
+    int | None, typer.Option("--times", metavar="N", parser=integer(1), help="With --watch: stop after N readings.")
+]
 
 
 def queues(
-    exact: Exact = False, url: Url = None, fence: Fence = None, wire: WireText = None, json: Json = False
-) -> None:
-    """List the queues on a server.
-
-    Shows the job counts and workers of each queue. "oldest" is the age of the oldest job that could start. "late" is
-    how overdue the earliest scheduled job or schedule is. "notes" says which jobs are blocked, and why.
-
-    Exit codes: 0 success; 1 server unreachable; 2 invalid arguments.
-
-    \b
-    Examples:
-      echomq queues
-      echomq queues --url valkey://localhost:6379/0
-      echomq queues --json | jq '.queues[] | select(.dead > 0) | .queue'
-    """
-    from echomq.app.inspect.queues import explained, overviews
-    from echomq.cli import output, queue_rows
-    from echomq.protocol.composition import together
-
-    with connected(url, fence, wire) as conn:
-        found, broken = conn.run(overviews(known_queues(conn, (), exact=exact), exact=exact))
-        infos = conn.run(together(map(explained, found)))
-    warnings = queue_rows.warnings(found) + queue_rows.unreadable(broken)
-    if json:
-        output.document({"queues": list(map(queue_rows.as_json, found, infos)), "warnings": warnings})
-        return
-    if not found:
-        output.line("there are no queues on this server")
-    else:
-        output.table(queue_rows.HEADINGS, [queue_rows.row(each) for each in found])
-    for info in infos:
-        if info.why:
-            output.line(f"why jobs wait in {info.name}: {info.why}")
-    for warning in warnings:
-        output.warn(warning)
-
-
-def stats(
-    queue: Annotated[
-        str | None, typer.Argument(metavar="QUEUE", help="One queue.", show_default=False, callback=queue_name)
-    ] = None,
-    watch: Annotated[
-        float | None,
-        typer.Option(
-            "--watch", "-w", metavar="SECONDS", parser=seconds(0.1), help="Refresh at this interval, with rates."
-        ),
-    ] = None,
-    times: Annotated[
-        int | None,
-        typer.Option("--times", metavar="N", parser=integer(1), help="With --watch: stop after N readings."),
-    ] = None,
+    queue: AnyQueue = None,
+    watch: _Watch = None,
+    times: _Times = None,
     exact: Exact = False,
     url: Url = None,
     fence: Fence = None,
     wire: WireText = None,
     json: Json = False,
 ) -> None:
-    """Show queue counts, live with --watch.
+    """Show the queues, and why their jobs wait.
 
-    Shows one queue with its settings, or all queues with totals. With --watch and --json, each reading is one line of
-    JSON.
+    Shows the job counts and workers of each queue, or one queue with its settings. "oldest" is the age of the oldest
+    job that could start. "late" is how overdue the earliest scheduled job or schedule is. "notes" says which jobs are
+    blocked, and why. With --watch and --json, each reading is one line of JSON.
 
     Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue.
 
     \b
     Examples:
-      echomq stats
-      echomq stats mail
-      echomq stats --watch 2
-      echomq stats mail --watch 60 --json >> mail.jsonl
+      echomq queues
+      echomq queues mail --app tasks:mq
+      echomq queues --watch 2
+      echomq queues --json | jq '.queues[] | select(.dead > 0) | .queue'
     """
-    from echomq.app.inspect.queues import overviews
+    _show(queue, watch, times, (url, fence, wire), explains=True, exact=exact, json=json)
+
+
+def stats(
+    queue: AnyQueue = None,
+    watch: _Watch = None,
+    times: _Times = None,
+    exact: Exact = False,
+    url: Url = None,
+    fence: Fence = None,
+    wire: WireText = None,
+    json: Json = False,
+) -> None:
+    """Like echomq queues, without the reasons.
+
+    Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue.
+
+    \b
+    Examples:
+      echomq stats mail --watch 2
+    """
+    _show(queue, watch, times, (url, fence, wire), explains=False, exact=exact, json=json)
+
+
+def _show(
+    queue: str | None,
+    watch: float | None,
+    times: int | None,
+    server: tuple[str | None, str | None, str | None],
+    *,
+    explains: bool,
+    exact: bool,
+    json: bool,
+) -> None:
+    from echomq.app.inspect.queues import explained, overviews
     from echomq.cli import output, queue_rows
     from echomq.cli.stats_watch import watch_queues
+    from echomq.protocol.composition import together
 
     if times is not None and watch is None:
         raise InvalidInputError("--times counts the readings of --watch: give --watch SECONDS, too")
-    with connected(url, fence, wire) as conn:
+    with connected(*server) as conn:
         named = known_queues(conn, [queue] if queue else [], exact=exact)
         if watch is not None:
             watch_queues(conn, named, watch, times, all_=queue is None, exact=exact, json=json)
             return
         found, broken = conn.run(overviews(named, exact=exact))
+        infos = conn.run(together(map(explained, found))) if explains else []
     if queue and broken:
         raise EchoMQError(*queue_rows.unreadable(broken))
+    warnings = (queue_rows.warnings(found) if explains else []) + queue_rows.unreadable(broken)
     if json:
-        output.document(queue_rows.stats_json(found) | {"warnings": queue_rows.unreadable(broken)})
-    elif queue and found:
-        output.fields(queue_rows.fields_of(found[0]))
+        output.document(queue_rows.stats_json(found, infos) | {"warnings": warnings})
+        return
+    if queue and found:
+        output.fields(queue_rows.fields_of(found[0]), wrap=True)
     elif found:
-        output.table(queue_rows.HEADINGS, [*(queue_rows.row(each) for each in found), queue_rows.total_row(found)])
+        total = [queue_rows.total_row(found)] if found[1:] or not explains else []
+        output.table(queue_rows.HEADINGS, [*map(queue_rows.row, found), *total], spare=queue_rows.SPARE)
     elif not broken:
         output.line("there are no queues on this server")
-    for warning in queue_rows.unreadable(broken):
+    for info in infos:
+        if info.why:
+            output.line(f"why jobs wait in {info.name}: {info.why}")
+    for warning in warnings:
         output.warn(warning)

@@ -1,4 +1,4 @@
-"""`echomq schedules`: list a queue's schedules, or run, pause, resume or cancel one."""
+"""`echomq schedules`: list schedules, or run, pause, resume or remove one."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ import typer
 
 from echomq.cli.schedule_flags import Next
 from echomq.cli.shared import (
+    AnyQueue,
     Fence,
     Json,
     NotNowError,
-    Queue,
     Url,
     WireText,
     chosen_action,
     connected,
     integer,
-    known_queue,
+    known_queues,
     report,
 )
 from echomq.identity.errors import InvalidInputError
@@ -27,15 +27,19 @@ from echomq.identity.text import counted
 from echomq.identity.times import as_ms, format_duration, utc_datetime
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from echomq.app.schedules.schedule_handle import ListedSchedule, ScheduleInfo
     from echomq.protocol.views.schedule_view import ScheduleView
     from echomq.wire import Connector
 
 HEADINGS: Final = ("name", "every", "next run", ">in", ">late", "last run", "job", "in words")
+_SPARE: Final = ("every", "job")
+"""A narrow terminal has the words in their place, and the rest under the schedule's name."""
 
 
 def schedules(
-    queue: Queue,
+    queue: AnyQueue = None,
     name: Annotated[
         str | None, typer.Argument(metavar="NAME", help="One schedule, by its name.", show_default=False)
     ] = None,
@@ -43,8 +47,10 @@ def schedules(
     now: Annotated[bool, typer.Option("--now", help="Run it once now, besides its regular runs.")] = False,
     pause: Annotated[bool, typer.Option("--pause", help="Pause the schedule.")] = False,
     resume: Annotated[bool, typer.Option("--resume", help="Resume from the next slot.")] = False,
-    cancel: Annotated[bool, typer.Option("--cancel", help="Delete it; jobs already enqueued are kept.")] = False,
-    limit: Annotated[int, typer.Option("--limit", "-n", metavar="N", parser=integer(1), help="How many to list.")] = 50,
+    remove: Annotated[bool, typer.Option("--remove", "--cancel", help="Delete it; its jobs so far are kept.")] = False,
+    limit: Annotated[
+        int, typer.Option("--most", "--limit", "-n", metavar="N", parser=integer(1), help="How many to list.")
+    ] = 50,
     payload: Annotated[
         bool, typer.Option("--payload", help="Show the templates, which may hold private data.")
     ] = False,
@@ -53,11 +59,11 @@ def schedules(
     wire: WireText = None,
     json: Json = False,
 ) -> None:
-    """List a queue's schedules, or act on one.
+    """List the schedules, or act on one.
 
     The next to run comes first, and times are in each schedule's zone. `echomq send` creates and changes schedules.
 
-    If your app registers a schedule at startup, it will come back after --cancel: remove
+    If your app registers a schedule at startup, it will come back after --remove: delete
     it from the code too, or use --pause, which survives restarts.
 
     Exit codes: 0 success; 1 the schedule cannot be run or resumed, or server unreachable; 2 invalid arguments or no
@@ -65,63 +71,64 @@ def schedules(
 
     \b
     Examples:
-      echomq schedules mail
+      echomq schedules
       echomq schedules mail digest --next 10
       echomq schedules mail digest --now
       echomq schedules mail digest --pause
       echomq schedules mail digest --resume
-      echomq schedules mail digest --cancel
+      echomq schedules mail digest --remove
     """
+    from echomq.app.inspect.schedule_runs import dead_runs
     from echomq.app.schedules.schedule_handle import by_next_run, info_of_view, preview
     from echomq.cli import output
     from echomq.protocol import discovery
     from echomq.protocol.schedule_store import ScheduleStore
-    from echomq.protocol.views import schedule_view
 
-    action = chosen_action({"--next": count, "--now": now, "--pause": pause, "--resume": resume, "--cancel": cancel})
+    action = chosen_action({"--next": count, "--now": now, "--pause": pause, "--resume": resume, "--remove": remove})
     if action and name is None:
         raise InvalidInputError(
-            f"{action} acts on one schedule: echomq schedules {queue} NAME {action} {count or ''}".rstrip()
+            f"{action} acts on one schedule: echomq schedules {queue or 'QUEUE'} NAME {action} {count or ''}".rstrip()
         )
     with connected(url, fence, wire, mints=now) as conn:
-        known_queue(conn, queue)
-        if action and name is not None and count is None:
-            act = {"--now": _run_now, "--pause": _pause, "--resume": _resume, "--cancel": _cancel}[action]
+        queues = known_queues(conn, [queue] if queue else [])
+        if action and queue and name is not None and count is None:
+            act = {"--now": _run_now, "--pause": _pause, "--resume": _resume, "--remove": _remove}[action]
             outcome, sentence = act(conn, queue, name)
-            about: dict[str, object] = {"queue": queue, "recurrence": name, "action": action[2:]}
+            about: dict[str, object] = {
+                "queue": queue,
+                "recurrence": name,
+                "action": "cancel" if remove else action[2:],
+            }
             report(about | outcome, sentence, json=json)
             return
-        now_ms = conn.run(discovery.clock(queue))
-        total = conn.run(schedule_view.total(queue)) if name is None else 1
-        found = _first(conn, queue, limit) if name is None else [_named(conn, queue, name)]
+        now_ms = conn.run(discovery.clock(queue or ""))
+        total, found = (1, [_named(conn, queue, name)]) if queue and name is not None else _first(conn, queues, limit)
         listed = sorted(((each.view, info_of_view(*each)) for each in found), key=lambda each: by_next_run(each[1]))
-        runs = None if name is None or count is None else conn.run(preview(ScheduleStore(queue), name, count))
+        dead = conn.run(dead_runs([(info.queue, info.last_id) for _, info in listed if info.last_id]))
+        runs = conn.run(preview(ScheduleStore(queue), name, count)) if queue and name and count else None
     if json:
-        shown = [_as_json(each, info, runs, payload=payload) for each, info in listed]
+        shown = [
+            _as_json(each, info, runs, payload=payload) | {"last_died": info.last_id in dead} for each, info in listed
+        ]
         about = {"queue": queue, "now_ms": now_ms, "total": total}
         output.document({**about, "schedules": shown, "repeats": shown}, whole=name is not None)
     elif name is None:
-        _list(listed, now_ms, payload=payload)
-        output.line(f"{len(found):,} listed, of {counted(total, 'schedule')} in queue {queue}")
+        headings = ["queue"] * (queue is None) + [*HEADINGS] + ["template"] * payload
+        rows = [
+            [info.queue] * (queue is None) + _row(each, info, now_ms, died=info.last_id in dead, payload=payload)
+            for each, info in listed
+        ]
+        if rows:
+            output.table(headings, rows, spare=_SPARE)
+        where = f"queue {queue}" if queue else "all queues"
+        output.line(f"{len(found):,} listed, of {counted(total, 'schedule')} in {where}")
     else:
-        _show(*listed[0], now_ms, runs, payload=payload)
+        _show(*listed[0], now_ms, runs, died=bool(dead), payload=payload)
 
 
-def _list(listed: list[tuple[ScheduleView, ScheduleInfo]], now_ms: int, *, payload: bool) -> None:
-    """Print a table or, on a terminal that is too narrow for it, one schedule after the other."""
-    from echomq.cli import output
-
-    headings = [*HEADINGS, "template"] if payload else HEADINGS
-    rows = [_row(each, info, now_ms, payload=payload) for each, info in listed]
-    if rows and output.fits(headings, rows):
-        output.table(headings, rows)
-        return
-    for each, info in listed:
-        _show(each, info, now_ms, None, payload=payload)
-        output.line("")
-
-
-def _show(each: ScheduleView, info: ScheduleInfo, now_ms: int, runs: list[datetime] | None, *, payload: bool) -> None:
+def _show(
+    each: ScheduleView, info: ScheduleInfo, now_ms: int, runs: list[datetime] | None, *, died: bool, payload: bool
+) -> None:
     from echomq.cli import output
     from echomq.cli.job_rows import payload_text
     from echomq.cli.schedule_report import run_fields, run_text, why_no_run, zone_or_utc
@@ -136,19 +143,23 @@ def _show(each: ScheduleView, info: ScheduleInfo, now_ms: int, runs: list[dateti
         ("when", info.text or _timing(each, info)),
         ("line", info.line),
         ("calendar", last_day and f"read until {last_day}"),
-        ("last run", info.last_run and run_text(info.last_run, zone, now)),
+        ("last run", info.last_run and run_text(info.last_run, zone, now) + f", died: {info.last_id}" * died),
         *run_fields(runs or ([info.next_run] if info.next_run else []), zone, now, otherwise=why_no_run(info)),
         ("template", payload_text(each.template, each.template_bytes) if payload else None),
     ]
     output.fields([(label, value) for label, value in fields if value], wrap=True)
 
 
-def _first(conn: Connector, queue: str, limit: int) -> list[ListedSchedule]:
-    """Return the schedules that are due first."""
+def _first(conn: Connector, queues: Sequence[str], limit: int) -> tuple[int, list[ListedSchedule]]:
+    """Return how many schedules the queues have, and those that are due first."""
     from echomq.app.schedules.schedule_handle import listed_schedules
+    from echomq.protocol.composition import of_readable, or_refusal, together
+    from echomq.protocol.views import schedule_view
 
-    found = conn.run(listed_schedules(queue, limit))
-    return sorted(found, key=lambda each: (each.view.next_ms is None, each.view.next_ms))[:limit]
+    totals = conn.run(together(or_refusal(schedule_view.total(each)) for each in queues))
+    found = conn.run(of_readable([listed_schedules(each, limit) for each in queues]))
+    total = sum(each for each in totals if isinstance(each, int))
+    return total, sorted(found, key=lambda each: (each.view.next_ms is None, each.view.next_ms))[:limit]
 
 
 def _named(conn: Connector, queue: str, name: str) -> ListedSchedule:
@@ -161,7 +172,7 @@ def _named(conn: Connector, queue: str, name: str) -> ListedSchedule:
         page = conn.run(schedule_view.one_schedule(queue, name, cron=kind is ScheduleKind.CRON))
         if page.recurrences:
             return ListedSchedule(queue, kind, page.recurrences[0], page.now_ms)
-    names = [each.view.name for each in _first(conn, queue, 1_000)]
+    names = [each.view.name for each in _first(conn, [queue], 1_000)[1]]
     raise InvalidInputError(f"queue {queue!r} has no schedule {name!r}; nearest: {nearest(name, names)}")
 
 
@@ -209,12 +220,12 @@ def _resume(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], 
     return {"outcome": "resumed", "next_run_ms": as_ms(info.next_run)}, sentence
 
 
-def _cancel(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], str]:
+def _remove(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], str]:
     from echomq.protocol.verbs import cron
 
     _named(conn, queue, name)
     conn.run(cron.cancel(queue, name))
-    return {"outcome": "cancelled"}, f"schedule {name} of queue {queue} is cancelled"
+    return {"outcome": "cancelled"}, f"schedule {name} of queue {queue} is removed"
 
 
 def _timing(each: ScheduleView, info: ScheduleInfo) -> str:
@@ -233,7 +244,7 @@ def _when(info: ScheduleInfo) -> str:
     return why_no_run(info) if info.next_run is None else in_zone(info.next_run, zone_or_utc(info.tz))
 
 
-def _row(each: ScheduleView, info: ScheduleInfo, now_ms: int, *, payload: bool) -> list[str]:
+def _row(each: ScheduleView, info: ScheduleInfo, now_ms: int, *, died: bool, payload: bool) -> list[str]:
     from echomq.cli.job_rows import payload_text
 
     next_ms = as_ms(info.next_run)
@@ -245,9 +256,9 @@ def _row(each: ScheduleView, info: ScheduleInfo, now_ms: int, *, payload: bool) 
         _when(info),
         format_duration(away) if away is not None and away > 0 else "-",
         format_duration(-away) if away is not None and away <= 0 else "-",
-        "-" if ran_ms is None else f"{format_duration(max(now_ms - ran_ms, 0))} ago",
+        "-" if ran_ms is None else f"{format_duration(max(now_ms - ran_ms, 0))} ago" + ", died" * died,
         info.job or "-",
-        info.text or "-",
+        info.text or _timing(each, info),
     ]
     return [*cells, payload_text(each.template, each.template_bytes)] if payload else cells
 

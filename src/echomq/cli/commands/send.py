@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from echomq.cli import chosen_app
 from echomq.cli.schedule_flags import End, Exclude, Start, Zone, calendar_options, zone_of
 from echomq.cli.shared import Imports, Json, WireText, chosen_action, integer, parse_wire, seconds
 from echomq.identity.errors import InvalidInputError
@@ -28,8 +29,8 @@ def _span(text: str, *flags: str) -> Any:
 
 
 def send(
-    target: Annotated[str, typer.Argument(metavar="APP", help="The app, as in tasks:mq.")],
-    job_name: Annotated[str, typer.Argument(metavar="JOB", help="The job's name, or its last part.")],
+    target: Annotated[str | None, typer.Argument(metavar="[APP]", help="The app, as in tasks:mq.")] = None,
+    job_name: Annotated[str | None, typer.Argument(metavar="JOB", help="The job's name, or its last part.")] = None,
     words: Annotated[list[str] | None, typer.Argument(metavar="ARG", help="Values, or name=value.")] = None,
     at: Annotated[str | None, typer.Option("--at", metavar="TIME", help="Run once, at this time.")] = None,
     after: Annotated[float | None, _span("Run once, after this long.", "--after", "--in")] = None,
@@ -85,7 +86,7 @@ def send(
     """Send a job now, later or on a schedule.
 
     Arguments are converted by the function's annotations. Write lists and objects as JSON, and put -- before values
-    that begin with a dash.
+    that begin with a dash. With --app or ECHOMQ_APP, APP is left out.
 
     A TIME is 18:00 (the next one), "tomorrow 9:00", "monday 9:00", "2027-01-04 9:00" or ISO 8601. Its zone is --tz,
     else the app's, else UTC. A SPAN is 90 (seconds), 5m or 1h30m.
@@ -105,6 +106,7 @@ def send(
     from echomq.cli import output
     from echomq.cli.job_arguments import parse_arguments
 
+    target, job_name, words = _split([each for each in (target, job_name, *(words or ())) if each is not None])
     when = chosen_action({"--at": at, "--after": after, "--cron": cron or None, "--every": every})
     timing: dict[str, Any] = {
         "name": name,
@@ -121,7 +123,7 @@ def send(
     _check_flags(when, timing, period)
     with _load(target, url, wire, imports) as mq:
         function = _job_named(mq, job_name)
-        args, kwargs = parse_arguments(function.arguments, words or ())
+        args, kwargs = parse_arguments(function.arguments, words)
         job = function.options(
             queue=queue,
             lane=lane,
@@ -156,6 +158,16 @@ def send(
             sent = job.after(after or 0).enqueue(*args, **kwargs)
             due = utc_datetime(round((now.timestamp() + (after or 0)) * 1_000))
             _report_job(sent, due, now, held="id" if id or own_id else "key", json=json)
+
+
+def _split(words: list[str]) -> tuple[str, str, list[str]]:
+    """Return the app, the job and its arguments. Beside ECHOMQ_APP, a first word with a colon is another app."""
+    chosen = chosen_app.choice()
+    if chosen and (chosen.typed or not words or ":" not in words[0]):
+        words = [chosen.target, *words]
+    if len(words) < 2:
+        raise InvalidInputError(f"{'JOB' if words else 'APP'} is missing: echomq send [APP] JOB [ARG]..., see --help")
+    return words[0], words[1], words[2:]
 
 
 def _check_flags(when: str, timing: dict[str, Any], period: dict[str, Any]) -> None:

@@ -11,7 +11,7 @@ import typer
 def server(
     home: Annotated[
         Path | None,
-        typer.Option(help="The server's folder. Default: $ECHOMQ_HOME, else .echomq in the project.", metavar="FOLDER"),
+        typer.Option(help="Its folder. Default: the app's, else $ECHOMQ_HOME, else .echomq.", metavar="FOLDER"),
     ] = None,
     durable: Annotated[bool, typer.Option("--durable", help="Fsync every write instead of once a second.")] = False,
 ) -> None:
@@ -28,6 +28,13 @@ def server(
       echomq server
       echomq server --home /var/lib/echomq --durable
     """
-    from echomq.wire.embedded import serve
+    from echomq.cli import chosen_app
+    from echomq.identity.errors import InvalidInputError
+    from echomq.wire.embedded import EmbeddedSource, serve
 
+    if home is None and (mq := chosen_app.app()):
+        server = mq.backend.connections.server
+        if not isinstance(source := server.source(quiet=True), EmbeddedSource):
+            raise InvalidInputError(f"the app uses {server!r}, not the embedded server: give --home to run one anyway")
+        home, durable = source.home, durable or source.durable
     serve(home, durable=durable)

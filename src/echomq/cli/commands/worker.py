@@ -9,6 +9,7 @@ from typing import Annotated, Final
 
 import typer
 
+from echomq.cli import chosen_app
 from echomq.cli.log_format import Format, Level
 from echomq.cli.shared import Imports, WireText, check_not_url, integer, parse_wire, seconds, size
 from echomq.identity.errors import EchoMQError, InvalidInputError
@@ -17,7 +18,7 @@ log: Final = logging.getLogger("echomq.worker")
 
 
 def worker(
-    target: Annotated[str, typer.Argument(metavar="MODULE:OBJECT", help="The app, an EchoMQ, as in tasks:mq.")],
+    target: Annotated[str | None, typer.Argument(metavar="[APP]", help="The app, an EchoMQ, as in tasks:mq.")] = None,
     concurrency: Annotated[
         int,
         typer.Option(
@@ -138,6 +139,7 @@ def worker(
     from echomq.app.worker.worker import Worker, WorkerOptionsDict, run_standalone
     from echomq.cli.log_format import configure
 
+    target = chosen_app.needed(target, "echomq worker MODULE:OBJECT")
     leave_pid_1(app_loaded=False)
     try:
         asked = parse_wire(wire)

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from datetime import timedelta
 from typing import Final
 
+from echomq.app.inspect.schedule_runs import dead_runs
 from echomq.app.payload.encoding import name_in
 from echomq.app.schedules.schedule_handle import ListedSchedule, ScheduleInfo, by_next_run, info_of_view
 from echomq.dashboard import page_parts, shared_reads
@@ -14,10 +15,8 @@ from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import below, dot, duration, link, short
 from echomq.identity.text import counted
 from echomq.protocol.call import Plan
-from echomq.protocol.composition import one, or_refusal, together
-from echomq.protocol.replies import State
+from echomq.protocol.composition import one, together
 from echomq.protocol.schedule_records import ScheduleKind
-from echomq.protocol.verbs import metrics
 from echomq.protocol.views.schedule_view import one_schedule
 
 _LATE: Final = timedelta(seconds=5)
@@ -116,12 +115,7 @@ def _parsed(schedules: Sequence[ListedSchedule]) -> list[ScheduleInfo]:
 
 def _dead_runs(visit: Visit, schedules: Sequence[ScheduleInfo]) -> set[str]:
     runs = tuple((each.queue, each.last_id) for each in schedules if each.last_id)
-
-    def read() -> Plan[set[str]]:
-        states = yield from together(or_refusal(one(metrics.state(*run))) for run in runs)
-        return {job_id for (_, job_id), state in zip(runs, states, strict=True) if state is State.DEAD}
-
-    return visit.read(("last runs", runs), read)
+    return visit.read(("last runs", runs), lambda: dead_runs(runs))
 
 
 def _when(schedule: ScheduleInfo) -> Html:

@@ -51,3 +51,12 @@ def _progress(reply: Reply) -> float | str | None:
 
 def _payload(reply: Reply) -> bytes:
     return as_bytes(reply or b"")
+
+
+def sleeps_or_receives(queue: str, job_id: str) -> Call[bool]:
+    """Whether the job is in a wait that ends if it is promoted (protocol §15)."""
+
+    def decode(reply: Reply) -> bool:
+        return isinstance(reply, bytes) and not reply.startswith(b"gather:")
+
+    return Call("survey job", (keys(queue).job(job_id),), ("waits",), decode, command="HGET", subject=job_id)

@@ -19,6 +19,9 @@ Mark: TypeAlias = tuple[str, bytes]
 
 START: Final[Mark] = ("", b"")
 
+_IN_THE_SET: Final = "-1"
+"""Stands for the cursor in the mark of a parent that was not found by a scan."""
+
 _VIEW_JOBS_AFTER: Final = script("view_jobs_after")
 
 
@@ -84,11 +87,22 @@ def _failing(queue: str, after: Mark, count: int, cut: Cut, *, reverse: bool) ->
 
 
 def _parents(queue: str, after: Mark, count: int, cut: Cut) -> Plan[Batch]:
-    """Read flow parents that wait. They are in no set, so this scans one page of the keyspace."""
-    k, cursor = keys(queue), after[0] or "0"
+    """Read flow parents that wait: first those in `flow:parents`, then those that older versions did not put there."""
+    if after[0] not in (START[0], _IN_THE_SET):
+        return (yield from _unlisted_parents(queue, after, count, cut))
+    batch = yield from read(queue, "flow_parents", ("0", after[1]), count=count, cut=cut)
+    jobs = [((_IN_THE_SET, mark[1]), job) for mark, job in batch.jobs if job.state is State.AWAITING_CHILDREN]
+    return Batch(jobs, (_IN_THE_SET, batch.next[1]) if batch.next else ("0", b""))
+
+
+def _unlisted_parents(queue: str, after: Mark, count: int, cut: Cut) -> Plan[Batch]:
+    """Scan one page of the keyspace."""
+    k, cursor = keys(queue), after[0]
     pattern = escaped(k.base) + k.name_of(k.subkey("*", "dependencies"))
     following, names = yield scan_page("discover", cursor.encode(), pattern, kind="string", home=k.base)
-    ids = sorted(each for name in names if (each := name.rsplit(b":", 2)[1]) > after[1])
+    if ids := sorted(each for name in names if (each := name.rsplit(b":", 2)[1]) > after[1]):
+        scores = yield Call("survey jobs", (k.flow_parents,), tuple(ids), as_list, command="ZMSCORE", subject=queue)
+        ids = [each for each, score in zip(ids, scores, strict=True) if score is None]
     found: list[JobView] = yield job_view.jobs(queue, [each.decode("utf-8", "replace") for each in ids[:count]], cut)
     jobs = [((cursor, job.id.encode()), job) for job in found if job.state is State.AWAITING_CHILDREN]
     if len(ids) > count:

@@ -7,10 +7,10 @@ from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 from echomq.protocol.call import Call, Plan, Reply
-from echomq.protocol.composition import one, together
+from echomq.protocol.composition import in_turn, one
 from echomq.protocol.errors import is_cancellation
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import as_int, as_list, text_of
+from echomq.protocol.replies import as_list, text_of
 from echomq.protocol.scripts import script
 from echomq.protocol.views.queue_view import text_or_none
 
@@ -34,12 +34,13 @@ class Relatives(NamedTuple):
     has_failed_children: bool
     lacks_a_child: bool
     """Whether it is dead and can never run, because a child is deleted."""
+    gathers: bool
 
 
 def relatives(queue: str, ids: Sequence[str]) -> Plan[dict[Place, Relatives]]:
     """Read any number of jobs of a queue. Those without a row are left out."""
     decode, dead = partial(_relatives, queue), (keys(queue).dead,)
-    parts = yield from together(
+    parts = yield from in_turn(
         one(Call("survey flow", dead, tuple(ids[at : at + _STEP]), decode, _VIEW_RELATIVES, subject=queue))
         for at in range(0, len(ids), _STEP)
     )
@@ -48,14 +49,16 @@ def relatives(queue: str, ids: Sequence[str]) -> Plan[dict[Place, Relatives]]:
 
 def _relatives(queue: str, reply: Reply) -> dict[Place, Relatives]:
     found: dict[Place, Relatives] = {}
-    for job_id, dead, error, parent, parent_queue, policy, also, failed, lacks in map(as_list, as_list(reply)):
+    for job_id, dead, error, parent, parent_queue, policy, also, failed, lacks, gathers in map(as_list, as_list(reply)):
         parents: tuple[Place, ...] = ()
         if parent and policy != b"id":
             others = (text_or_none(also) or "").split("\0")
             first = (text_or_none(parent_queue) or queue, text_of(parent))
             parents = (first, *zip(others[::2], others[1::2], strict=False))
         cancelled = bool(dead) and is_cancellation(text_of(error))
-        found[queue, text_of(job_id)] = Relatives(bool(dead), cancelled, parents, as_int(failed) > 0, bool(lacks))
+        found[queue, text_of(job_id)] = Relatives(
+            bool(dead), cancelled, parents, bool(failed), bool(lacks), bool(gathers)
+        )
     return found
 
 

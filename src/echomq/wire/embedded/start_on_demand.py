@@ -40,12 +40,12 @@ class EmbeddedSource:
         self.home = find_home(home)
         self.borrowed = home is None and is_borrowed(self.home)
         """Whether the folder was found further up, and may be another project's."""
-        self._durable = durable
+        self.durable = durable
         self._start_s = start_s
         self._holder = object()
 
     def __repr__(self) -> str:
-        return f"EmbeddedSource({str(self.home)!r}, durable={self._durable})"
+        return f"EmbeddedSource({str(self.home)!r}, durable={self.durable})"
 
     @property
     def is_missing(self) -> bool:
@@ -57,7 +57,7 @@ class EmbeddedSource:
         folder = open_folder(self.home)
         deadline = time.monotonic() + self._start_s
         locks.hold(folder, self._holder, deadline=deadline)
-        _ensure_running(folder, durable=self._durable, deadline=deadline)
+        _ensure_running(folder, durable=self.durable, deadline=deadline)
         return Target(path=folder.socket)
 
     def release(self) -> None:

@@ -15,7 +15,8 @@ from echomq.django._app import TARGET
 @cache
 def _flags() -> list[Any]:
     commands: Any = typer.main.get_command(program.build("worker"))
-    return [each for each in commands.commands["worker"].params if each.param_type_name == "option"]
+    options = [each for each in commands.commands["worker"].params if each.param_type_name == "option"]
+    return [each for each in options if each.name != "app"]
 
 
 class Command(BaseCommand):

@@ -1,0 +1,91 @@
+"""What all commands have in common: `--app`, and help that is grouped and shows one spelling of everything.
+
+Typer does not export the classes of its contexts, parameters and formatters.
+"""
+
+from __future__ import annotations
+
+from copy import copy
+from functools import cache
+from typing import Annotated, Any, ClassVar, Final, TypeAlias
+
+import typer
+from typer.core import TyperCommand, TyperGroup
+
+from echomq.cli import chosen_app
+
+_App: TypeAlias = Annotated[
+    str | None,
+    typer.Option("--app", metavar="APP", envvar="ECHOMQ_APP", help="The app, as in tasks:mq: its server and prefix."),
+]
+
+_COMMON: Final = ("app", "url", "fence", "wire", "json", "help")
+
+
+def spellings(option: Any) -> list[str]:
+    """Return the names of an option that are shown. Long names after the first are doubles, and stay hidden."""
+    doubles = [name for name in option.opts if name.startswith("--")][1:]
+    return [] if option.hidden else [name for name in option.opts if name not in doubles]
+
+
+class Program(TyperGroup):
+    """Lists the commands under headings."""
+
+    groups: ClassVar[dict[str, dict[str, str]]] = {}
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:  # noqa: ARG002
+        width = max(len(name) for names in self.groups.values() for name in names)
+        for heading, names in self.groups.items():
+            with formatter.section(heading):
+                formatter.write_dl([(name.ljust(width), self.commands[name].get_short_help_str(80)) for name in names])
+
+
+class Command(TyperCommand):
+    """Takes `--app`. Its function finds the app in `chosen_app`, and gets `queue` or `queues` with the app's prefix."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.params.append(_app_option())
+
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        sections: dict[str, list[tuple[str, str]]] = {"Arguments": [], "Options": [], "Common options": []}
+        for param in sorted(self.get_params(ctx), key=lambda p: _COMMON.index(p.name) if p.name in _COMMON else -1):
+            shown, heading = copy(param), "Arguments"
+            if param.param_type_name == "option":
+                shown.opts, heading = spellings(param), "Common options" if param.name in _COMMON else "Options"
+            if record := shown.get_help_record(ctx):
+                sections[heading].append(record)
+        for heading, records in sections.items():
+            if records:
+                with formatter.section(heading):
+                    formatter.write_dl(records)
+
+    def invoke(self, ctx: Any) -> Any:
+        params = ctx.params
+        target = params.pop("app")
+        with chosen_app.choosing(None if target is None else chosen_app.Choice(target, _is_typed(ctx, "app"))):
+            # A command with a `target` loads the app in its own way.
+            if "target" not in params and "url" in params and (mq := chosen_app.app()):
+                if not _is_typed(ctx, "url"):  # ECHOMQ_URL counts only for an app that names no server
+                    params["url"] = None
+                if params.get("queue"):
+                    params["queue"] = mq.queue_name(params["queue"])
+                if params.get("queues"):
+                    params["queues"] = list(map(mq.queue_name, params["queues"]))
+            return super().invoke(ctx)
+
+
+@cache
+def _app_option() -> Any:
+    """Let Typer make the option from a function, since the constructor of its class changes between versions."""
+    holder = typer.Typer(add_completion=False)
+
+    @holder.command()
+    def _(app: _App = None) -> None:
+        pass
+
+    return typer.main.get_command(holder).params[0]
+
+
+def _is_typed(ctx: Any, name: str) -> bool:
+    return bool(ctx.get_parameter_source(name).name == "COMMANDLINE")

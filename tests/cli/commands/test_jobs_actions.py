@@ -1,0 +1,68 @@
+"""Running all matching jobs now, and what the question before a retry or a run says."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from echomq import EchoMQ, State, Worker, current_job, flow
+from support.servers import Server
+
+
+@pytest.fixture
+def mq(server: Server, queue: str) -> Iterator[EchoMQ]:
+    with EchoMQ(server.url, default_queue=queue, queues=["other"]) as app:
+        yield app
+
+
+@pytest.mark.parametrize("flag", ["--now", "--promote"])
+def test_run_now_says_how_many_waits_it_ends(flag: str, run_cli: Any, mq: EchoMQ) -> None:
+    @mq.job(name="nap")
+    async def nap() -> None:
+        await current_job().asleep("night", hours=8)
+
+    sleeper, later = nap.enqueue(), nap.after(hours=1).enqueue()
+    Worker(mq, burst=True).run()
+    asked = run_cli("jobs", flag, answer="n\n")
+    assert f"Run 2 jobs of queue {later.queue} (2 scheduled) now? For 1 job, this ends a sleep" in asked.err
+    assert run_cli("jobs", flag, "--yes").lines == ["2 jobs made due now"]
+    Worker(mq, burst=True).run()
+    assert (sleeper.state(), later.info().attempts) == (State.COMPLETED, 1)
+
+
+def test_a_retry_says_what_it_takes_along_and_what_was_cancelled(run_cli: Any, mq: EchoMQ) -> None:
+    top, part = mq.job(name="top")(lambda: None), mq.job(name="part")(lambda: None)
+    parent, child = flow(top.s(), [part.s()]).enqueue()
+    child.cancel()
+    asked = run_cli("jobs", "--name", "top", "--retry", answer="n\n").err
+    assert "takes along 1 more dead job of the same flows. This brings back 1 cancelled job. [y/N]" in asked
+    reply = run_cli("jobs", "--name", "top", "--retry", "--yes", "--json").json
+    assert (reply["jobs"], reply["taken_along"], reply["cancelled"]) == (1, 1, 1)
+    assert "1 awaiting children" in run_cli("queues").out
+    assert run_cli("queues", "--json").json["total"]["awaiting_children"] == 1
+    assert parent.id in run_cli("jobs", "--state", "awaiting_children").out
+    child.cancel()
+    assert "took along 1 more dead job of its flow" in run_cli("job", child.id, "--retry").out
+
+
+def test_a_short_name_that_finds_nothing_gets_a_hint(run_cli: Any, shop: Any) -> None:
+    shop.put("tasks.charge")
+    assert "--name takes a job's full name" in run_cli("jobs", "--name", "charge").err
+
+
+def test_lanes_and_schedules_need_no_queue(run_cli: Any, mq: EchoMQ, open_queue: Any) -> None:
+    other, job = open_queue("other"), mq.job(name="job")(lambda: None)
+    job.options(lane="few").enqueue()
+    other.lane("many")
+    other.lane("many")
+    assert [line.split()[:2] for line in run_cli("lanes").lines[1:3]] == [["other", "many"], [mq.default_queue, "few"]]
+    job.every(hours=2, name="later", first_in=7_200).register()
+    job.options(queue="other").every(hours=1, name="sooner", first_in=3_600).register()
+    mq.schedule("sooner", queue="other").run_now().cancel()
+    listed = run_cli("schedules", "--json").json["schedules"]
+    assert [(each["name"], each["last_died"]) for each in listed] == [("sooner", True), ("later", False)]
+    assert "ago, died" in run_cli("schedules").lines[1]
+    assert run_cli("schedules", "other", "sooner", "--remove").code == 0
+    assert run_cli("schedules").lines[-1] == "1 listed, of 1 schedule in all queues"

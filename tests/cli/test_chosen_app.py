@@ -1,0 +1,86 @@
+"""`--app` and `ECHOMQ_APP` give the commands the app's server and prefix."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from echomq.cli import program
+from support.servers import Server
+
+SOURCE = """
+from echomq import EchoMQ
+print("imported")
+mq = EchoMQ({url!r}, prefix="shop", default_queue="mail", tz="Asia/Tokyo")
+nowhere = EchoMQ(home="not-there")
+
+@mq.job(name="shop.charge")
+def charge(order_id: int = 0) -> None: ...
+"""
+APP = "chosen_shop:mq"
+
+
+@pytest.fixture
+def mq(run_cli: Any, server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
+    """An app with one job in a lane. ECHOMQ_URL leads to no server."""
+    assert run_cli
+    (tmp_path / "chosen_shop.py").write_text(SOURCE.format(url=server.url))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setenv("ECHOMQ_URL", f"unix://{tmp_path}/none")
+    assert run_cli("send", "--app", APP, "charge", "17", "--lane", "acme", "--json").json["queue"] == "shop:mail"
+    with sys.modules["chosen_shop"].mq as app:
+        yield app
+    del sys.modules["chosen_shop"]
+
+
+def test_every_command_that_has_a_use_for_it_takes_it(run_cli: Any) -> None:
+    assert [name for name in program.COMMANDS if "ECHOMQ_APP" not in run_cli(name, "-h").out] == ["demo", "module"]
+
+
+def test_the_server_and_the_prefix_are_the_apps(run_cli: Any, mq: Any, shop: Any) -> None:
+    foreign = shop.put()
+    del sys.modules["chosen_shop"]  # what the import prints must stay out of the JSON
+    assert [each["queue"] for each in run_cli("queues", "--app", APP, "--json").json["queues"]] == ["shop:mail"]
+    assert run_cli("health", "mail", "--app", APP).code == 3
+    assert run_cli("pause", "mail", "--app", APP).code == 0
+    assert mq.queue("mail").info().paused
+    assert run_cli("job", foreign, "--app", APP).code == 2
+    assert run_cli("jobs", "--remove", "--yes", "--app", APP).lines == ["1 job removed"]
+    assert shop.members(shop.keys.pending) == [foreign]
+
+
+@pytest.mark.usefixtures("mq")
+def test_the_environment_names_it_too(run_cli: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ECHOMQ_APP", APP)
+    assert [run_cli("send", *words).code for words in (["charge"], [APP, "charge"], [])] == [0, 0, 2]
+    assert len(run_cli("jobs", "mail", "--json").json["jobs"]) == 3
+    assert len(run_cli("jobs", "--name", "charge", "--text", "order_id=17", "--json").json["jobs"]) == 1
+    assert run_cli("cron", "0 9 * * *", "--json").json["next_runs"][0].endswith("T09:00:00+09:00")
+    assert "not the embedded server" in run_cli("server").err
+
+
+@pytest.mark.usefixtures("mq")
+def test_a_url_on_the_command_line_wins(run_cli: Any, start_server: Callable[..., Server]) -> None:
+    assert run_cli("queues", "--app", APP, "--url", start_server().url, "--json").json["queues"] == []
+
+
+@pytest.mark.usefixtures("mq")
+@pytest.mark.parametrize(
+    ("words", "code", "error"),
+    [
+        (("queues", "--app", "chosen_shop:qm"), 2, "write chosen_shop:mq"),
+        (("queues", "--app", ""), 2, "is not MODULE:OBJECT"),
+        (("queues", "--app", APP, "--fence", "x"), 2, "has its own fence"),
+        (("queues", "--app", "chosen_shop:nowhere"), 1, "there is no embedded server in"),
+        (("worker", "other:mq", "--app", APP), 2, "are two apps"),
+        (("worker",), 2, "APP is missing"),
+    ],
+)
+def test_what_is_refused(words: tuple[str, ...], code: int, error: str, run_cli: Any) -> None:
+    result = run_cli(*words)
+    assert (result.code, error in result.err) == (code, True), result.err
