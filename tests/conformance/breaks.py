@@ -24,6 +24,8 @@ class Break:
 
 
 BREAKS = [
+    Break("a step asks for the token", ("memo_put",), r"if row\[1\] ~= token then", "if false then", {"memo_fence"}),
+    Break("a wait sees what came meanwhile", ("suspend",), r"has_come and now or", "", {"signal", "gather"}),
     Break(
         "complete asks for the token",
         ("complete",),

@@ -25,6 +25,7 @@ HELD: Final = b"awaiting_children"
 
 _STATE_OF: Final = {"pending": b"pending", "active": b"active", "schedule": b"scheduled", "dead": b"dead"}
 _NO_LIMIT: Final = (b"none", b"exempt")
+_ENTRY: Final = re.compile(rb"[0-9]+ ")
 _COUNT: Final = re.compile(rb"0|[1-9][0-9]*")
 
 
@@ -114,7 +115,7 @@ def breaches_in_queue(scene: ScenarioQueue) -> list[str]:
 def breaches(snapshot: Snapshot) -> list[str]:
     """Return one sentence for each breach of protocol §12.1 in the snapshot."""
     out = _place_breaches(snapshot) + _score_breaches(snapshot) + _count_breaches(snapshot) + _lane_breaches(snapshot)
-    out += _rule_breaches(snapshot)
+    out += _rule_breaches(snapshot) + _memo_breaches(snapshot)
     if len(snapshot.wake) > MAX_WAKES:
         out.append(f"wake holds {len(snapshot.wake)} tokens, more than {MAX_WAKES}")
     if set(snapshot.wake) - {b"1"}:
@@ -183,6 +184,19 @@ def _count_breaches(snapshot: Snapshot) -> list[str]:
         for name in ("attempts", "failures", "stalled")
         if name in row and not _COUNT.fullmatch(row[name])
     ]
+    return out
+
+
+def _memo_breaches(snapshot: Snapshot) -> list[str]:
+    out: list[str] = []
+    for job_id, row in sorted(snapshot.rows.items()):
+        entries = {name: _ENTRY.match(stored) for name, stored in row.items() if name.startswith("m:")}
+        out += [f"{job_id} has {name} without its time" for name, stamp in entries.items() if stamp is None]
+        size = sum(len(row[name]) - stamp.end() for name, stamp in entries.items() if stamp)
+        if row.get("memo_size", b"0") != b"%d" % size:
+            out.append(f"{job_id} has memo_size {row.get('memo_size')!r}, and {size} bytes of values")
+        if "waits" in row and row["waits"] != row.get("reached"):
+            out.append(f"{job_id} waits for {row['waits']!r}, and has reached {row.get('reached')!r}")
     return out
 
 

@@ -34,6 +34,7 @@ FAMILIES: Final = (
     "removal",
     "limits",
     "dedup",
+    "memos",
     "repeat",
     "cron",
     "events",

@@ -69,8 +69,20 @@ def plain() -> None:
     assert current_job().attempt == 1
 
 
+async def that_sleeps() -> None:
+    await current_job().astep("step", at_once)
+    await current_job().asleep("nap", 60)
+
+
+def that_names_twice() -> None:
+    for _ in range(2):
+        current_job().step("step", int)
+
+
 @pytest.mark.parametrize("limit", [None, LIMIT], ids=["no limit", "limit"])
-@pytest.mark.parametrize("function", [at_once, that_waits, that_asks, that_fails, that_depends, plain])
+@pytest.mark.parametrize(
+    "function", [at_once, that_waits, that_asks, that_fails, that_depends, plain, that_sleeps, that_names_twice]
+)
 def test_nothing_is_left_of_jobs_that_are_over(
     mq: EchoMQ, left: Callable[[], int], function: Any, limit: timedelta | None
 ) -> None:

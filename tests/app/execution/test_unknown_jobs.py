@@ -12,10 +12,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from echomq import EchoMQ, Worker, chain, jobs, metrics, mint, previous
+from echomq import EchoMQ, Worker, chain, current_job, jobs, metrics, mint, previous
 from echomq.app import did_you_mean
 from echomq.app.did_you_mean import nearest
 from echomq.app.execution.unknown_jobs import UnknownJobs
+from echomq.protocol.keys import keys
 from echomq.protocol.replies import State
 from echomq.protocol.verbs.for_tests import make_due
 from support.apps import burst, id_is, state_is
@@ -165,6 +166,30 @@ def test_it_waits_longer_each_time_and_no_longer_than_its_patience() -> None:
 def test_too_many_claims_end_the_patience_of_a_worker_that_forgets() -> None:
     assert UnknownJobs(300).wait_ms("JOB1", 999) is not None
     assert UnknownJobs(300).wait_ms("JOB1", 1_000) is None
+
+
+def test_only_what_came_after_a_jobs_last_run_counts_against_it() -> None:
+    patient = UnknownJobs(300, clock := Clock())
+    assert patient.wait_ms("JOB1", 5) == 1_000
+    clock.now = 86_400
+    assert patient.is_over("JOB1", 7)
+    assert patient.wait_ms("JOB1", 7, last_run=6) == 1_000
+    clock.now += 300
+    assert patient.wait_ms("JOB1", 8, last_run=6) is None
+    assert patient.wait_ms("JOB2", 1_006, last_run=6) is None
+
+
+def test_a_job_that_has_resumed_a_thousand_times_still_waits_for_a_worker_that_knows_it(server: Server, mq) -> None:
+    mq.job(name="known")(lambda: None)
+    with EchoMQ(server.url, default_queue=mq.default_queue) as new:
+        job = new.job(name="old")(lambda: current_job().sleep("nap", 5)).enqueue()
+        stranger = new.job(name="stranger")(lambda: None).after(5).enqueue()
+        for each in (job, stranger):
+            mq.connection().execute("HSET", keys(job.queue).job(each.id), "attempts", 1_000)
+        burst(new)
+        mq.run(make_due(job.queue, 5_000))
+        burst(mq)
+        assert (job.state(), stranger.state()) == (State.SCHEDULED, State.DEAD)
 
 
 def test_it_remembers_no_more_than_it_must() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
@@ -16,13 +16,16 @@ from echomq.app.client.blocking_wait import ADVICE, awatched_ending, is_watched,
 from echomq.app.client.client import Client
 from echomq.app.errors import NoResultError, ResultError, ResultTimeoutError, failure_of
 from echomq.app.payload.encoding import name_in
+from echomq.app.payload.memo_values import Signal, signal_value
 from echomq.app.times import Seconds, timeout_seconds
 from echomq.identity.id_format import unix_ms
+from echomq.protocol.call import Call
 from echomq.protocol.errors import DisconnectedError, WireError, is_cancellation
 from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import keys
+from echomq.protocol.limits import MAX_MEMO_PAYLOADS
 from echomq.protocol.replies import State
-from echomq.protocol.verbs import admin
+from echomq.protocol.verbs import admin, memo
 from echomq.protocol.verbs.admin import Cancellation
 from echomq.protocol.verbs.results import JobStatus
 from echomq.protocol.views import handle_view
@@ -33,6 +36,7 @@ if TYPE_CHECKING:
     from echomq.app.inspect.jobs import JobInfo
     from echomq.runtime.events.subscriber import Event
 
+T = TypeVar("T")
 R_co = TypeVar("R_co", covariant=True)
 
 
@@ -143,6 +147,21 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
     async def acancel(self, reason: str = "cancelled") -> Cancellation:
         """Async version of `cancel`."""
         return await self.mq.arun(admin.cancel_job(await self._aqueue(), self.id, reason=reason))
+
+    def signal(self, signal: Signal[T], value: T) -> bool:
+        """Give the job a value to `receive`, now or later. The first one of each signal counts.
+
+        Returns False if the job has it already, has gone on after its timeout, or has completed or is gone. Raises
+        `InvalidInputError` if the value does not have the signal's type, and `StateError` if the job has no room.
+        """
+        call = _signal_call(self, signal, value)
+        self.mq.warn_on_a_loop("signal")
+        return self.mq.run(call(self._queue()))
+
+    async def asignal(self, signal: Signal[T], value: T) -> bool:
+        """Async version of `signal`."""
+        call = _signal_call(self, signal, value)
+        return await self.mq.arun(call(await self._aqueue()))
 
     def info(self, *, decode: bool = False) -> JobInfo:
         """Return all that is known about the job, including why it waits.
@@ -288,6 +307,12 @@ class JobById(Job[object], frozen=True, eq=False):
         else:
             return await super()._aending(time_left(seconds, began))
         return await self._aending(time_left(seconds, began))
+
+
+def _signal_call(job: Job[Any], signal: Signal[T], value: T) -> Callable[[str], Call[bool]]:
+    """Check a signal's value, and return what builds the call for the job's queue."""
+    data, most = signal_value(signal, value, job.mq.codecs, job.mq.max_payload), MAX_MEMO_PAYLOADS * job.mq.max_payload
+    return lambda queue: memo.signal(queue, job.id, signal.name, data, max_bytes=most)
 
 
 def _timeout_seconds(job: Job[Any], timeout: Seconds | None) -> float | None:

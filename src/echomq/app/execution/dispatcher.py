@@ -33,7 +33,9 @@ from echomq.app.payload.user_codecs import missing
 from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUnavailableError, ProcessPool
 from echomq.identity.text import cut
 from echomq.identity.times import utc_text
+from echomq.protocol.errors import WireError
 from echomq.protocol.replies import Claimed
+from echomq.protocol.verbs import memo
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import current
 from echomq.runtime.consumer.handler_runner import InThread
@@ -97,12 +99,13 @@ class Dispatcher:
                 return elsewhere
             if envelope.codec is not None:
                 if (codec := job.mq.codecs.get(envelope.codec)) is None:
-                    return self._leave_to_others(claimed, missing(envelope.codec, job.mq.codecs))
+                    return self._leave_to_others(queue, claimed, missing(envelope.codec, job.mq.codecs))
                 envelope = decode_body(envelope, codec)
             child_results = None if envelope.takes is None else ChildResults(queue, claimed, job, envelope)
             args, kwargs = ((), {}) if child_results else job.arguments.decode_arguments(envelope.args, envelope.kwargs)
         except MismatchError as error:
-            return Mismatched(str(error)) if self._in_job_process else self._leave_to_others(claimed, str(error))
+            why = str(error)
+            return Mismatched(why) if self._in_job_process else self._leave_to_others(queue, claimed, why)
         except EnvelopeError as error:
             return Bury(str(error))
         active = token if isinstance(token, ActiveJob) and token.job is claimed else None
@@ -161,14 +164,14 @@ class Dispatcher:
             outcome = await pool.run(queue, claimed, fresh=alone, limit_s=limit_s, on_extend=context.grant, check=check)
             if isinstance(outcome, Mismatched):
                 self.runs_started -= 1
-                outcome = self._leave_to_others(claimed, outcome.error)
+                outcome = await self._leave_after_a_look(queue, claimed, outcome.error)
             return run.ended(outcome)
         except JobProcessDiedError as error:
             return Lapsed(str(error))
         except TimeoutError:
             return run.timed_out(context, "its process was killed")
         except JobProcessUnavailableError as error:
-            wait_ms = self._unknown_jobs.wait_ms(claimed.id, claimed.attempts)
+            wait_ms = self._unknown_jobs.wait_ms(claimed.id, claimed.attempts, await self._last_run(queue, claimed))
             if wait_ms is None:
                 return Bury(str(error))
             self.runs_started -= 1
@@ -219,17 +222,35 @@ class Dispatcher:
         finally:
             self.in_threads.discard(wrapped)
 
-    def _unknown(self, queue: str, claimed: Claimed, envelope: Envelope) -> Outcome:
+    def _unknown(self, queue: str, claimed: Claimed, envelope: Envelope) -> Outcome | Awaitable[Outcome]:
         why = f"unknown job {cut(envelope.job)!r}; this worker knows: {nearest(envelope.job, self._jobs)}"
         why += "; if its module is missing, name it in EchoMQ(imports=[...]) or with --import"
         if envelope.slot_ms is not None:
             command = f"echomq schedules {shlex.quote(queue)}"
             why += f"; a schedule creates it: `{command}` names it, and `{command} NAME --cancel` ends it"
-        return self._leave_to_others(claimed, why)
+        return self._leave_to_others(queue, claimed, why)
 
-    def _leave_to_others(self, claimed: Claimed, why: str) -> Outcome:
+    def _leave_to_others(self, queue: str, claimed: Claimed, why: str) -> Outcome | Awaitable[Outcome]:
         """Postpone a job that this worker cannot run but another might. Mark it dead if it has waited too long."""
-        wait_ms = self._unknown_jobs.wait_ms(claimed.id, claimed.attempts)
+        if self._unknown_jobs.is_over(claimed.id, claimed.attempts):
+            return self._leave_after_a_look(queue, claimed, why)
+        return self._postponed_or_dead(claimed, why, 0)
+
+    async def _leave_after_a_look(self, queue: str, claimed: Claimed, why: str) -> Outcome:
+        return self._postponed_or_dead(claimed, why, await self._last_run(queue, claimed))
+
+    async def _last_run(self, queue: str, claimed: Claimed) -> int:
+        """Before a job is given up, ask under which token it last resumed."""
+        if not self._jobs or not self._unknown_jobs.is_over(claimed.id, claimed.attempts):
+            return 0
+        try:
+            # Any of our jobs leads to the app.
+            return await next(iter(self._jobs.values())).mq.arun(memo.last_run(queue, claimed.id))
+        except WireError:
+            return claimed.attempts  # in doubt, it lives
+
+    def _postponed_or_dead(self, claimed: Claimed, why: str, last_run: int) -> Outcome:
+        wait_ms = self._unknown_jobs.wait_ms(claimed.id, claimed.attempts, last_run)
         if wait_ms is None:
             return Bury(why)
         log.warning("%s: %s; %s", claimed.id, why, self._retry_note(claimed, wait_ms))

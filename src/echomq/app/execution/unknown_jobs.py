@@ -22,22 +22,33 @@ class UnknownJobs:
     def __init__(self, seconds: float = PATIENCE_S, clock: Callable[[], float] = time.monotonic) -> None:
         self.seconds = seconds
         self._clock = clock
-        self._seen: OrderedDict[str, tuple[float, int]] = OrderedDict()
+        self._seen: OrderedDict[str, tuple[float, int, int]] = OrderedDict()
+        """By id: when it was first seen, how many times, and under which token at first."""
 
-    def wait_ms(self, job_id: str, attempts: int) -> int | None:
-        """Return how long to postpone the job, or None if it has waited long enough."""
-        now = self._clock()
-        first, times = self._seen.pop(job_id, (now, 0))
-        left_ms = int((first + self.seconds - now) * 1_000)
-        if left_ms <= 0 or attempts >= _MAX_ATTEMPTS:
+    def is_over(self, job_id: str, attempts: int) -> bool:
+        """Whether the job would be given up after some patience, unless another worker has run it meanwhile."""
+        return self.seconds > 0 and (self._left_ms(job_id) <= 0 or attempts >= _MAX_ATTEMPTS)
+
+    def wait_ms(self, job_id: str, attempts: int, last_run: int = 0) -> int | None:
+        """Return how long to postpone the job, or None if it has waited long enough.
+
+        A job that resumes may live for months. Only what came after its `last_run`, a token, counts against it.
+        """
+        if job_id in self._seen and last_run > self._seen[job_id][2]:
+            del self._seen[job_id]
+        left_ms = self._left_ms(job_id)
+        first, times, token = self._seen.pop(job_id, (self._clock(), 0, attempts))
+        if left_ms <= 0 or attempts - last_run >= _MAX_ATTEMPTS:
             return None
-        self._seen[job_id] = (first, times + 1)
+        self._seen[job_id] = (first, times + 1, token)
         if len(self._seen) > _REMEMBERED:
             self._seen.popitem(last=False)
         return max(1, min(delay_ms(_BACKOFF, times + 1), left_ms))
 
     def left_s(self, job_id: str) -> float:
         """Return the seconds until the job is given up, rounded to a tenth."""
-        now = self._clock()
-        first, _ = self._seen.get(job_id, (now, 0))
-        return round(max(0.0, first + self.seconds - now), 1)
+        return round(max(0, self._left_ms(job_id)) / 1_000, 1)
+
+    def _left_ms(self, job_id: str) -> int:
+        seen = self._seen.get(job_id)
+        return int((self.seconds - (0 if seen is None else self._clock() - seen[0])) * 1_000)

@@ -112,6 +112,7 @@ class Memo:
         """Unwind the job. An exception is not raised in it, lest it be taken for the failure of a step."""
         if self._state.ending is None:
             self._state.ending = ending
+        del ending  # it will get this traceback, and so refer to this frame
         raise Suspended
 
     def _check_not_ended(self) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Awaitable, Callable, Container, Iterable
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, replace
 from datetime import timedelta
@@ -177,7 +177,7 @@ class _DrainDispatcher(Dispatcher):
 
     elsewhere: Container[str] = ()
 
-    def _unknown(self, queue: str, claimed: Claimed, envelope: Envelope) -> Outcome:
+    def _unknown(self, queue: str, claimed: Claimed, envelope: Envelope) -> Outcome | Awaitable[Outcome]:
         return _SET_ASIDE if envelope.job in self.elsewhere else super()._unknown(queue, claimed, envelope)
 
 

@@ -62,10 +62,20 @@ local function parent_keys_readable(id)
   end
   return types_ok
 end
+-- Whether a job's wait should be over, but it is not due (protocol §15). One that was delayed since then, or has failed
+-- before it loaded its memo, is due at another time for a reason.
+local function has_missed_news(id, waits)
+  local row = read_row(id, 'attempts', 'memo', 'child_news')
+  if string.match(row[2] or '', '^%d+') ~= row[1] then return false end
+  local has_come = read('HEXISTS', row_of(id), 'm:' .. waits) == 1
+  if string.sub(waits, 1, 7) == 'gather:' then has_come = row[3] == '1' end
+  -- @include now
+  return has_come and (tonumber(read('ZSCORE', base .. 'schedule', id) or nil) or 0) > now
+end
 local i = 1
 while i <= #ARGV do
   local id, groups, seen = ARGV[i], {}, {}
-  local row = read_row(id, 'state', 'group', 'parent', 'parent_queue', 'parent_policy', 'priority')
+  local row = read_row(id, 'state', 'group', 'parent', 'parent_queue', 'parent_policy', 'priority', 'waits', 'reached')
   local function note(group)
     if not seen[group] then groups[#groups + 1] = group end
     seen[group] = true
@@ -113,6 +123,10 @@ while i <= #ARGV do
   -- With a `parent_queue`, the notice goes through the outbox and may still be there.
   if where == 'dead' and row and row[3] and not row[4] and row[5] ~= 'id' and missed_death(id, row[3]) then
     breach(row[3], 'held, and was never told that its child ' .. id .. ' is dead')
+  end
+  if row and row[7] and row[7] ~= row[8] then breach(id, 'waits for ' .. row[7] .. ', which it has not reached') end
+  if row and row[7] and state == 'scheduled' and has_missed_news(id, row[7]) then
+    breach(id, 'waits for ' .. row[7] .. ', which has come')
   end
   if row and off then breach(id, 'scores ' .. off .. ' in ' .. where .. ', not ' .. right) end
 end

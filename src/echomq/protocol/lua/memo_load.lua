@@ -12,7 +12,7 @@ local row, standing = run_standing(id, ARGV[2], 'state', 'memo', 'waits', 'child
 if not row then return standing end
 if row[4] ~= 'active' then return redis.error_reply('EMQSTALE step not active') end
 local waits, size = row[6], tonumber(row[8] or nil) or 0
-if row[5] and row[5] ~= digest then
+if row[5] and string.match(row[5], '%S*$') ~= digest then
   local void = { 'reached' }
   size = 0
   for _, field in ipairs(memo_fields(id)) do
@@ -25,7 +25,7 @@ if row[5] and row[5] ~= digest then
 elseif waits then
   redis.call('HSETNX', KEYS[1], 'm:' .. waits, STAMP)
 end
-if row[5] ~= digest then redis.call('HSET', KEYS[1], 'memo', digest) end
+redis.call('HSET', KEYS[1], 'memo', ARGV[2] .. ' ' .. digest)
 if waits then redis.call('HDEL', KEYS[1], 'waits') end
 if row[7] == '1' then redis.call('HSET', KEYS[1], 'child_news', '0') end
 local fields = memo_fields(id)

@@ -10,13 +10,13 @@
 -- @include memo
 -- @include note_reached
 local id, entry = ARGV[1], ARGV[3]
-local row, standing = run_standing(id, ARGV[2], 'stalled')
+local row, standing = run_standing(id, ARGV[2], 'stalled', 'waits')
 if not row then return standing end
 local kind, stalled = string.match(entry, '^%l+'), tonumber(row[4] or nil)
 if kind ~= 'cursor' and redis.call('HEXISTS', KEYS[1], 'm:' .. entry) == 1 then return { standing, 1 } end
 local advances = stalled and string.sub(redis.call('HGET', KEYS[1], 'm:' .. entry) or '', #STAMP) ~= ' ' .. ARGV[4]
 if not put_entry(id, entry, ARGV[4], ARGV[5]) then return redis.error_reply('EMQSTATE memo is full') end
-if kind ~= 'sent' then note_reached(id, entry) end
+if kind ~= 'sent' and not row[5] then note_reached(id, entry) end
 if ARGV[6] ~= '0' then
   redis.call('SET', KEYS[1] .. ':dependencies', ARGV[6])
   redis.call('HSETNX', KEYS[1], 'child_news', '0')

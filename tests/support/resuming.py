@@ -1,0 +1,32 @@
+"""Helpers for tests of jobs that resume."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Any
+
+from echomq import EchoMQ, Job, State, metrics
+from echomq.protocol.verbs.for_tests import make_due
+from support.apps import burst
+
+
+def after(mq: EchoMQ, **span: float) -> None:
+    """Let this much time pass in the app's default queue, and run what is due."""
+    mq.run(make_due(mq.default_queue, timedelta(**span) // timedelta(milliseconds=1)))
+    burst(mq)
+
+
+def row(job: Job[Any]) -> dict[str, bytes]:
+    return job.mq.run(metrics.row(job.queue, job.id))
+
+
+def entries(job: Job[Any]) -> set[str]:
+    """The entries of a job's memo."""
+    return {name[2:] for name in row(job) if name.startswith("m:")}
+
+
+def death(job: Job[Any]) -> str:
+    """Why a job is dead, which it must be after its first failure."""
+    info = job.info()
+    assert (info.state, info.failures) == (State.DEAD, 1), info
+    return info.error or ""
