@@ -202,6 +202,20 @@ def test_what_counts_as_an_error(mq: EchoMQ, seen: Seen, error: BaseException, k
         assert job.info().failed_attempts[0].error_class.endswith(span.attributes["error.type"])
 
 
+def test_a_wait_is_no_error_and_each_run_has_its_span(mq: EchoMQ, seen: Seen) -> None:
+    @mq.job(name="work")
+    def work() -> None:
+        current_job().sleep("nap", hours=1)
+
+    job = work.enqueue()
+    burst(mq)
+    job.promote()
+    burst(mq)
+    runs = seen.spans("process", "work")
+    assert [(span.status.is_ok, span.events) for span in runs] == [(True, ())] * 2
+    assert len({span.context.trace_id for span in runs}) == 1
+
+
 async def test_a_job_that_is_handed_back_has_no_error(mq: EchoMQ, seen: Seen) -> None:
     @mq.job(name="work")
     async def work() -> None:

@@ -95,6 +95,12 @@ def snoozes():
     if not snoozed:
         snoozed.append(True)
         raise Snooze(0)
+@job(max_attempts=1)
+def waits(): current_job().sleep("nap", 0)
+@job(max_attempts=1)
+async def waits_awaited(): await current_job().asleep("nap", 0)
+@job()
+def repeats_a_name(): current_job().step("page", int), current_job().step("page", int)
 @job()
 def cancels(): raise Cancel("the order is gone")
 @job(max_attempts=1)
@@ -148,6 +154,7 @@ RAISED = {
 }
 DECIDED_BY_THE_WORKER = {
     "discards": "discarded: no such customer",
+    "repeats_a_name": "discarded: step 'page' is used twice",
     "slow_plain": "TimeoutError: not done after 50 ms; its function still runs",
     "slow_in_process": "TimeoutError: not done after 50 ms; its process was killed",
     "stubborn": "TimeoutError: not done after 50 ms; its coroutine was cancelled and still runs",

@@ -78,7 +78,7 @@ def _option_text(option: Option, value: Any) -> str:
     return f"{value:,}" if isinstance(value, int) else str(value)
 
 
-def show_details(info: JobInfo, details: JobDetails, steps: Sequence[Recorded] = (), *, payload: bool) -> None:
+def show_details(info: JobInfo, details: JobDetails, steps: Sequence[Recorded], *, payload: bool) -> None:
     job, row = details.job, details.row
     holder = info.worker if job.state is State.ACTIVE else None
     # If we know that it is claimed, the row's `lock` field adds nothing.
@@ -198,9 +198,7 @@ def _children_json(children: Children, *, values: bool) -> dict[str, object]:
     return {"total": children.total, "children": some}
 
 
-def details_json(
-    info: JobInfo, details: JobDetails, steps: Sequence[Recorded] = (), *, payload: bool
-) -> dict[str, object]:
+def details_json(info: JobInfo, details: JobDetails, steps: Sequence[Recorded], *, payload: bool) -> dict[str, object]:
     """Return the job as JSON. Times are Unix ms or null."""
     job, field = details.job, details.payload
     document: dict[str, object] = {

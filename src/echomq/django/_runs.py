@@ -69,9 +69,9 @@ class _Run:
         """Note the task's failure and return True, unless it will run again."""
         from echomq.runtime.error_text import class_path  # here: a program that only sends needs no runtime
 
+        error = ending_of(self._job) or error
         if self._job.will_retry(error):
             return False
-        error = ending_of(self._job) or error
         path, text = class_path(timeout_of(self._job) or error), "".join(format_exception(error))
         self.result.errors.append(base.TaskError(exception_class_path=path, traceback=text))
         update(self.result, status=base.TaskResultStatus.FAILED, finished_at=timezone.now())

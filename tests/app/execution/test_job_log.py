@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from echomq import Dedup, Discard, EchoMQ, Snooze, jobs, mint
+from echomq import Dedup, Discard, EchoMQ, Snooze, current_job, jobs, mint
 from echomq.app.execution.job_log import LogEntry
 from echomq.identity.minter import wall_clock_ms
 from support.apps import burst
@@ -64,6 +64,14 @@ def test_each_end_has_its_line(mq: EchoMQ, queue: str, lines, error: Any, level:
     assert line.getMessage().startswith(f"{job.id} work attempt 1 {outcome}, ")
     # No other logger reports it, even if the job is dead.
     assert [record for record in lines.records if job.id in record.getMessage()] == [line]
+
+
+def test_a_wait_says_what_it_is_for(mq: EchoMQ, lines) -> None:
+    mq.job(name="work")(lambda: current_job().sleep("trial period", days=3)).enqueue()
+    burst(mq)
+    (line,) = told(lines)
+    assert (line.levelname, line.outcome, line.waits_for) == ("INFO", "waits", "sleep:trial period")
+    assert line.getMessage().endswith(", for sleep 'trial period'")
 
 
 async def test_a_cancelled_job_and_one_that_is_handed_back_have_theirs(mq: EchoMQ, lines, working) -> None:

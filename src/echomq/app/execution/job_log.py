@@ -110,7 +110,7 @@ def _describe_outcome(fields: dict[str, object], end: End, outcome: Outcome | No
     text = ""
     if end is End.WAITS and isinstance(outcome, Waiting):
         fields["waits_for"] = outcome.entry
-        return f", for {escaped(words(outcome.entry))}"
+        return f", for {words(outcome.entry)}"
     if isinstance(outcome, Later) or (end is End.FAILED and isinstance(outcome, Retry)):
         fields["retry_in_ms"] = outcome.delay_ms
         text = f", again in {outcome.delay_ms} ms"

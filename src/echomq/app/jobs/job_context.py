@@ -162,7 +162,8 @@ class JobContext(Resumable):
         from echomq.runtime.cancellation import LOST
         from echomq.runtime.outcomes import Released, Retry
 
-        error = ending_of(self) or error
+        if type(error) is Suspended:
+            error = ending_of(self) or error
         kind = type(error)  # not isinstance(): an exception can override `__class__`
         settled = getattr(self._token, "outcome", None)  # the worker may not have waited for the run's end
         if isinstance(settled, Released):

@@ -97,6 +97,7 @@ def job(
     from echomq.cli.job_report import details_json, show_details
     from echomq.protocol.replies import State
     from echomq.protocol.views.job_details import details
+    from echomq.protocol.views.memo_view import recorded
 
     action = chosen_action(
         {"--retry": retry, "--now": promote, "--remove": remove, "--cancel": cancel, "--send-again": send_again}
@@ -126,13 +127,13 @@ def job(
         seen = conn.run(details(where, job_id, logs=logs, whole=payload))
         if seen.job.state is State.ABSENT:
             raise _not_found(where, job_id)
-        info = conn.run(info_of_details(seen))
+        info, steps = conn.run(info_of_details(seen)), conn.run(recorded(seen))
         if not payload:
             info = replace(info, lane=info.lane and listed(info.lane), why=info.why and listed(info.why))
         if json:
-            output.document(details_json(info, seen, payload=payload), whole=True)
+            output.document(details_json(info, seen, steps, payload=payload), whole=True)
         else:
-            show_details(info, seen, payload=payload)
+            show_details(info, seen, steps, payload=payload)
 
 
 def _locate(conn: Connector, text: str, queue: str | None) -> tuple[str, str]:

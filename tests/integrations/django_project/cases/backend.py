@@ -117,6 +117,14 @@ class Results(Committing):
             assert refreshed(each).return_value == [2, 1, each.id]
             assert (each.attempts, [error.exception_class for error in each.errors]) == (2, [KeyError])
 
+    def test_a_task_that_waits_is_ready_and_has_no_error(self):
+        result = tasks.waits.enqueue()
+        assert drain(raise_errors=True).waited == 1
+        assert (refreshed(result).status, result.errors) == ("READY", [])
+        mq.clock.advance(hours=1)
+        drain(raise_errors=True)
+        assert (refreshed(result).status, result.attempts) == ("SUCCESSFUL", 1)
+
     def test_attempts_count_beyond_those_that_are_kept(self):
         result = tasks.retried.enqueue(23)
         drain(retries=True)
@@ -220,6 +228,9 @@ class Signals(Committing):
             (lambda: tasks.aretried.enqueue(9), 3, ["finished FAILED"]),
             (tasks.fails.enqueue, 1, ["finished FAILED"]),
             (tasks.snoozes.enqueue, 1, []),
+            (tasks.waits.enqueue, 1, []),
+            (tasks.swallows_its_wait.enqueue, 1, []),
+            (tasks.repeats_a_name.enqueue, 1, ["finished FAILED"]),
         ]:
             heard.clear()
             send()

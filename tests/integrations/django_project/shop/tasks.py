@@ -1,4 +1,5 @@
 import asyncio
+import contextlib
 import functools
 import json
 import logging
@@ -10,7 +11,7 @@ from asgiref.sync import sync_to_async
 from django.contrib.auth.models import Group
 from django.db import connection, transaction
 
-from echomq import Depends, Snooze, current_job
+from echomq import Depends, Snooze, Suspended, current_job
 from echomq.django import mq
 from shop.framework import task
 
@@ -91,6 +92,23 @@ def retried(context, number):
 @task(takes_context=True, backoff=3600)
 async def aretried(context, number):
     return _on_attempt(context, number)
+
+
+@task
+def waits():
+    current_job().sleep("nap", hours=1)
+
+
+@task
+async def swallows_its_wait():
+    with contextlib.suppress(Suspended):
+        await current_job().asleep("nap", hours=1)
+
+
+@task
+def repeats_a_name():
+    for _ in range(2):
+        current_job().step("page", int)
 
 
 @task

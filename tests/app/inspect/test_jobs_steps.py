@@ -1,0 +1,52 @@
+"""What `info()` and lists say of a job that resumes."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from echomq import EchoMQ, current_job
+from support.apps import burst
+from support.resuming_order import ENTRIES, REVIEW, waiting_order
+
+
+@pytest.mark.parametrize(
+    ("wait", "why", "has_due"),
+    [
+        ("sleep", r"it sleeps \(delivery\) until 2.*, in [23]d.*", True),
+        ("timeout", r"it waits for signal <i>review</i> until 2.*, in .*", True),
+        ("signal", r"it waits for signal <i>review</i>", False),
+        ("gather", r"it waits for the children of ship", False),
+    ],
+)
+def test_why_names_the_wait(mq: EchoMQ, wait: str, why: str, has_due: bool) -> None:
+    job = waiting_order(mq, wait)
+    (listed,) = mq.inspect.jobs(name="order")
+    for info in (job.info(), listed):
+        assert re.fullmatch(why, info.why.partition("; ")[0])
+        assert (info.state, info.due is not None) == ("scheduled", has_due)
+    assert listed.steps is None
+
+
+def test_steps_are_listed_oldest_first_and_outlast_the_job_with_keep_info(mq: EchoMQ) -> None:
+    job = waiting_order(mq)
+    steps = job.info().steps
+    assert sorted((each.kind, each.name) for each in steps) == sorted(ENTRIES)
+    assert [each.at for each in steps] == sorted(each.at for each in steps)
+    job.signal(REVIEW, "fine")
+    assert "signal" not in job.info().why
+    burst(mq)
+    assert (job.state(), len(job.info().steps)) == ("completed", len(ENTRIES) + 1)
+
+
+def test_a_memo_too_large_for_one_step_is_read_whole(mq: EchoMQ) -> None:
+    @mq.job(name="pages")
+    def pages() -> None:
+        for number in range(300):
+            current_job().step(f"page:{number}", lambda: "x" * 2_000)
+        current_job().sleep("nap", days=1)
+
+    job = pages.enqueue()
+    burst(mq)
+    assert {each.name for each in job.info().steps} == {f"page:{number}" for number in range(300)}

@@ -1,0 +1,23 @@
+"""`echomq job` on a job that resumes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from echomq import EchoMQ
+from support.resuming_order import BILL, ENTRIES, waiting_order
+from support.servers import Server
+
+
+def test_steps_are_listed_and_their_values_only_with_payload(run_cli: Any, cli_server: Server, queue: str) -> None:
+    with EchoMQ(cli_server.url, default_queue=queue) as mq:
+        job = waiting_order(mq)
+    plain, whole = run_cli("job", job.id).out, run_cli("job", job.id, "--payload").out
+    for text in ("it waits for signal <i>review</i>", f"step {BILL}: ", "signal late: timed out", "pack: sent 2 jobs"):
+        assert text in plain
+    assert ("step card: 11 bytes" in plain, 'step card: "4111 1111"' in whole) == (True, True)
+    assert not any(word in plain for word in ("4111", "run-at", "memo", "reached"))
+    document = run_cli("job", job.id, "--json")
+    assert sorted((each["kind"], each["name"]) for each in document.json["steps"]) == sorted(ENTRIES)
+    assert "4111" not in document.out
+    assert run_cli("job", job.id, "--json", "--payload").json["step_values"]["cursor:rows"] == "17"
