@@ -39,6 +39,12 @@ SOUND = [
     *[event("started", f"tick{slot}", period=2, due=slot) for slot in (2, 4, 4)],
     *[event("started", shop=shop, claimed_ms=ms) for shop in "ab" for ms in (0, 0, 0, 0, 500, 500, 500, 500)],
     *[lease(100, 200), lease(0, 100), lease(0, 200), lease(0, 200, "zeta")],
+    *[event("step ran", "order", name="bill", claim=claim) for claim in (1, 2)],
+    *[event("step recorded", "order", name="bill", claim=claim, value=7) for claim in (3, 2)],
+    event("step ran", "order", name="bill", claim=1),  # a frozen holder that has lost its lease
+    event("received", "order", name="paid", value=None, patient=False),
+    event("woke", "order", due=10),
+    *[event("started", "part", child="b/1")] * 2,
     event("healed"),
 ]
 
@@ -58,6 +64,12 @@ SOUND = [
         ("ran though not sent", [event("refused", send="a", sent=False)], {}),
         ("over a lane's limit", [lease(199, 300)], {}),
         ("over a lane's rate", [event("started", shop="a", claimed_ms=999)], {}),
+        ("recorded, but ran again", [event("step ran", "order", name="bill", claim=3)], {}),
+        ("two values of one step", [event("step recorded", "order", name="bill", claim=4, value=8)], {}),
+        ("short sleep", [event("woke", "x", due=10.01)], {}),
+        ("missed signal", [event("signalled", "order")], {}),
+        ("missed signal", [event("received", "x", name="paid", value=None, patient=True)], {}),
+        ("doubled child", [event("started", "x", child="b/1")], {}),
         *((kind, [event(kind, text="x")], {}) for kind in ("wrong result", "crashed", "stuck", "audit")),
     ],
 )
@@ -102,5 +114,5 @@ def test_a_short_run_finds_nothing(tmp_path: Path) -> None:
     assert ran.returncode == 0, ran.stdout + ran.stderr
     (folder,) = tmp_path.iterdir()
     started = {each["job"] for each in Journal(folder).read() if each["what"] == "started"}
-    assert started == {"plain", "threaded", "retried", "doomed", "limited", "parent", "tick"}
+    assert started == {"plain", "threaded", "retried", "doomed", "limited", "parent", "tick", "order", "pay", "part"}
     assert list(folder.glob("server-*/appendonlydir/*.aof"))

@@ -25,7 +25,7 @@ def _of(events: Iterable[Event], what: str) -> list[Event]:
 
 
 def _shared(pairs: Iterable[tuple[object, str]]) -> list[str]:
-    """Name each key that comes with several job ids."""
+    """Name each key that comes with several job ids, or values."""
     ids: defaultdict[object, set[str]] = defaultdict(set)
     for key, job_id in pairs:
         ids[key].add(job_id)
@@ -81,6 +81,31 @@ def _at_once(events: Sequence[Event], leases: int) -> list[str]:
     return found
 
 
+def _run_again(events: Sequence[Event]) -> list[str]:
+    """Name each step that ran under a later claim than one under which it was recorded."""
+    recorded: dict[tuple[str, str], int] = {}
+    for event in sorted(_of(events, "step recorded"), key=itemgetter("claim")):
+        recorded.setdefault((event["id"], event["name"]), event["claim"])
+    return [
+        f"{event['name']} of {event['id']}, under claim {event['claim']}"
+        for event in _of(events, "step ran")
+        if event["claim"] > recorded.get((event["id"], event["name"]), event["claim"])
+    ]
+
+
+def _of_resuming_jobs(events: Sequence[Event]) -> dict[str, list[str]]:
+    signalled = {event["id"] for event in _of(events, "signalled")}
+    timed_out = [event for event in _of(events, "received") if event["value"] is None]
+    seen = [*_of(events, "step recorded"), *_of(events, "received")]
+    return {
+        "recorded, but ran again": _run_again(events),
+        "two values of one step": _shared(((each["id"], each["name"]), repr(each["value"])) for each in seen),
+        "short sleep": [event["id"] for event in _of(events, "woke") if event["due"] - event["at"] > _ROUNDING_S],
+        "missed signal": [event["id"] for event in timed_out if event["patient"] or event["id"] in signalled],
+        "doubled child": _shared((event["child"], event["id"]) for event in events if "child" in event),
+    }
+
+
 def faults(events: Sequence[Event], dead: Mapping[str, str]) -> dict[str, list[str]]:
     """Every fault by its kind. `dead` has the error of each dead job."""
     started = _of(events, "started")
@@ -101,18 +126,23 @@ def faults(events: Sequence[Event], dead: Mapping[str, str]) -> dict[str, list[s
         "ran though not sent": [job_id for send, job_id in sends if send.partition("/")[0] in not_sent],
         "over a lane's limit": _at_once(events, LANE_LIMIT + 1),
         "over a lane's rate": _in_one_period(events, LANE_STARTS + 1),
+        **_of_resuming_jobs(events),
     } | {kind: [event["text"] for event in _of(events, kind)] for kind in ("wrong result", "crashed", "stuck", "audit")}
 
 
 def summary(events: Sequence[Event]) -> str:
     """How much happened. None of it is a fault."""
     done = Counter(event["id"] for event in _of(events, "done"))
+    steps = Counter((event["id"], event["name"]) for event in _of(events, "step ran"))
+    received = {event["id"]: event["value"] for event in _of(events, "received")}
     injected = Counter(event["name"] for event in _of(events, "nemesis"))
     return (
         f"{sum(len(event['ids']) for event in _of(events, 'confirmed')):,} jobs confirmed, {len(done):,} done, "
         f"{sum(times > 1 for times in done.values()):,} of them more than once; {len(_of(events, 'refused')):,} sends "
         f"failed\n{len(_at_once(events, LANE_LIMIT)):,} claims reached their lane's limit, and "
         f"{len(_in_one_period(events, LANE_STARTS)):,} its rate\n"
+        f"{len(received):,} jobs resumed, {sum(value is None for value in received.values()):,} of them before their "
+        f"signal came; of {len(steps):,} steps, {sum(times > 1 for times in steps.values()):,} were interrupted\n"
         f"injected: {', '.join(f'{times} {name}' for name, times in sorted(injected.items()))}"
     )
 

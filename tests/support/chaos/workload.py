@@ -1,4 +1,4 @@
-"""The app of a chaos run: its jobs, its workers and its producers. `send` names one call of `enqueue`."""
+"""The jobs, the workers and the producers of a chaos run. `send` names one call of `enqueue`."""
 
 from __future__ import annotations
 
@@ -9,21 +9,20 @@ import os
 import random
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from datetime import timedelta
-from pathlib import Path
 from typing import Any
 
-from echomq import CatchUp, Cron, EchoMQ, Every, Fixed, Job, Worker, chain, current_job, flow, group, results
+from echomq import CatchUp, Cron, Every, Fixed, Job, Worker, chain, current_job, flow, group, results
 from echomq.errors import DisconnectedError, EchoMQError, EnqueueManyError
+from support.chaos import resuming
+from support.chaos.app import FOLDER, journal, mq, run
 from support.chaos.count import BACKOFF_S, LANE_LIMIT, LANE_PERIOD_MS, LANE_STARTS
-from support.chaos.journal import Journal
 from support.chaos.processes import QUEUES, WORKERS
 from support.claim_times import ClaimTimes
 
-_FOLDER = Path(os.environ["CHAOS_FOLDER"])
 _KINDS = {"plain": 30, "threaded": 5, "delayed": 15, "retried": 10, "doomed": 1, "laned": 20, "flow": 8, "bulk": 2}
-_KINDS |= {"fan": 5, "own id": 5, "priority": 10, "limited": 4}
+_KINDS |= {"fan": 5, "own id": 5, "priority": 10, "limited": 4, "resuming": 5}
 _SENDERS = 5
 """Threads or tasks of a producer."""
 _RATE = 12
@@ -31,46 +30,32 @@ _RATE = 12
 _BACKOFF = Fixed(round(BACKOFF_S * 1000))
 _ALL = CatchUp.all(1000)
 
-journal = Journal(_FOLDER)
 claim_times = ClaimTimes()
-mq = EchoMQ(os.environ["CHAOS_URL"], queues=[*QUEUES, *WORKERS])
-
-
-@contextmanager
-def _run(job: str, **facts: object) -> Iterator[None]:
-    this = {"id": current_job().id, "attempt": current_job().attempt}
-    journal.write("started", **this, job=job, **facts)
-    try:
-        yield
-    except RuntimeError:
-        journal.write("failed", **this)
-        raise
-    journal.write("done", **this)
 
 
 @mq.job(queue="main")
 async def plain(send: str, due: float = 0) -> str:
-    with _run("plain", send=send, due=due):
+    with run("plain", send=send, due=due):
         await asyncio.sleep(random.uniform(0, 0.05))  # its work
     return send
 
 
 @mq.job(queue="main")
 def threaded(send: str) -> None:
-    with _run("threaded", send=send):
+    with run("threaded", send=send):
         time.sleep(random.uniform(0, 1))  # its work
 
 
 @mq.job(queue="main", max_attempts=3, backoff=_BACKOFF)
 async def retried(send: str) -> None:
-    with _run("retried", send=send):
+    with run("retried", send=send):
         if current_job().attempt < 3:
             raise RuntimeError("only the last attempt works")
 
 
 @mq.job(queue="main", max_attempts=2, backoff=_BACKOFF)
 async def doomed(send: str) -> None:
-    with _run("doomed", send=send):
+    with run("doomed", send=send):
         raise RuntimeError("no attempt works")
 
 
@@ -84,7 +69,7 @@ async def doomed(send: str) -> None:
 )
 async def limited(send: str, shop: str, *, refused: bool) -> None:
     job, claim = current_job(), {"shop": shop, "claimed_ms": claim_times.of_current_job_ms()}
-    with _run("limited", send=send, **claim):
+    with run("limited", send=send, **claim):
         await asyncio.sleep(random.uniform(0, 0.2))  # its work
         # Its lease has surely lasted until now, or for the shortest lease of any worker.
         until_ms = min(time.time_ns() // 1_000_000, claim["claimed_ms"] + 1_000 * min(WORKERS.values()))
@@ -97,7 +82,7 @@ async def limited(send: str, shop: str, *, refused: bool) -> None:
 
 @mq.job(queue="parents")
 async def parent(send: str, given: list[str], expected: list[str]) -> str:
-    with _run("parent", send=send):
+    with run("parent", send=send):
         if given != expected:
             journal.write("wrong result", text=f"{current_job().id} got {given} for {expected}")
     return send
@@ -114,7 +99,7 @@ async def parent(send: str, given: list[str], expected: list[str]) -> str:
 async def tick(period: int) -> None:
     slot = current_job().slot
     assert slot is not None
-    with _run("tick", period=period, due=slot.timestamp()):
+    with run("tick", period=period, due=slot.timestamp()):
         pass
 
 
@@ -147,6 +132,8 @@ def _call(kind: str, send: str, dice: random.Random) -> Any:
         case "limited":
             job, shop = limited.options(priority=dice.randrange(2)), f"shop{dice.randrange(5)}"
             return [job.s(part, shop, refused=dice.random() < 0.05) for part in parts]
+        case "resuming":
+            return resuming.order(send, dice)
         case "own id":
             return [plain.options(own_id=send).s(send)] * 2
         case "bulk":
@@ -158,7 +145,7 @@ def _call(kind: str, send: str, dice: random.Random) -> Any:
 
 
 def _healed() -> bool:
-    return (_FOLDER / "healed").exists()
+    return (FOLDER / "healed").exists()
 
 
 class Sender:
@@ -227,14 +214,14 @@ async def _send_awaited(sender: Sender) -> None:
 
 
 async def _produce(*, blocking: bool) -> None:
-    async def run(sender: Sender) -> None:
+    async def send(sender: Sender) -> None:
         try:
             await (asyncio.to_thread(_send_blocking, sender) if blocking else _send_awaited(sender))
         except Exception as error:  # written down now, since the process may be killed before its other senders end
             logging.getLogger("chaos").exception("a sender crashed")
             journal.write("crashed", text=f"a sender: {error!r}")
 
-    await asyncio.gather(*(run(Sender(number)) for number in range(_SENDERS)))
+    await asyncio.gather(*(send(Sender(number)) for number in range(_SENDERS)))
 
 
 def main(name: str) -> None:
