@@ -1,0 +1,30 @@
+"""examples/order.py goes on where it was, after its worker has been killed."""
+
+from __future__ import annotations
+
+import signal
+from contextlib import closing
+from pathlib import Path
+
+from echomq import EchoMQ
+from support.examples import ROOT, run
+from support.servers import Server, wait_until
+from support.subprocesses import Process
+
+
+def test_an_order_survives_a_kill_and_does_each_thing_once(server: Server, tmp_path: Path) -> None:
+    def work() -> list[str]:
+        return sorted(run(server, "-m", "echomq.cli", "worker", "examples.order:mq", "--burst").splitlines())
+
+    assert "order 17 is job JOB" in run(server, "examples/order.py", "place", "17")
+    with EchoMQ(server.url, default_queue="orders") as mq:
+        job = mq.find("order-17")
+        with closing(Process(tmp_path, (ROOT / "examples/order.py").read_text(), server, "")) as worker:
+            wait_until(lambda: "signal paid" in (job.info().why or ""), what="the order waits for its payment")
+            worker.signal(signal.SIGKILL)
+        assert run(server, "examples/order.py", "pay", "17") == "order 17 is paid\n"
+        assert work() == ["cups: packed", "teapot: packed"]
+        assert job.info().why.startswith("it sleeps (delivery)")
+        job.promote()
+        assert work() == ["how did you like the parcel with the teapot and the parcel with the cups?"]
+        assert job.state() == "completed"
