@@ -161,7 +161,7 @@ class Inspect:
         aware datetimes or spans before now, and go by when a job ended, or else when it was sent.
 
         Only `state="completed"` finds completed jobs, which need `keep_info`, and only `state="awaiting_children"`
-        flow parents. `state="failing"` finds jobs that are being retried.
+        flow parents. `state="retrying"` finds jobs that are being retried.
         """
         for what, value in (("error", error), ("text", text)):
             if value is not None and not isinstance(value, str):

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from echomq.cli import chosen_app
 from echomq.cli.schedule_flags import Next
 from echomq.cli.shared import (
     AnyQueue,
@@ -134,7 +135,7 @@ def _show(
     from echomq.cli.schedule_report import run_fields, run_text, why_no_run, zone_or_utc
     from echomq.scheduling.exclusions import last_calendar_day
 
-    zone, now = zone_or_utc(info.tz), utc_datetime(now_ms)
+    zone, now = zone_or_utc(info.tz or chosen_app.zone()), utc_datetime(now_ms)
     last_day = None
     with suppress(InvalidInputError):  # the words say that it is unreadable
         last_day = last_calendar_day(each.record.get("exclude", ""))
@@ -241,7 +242,8 @@ def _when(info: ScheduleInfo) -> str:
     from echomq.cli.schedule_report import why_no_run, zone_or_utc
     from echomq.identity.instants import in_zone
 
-    return why_no_run(info) if info.next_run is None else in_zone(info.next_run, zone_or_utc(info.tz))
+    zone = zone_or_utc(info.tz or chosen_app.zone())
+    return why_no_run(info) if info.next_run is None else in_zone(info.next_run, zone)
 
 
 def _row(each: ScheduleView, info: ScheduleInfo, now_ms: int, *, died: bool, payload: bool) -> list[str]:

@@ -47,7 +47,7 @@ def workers(
         output.document({"workers": [values.as_json(each) for each in found]})
         return
     if found:
-        output.table(HEADINGS, [_row(each) for each in found], spare=("host", ">pid"))
+        output.table(HEADINGS, [_row(each) for each in found], spare=("host", ">pid", ">up for", "version"))
     alive = sum(each.alive for each in found)
     where = f"queue {queue}" if queue else "all queues"
     output.line(f"{counted(alive, 'live worker')} for {where}, {len(found) - alive:,} silent")

@@ -54,7 +54,7 @@ add(redis.call('ZCARD', base .. 'workers'))
 add(redis.call('ZCOUNT', base .. 'active', '-inf', now))
 add(tonumber(redis.call('GET', base .. 'limiter') or nil) or 0)
 add(math.max(redis.call('PTTL', base .. 'limiter'), 0))
-local times, oldest = head_times(base .. 'pending', 50)
+local times, oldest = head_times(base .. 'pending', 50, out[2])
 add(oldest)
 add(redis.call('ZRANGE', base .. 'schedule', 0, 0)[1] or '')
 for _, name in ipairs({ 'active', 'schedule', 'repeat', 'cron' }) do

@@ -18,8 +18,8 @@ local function due_and_delay(id)
   if not read or type(envelope) ~= 'table' then return 0, 0 end
   return whole_ms(envelope.at_ms), whole_ms(envelope.delay_ms)
 end
-local function head_times(key, most)
-  local times, runs, oldest = {}, priority_runs(key, redis.call('ZCARD', key))
+local function head_times(key, most, size)
+  local times, runs, oldest = {}, priority_runs(key, size or redis.call('ZCARD', key))
   for _, run in ipairs(runs) do
     for _, id in ipairs(redis.call('ZRANGE', key, run[1], math.min(run[1] + math.ceil(most / #runs) - 1, run[2]))) do
       local due, delay = due_and_delay(id)
