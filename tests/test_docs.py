@@ -185,6 +185,11 @@ def test_every_command_that_is_named_exists(page: Path) -> None:
                 assert option in helped, line
 
 
+def test_only_the_notes_on_upgrading_name_a_hidden_command() -> None:
+    hidden = re.compile(r"echomq (stats|running|dead|drain|repeats)\b")
+    assert [page.stem for page in PAGES if hidden.search(page.read_text(encoding="utf-8"))] == ["upgrading"]
+
+
 def test_every_option_of_the_worker_is_explained() -> None:
     options = set(re.findall(r"--[a-z]+(?:-[a-z]+)*", help_of("worker"))) - {"--help"}
     assert "--log-payloads" in options
