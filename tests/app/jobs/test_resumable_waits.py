@@ -100,7 +100,7 @@ def test_failures_count_over_the_whole_job_and_each_run_has_a_fresh_timeout(mq: 
     assert min(left) > timedelta(seconds=500)
 
 
-@pytest.mark.parametrize("instead", [None, ValueError("in its place")])
+@pytest.mark.parametrize("instead", [None, ValueError("in its place"), asyncio.CancelledError()])
 @pytest.mark.parametrize("is_async", [False, True])
 def test_whatever_a_job_does_with_suspended_it_waits_and_middleware_sees_that(mq, is_async, instead) -> None:
     seen = list[object]()

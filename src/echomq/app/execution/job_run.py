@@ -127,7 +127,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
                 if middleware is not None:
                     await middleware.leave(None, error)
                 raise
-            return await self._fail_and_leave(middleware, error)
+            return await self._fail_and_leave(middleware, self.real_error(error))
         except BaseException as error:  # noqa: BLE001  (also SystemExit, KeyboardInterrupt: signals go elsewhere)
             if context is not None and limit is not None and limit.expired:
                 return await self._fail_and_leave(middleware, timeouts.coroutine_error(context, error))

@@ -175,7 +175,7 @@ class Memo:
         if not callable(function):
             self.end(Discard(f"{words(entry)} needs a function, not {type(function).__name__}: write step(name, f, x)"))
         state.open.add(entry)
-        outside = _inside.set(_inside.get() | {entry})
+        _inside.set((outside := _inside.get()) | {entry})
         try:
             yield entry
         except BaseException:
@@ -185,7 +185,7 @@ class Memo:
             state.raised.add(entry)
             raise
         finally:
-            _inside.reset(outside)
+            _inside.set(outside)  # `reset` would raise for an abandoned coroutine, which ends in another context
             state.open.discard(entry)
             state.running.discard(entry)
 

@@ -3,7 +3,7 @@
 -- What was recorded for another payload is deleted, except the signals that have arrived. Safe to repeat.
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> the digest of the payload
--- returns {the run's standing, the memo's fields, their values}, without the values if they are too much for one step;
+-- returns {the run's standing, the memo's fields, their values}, or only the first if the memo is too large for one step;
 --   EMQSTALE job gone, EMQSTALE step token mismatch, EMQSTALE step not active
 -- @include run_standing
 -- @include memo
@@ -28,6 +28,6 @@ end
 redis.call('HSET', KEYS[1], 'memo', ARGV[2] .. ' ' .. digest)
 if waits then redis.call('HDEL', KEYS[1], 'waits') end
 if row[7] == '1' then redis.call('HSET', KEYS[1], 'child_news', '0') end
+if size > 65536 or redis.call('HLEN', KEYS[1]) > 250 then return { standing } end
 local fields = memo_fields(id)
-local is_short = #fields > 0 and #fields <= 250 and size <= 65536
-return { standing, fields, is_short and redis.call('HMGET', KEYS[1], unpack(fields)) or {} }
+return { standing, fields, fields[1] and redis.call('HMGET', KEYS[1], unpack(fields)) or {} }

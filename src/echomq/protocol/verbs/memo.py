@@ -62,11 +62,10 @@ def digest_of(payload: bytes) -> str:
 def load(queue: str, job_id: str, token: int, payload: bytes) -> Plan[tuple[Standing, dict[str, bytes]]]:
     """End the job's wait, if it had one, and return the values by entry. A timed-out signal's is empty."""
     row = keys(queue).job(check_job(job_id))
-    standing, names, values = yield Call(
+    standing, *whole = yield Call(
         "memo load", (row,), (job_id, token, digest_of(payload)), as_list, _LOAD, subject=job_id
     )
-    fields = as_texts(names)
-    stored = dict(zip(fields, values, strict=True)) if values else (yield from read_in_steps(row, fields))
+    stored = dict(zip(as_texts(whole[0]), whole[1], strict=True)) if whole else (yield from _read(row, FIELD_PREFIX))
     return _standing(standing), {field.removeprefix(FIELD_PREFIX): _value(each) for field, each in stored.items()}
 
 
@@ -130,10 +129,13 @@ def of_child(packed: bytes, parent: str, parent_queue: str | None, on_death: OnD
 
 def gathered_ids(queue: str, job_id: str) -> Plan[set[str]]:
     """Return the children of all the job's gathers."""
-    row = keys(queue).job(check_job(job_id))
-    fields = yield Call("memo fields", (row,), (), as_texts, command="HKEYS", subject=job_id)
-    stored = yield from read_in_steps(row, [each for each in fields if each.startswith(f"{FIELD_PREFIX}gather:")])
+    stored = yield from _read(keys(queue).job(check_job(job_id)), f"{FIELD_PREFIX}gather:")
     return {child for ids in stored.values() for child in _value(ids).decode().split()}
+
+
+def _read(row: str, prefix: str) -> Plan[dict[str, bytes]]:
+    fields = yield Call("memo fields", (row,), (), as_texts, command="HKEYS")
+    return (yield from read_in_steps(row, [each for each in fields if each.startswith(prefix)]))
 
 
 def read_in_steps(key: str, fields: Sequence[str]) -> Plan[dict[str, bytes]]:
