@@ -86,14 +86,14 @@ class Client:
 
 
 class Server:
-    """`with Server() as server:` a real server, without persistence."""
+    """`with Server() as server:` a real server, without persistence. `under` is a program that runs it."""
 
-    def __init__(self, *options: str) -> None:
+    def __init__(self, *options: str, under: tuple[str, ...] = ()) -> None:
         self._folder = Path(tempfile.mkdtemp(prefix="emqb-", dir="/tmp"))
         self.path = str(self._folder / "s")
         self.url = f"unix://{self.path}"
         self._words = [
-            *(binary(), "--port", "0", "--unixsocket", self.path, "--dir", str(self._folder)),
+            *(*under, binary(), "--port", "0", "--unixsocket", self.path, "--dir", str(self._folder)),
             *("--save", "", "--appendonly", "no", "--loglevel", "warning", *options),
         ]
 
@@ -106,7 +106,7 @@ class Server:
 
     def __enter__(self) -> Server:
         self._process = subprocess.Popen(self._words, stdout=subprocess.DEVNULL)
-        end = time.monotonic() + 10
+        end = time.monotonic() + 60
         while True:
             try:
                 self.client().execute("PING")

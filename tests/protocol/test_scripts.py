@@ -95,7 +95,7 @@ def test_one_piece_creates_rows() -> None:
 def test_one_piece_adds_to_pending_and_to_lanes() -> None:
     """Any other ZADD names a set of another kind, or only changes a score."""
     named = r"base \.\. ('(active|schedule|dead|plans|resting|flow:parents)'|kind|COPIES),"
-    named += r"|(registry|seen|failing|COMPLETED\w*),|[^,]+, 'XX'"
+    named += r"|(registry|seen|failing|completed),|[^,]+, 'XX'"
     first_keys = {name.removesuffix(".lua") for name in files_with(r"'ZADD', KEYS\[1\], (?!'XX')")}
     assert files_with(rf"'ZADD',\s*(?!\s|KEYS\[1\],|{named})") == {"lib/make_pending.lua", "enqueue.lua"}
     for name in first_keys:

@@ -24,6 +24,7 @@ HELD: Final = b"awaiting_children"
 """The state of a parent that waits for its children, and is therefore in no set."""
 
 _STATE_OF: Final = {"pending": b"pending", "active": b"active", "schedule": b"scheduled", "dead": b"dead"}
+_COMPLETED: Final = ("completed", "completed:ends")
 _NO_LIMIT: Final = (b"none", b"exempt")
 _ENTRY: Final = re.compile(rb"[0-9]+ ")
 _COUNT: Final = re.compile(rb"0|[1-9][0-9]*")
@@ -44,6 +45,8 @@ class Snapshot:
     stale: dict[str, bytes] = field(default_factory=dict)
     resting: dict[str, float] = field(default_factory=dict)
     rules: dict[str, bytes] = field(default_factory=dict)
+    half_listed: list[str] = field(default_factory=list)
+    """The ids that are in only one of the two sets of completed jobs."""
 
     def holding(self, job_id: str) -> list[str]:
         """Return the names of the sets that contain the id. Lanes are named by their key."""
@@ -63,6 +66,8 @@ def read(queue: str, ids: Iterable[str], groups: Iterable[str], execute_all: Exe
                 *(("LRANGE", base + "ring", 0, -1), ("LRANGE", base + "wake", 0, -1), ("SMEMBERS", base + "paused")),
                 *(("HGETALL", base + "glimit"), ("HGETALL", base + "gactive"), ("HGETALL", base + "ring:stale")),
                 *(("ZRANGE", base + "resting", 0, -1, "WITHSCORES"), ("HGETALL", base + "lanes:rules")),
+                # One command compares them, because both sets may expire between two.
+                *(("ZDIFF", 2, base + one, base + other) for one, other in (_COMPLETED, _COMPLETED[::-1])),
             ]
         )
     )
@@ -78,6 +83,7 @@ def read(queue: str, ids: Iterable[str], groups: Iterable[str], execute_all: Exe
         stale=_hash(next(replies)),
         resting=_zset(next(replies)),
         rules=_hash(next(replies)),
+        half_listed=_texts(next(replies)) + _texts(next(replies)),
     )
 
 
@@ -116,6 +122,7 @@ def breaches(snapshot: Snapshot) -> list[str]:
     """Return one sentence for each breach of protocol §12.1 in the snapshot."""
     out = _place_breaches(snapshot) + _score_breaches(snapshot) + _count_breaches(snapshot) + _lane_breaches(snapshot)
     out += _rule_breaches(snapshot) + _memo_breaches(snapshot)
+    out += [f"{job_id} is in only one of completed and completed:ends" for job_id in snapshot.half_listed]
     if len(snapshot.wake) > MAX_WAKES:
         out.append(f"wake holds {len(snapshot.wake)} tokens, more than {MAX_WAKES}")
     if set(snapshot.wake) - {b"1"}:

@@ -12,7 +12,7 @@ from echomq.protocol.keys import keys
 
 QUEUE_KEYS = (
     *("pending", "active", "schedule", "dead", "ring", "paused", "glimit", "gactive", "gweight", "lanes", "wake"),
-    *("lanes:jobs", "lanes:rules", "resting", "turn:lane", "ring:stale", "ring:mended"),
+    *("lanes:jobs", "lanes:rules", "resting", "turn:lane", "ring:stale", "ring:mended", "completed", "completed:ends"),
     *("meta", "limiter", "turn", "metrics:completed", "metrics:failed", "metrics:failing", "metrics:completed:data"),
     *(
         "metrics:failed:data",

@@ -15,7 +15,7 @@ from echomq.protocol.views import job_walk
 from echomq.protocol.views.job_view import Cut, JobView
 from echomq.protocol.views.job_walk import START, Batch, Mark
 
-BYTES_A_JOB: Final = 450
+BYTES_A_JOB: Final = 430
 """What `keep_info` adds to the result of a job with a few small arguments, as `bench/completed.py` measures it."""
 
 HOW_TO_KEEP: Final = "EchoMQ(keep_info=True, result_ttl=timedelta(days=7))"

@@ -106,7 +106,7 @@ def job(
         raise InvalidInputError("--reason says why a job is cancelled: give --cancel, too")
     if not (0 < len(job_id) <= MAX_OWN_ID and job_id.isprintable()):
         raise InvalidInputError(f"{job_id!r:.200} is neither a job's id nor an own id, which is short printable text")
-    with connected(url, fence, wire) as conn:
+    with connected(url, fence, wire, mints=send_again) as conn:
         where, job_id = _locate(conn, job_id, queue)
         if send_again:
             copy = _send_again(conn, where, job_id)

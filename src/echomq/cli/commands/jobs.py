@@ -166,7 +166,7 @@ def jobs(
     names, times = () if name is None else (chosen_app.full_name(name),), chosen_times(since, until, tz)
     writer = ValueWriter(chosen_app.functions())
     query = Query(places, names, error, text, lane_id, times, reverse=reverse, oldest_first=reverse, writer=writer)
-    with connected(url, fence, wire) as conn:
+    with connected(url, fence, wire, mints=send_again) as conn:
         queues = known_queues(conn, [queue] if queue else [])
         if action:
             done, left = _change(conn, queues, query, action, limit, _by_state, yes=yes)

@@ -16,6 +16,8 @@ from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.replies import Claimed, Completion, RetryReply, State
 from echomq.protocol.verbs import admin, jobs, metrics
 from echomq.protocol.verbs.admin import Cancellation
+from echomq.protocol.verbs.run_notes import RunNote, record_run_info
+from echomq.protocol.views import job_walk
 
 
 def dead_job(scene: ScenarioQueue, error: str = "fatal", *, group: str = "") -> str:
@@ -207,6 +209,30 @@ def _cancel_minded(scene: ScenarioQueue) -> None:
             scene.expect("the error", scene.field(job.id, "last_error"), b"cancelled: stop")
             scene.expect("gactive", scene.hash(scene.keys.gactive), {})
     scene.expect("failed", scene.count("failed"), 2 * len(ways))
+
+
+@scenario("completed_list", "A kept job is listed once it has a result. A limit drops copies, and never a result.")
+def _completed_list(scene: ScenarioQueue) -> None:
+    def listed() -> list[str]:
+        found = scene.run(job_walk.read(scene.queue, "completed", count=10)).jobs
+        return [job.id for _, job in found if job.state is State.COMPLETED]
+
+    ids: list[str] = []
+    for keep_ms in (2 * FAR_MS, FAR_MS):
+        job = scene.active_job()
+        scene.run(*record_run_info(scene.queue, "worker", [RunNote(job, 0, keep_ms=keep_ms)]))
+        scene.expect("the list before a completion", listed(), ids)
+        scene.run(jobs.complete(scene.queue, job.id, job.token, result=b"r", result_ttl_ms=keep_ms))
+        ids.append(job.id)
+    scene.expect("the list", listed(), ids)
+    last_ms = scene.score("completed:ends", ids[0])
+    for key in (scene.keys.completed, scene.keys.completed_ends):
+        scene.expect(f"the expiry of {key}", scene.raw("PEXPIRETIME", key), last_ms)
+    scene.run(admin.set_completed_max(scene.queue, 1))
+    scene.run(admin.retain(scene.queue))
+    scene.expect("the list under a limit", scene.members(scene.keys.completed), ids[:1])
+    left = [scene.raw("EXISTS", scene.row_key(ids[1], subkey)) for subkey in (":info", ":result")]
+    scene.expect("the copy and the result of the other", left, [0, 1])
 
 
 @scenario("retention", "Dead jobs are purged by the count and age limits in meta, keeping the newest.")

@@ -12,15 +12,19 @@
 local wrong = check_list_shape('record_run_info', 1, 6)
 if wrong then return wrong end
 local now_text, by_finish, by_end = string.format('%d', now), {}, {}
-local last_ttl, ends
-local function keep_info(id, group, ttl)
-  if ttl ~= last_ttl then last_ttl, ends = ttl, string.format('%d', now + ttl) end
-  local n = #by_end
+local last_ttl, ends, last_end
+-- The row is about to go, so only the copy is told of the run's start.
+local function keep_info(id, group, ttl, started)
+  if ttl ~= last_ttl then
+    last_ttl, ends = ttl, string.format('%d', now + ttl)
+    if not last_end or tonumber(ends) > tonumber(last_end) then last_end = ends end
+  end
+  local n, row = #by_end, row_of(id)
   by_finish[n + 1], by_finish[n + 2], by_end[n + 1], by_end[n + 2] = now_text, id, ends, id
-  local info = row_of(id) .. ':info'
-  redis.call('COPY', row_of(id), info, 'REPLACE')
-  redis.call('PEXPIRE', info, ttl)
-  redis.call('HSET', info, 'finished_ms', now_text)
+  local info = row .. ':info'
+  redis.call('COPY', row, info, 'REPLACE')
+  redis.call('PEXPIREAT', info, ends)
+  redis.call('HSET', info, 'finished_ms', now_text, 'started', started)
   redis.call('HDEL', info, 'state', 'lock', 'last_error', 'cancel')
   local lane = group and best_effort('HGET', base .. 'lanes', group)
   if lane then redis.call('HSET', info, 'lane', lane) end
@@ -30,20 +34,24 @@ for i = 2, #ARGV, 6 do
   local id, token, age, reason, class, ttl = unpack(ARGV, i, i + 5)
   local row = read_row(id, 'attempts', 'state', 'group', 'started')
   if row and row[1] == token and (row[2] == 'active' or row[2] == 'pending') then
-    if string.match(row[4] or '', '^%d+') ~= token then
-      redis.call('HSET', row_of(id), 'started', token .. string.format(' %.0f ', now - age) .. ARGV[1])
+    local started = row[4]
+    if not started or string.match(started, '^%d+') ~= token then
+      started = token .. string.format(' %d ', now - age) .. ARGV[1]
+      if ttl == '0' or reason ~= '' then redis.call('HSET', row_of(id), 'started', started) end
     end
     if reason ~= '' then add_failed_attempt(id, token, reason, class) end
-    if ttl ~= '0' then keep_info(id, row[3], ttl) end
+    if ttl ~= '0' then keep_info(id, row[3], ttl, started) end
     noted = noted + 1
   end
 end
--- Both sets live as long as their last entry. Trimming more than was added works off a lowered limit.
-if by_end[1] and best_effort('ZADD', COMPLETED_ENDS, unpack(by_end)) then
-  best_effort('ZADD', COMPLETED, unpack(by_finish))
-  local last = string.format('%d', redis.call('ZRANGE', COMPLETED_ENDS, -1, -1, 'WITHSCORES')[2])
-  best_effort('PEXPIREAT', COMPLETED_ENDS, last)
-  best_effort('PEXPIREAT', COMPLETED, last)
-  trim_completed(#by_end + 100)
+-- Both sets live as long as their last entry. GT alone would leave a new set without an expiry.
+local function list(completed, entries)
+  if not best_effort('ZADD', completed, unpack(entries)) then return false end
+  if redis.call('PEXPIREAT', completed, last_end, 'GT') == 0 then redis.call('PEXPIREAT', completed, last_end, 'NX') end
+  return true
+end
+if last_end and list(COMPLETED_ENDS, by_end) then
+  list(COMPLETED, by_finish)
+  trim_completed(#by_end + 100) -- more than was added, to work off a lowered limit
 end
 return noted

@@ -22,6 +22,7 @@ from echomq.protocol.verbs.audit_steps import IN_MEMORY, as_text, batches, each_
 __all__ = ["Breach", "audit"]
 
 _TYPES = script("audit_types")
+_COMPLETED = script("audit_completed")
 _IDS = script("audit_ids")
 _PARENT_LINKS = script("audit_parent_links")
 _OUTBOX = script("audit_outbox")
@@ -160,6 +161,10 @@ def _audit(k: Keys, of_queue: list[str], *, mend: bool) -> Plan[tuple[Breach, ..
         yield from audit_lanes.forget_unused(k)
     if b"wake" not in wrong and (wakes := (yield Call("audit", (k.wake,), (), as_int, command="LLEN"))) > _MAX_WAKES:
         of_queue.append(f"wake holds {wakes} tokens")
+    if wrong.keys().isdisjoint((b"completed", b"completed:ends")):
+        listed, ending = yield Call("audit completed", (k.completed,), (), as_list, _COMPLETED)
+        if listed != ending:
+            of_queue.append(f"completed has {listed} entries, and completed:ends has {ending}")
     of_jobs = yield from _job_breaches(k, odd)
     return (*wrong.values(), *of_jobs, *(Breach(k.queue, what) for what in of_queue))
 

@@ -1,0 +1,6 @@
+#!lua flags=no-writes
+-- audit completed: count the entries of the two sets that list completed jobs, at one instant (protocol §12.1).
+-- KEYS[1] -> any key of the queue
+-- returns both counts
+-- @include key_prefix
+return { redis.call('ZCARD', base .. 'completed'), redis.call('ZCARD', base .. 'completed:ends') }

@@ -1,0 +1,109 @@
+"""A search of the Jobs page goes on by itself, and never says more than it knows."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from threading import Event
+from typing import Any
+from urllib.parse import parse_qs
+
+import pytest
+
+from echomq import EchoMQ
+from echomq.dashboard.request_response import Request
+from echomq.dashboard.site import Site
+from support.apps import burst
+from support.servers import Server, wait_until
+
+
+@pytest.fixture
+def mq(server: Server, queue: str) -> Iterator[EchoMQ]:
+    with EchoMQ(server.url, default_queue=queue, keep_info=True) as mq:
+        yield mq
+
+
+def get(site: Site, address: str) -> str:
+    path, _, query = address.partition("?")
+    return site.respond(Request("GET", f"/{path}", parse_qs(query), {}, "", True, "ada")).body.decode()
+
+
+class Gate:
+    """A mask that holds up a search at the value "gate"."""
+
+    def __init__(self) -> None:
+        self.reached, self.open, self.calls = Event(), Event(), 0
+
+    def __call__(self, _name: str, value: Any) -> Any:
+        self.calls += 1
+        if value == "gate":
+            self.reached.set()
+            assert self.open.wait(60)
+        return value
+
+
+@pytest.fixture
+def held(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Site, Gate]]:
+    """A search for "needle" that stands in its third step. One match is behind it, and one ahead."""
+    monkeypatch.setattr("echomq.dashboard.page_context._SEARCH_S", 0.001)
+    monkeypatch.setattr("echomq.dashboard.job_listing._STEP", 2)
+    mq.enqueue_many(map(mq.job(name="send")(lambda to: to).s, ["needle-a", *"bcd", "gate", *"fgh", "needle-z"]))
+    gate = Gate()
+    site = Site(mq, mask=gate)
+    get(site, SEARCH)
+    assert gate.reached.wait(60)
+    yield site, gate
+    gate.open.set()
+
+
+SEARCH = "jobs?state=pending&text=needle"
+
+
+def test_a_page_shows_what_is_found_so_far_and_how_far_it_is(held: tuple[Site, Gate]) -> None:
+    site, gate = held
+    page = get(site, SEARCH)
+    assert "Searching: 4 of 9 jobs so far" in page
+    assert ("needle-a" in page, "needle-z" in page, "<noscript><meta" in page) == (True, False, True)
+    nothing_yet = get(site, "jobs?state=pending&text=nowhere")
+    assert ("Searching" in nothing_yet, "No match" in nothing_yet, "Delete all" in nothing_yet) == (True, False, False)
+    gate.open.set()
+    wait_until(lambda: "Searching" not in get(site, SEARCH))
+    assert "needle-z" in get(site, SEARCH)
+    wait_until(lambda: "No match among 9 jobs" in get(site, "jobs?state=pending&text=nowhere"))
+
+
+@pytest.mark.parametrize("why", ["unwatched", "changed"])
+def test_a_search_ends_when_it_is_of_no_use_and_starts_anew(
+    held: tuple[Site, Gate], monkeypatch: pytest.MonkeyPatch, why: str
+) -> None:
+    site, gate = held
+    with monkeypatch.context() as meanwhile:
+        if why == "unwatched":
+            meanwhile.setattr("echomq.dashboard.job_listing._UNWATCHED_S", 0)
+        else:
+            site._readings.expire()
+        before = gate.calls
+        gate.open.set()
+        wait_until(lambda: not site._readings.under_way)
+        assert gate.calls == before + 1
+    wait_until(lambda: "needle-z" in get(site, SEARCH))
+
+
+def test_a_mask_hides_its_values_from_searches_and_nothing_else(mq: EchoMQ) -> None:
+    charge = mq.job(name="charge")(lambda order_id, card: f"paid by {card}")
+    charge.options(meta={"card": "4111-1"}).enqueue(17, "4111-1")
+    burst(mq)
+    masked = Site(mq, mask=lambda name, value: "****" if name in ("card", "result") else value)
+    for text, with_mask in (("order_id%3D17", True), ("4111-", False), ("card%3D4111-1", False), ("paid by", False)):
+        pages = (get(site, f"jobs?state=completed&text={text}") for site in (Site(mq), masked))
+        assert ["1 job shown" in page for page in pages] == [True, with_mask], text
+    assert "4111-" not in get(masked, "jobs?state=completed")
+    assert "Search the completed jobs" in get(masked, "jobs?text=order_id%3D17")
+
+
+def test_failures_are_not_denied_while_some_were_not_read(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("echomq.dashboard.shared_reads.SCAN", 2)
+    mq.enqueue_many(map(mq.job(name="get", max_attempts=1)(lambda key: {}[key]).s, (1001, 1002, 1003)))
+    burst(mq)
+    assert "KeyError: 1003" in get(Site(mq), "failures?error=1003")
+    page = get(Site(mq), "failures?error=1001")
+    assert ("No failed job" in page, "Search all dead jobs" in page) == (False, True)
