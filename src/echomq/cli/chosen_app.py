@@ -68,7 +68,7 @@ def functions() -> Mapping[str, Any]:
 
 def full_name(name: str) -> str:
     """Return the name of the app's only job whose name ends in this part, or else what was given."""
-    jobs = {} if (mq := app()) is None else mq.jobs
+    jobs = () if (mq := app()) is None else tuple(mq.jobs)
     fitting = [each for each in jobs if each.endswith(f".{name}")]
     return fitting[0] if len(fitting) == 1 and name not in jobs else name
 
