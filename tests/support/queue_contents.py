@@ -21,6 +21,7 @@ _READERS = {
     "lock": "GET",
     "flow:outbox": "LRANGE",
     "flow:rejected": "LRANGE",
+    "flow:parents": "ZRANGE",
     "limiter": "GET",
 }
 _SLACK_MS = 5
@@ -45,7 +46,7 @@ def shelf(base: str, keys: Iterable[bytes], execute_all: ExecuteAll) -> dict[str
     for name in names:
         kind = name.rsplit(":", 1)[-1] if name.startswith("job:") else name
         reader = "GET" if name.startswith("de:") else _READERS.get(kind, "HGETALL")
-        words += [(reader, base + name, *((0, -1) if reader == "LRANGE" else ())), ("PEXPIRETIME", base + name)]
+        words += [(reader, base + name, *((0, -1) if reader.endswith("RANGE") else ())), ("PEXPIRETIME", base + name)]
     replies = execute_all(words)
     return {
         name: (_hashed(value) if isinstance(value, dict) else value, ends)
@@ -66,6 +67,7 @@ def expected(model: AdminModel) -> dict[str, Any]:
     out |= {f"de:{key}": job_id.encode() for key, (job_id, _) in model.claims.items()}
     out["gweight"] = {group: b"%d" % weight for group, weight in model.weights.items()}
     out |= {"flow:outbox": model.outbox, "flow:rejected": model.rejected, "meta": model.meta()}
+    out["flow:parents"] = sorted(each.encode() for each, row in model.rows.items() if row.state == "awaiting_children")
     if model.spent:
         out["limiter"] = b"%d" % model.spent
     return {name: value for name, value in out.items() if value or isinstance(value, bytes)}

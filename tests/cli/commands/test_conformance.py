@@ -109,7 +109,7 @@ def test_wire_6_needs_the_module_and_auto_does_not(run_cli: Any, start_server: C
 def test_a_failure_is_a_line_with_what_was_seen_and_exit_code_1(
     server: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    damage(monkeypatch, BREAKS[0])
+    damage(monkeypatch, next(each for each in BREAKS if each.rule == "complete asks for the token"))
     for as_json in (False, True):
         with pytest.raises(typer.Exit) as ended:
             conformance(server.url, only=["claim", "metrics"], json=as_json)
