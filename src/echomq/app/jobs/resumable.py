@@ -7,6 +7,7 @@ import inspect
 import math
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import datetime
+from types import NoneType
 from typing import Any, Generic, ParamSpec, TypeVar, Unpack, cast, overload
 
 from echomq.app.client.client import Client
@@ -48,7 +49,8 @@ class _MemoCursor(Cursor[T]):
 
     def __init__(self, memo: Memo, entry: str, start: T) -> None:
         self._memo, self._entry = memo, entry
-        self._form = memo.form(entry, Any if start is None else type(start))
+        kind: object = type(start)
+        self._form = memo.form(entry, Any if kind is NoneType else kind)
         self._value: T = memo.restored(entry, self._form) if entry in memo.entries else start
 
     def __repr__(self) -> str:
