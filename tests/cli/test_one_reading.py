@@ -144,7 +144,7 @@ def test_the_same_count_is_the_same_number(
     assert {state: total[state] for state in counts} == counts
 
     tabs = re.findall(r'state=(\w+)"[^>]*>\w+ <small>(\d+)</small>', page(mq, "jobs"))
-    assert {state: int(count) for state, count in tabs} == counts
+    assert {state: int(count) for state, count in tabs} == counts | {"completed": 0}
     assert f"hold back {held} job" in page(mq, "")
 
     for groups in (map(asdict, mq.inspect.failures()), run_cli("failures", "--json").json["failures"]):

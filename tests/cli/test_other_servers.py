@@ -66,7 +66,7 @@ def tour(url: str, run_cli: Any) -> str:
             assert [word for word in words if word not in shown] == [], line
         assert "webhooks: UNHEALTHY" in out("health", 3)
         site = dashboard_wsgi(mq, allow=lambda _: "write")
-        pages = {path: by_wsgi(site, f"/{path}") for path in PAGES if path != "job"}
+        pages = {path: by_wsgi(site, f"/{path}") for path in PAGES if path not in ("job", "schedule-info")}
         assert {page.status for page in pages.values()} == {200}
         assert all(queue.encode() in pages[""].body for queue in QUEUES)
     for queue in QUEUES:

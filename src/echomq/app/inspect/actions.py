@@ -81,11 +81,14 @@ def targets(
     if not places and query.places != ("completed",):
         state = query.places[0].replace("failing", "retrying")
         raise InvalidInputError(f"cannot {action} {state} jobs: {why_not}")
+    only_retrying = action == "promote" and places == ("failing",)
+    if action == "promote":  # a queue tracks only 200 retrying jobs, and an outage makes more
+        places = ("scheduled",) if places else ()
     search = Search(queues, replace(query, places=places), progress=progress)
     found: dict[tuple[str, str], State] = {}
     while search.next and len(found) < most:
         for job in (yield from search.take(most - len(found), SCAN)):
-            if action == "promote" and job.state is not State.SCHEDULED:  # its retry has begun
+            if only_retrying and not job.failures:
                 continue
             if job.id.startswith("JOB") and job.created_ms is not None:
                 found[job.queue, job.id] = job.state
