@@ -166,3 +166,6 @@ def test_one_outage_is_one_row_with_its_parents_below(mq: EchoMQ) -> None:
         ("ship", 3, "child * failed: TimeoutError: gateway timed out for order *"),
         ("ship", 2, "child * failed: ZeroDivisionError: division by zero"),
     ]
+    for group in mq.inspect.failures():
+        assert mq.inspect.jobs(name=group.name, error=group.error).count() == group.count
+    assert found(mq, error="gateway * out") == set()

@@ -21,7 +21,7 @@ BYTES_A_JOB: Final = 430
 HOW_TO_KEEP: Final = "EchoMQ(keep_info=True, result_ttl=timedelta(days=7))"
 NONE_KEPT: Final = (
     "Completed jobs are listed only if they have keep_info, and for as long as their result: an hour by default. "
-    f"Each takes about {BYTES_A_JOB} bytes more on the server, plus its arguments. To keep a week of them, write"
+    f"A job with small arguments then takes about {BYTES_A_JOB} bytes more. To keep a week of them, write"
 )
 NONE_KEPT_HINT: Final = f"{NONE_KEPT} {HOW_TO_KEEP}"
 

@@ -36,6 +36,16 @@ def messages(error: str) -> str:
     return f"{message}\n{_CODE.sub('', traceback)}" if traceback else message
 
 
+def says(error: str, text: str, *, match_case: bool) -> bool:
+    """Whether an error's `messages` have a text. A star stands for an id or number, as in a group of failures."""
+    said = messages(error)
+    if not match_case:
+        said, text = said.casefold(), text.casefold()
+    if text in said or _ANY not in text:
+        return text in said
+    return re.search(f"(?>{_VARIABLE.pattern})".join(map(re.escape, text.split(_ANY))), said) is not None
+
+
 def pattern_of(line: str) -> str:
     """Return an error's first line with a star for each id and number. The type stays, even with a digit in it."""
     return "".join(_ANY if at % 2 else part for at, part in enumerate(_parts(line)))

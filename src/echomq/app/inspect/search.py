@@ -16,7 +16,7 @@ import msgspec
 from echomq.app.did_you_mean import nearest
 from echomq.app.inspect.arguments import ValueWriter
 from echomq.app.inspect.completed import CompletedWalk
-from echomq.app.inspect.error_parts import messages
+from echomq.app.inspect.error_parts import says
 from echomq.app.inspect.overview import job_name
 from echomq.app.inspect.text_search import has_text
 from echomq.app.inspect.time_range import ANY_TIME, TimeRange
@@ -97,12 +97,9 @@ class Query:
             return False
         if self.times and not self.times.has(job.time_ms, job.now_ms):
             return False
-        if self.error is not None and not self._contains(messages(job.last_error or ""), self.error):
+        if self.error is not None and not says(job.last_error or "", self.error, match_case=self.match_case):
             return False
         return self.text is None or has_text(job, self.text, self.writer)
-
-    def _contains(self, text: str, part: str) -> bool:
-        return part in text if self.match_case else part.casefold() in text.casefold()
 
 
 class Search:
