@@ -10,6 +10,7 @@ from urllib.parse import parse_qs
 import pytest
 
 from echomq import EchoMQ
+from echomq.app.inspect.failures import failures
 from echomq.dashboard.request_response import Request
 from echomq.dashboard.site import Site
 from support.apps import burst
@@ -107,3 +108,27 @@ def test_failures_are_not_denied_while_some_were_not_read(mq: EchoMQ, monkeypatc
     assert "KeyError: 1003" in get(Site(mq), "failures?error=1003")
     page = get(Site(mq), "failures?error=1001")
     assert ("No failed job" in page, "Search all dead jobs" in page) == (False, True)
+
+
+def test_many_failures_are_shown_by_their_newest_until_all_are_read(
+    mq: EchoMQ, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    mq.enqueue_many(map(mq.job(name="get", max_attempts=1)(lambda key: {}[key]).s, range(3)))
+    burst(mq)
+    go_on, site = Event(), Site(mq)
+
+    def slow_failures(queues: Any, times: Any, scan: int, error: Any) -> Any:
+        assert scan == 1 or go_on.wait(60)
+        return failures(queues, times, scan, error)
+
+    for name, value in (
+        ("shared_reads._GLANCE", 1),
+        ("shared_reads.failures", slow_failures),
+        ("page_context._SEARCH_S", 0.001),
+    ):
+        monkeypatch.setattr(f"echomq.dashboard.{name}", value)
+    try:
+        assert "So far only the newest 1 of each queue" in get(site, "failures")
+    finally:
+        go_on.set()
+    wait_until(lambda: "3 dead jobs and 0 being retried, in 1 group by name and error.<" in get(site, "failures"))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from echomq.app.inspect.failures import FailureInfo, failures
 from echomq.app.inspect.jobs import JobInfo, running
@@ -17,14 +17,21 @@ from echomq.protocol.call import Plan
 from echomq.protocol.composition import of_readable
 
 SCAN: Final = 2_000
-"""How many jobs a page looks at in one search."""
+"""How many of a queue's jobs a page reads to sum them up."""
+_GLANCE: Final = 50
+"""How many it reads first, to have something to show."""
 _AT_ONCE: Final = 100
 """Explaining thousands of queues in one go would hold up the pages."""
 
 
-def scan(visit: Visit) -> int:
-    """Return how many of a queue's failed jobs a page has time for."""
-    return 50 if visit.preview else SCAN
+class Failed(NamedTuple):
+    """The groups of failures, the largest first."""
+
+    groups: Sequence[FailureInfo]
+    only_newest: int | None
+    """How many jobs of each queue were read, if that is not all."""
+    growing: bool = False
+    """Whether more of them are being read."""
 
 
 def queues(visit: Visit) -> Sequence[QueueInfo]:
@@ -52,10 +59,18 @@ def serving(visit: Visit) -> Sequence[WorkerInfo]:
     return visit.read(("workers", visit.queue), lambda: workers(names))
 
 
-def failed(visit: Visit, times: TimeRange, error: str | None = None) -> tuple[Sequence[FailureInfo], Sequence[str]]:
-    """Return the groups of failures, the largest first, and the queues that were read only in part."""
-    names = [each.name for each in queues(visit) if each.dead or each.failing]
-    return visit.read(("failures", visit.queue, times, error), lambda: failures(names, times, scan(visit), error))
+def failed(visit: Visit, times: TimeRange, error: str | None = None) -> Failed:
+    """Group the failures. If there are many, return the newest few until the others have been read."""
+    names, key = [each.name for each in queues(visit) if each.dead or each.failing], (visit.queue, times, error)
+
+    def read(scan: int) -> Plan[Failed]:
+        groups, unfinished = yield from failures(names, times, scan, error)
+        return Failed(groups, scan if unfinished or any(each.at_least for each in groups) else None)
+
+    first = visit.read(("first failures", *key), lambda: read(min(_GLANCE, SCAN)))
+    if first.only_newest is None or visit.preview:
+        return first
+    return visit.read_in_a_moment(("failures", *key), lambda: read(SCAN)) or first._replace(growing=True)
 
 
 def recurring(visit: Visit, needed: int = sys.maxsize, *, brief: bool = False) -> tuple[Sequence[ListedSchedule], int]:

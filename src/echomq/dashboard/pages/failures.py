@@ -13,7 +13,6 @@ from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import empty, link, number, short, table
 from echomq.identity.text import counted
 
-_NOTHING: Final = "No failed job was found."
 _COLUMNS: Final = {
     "Job and error": "name",
     "Dead": "n",
@@ -27,7 +26,7 @@ _COLUMNS: Final = {
 
 def page(visit: Visit) -> Page:
     chosen = {name: visit.param(name) for name in ("error", "since", "until", "tz")}
-    groups, unfinished = shared_reads.failed(visit, chosen_times(visit), chosen["error"] or None)
+    groups, only_newest, growing = shared_reads.failed(visit, chosen_times(visit), chosen["error"] or None)
     form = page_parts.filter_form(
         visit,
         page_parts.field(visit, "error", "Type or message of the error", style="wide"),
@@ -35,11 +34,14 @@ def page(visit: Visit) -> Page:
         time_fields(visit),
     )
     partly = Html()
-    if unfinished or any(each.at_least for each in groups):
+    if growing:
+        partly = html(' <span id="searching">So far only the newest {:,} of each queue were read.</span>', only_newest)
+    elif only_newest:
         everything = link(visit.url("jobs", state="dead", queue=visit.queue, **chosen), "Search all dead jobs")
-        partly = html(" Only the newest {:,} of each queue were read. {}", shared_reads.scan(visit), everything)
+        partly = html(" Only the newest {:,} of each queue were read. {}", only_newest, everything)
     if not groups:
-        return Page("Failures", form + (html('<p class="empty">{}</p>', partly) if partly else empty(_NOTHING)))
+        nothing = html('<p class="empty">{}</p>', partly or "No failed job was found.")
+        return Page("Failures", form + nothing, growing=growing)
     lead = html(
         '<p class="lead">{} and {:,} being retried, in {} by name and error.{}</p>',
         counted(sum(each.dead for each in groups), "dead job"),
@@ -58,18 +60,20 @@ def page(visit: Visit) -> Page:
         ]
         for each in shown
     }
-    return Page("Failures", lead + form + table("Failures", _COLUMNS, rows, "stack") + pager)
+    return Page("Failures", lead + form + table("Failures", _COLUMNS, rows, "stack") + pager, growing=growing)
 
 
 def brief(visit: Visit, most: int) -> Html:
     """Return the largest groups of the last hour, for the overview."""
-    chosen = {"since": "1h"}
+    chosen, (groups, _, growing) = {"since": "1h"}, shared_reads.failed(visit, LAST_HOUR)
     rows = {
         (each.queue, *key_of(each)): [*_cells(visit, each, chosen), _button(visit, "Run again", "retry", each, chosen)]
-        for each in shared_reads.failed(visit, LAST_HOUR)[0][:most]
+        for each in groups[:most]
     }
     columns = {"Job and error": "name", "Dead": "n", "Retrying": "n m", "Actions": "acts"}
-    return table("Failures", columns, rows, "stack") if rows else empty("Nothing has failed in the last hour.")
+    if not rows:
+        return empty("Still reading from the server." if growing else "Nothing has failed in the last hour.")
+    return table("Failures", columns, rows, "stack")
 
 
 def _filter(group: FailureInfo, chosen: dict[str, str]) -> dict[str, object]:
