@@ -36,8 +36,8 @@ class Recorded(NamedTuple):
 
 def recorded(seen: JobDetails) -> Plan[list[Recorded]]:
     """Return a job's entries, oldest first."""
-    row = keys(seen.job.queue).job(seen.job.id)
-    key = f"{row}:info" if seen.job.state is State.COMPLETED else row
+    names, job = keys(seen.job.queue), seen.job
+    key = names.subkey(job.id, "info") if job.state is State.COMPLETED else names.job(job.id)
     fields = [each for each in seen.memo_fields if not each.startswith(f"{FIELD_PREFIX}sent:")]
     found: list[Recorded] = []
     for field, stored in (yield from read_in_steps(key, fields)).items():
