@@ -51,7 +51,7 @@ def fetch(address: str, page: str) -> tuple[float, str]:
         body = response.read()
     assert response.status == 200, page
     shows = "preview" if b"covers only" in body else "nothing" if b'id="placeholder"' in body else "all"
-    return (time.monotonic() - began) * 1e3, shows
+    return (time.monotonic() - began) * 1e3, "all but history" if b"reading the history" in body else shows
 
 
 @contextmanager

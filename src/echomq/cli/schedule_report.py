@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta, tzinfo
 
+from echomq.app.inspect.jobs import JobInfo
 from echomq.app.schedules.schedule_handle import ScheduleInfo
 from echomq.app.times import instant_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.instants import in_zone
-from echomq.identity.times import format_duration
+from echomq.identity.times import as_ms, format_duration
+from echomq.protocol.replies import State
 from echomq.scheduling.time_zones import zone
 
 
@@ -43,6 +45,27 @@ def run_fields(runs: Sequence[datetime], tz: tzinfo, now: datetime, *, otherwise
     """Return the lines of `output.fields` that list the next runs."""
     first, *rest = [run_text(each, tz, now) for each in runs] or [otherwise]
     return [("next runs" if rest else "next run", first), *(("", each) for each in rest)]
+
+
+def last_run_fields(info: ScheduleInfo, runs: Sequence[JobInfo], tz: tzinfo, now: datetime) -> list[tuple[str, str]]:
+    """Return the lines of `output.fields` that say how the last runs went."""
+    words = {State.DEAD: "died", State.ABSENT: "gone"}
+    lines = [
+        f"{run_text(when, tz, now)}, {words.get(run.state, run.state.value)}: {run.id}"
+        for run in runs
+        if (when := info.last_run if run.id == info.last_id else run.enqueued)
+    ]
+    # A schedule that has moved here knows only when it last ran.
+    first, *rest = lines or [run_text(info.last_run, tz, now) if info.last_run else ""]
+    return [("last runs" if rest else "last run", first), *(("", each) for each in rest)]
+
+
+def last_runs_json(runs: Sequence[JobInfo]) -> list[dict[str, object]]:
+    times = ("enqueued", "started", "finished")
+    return [
+        {"id": run.id, "state": run.state.value, **{f"{name}_ms": as_ms(getattr(run, name)) for name in times}}
+        for run in runs
+    ]
 
 
 def runs_json(runs: Sequence[datetime], tz: tzinfo) -> dict[str, object]:

@@ -23,7 +23,7 @@ def arguments(visit: Visit, payload: Field) -> list[str]:
 
 def job_with_arguments(visit: Visit, job: JobInfo) -> Html:
     """Return a link to a job, with what tells it from others of its name: its arguments, or else its id."""
-    shown = ", ".join(writer(visit).named(job.name or "", job.args or (), job.kwargs or {}))
+    shown = ", ".join(writer(visit).named(job.name or "", job.args or (), job.kwargs or {}, job.placeholders))
     return html('{} <code class="soft">{}</code>', job_link(visit, job), cut(shown or job.id, 60))
 
 

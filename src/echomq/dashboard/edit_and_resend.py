@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 from contextlib import suppress
-from typing import Any
+from itertools import takewhile
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -17,15 +18,21 @@ from echomq.app.inspect.jobs import info_of_details
 from echomq.app.inspect.overview import envelope_of
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope, write_envelope
+from echomq.dashboard.arguments import writer
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.views.job_details import JobDetails, details
 
 
-class _Edited(msgspec.Struct, forbid_unknown_fields=True):
-    args: tuple[Any, ...] = ()
+class _Form(msgspec.Struct, forbid_unknown_fields=True):
+    args: tuple[Any, ...] | dict[str, Any] = ()
     kwargs: dict[str, Any] = {}
+
+
+class _Edited(NamedTuple):
+    args: tuple[Any, ...]
+    kwargs: dict[str, Any]
 
 
 def editable(visit: Visit, seen: JobDetails) -> Envelope | None:
@@ -50,7 +57,7 @@ def form(visit: Visit) -> Html:
         "</label>",
         lane,
         seen.memo_fields and " The copy starts afresh: the steps that this job has recorded run again.",
-        _as_json(call),
+        _as_json(visit, call),
     )
 
 
@@ -58,7 +65,7 @@ def send(visit: Visit) -> str:
     """Send the copy and return its id. The arguments are checked if the app has the job's function."""
     mq, (call, seen) = visit.mq, _original(visit)
     try:
-        edited = msgspec.json.decode(visit.param("call"), type=_Edited)
+        edited = _by_position(visit, call, msgspec.json.decode(visit.param("call"), type=_Form))
         if function := mq.names.get(call.job):
             function.arguments.decode_arguments(list(edited.args), dict(edited.kwargs))
     except (msgspec.DecodeError, RecursionError, EnvelopeError) as error:
@@ -101,8 +108,21 @@ def _with_lane_options(
     return replace(options, lane=lane_of(edited) if follows else options.lane, lane_rule=sends.lane_rule)
 
 
-def _as_json(call: Envelope) -> str:
-    text = json.dumps({"args": call.args, "kwargs": call.kwargs}, indent=2, ensure_ascii=False)
+def _by_position(visit: Visit, call: Envelope, given: _Form) -> _Edited:
+    """Put named `args` back in the function's order, up to the first that is left out. The others stay named."""
+    if isinstance(given.args, tuple):
+        return _Edited(given.args, given.kwargs)
+    if twice := given.args.keys() & given.kwargs.keys():
+        raise EnvelopeError(f"{min(twice)!r:.60} is in both args and kwargs")
+    named, names = dict(given.args), writer(visit).positional_names(call.job, len(given.args))
+    args = tuple(named.pop(name) for name in takewhile(named.__contains__, names))
+    return _Edited(args, named | given.kwargs)
+
+
+def _as_json(visit: Visit, call: Envelope) -> str:
+    named = dict(zip(writer(visit).positional_names(call.job, len(call.args)), call.args, strict=False))
+    args = named if named and len(named) == len(call.args) else call.args
+    text = json.dumps({"args": args, "kwargs": call.kwargs}, indent=2, ensure_ascii=False)
     # The page's own way to escape control characters is not JSON.
     return "".join(each if each.isprintable() or each == "\n" else json.dumps(each)[1:-1] for each in text)
 

@@ -117,7 +117,9 @@ def _value(visit: Visit) -> int | str | timedelta | None:
         return None
     if setting == "keep_dead_for":
         return parse_duration("the time", text.replace(" ", "")) * MS
-    return text if setting == "rate" else visit.number("value")
+    if setting != "rate" and not (text.isdecimal() and len(text) <= 15):
+        raise InvalidInputError(f"{text!r:.60} is no whole number: give one, or leave it empty for no limit")
+    return text if setting == "rate" else int(text)
 
 
 def _written(value: int | str | timedelta | None, separator: str = "") -> str:

@@ -23,6 +23,7 @@ def test_history_by_name_and_over_time(run_cli: Any, shop: Any, server: Server) 
         ["send", "3", "1", "0", "0.05", "3s", "5s", "20ms", "50ms"],
     ]
     assert len(run_cli("history", shop.queue, "--name", "send").lines) == 2
+    assert run_cli("history", shop.queue, "--total").lines[1].split()[4:7] == ["3", "2", "1"]
     shown = run_cli("history", "--period", "month", "--json").json["history"][1]
     assert (shown["mean_wait_ms"], len(shown["points"])) == (3_000, 31)
     assert run_cli("history", "--period", "week").code == 2

@@ -109,6 +109,16 @@ def nightly(shop: Any) -> int:
     return at_ms
 
 
+def test_a_schedule_lists_its_last_runs(run_cli: Any, shop: Any) -> None:
+    nightly(shop)
+    first, second = (run_cli("schedules", shop.queue, "nightly", "--now", "--json").json["job"] for _ in range(2))
+    run_cli("job", first, "--cancel")
+    (shown,) = run_cli("schedules", shop.queue, "nightly", "--json").json["schedules"]
+    assert [(each["id"], each["state"]) for each in shown["last_runs"]] == [(second, "pending"), (first, "dead")]
+    text = " ".join(" ".join(run_cli("schedules", shop.queue, "nightly").lines).split())
+    assert text.index("last runs") < text.index(f"pending: {second}") < text.index(f"died: {first}")
+
+
 def test_an_entry_of_ours_that_says_more_is_reported_in_full(run_cli: Any, shop: Any, digest: int) -> None:
     at_ms = nightly(shop)
     job_id = run_cli("schedules", shop.queue, "nightly", "--now", "--json").json["job"]

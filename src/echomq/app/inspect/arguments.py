@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from echomq.app.errors import EnvelopeError
 from echomq.app.payload.depends import signature_of
 from echomq.app.payload.encoding import Envelope, decode, decode_body
+from echomq.app.payload.placeholders import placeholders_of
 from echomq.app.payload.return_values import CODED, ReturnValue
 from echomq.app.payload.user_codecs import Codecs
 from echomq.protocol.views.job_details import Field
@@ -47,7 +48,7 @@ class ValueWriter:
         except EnvelopeError:
             return [_HIDDEN if self.mask else payload.text]
         if call.codec is None:
-            return self.named(call.job, call.args, call.kwargs)
+            return self.named(call.job, call.args, call.kwargs, placeholders_of(call))
         tried = self.codecs is not None and self.codecs.get(call.codec) is not None
         return [f"(encoded by {call.codec}{', which cannot decode it' * tried})"]
 
@@ -60,14 +61,21 @@ class ValueWriter:
         except EnvelopeError:
             return call
 
-    def named(self, job: str, args: Sequence[object], kwargs: Mapping[str, object]) -> list[str]:
+    def named(
+        self,
+        job: str,
+        args: Sequence[object],
+        kwargs: Mapping[str, object],
+        placeholders: Sequence[tuple[int | str, str]] = (),
+    ) -> list[str]:
         """Return each argument as `name=value`, or as its value alone if its name is unknown."""
-        names = self._positional_names(job, len(args))
+        names, stands_for = self.positional_names(job, len(args))[: len(args)], dict(placeholders)
+        unnamed = range(len(names), len(args))
         # A mask goes by name, so it cannot judge a value whose name is unknown.
         return [
-            *(f"{name}={self.value(name, value)}" for name, value in zip(names, args, strict=False)),
-            *(_HIDDEN if self.mask else _written(value) for value in args[len(names) :]),
-            *(f"{name}={self.value(name, value)}" for name, value in kwargs.items()),
+            *(f"{name}={stands_for.get(at) or self.value(name, args[at])}" for at, name in enumerate(names)),
+            *(stands_for.get(at) or (_HIDDEN if self.mask else _written(args[at])) for at in unnamed),
+            *(f"{name}={stands_for.get(name) or self.value(name, value)}" for name, value in kwargs.items()),
         ]
 
     def result(self, stored: Field, name: str = "result") -> str:
@@ -105,7 +113,7 @@ class ValueWriter:
 
     def _mask_record(self, record: dict[str, Any]) -> None:
         if args := record["args"]:
-            names = self._positional_names(record["name"], len(args))
+            names = self.positional_names(record["name"], len(args))
             known = [self._through_mask(name, value) for name, value in zip(names, args, strict=False)]
             record["args"] = known + [_HIDDEN] * (len(args) - len(known))
         for part in ("kwargs", "meta"):
@@ -114,7 +122,8 @@ class ValueWriter:
         if record.get("result") is not None:
             record["result"] = self._through_mask("result", record["result"])
 
-    def _positional_names(self, name: str, count: int) -> list[str]:
+    def positional_names(self, name: str, count: int) -> list[str]:
+        """Return the names that a job gives to `count` arguments sent by position: none if the app lacks it."""
         if not count or (job := self.jobs.get(name)) is None:
             return []
         if (name, count) not in self._positions:

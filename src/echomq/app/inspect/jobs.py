@@ -15,6 +15,7 @@ from echomq.app.inspect.server_memory import is_full
 from echomq.app.inspect.why import why_job
 from echomq.app.inspect.workers import WorkerInfo, workers_of
 from echomq.app.payload.encoding import Envelope, decode_body
+from echomq.app.payload.placeholders import placeholders_of
 from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.user_codecs import Codecs
 from echomq.identity.text import cut
@@ -91,6 +92,8 @@ class JobInfo:
     priority: int | None = None
     steps: tuple[StepInfo, ...] | None = field(default=None, repr=False)
     """Oldest first. None in lists."""
+    placeholders: tuple[tuple[int | str, str], ...] = field(default=(), repr=False)
+    """The arguments that its children's results fill, by position or name, as in `(0, "results()")`."""
 
 
 @dataclass(slots=True)
@@ -206,4 +209,5 @@ def _info(job: JobView, around: _Surroundings) -> JobInfo:
         result=_PLAIN.plain(job.result) if len(job.result) == job.result_bytes else None,
         own_id=job.own_id,
         priority=job.priority,
+        placeholders=() if envelope is None else placeholders_of(envelope),
     )

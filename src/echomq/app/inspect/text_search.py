@@ -12,6 +12,7 @@ import msgspec
 from echomq.app.errors import EnvelopeError
 from echomq.app.inspect.arguments import ValueWriter
 from echomq.app.payload.encoding import decode
+from echomq.app.payload.placeholders import placeholders_of
 from echomq.app.payload.return_values import CODED
 from echomq.protocol.views.job_details import Field
 from echomq.protocol.views.job_view import JobView
@@ -53,7 +54,7 @@ def _shown(job: JobView, writer: ValueWriter) -> Iterator[str]:
         yield "" if writer.mask else job.payload.decode("utf-8", "replace")
         return
     yield call.job
-    yield ", ".join(writer.named(call.job, call.args, call.kwargs))
+    yield ", ".join(writer.named(call.job, call.args, call.kwargs, placeholders_of(call)))
     if call.meta:
         yield from writer.named(call.job, (), {name: value for name, value in call.meta.items() if name != _TRACE})
     if not writer.mask:

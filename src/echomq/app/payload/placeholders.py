@@ -159,6 +159,14 @@ def with_blanks(envelope: Envelope) -> tuple[list[Any], dict[str, Any]]:
     return envelope.args, envelope.kwargs | dict.fromkeys(by_name)
 
 
+def placeholders_of(envelope: Envelope) -> tuple[tuple[int | str, str], ...]:
+    """Return each placeholder's position or name, with its text as the user wrote it. Malformed ones are none."""
+    try:
+        return tuple((place, _NAMES[takes]) for place, takes in _parse_takes(envelope.takes)) if envelope.takes else ()
+    except EnvelopeError:
+        return ()
+
+
 def _parse_takes(takes: object) -> list[tuple[int | str, TakesFrom]]:
     out: list[tuple[int | str, TakesFrom]] = []
     try:

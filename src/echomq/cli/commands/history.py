@@ -21,6 +21,7 @@ def history(
     queue: AnyQueue = None,
     name: Annotated[str | None, typer.Option("--name", metavar="NAME", help="Show this job name over time.")] = None,
     period: Annotated[str, typer.Option("--period", metavar="PERIOD", help="hour, day or month.")] = "hour",
+    total: Annotated[bool, typer.Option("--total", help="Show the sum of all names over time.")] = False,
     url: Url = None,
     fence: Fence = None,
     wire: WireText = None,
@@ -28,8 +29,8 @@ def history(
 ) -> None:
     """Show rates, waiting times and run times.
 
-    One line for each queue and job name; with --name, one for each minute, hour or day in which it ran. WAIT and RUN
-    are means, and FAILED counts attempts.
+    One line for each queue and job name; with --name or --total, one for each minute, hour or day with a run. WAIT and
+    RUN are means, and FAILED counts attempts.
 
     Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue.
 
@@ -46,12 +47,12 @@ def history(
     ring = reading.ring_of("--period", period)
     with connected(url, fence, wire) as conn:
         queues = known_queues(conn, [queue] if queue else [])
-        found = conn.run(reading.history(queues, [chosen_app.full_name(name)] if name else [], ring))
+        found = conn.run(reading.history(queues, [chosen_app.full_name(name)] if name else [], ring, total=total))
     if json:
         output.document({"period": period, "history": [values.as_json(each) for each in found]})
     elif not found:
         output.line(f"no runs{f' of {name}' if name else ''} were recorded in the last {period}")
-    elif name:
+    elif name or total:
         rows = [
             [each.queue, f"{point.start:%Y-%m-%d %H:%M %Z}", *_numbers(point)]
             for each in found

@@ -30,6 +30,7 @@ from echomq.identity.times import as_ms, format_duration, utc_datetime
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from echomq.app.inspect.jobs import JobInfo
     from echomq.app.schedules.schedule_handle import ListedSchedule, ScheduleInfo
     from echomq.protocol.views.schedule_view import ScheduleView
     from echomq.wire import Connector
@@ -79,9 +80,10 @@ def schedules(
       echomq schedules mail digest --resume
       echomq schedules mail digest --remove
     """
-    from echomq.app.inspect.schedule_runs import dead_runs
+    from echomq.app.inspect.schedule_runs import dead_runs, last_runs
     from echomq.app.schedules.schedule_handle import by_next_run, info_of_view, preview
     from echomq.cli import output
+    from echomq.cli.schedule_report import last_runs_json
     from echomq.protocol import discovery
     from echomq.protocol.schedule_store import ScheduleStore
 
@@ -107,10 +109,14 @@ def schedules(
         listed = sorted(((each.view, info_of_view(*each)) for each in found), key=lambda each: by_next_run(each[1]))
         dead = conn.run(dead_runs([(info.queue, info.last_id) for _, info in listed if info.last_id]))
         runs = conn.run(preview(ScheduleStore(queue), name, count)) if queue and name and count else None
+        ids = [(info.last_id, *info.earlier_ids) for _, info in listed]
+        last = conn.run(last_runs(queue, ids[0])) if queue and name else None
     if json:
         shown = [
             _as_json(each, info, runs, payload=payload) | {"last_died": info.last_id in dead} for each, info in listed
         ]
+        if last is not None:
+            shown[0]["last_runs"] = last_runs_json(last)
         about = {"queue": queue, "now_ms": now_ms, "total": total}
         output.document({**about, "schedules": shown, "repeats": shown}, whole=name is not None)
     elif name is None:
@@ -124,15 +130,21 @@ def schedules(
         where = f"queue {queue}" if queue else "all queues"
         output.line(f"{len(found):,} listed, of {counted(total, 'schedule')} in {where}")
     else:
-        _show(*listed[0], now_ms, runs, died=bool(dead), payload=payload)
+        _show(*listed[0], now_ms, runs, last or [], payload=payload)
 
 
 def _show(
-    each: ScheduleView, info: ScheduleInfo, now_ms: int, runs: list[datetime] | None, *, died: bool, payload: bool
+    each: ScheduleView,
+    info: ScheduleInfo,
+    now_ms: int,
+    runs: list[datetime] | None,
+    last: list[JobInfo],
+    *,
+    payload: bool,
 ) -> None:
     from echomq.cli import output
     from echomq.cli.job_rows import payload_text
-    from echomq.cli.schedule_report import run_fields, run_text, why_no_run, zone_or_utc
+    from echomq.cli.schedule_report import last_run_fields, run_fields, why_no_run, zone_or_utc
     from echomq.scheduling.exclusions import last_calendar_day
 
     zone, now = zone_or_utc(info.tz or chosen_app.zone()), utc_datetime(now_ms)
@@ -144,7 +156,7 @@ def _show(
         ("when", info.text or _timing(each, info)),
         ("line", info.line),
         ("calendar", last_day and f"read until {last_day}"),
-        ("last run", info.last_run and run_text(info.last_run, zone, now) + f", died: {info.last_id}" * died),
+        *last_run_fields(info, last, zone, now),
         *run_fields(runs or ([info.next_run] if info.next_run else []), zone, now, otherwise=why_no_run(info)),
         ("template", payload_text(each.template, each.template_bytes) if payload else None),
     ]

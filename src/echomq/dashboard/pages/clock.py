@@ -86,7 +86,7 @@ def clock(visit: Visit) -> Page:
         time_tabs(visit, "time"),
         visit.url("time"),
         _queue_field(visit.queue, visit.queues()),
-        pager and html('<div class="lead soft">The clock covers only the rows of this page.{}</div>', pager),
+        pager and html('<div class="lead soft">The counts are those of the rows on this page.{}</div>', pager),
         html(_PICTURE, join(row for line in lines for row in _rows(visit, line))),
         _table(visit, lines),
     )

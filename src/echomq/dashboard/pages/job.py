@@ -36,6 +36,7 @@ class _Family(NamedTuple):
     parent: JobInfo
     children: list[tuple[JobInfo, Html]]
     total: int
+    results: dict[str, bytes]
 
 
 def page(visit: Visit) -> Page:
@@ -192,9 +193,13 @@ def _flow(visit: Visit, job: JobInfo, seen: JobDetails) -> Html:
             else page_parts.job_link(visit, each)
         )
 
+    def gave(stored: bytes | None) -> Html:
+        text = stored and ("(long)" if len(stored) >= LONG else result(visit, Field(len(stored), stored)))
+        return html("<small>returned <code>{}</code></small>", cut(text, 80)) if text else Html()
+
     def tree(queue: str, parent_id: str) -> Html:
-        parent, children, total = visit.read(("family", queue, parent_id), lambda: _family(queue, parent_id))
-        items = [html("<li>{} {}</li>", name(child), state) for child, state in children]
+        parent, children, total, results = visit.read(("family", queue, parent_id), lambda: _family(queue, parent_id))
+        items = [html("<li>{} {}{}</li>", name(child), state, gave(results.get(child.id))) for child, state in children]
         if total > len(items):
             rest = link(visit.url("jobs", parent=parent_id), "find the unfinished")
             items.append(html("<li>{:,} more: {}</li>", total - len(items), rest))
@@ -227,4 +232,4 @@ def _family(queue: str, parent_id: str) -> Plan[_Family]:
             _CHILDREN, shared_reads.SCAN
         )
         children = {job.id: (job, dot(job.state.value)) for job in (yield from described(found))} | children
-    return _Family(parent, [children[each] for each in sorted(children)], _child_count(seen))
+    return _Family(parent, [children[each] for each in sorted(children)], _child_count(seen), seen.processed.some)

@@ -1,0 +1,75 @@
+"""Use the dashboard's pages as a browser without scripts would, and make dead jobs for them."""
+
+from __future__ import annotations
+
+import json
+from html.parser import HTMLParser
+from typing import Any
+from urllib.parse import parse_qs
+
+from echomq import EchoMQ, jobs, mint
+from echomq.dashboard.request_response import Request
+from echomq.dashboard.site import Site
+
+
+class Seen(HTMLParser):
+    """A page after any redirect, with its text, links and buttons."""
+
+    def __init__(self, site: Site, url: str, form: Any = None, *, may_write: bool = True) -> None:
+        super().__init__()
+        self.site, self.text, self.target = site, "", ""
+        self.names: set[str] = set()
+        self.hidden: dict[str, list[str]] = {}
+        self.boxes: list[str] = []
+        self.controls: list[list[str]] = []
+        self.inside = False
+        while url:
+            assert url.startswith("/q/")
+            path, _, query = url[2:].partition("#")[0].partition("?")
+            method = "GET" if form is None else "POST"
+            answer = site.respond(Request(method, path, parse_qs(query), form or {}, "/q", may_write, "ada"))
+            self.status, self.source = answer.status, answer.body.decode()
+            url, form = answer.location or "", None
+        self.feed(self.source)
+
+    def handle_starttag(self, tag: str, attrs: Any) -> None:
+        given = dict(attrs)
+        self.names |= {tag, *given}
+        if tag == "form":
+            self.target = given.get("action", "")
+        elif tag in ("a", "button"):
+            self.controls.append([tag, given.get("href") or given.get("formaction") or self.target, ""])
+            self.inside = True
+        elif given.get("type") == "hidden" and self.target:
+            self.hidden.setdefault(given["name"], []).append(given["value"])
+        elif given.get("type") == "checkbox" and given.get("name") == "job":
+            self.boxes.append(given["value"])
+
+    def handle_endtag(self, tag: str) -> None:
+        self.inside &= tag not in ("a", "button")
+
+    def handle_data(self, data: str) -> None:
+        self.text += data
+        if self.inside:
+            self.controls[-1][2] += data
+
+    def press(self, text: str, **form: list[str]) -> Seen:
+        found = [each for each in self.controls if each[2] == text]
+        assert found, self.text
+        return Seen(self.site, found[0][1], None if found[0][0] == "a" else self.hidden | form)
+
+
+def show(mq: EchoMQ, path: str, **options: Any) -> Seen:
+    return Seen(Site(mq, **options), f"/q/{path}")
+
+
+def kill_next(mq: EchoMQ, error: str) -> str:
+    job = mq.run(jobs.claim(mq.default_queue))
+    assert job is not None
+    mq.run(jobs.retry(mq.default_queue, job.id, job.token, delay_ms=0, max_attempts=1, error=error))
+    return job.id
+
+
+def dead(mq: EchoMQ, error: str, name: str = "send", *args: object) -> str:
+    mq.run(jobs.enqueue(mq.default_queue, mint(), json.dumps({"v": 1, "job": name, "args": args})))
+    return kill_next(mq, error)
