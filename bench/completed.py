@@ -22,6 +22,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from datetime import timedelta
 from http.client import HTTPConnection
+from itertools import pairwise
 from pathlib import Path
 from statistics import median
 
@@ -31,6 +32,9 @@ import echomq
 from dashboard import dashboard
 from echomq import EchoMQ, Worker
 from echomq.app.inspect.completed import BYTES_A_JOB
+from echomq.app.inspect.search import _STEP, Query, Search
+from echomq.protocol.scanning import DELETE_STEP
+from echomq.protocol.verbs import admin
 from echomq.wire.module_file import module_path
 
 Figures = Iterator[tuple[str, bool]]
@@ -156,12 +160,31 @@ def reach(count: int) -> Figures:
             yield from pages(address, newest)
             yield from long_search(address, "jobs?state=completed&text=order_id%3D17", "order_id=17")
             yield from long_search(address, "jobs?text=order_id%3D1999", "order_id=1999")
-        yield longest_step(client, "reading")
+        yield steps(server, "a search of completed jobs", walk(mq, "completed"))
+        yield steps(server, "a search of pending jobs", walk(mq, "pending"))
+        yield longest_step(client, "all of the above")
         mq.queue("default").set(keep_completed=count // 2)
-        mq.queue("default").pause()
-        while mq.queue("default").info().completed_kept > count // 2:
-            mq.run(echomq.admin.retain("default"))
-        yield longest_step(client, "trimming half of the list")
+        yield steps(server, "trimming half of the list", trim(mq))
+
+
+def walk(mq: EchoMQ, place: str) -> Iterator[object]:
+    search = Search(["default"], Query((place,), text="nothing"))
+    while search.next and search.looked_at < 100_000:
+        yield mq.run(search.take(scan=_STEP))
+
+
+def trim(mq: EchoMQ) -> Iterator[None]:
+    while mq.run(admin.retention_step("default", after="", budget=DELETE_STEP))[2]:
+        yield
+
+
+def steps(server: Server, what: str, work: Iterator[object]) -> tuple[str, bool]:
+    """Time each step by the server's processor time, which other processes hardly affect."""
+    used = Path(f"/proc/{server.pid}/schedstat")
+    marks = [int(used.read_text().split()[0]) / 1e6 for _ in work]
+    times = sorted(after - before for before, after in pairwise(marks))
+    text = f"{len(times):,} steps of {what}: median {median(times):.1f} ms, longest {times[-1]:.1f} ms"
+    return f"{text} (goal: {GOAL_STEP_MS} ms)", times[-1] <= GOAL_STEP_MS
 
 
 def pages(address: str, job_id: str) -> Figures:

@@ -41,7 +41,10 @@ Progress: TypeAlias = Callable[[int], None]
 SCAN: Final = 10_000
 """How many jobs are looked at before a search reports back."""
 
-_STEP: Final = 100
+_STEP: Final = 25
+"""How many jobs one call reads: under a millisecond of the server's time, or a few if Lua then frees its garbage."""
+_QUEUES: Final = 100
+"""How many queues are asked at once where they have jobs."""
 _MIN_COST: Final = 10
 """A call counts as at least so many jobs, so that a search through empty places reports back as well."""
 
@@ -183,7 +186,7 @@ class Search:
             if self._queue != self._queues[0]:
                 self._queue, self._place, self._lane_id, self._mark = self._queues[0], 0, "", START
             if self._queue not in self._occupied:
-                some = list(islice(self._queues, _STEP))
+                some = list(islice(self._queues, _QUEUES))
                 self._occupied = dict(zip(some, (yield from together(map(self._occupied_in, some))), strict=True))
             if not 0 <= self._place < _COMPLETED:
                 self._queues.popleft()

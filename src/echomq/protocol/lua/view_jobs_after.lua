@@ -7,6 +7,7 @@
 --   it has read a megabyte
 -- @include now
 -- @include describe_job
+-- @include collect_garbage
 local place, reverse, score, id = KEYS[1], ARGV[4] == 'reverse', ARGV[5], ARGV[6]
 local size = redis.call('ZCARD', place)
 -- Lua's own comparison follows the server's locale; a sorted set's does not.
@@ -27,6 +28,7 @@ if score ~= '' then
   first = reverse and size - low or low
 end
 local found = redis.call(reverse and 'ZREVRANGE' or 'ZRANGE', place, first, first + ARGV[3] - 1, 'WITHSCORES')
+collect_garbage(#found / 2)
 local out, bytes = { now, 0 }, 0
 for i = 1, #found, 2 do
   local job, weight = describe_job(found[i], tonumber(ARGV[1]), tonumber(ARGV[2]), place == base .. 'completed')
