@@ -18,7 +18,7 @@ from echomq.protocol.call import Plan
 
 STILL_READING: Final = html('<p class="empty" id="reading">Still reading the history of many job names.</p>')
 
-_MANY_NAMES: Final = 150
+_MANY_NAMES: Final = 100
 """A page does not wait for the history of more."""
 _STEPS: Final = {"hour": "minute", "day": "hour", "month": "day"}
 _AGO: Final = {"hour": ("1h ago", "30m ago"), "day": ("24h ago", "12h ago"), "month": ("30d ago", "15d ago")}

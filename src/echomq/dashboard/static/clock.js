@@ -120,9 +120,9 @@
       set(m.el, { ...spot, width, class: style, display: i < 0 && (p > w || p < left) ? "none" : "inline" })
     }
     $("which").textContent = chosen ? "This mark" : came.length ? "The last to come due" : "The next to come due"
-    const place = told?.kind == "maybe" ? "only if the last run has ended" : told?.lane ? "waits for its lane’s turn" : !lined ? "pending by then"
+    const place = told?.lane ? "waits for its lane’s turn" : !lined ? "pending by then"
       : `number ${waiting.filter((m) => !m.lane).indexOf(told) + 1} in line` + (hidden || waiting.some((m) => m.lane) ? " or later" : "")
-    const facts = told ? { ...told, due: `${both(told.at)}, ${told.at > now ? "in " + long(told.at - now) : place}` } : { job: "Nothing in the next 24 hours" }
+    const facts = told ? { ...told, due: `${both(told.at)}, ${told.kind == "maybe" ? "only if the last run has ended" : told.at > now ? "in " + long(told.at - now) : place}` } : { job: "Nothing in the next 24 hours" }
     for (const k of ["job", "due", "score", "by", "id"]) say("mark-" + k, facts[k] ?? "–")
     if (facts.link) $("mark-id").href = facts.link
     else $("mark-id").removeAttribute("href")

@@ -50,6 +50,18 @@ class Dashboard(InTransaction):
         assert not pauses(writer, "cross-site")
         assert pauses(writer)
 
+    def test_a_queue_and_a_schedule_have_their_pages(self):
+        tasks.query.cron("0 3 * * *", name="nightly").register()
+        reader, writer = visitor("view"), visitor("change")
+        for page in ("queue-info", "schedule-info?name=nightly"):
+            assert [f'action="{HOME}a' in each.get(HOME + page).text for each in (reader, writer)] == [False, True]
+        address = f"{HOME}act?do=set-queue&queue={mq.default_queue}&setting=ceiling"
+        for client, ceiling in ((reader, None), (writer, 3)):
+            client.post(
+                address, "value=3", "application/x-www-form-urlencoded", headers={"Sec-Fetch-Site": "same-origin"}
+            )
+            assert mq.queue("default").info().ceiling == ceiling
+
     def test_the_log_names_a_user_by_the_field_that_they_log_in_with(self):
         writer = visitor("change")
         User.objects.update(email="ada@example.org")
