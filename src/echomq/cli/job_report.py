@@ -123,8 +123,8 @@ def _times(details: JobDetails) -> list[tuple[str, str]]:
     fields = [("created", f"{local_and_utc(job.created_ms)}, {format_duration(job.age_ms)} ago")]
     if job.started_ms is not None:
         fields.append(("started", f"{local_and_utc(job.started_ms)}, on {job.worker}"))
-    if job.state is State.COMPLETED and details.finished_ms:
-        fields.append(("finished", local_and_utc(details.finished_ms)))
+    if job.state is State.COMPLETED and job.finished_ms:
+        fields.append(("finished", local_and_utc(job.finished_ms)))
     if job.at_ms is not None and (job.due_ms or not job.waits):
         label = "run-at" if job.state is State.SCHEDULED else "lease ends"
         fields.append((label, f"{local_and_utc(job.at_ms)}, {relative_time(job, job.at_ms)}"))

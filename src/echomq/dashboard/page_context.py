@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Hashable, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, TypeAlias, TypeVar
 from urllib.parse import quote, urlencode
@@ -120,7 +121,8 @@ class Visit:
 
     def read(self, key: Hashable, plan: Callable[[], Plan[T]]) -> T:
         """Run a plan, or reuse what a recent visit read under the same key. Do not change the result."""
-        value, at = self._get(("preview", key) if self.preview else key, plan)
+        with nullcontext() if self.patient else self.readings.awaited():
+            value, at = self._get(("preview", key) if self.preview else key, plan)
         self.read_at = min(self.read_at, at)
         return value
 
@@ -136,14 +138,15 @@ class Visit:
 
     def read_in_a_moment(self, key: Hashable, plan: Callable[[], Plan[T]]) -> T | None:
         """Like `read_if_ready`, but it returns None in place of what was read before a change, or long ago."""
-        brief = replace(self, wait_s=_SEARCH_S, outdated=False, _began=time.monotonic())
+        waited_s = _SEARCH_S if key in self.readings.under_way else 0  # an earlier request has had that moment
+        brief = replace(self, wait_s=_SEARCH_S, outdated=False, _began=time.monotonic() - waited_s)
         try:
-            value = brief.read(key, plan)
+            value, at = brief._get(key, lambda: self.readings.behind_pages(plan()))  # noqa: SLF001  (of its own class)
         except StillReadingError:
             return None
         if brief.outdated:
             return None
-        self.read_at = brief.read_at
+        self.read_at = min(self.read_at, at)
         return value
 
     def as_preview(self) -> Visit:

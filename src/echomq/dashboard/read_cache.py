@@ -59,6 +59,8 @@ class Readings:
         self._why_away = ""
         self._no_hurry = threading.Event()
         self._no_hurry.set()
+        self._awaited = 0
+        self._awaited_changed = threading.Condition()
         self.queue_names: tuple[str, ...] | None = None
         """The queues at the last look: all of them, or enough to tell that they are many."""
         self.away_since: float | None = None
@@ -117,6 +119,28 @@ class Readings:
         def after_a_pause(trip: RoundTrip) -> Plan[Any]:
             if time.monotonic() > slow_at:
                 self._no_hurry.wait(_GIVE_WAY_S)
+            return (yield trip)
+
+        return each_trip_through(plan, after_a_pause)
+
+    @contextmanager
+    def awaited(self) -> Generator[None]:
+        """Mark that a page waits for a reading."""
+        with self._awaited_changed:
+            self._awaited += 1
+        try:
+            yield
+        finally:
+            with self._awaited_changed:
+                self._awaited -= 1
+                self._awaited_changed.notify_all()
+
+    def behind_pages(self, plan: Plan[T]) -> Plan[T]:
+        """Pause between a search's round trips while a reading is `awaited`, which it would slow severalfold."""
+
+        def after_a_pause(trip: RoundTrip) -> Plan[Any]:
+            with self._awaited_changed:
+                self._awaited_changed.wait_for(lambda: not self._awaited, _GIVE_WAY_S)
             return (yield trip)
 
         return each_trip_through(plan, after_a_pause)

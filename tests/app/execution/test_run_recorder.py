@@ -159,7 +159,7 @@ def test_keep_info_of_app_and_job(server: Server, queue: str, app: bool | None, 
     with EchoMQ(server.url, default_queue=queue, keep_info=app) as mq, server.client() as raw:
         job = mq.job(name="work", keep_info=own, result_ttl=60)(lambda: 1).enqueue()
         burst(mq)
-        assert (runs_of(mq, job).finished_ms is not None) is kept
+        assert (runs_of(mq, job).job.finished_ms is not None) is kept
         assert (0 < raw.execute("PTTL", keys(queue).job(job.id) + ":info") <= 60_000) is kept
         mq.run(admin.pause_queue(queue))
         mq.run(admin.obliterate(queue))

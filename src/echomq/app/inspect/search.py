@@ -122,7 +122,9 @@ class Search:
         self._completed_to_come = "completed" in query.places and bool(queues)
         self._completed: CompletedWalk | None = None
         began_completed = self._place == _COMPLETED
-        self._queues = deque(() if began_completed else sorted(queue for queue in queues if queue >= self._queue))
+        self._queues: deque[str] = deque(
+            () if began_completed else sorted(queue for queue in queues if queue >= self._queue)
+        )
         self._times_are_fixed = not query.times
         self._occupied: dict[str, list[str]] = {}
         self._lane_ids: deque[str] | None = None

@@ -28,7 +28,7 @@ if score ~= '' then
   first = reverse and size - low or low
 end
 local found = redis.call(reverse and 'ZREVRANGE' or 'ZRANGE', place, first, first + ARGV[3] - 1, 'WITHSCORES')
-collect_garbage(#found / 2)
+collect_garbage(#found * 4)
 local out, bytes = { now, 0 }, 0
 for i = 1, #found, 2 do
   local job, weight = describe_job(found[i], tonumber(ARGV[1]), tonumber(ARGV[2]), place == base .. 'completed')

@@ -13,7 +13,7 @@ from echomq.protocol.replies import State, as_bytes, as_int, as_list, text_of
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import MAX_PAYLOAD, check_job, integer
 from echomq.protocol.views.job_view import JobView, from_row, run_of
-from echomq.protocol.views.queue_view import number, text_or_none
+from echomq.protocol.views.queue_view import text_or_none
 
 LONG = 65_536
 """How many bytes of a long value are read by default."""
@@ -66,9 +66,6 @@ class JobDetails:
     """
 
     job: JobView
-    finished_ms: int | None
-    lane_name: str | None
-    """With `finished_ms`: what a completed job has left, if it keeps its info."""
     attempts: tuple[FailedAttempt, ...]
     """Those that failed, from the oldest on."""
     lock_ms: int | None
@@ -139,8 +136,6 @@ def _details(queue: str, job_id: str, reply: Reply) -> JobDetails:
     payload_bytes = row["payload"].size if "payload" in row else 0
     return JobDetails(
         job=from_row(queue, job_id, state, as_int(now_ms), at, payload_bytes, values),
-        finished_ms=number(values.get(b"finished_ms")),
-        lane_name=text_or_none(values.get(b"lane")),
         attempts=_attempts(values.get(b"tries")),
         lock_ms=_ttl(lock),
         result_ms=_ttl(kept),
