@@ -28,6 +28,7 @@ PAGES = (
     "queue-info?queue=default&period=month&page=20",
     "queue-info?queue=default&period=month&name=job-7",
     "schedule-info?queue=default&name=s-7",
+    "schedules",
     "time",
     "time?page=400",
     "",

@@ -147,6 +147,13 @@ def test_a_schedule_that_cannot_be_read_has_a_page(mq, queue, server, job):
     mq.schedule("nightly").cancel()
 
 
+def test_a_queue_that_cannot_be_read_says_so(mq, queue, server):
+    with server.client() as client:
+        client.execute("SET", f"emq:{{{queue}}}:pending", "x")
+        assert all("cannot be read" in show(mq, path).text for path in ("queue-info", "time"))
+        client.execute("DEL", f"emq:{{{queue}}}:pending")
+
+
 def test_the_clock_has_a_row_for_each_schedule_of_all_queues(server):
     with EchoMQ(server.url, queues=["a", "b"]) as mq:
         job, names = mq.job(name="charge")(charge), [f"s{n:02}" for n in range(26)]

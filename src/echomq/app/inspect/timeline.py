@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from echomq.app.inspect.queues import QueueInfo
 from echomq.app.inspect.search import Query, Search
 from echomq.app.schedules.schedule_handle import ScheduleInfo, info_of_view
+from echomq.protocol import discovery
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import of_readable, one, together
 from echomq.protocol.errors import InvalidInputError
@@ -82,6 +83,8 @@ def timelines(parts: Sequence[Part]) -> Plan[list[Timeline]]:
 
 def _timeline(part: Part, sharing: int, *, alone: bool) -> Plan[list[Timeline]]:
     queue, most = part.queue.name, MOST_MARKS // sharing
+    if part.queue.error:
+        return [Timeline(part.queue, (yield discovery.clock(queue)), [])]
     line = Timeline(part.queue, *(yield from _schedules(queue, part.schedules)))
     pending = (yield from Search([queue], Query(("pending",))).take(MOST_PENDING)) if alone else []
     found = yield from Search([queue], Query(("scheduled",))).take(most + 1)

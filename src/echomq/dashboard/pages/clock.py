@@ -73,8 +73,7 @@ class _Mark:
 
 def clock(visit: Visit) -> Page:
     """Draw all queues, those with something coming first, or the one in the address."""
-    readable = (each for each in shared_reads.queues(visit) if not each.error)
-    queues = sorted(readable, key=lambda each: not (each.scheduled or each.schedules))
+    queues = sorted(shared_reads.queues(visit), key=lambda each: not (each.scheduled or each.schedules))
     total = sum(each.schedules or 1 for each in queues)
     places, pager = page_parts.paged(visit, range(total), _PER_PAGE)
     parts = tuple(_parts(queues, places[0], places[-1] + 1)) if places else ()
@@ -128,7 +127,7 @@ def _rows(visit: Visit, line: Timeline) -> Iterator[Html]:
         max(queue.pending - sum(job.state is State.PENDING for job in line.jobs), 0),
         _as_json(line.unlisted),
         page_parts.queue_link(visit, queue.name),
-        "paused" if queue.paused else None,
+        "cannot be read" if queue.error else "paused" if queue.paused else None,
     )
     for runs in line.schedules:
         info = runs.schedule
