@@ -25,7 +25,7 @@ from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import keys
 from echomq.protocol.limits import MAX_MEMO_PAYLOADS
 from echomq.protocol.replies import State
-from echomq.protocol.verbs import admin, memo
+from echomq.protocol.verbs import admin
 from echomq.protocol.verbs.admin import Cancellation
 from echomq.protocol.verbs.results import JobStatus
 from echomq.protocol.views import handle_view
@@ -311,6 +311,8 @@ class JobById(Job[object], frozen=True, eq=False):
 
 def _signal_call(job: Job[Any], signal: Signal[T], value: T) -> Callable[[str], Call[bool]]:
     """Check a signal's value, and return what builds the call for the job's queue."""
+    from echomq.protocol.verbs import memo
+
     data, most = signal_value(signal, value, job.mq.codecs, job.mq.max_payload), MAX_MEMO_PAYLOADS * job.mq.max_payload
     return lambda queue: memo.signal(queue, job.id, signal.name, data, max_bytes=most)
 

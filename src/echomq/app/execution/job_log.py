@@ -21,10 +21,10 @@ from echomq.app.disabled_loggers import enable_loggers
 from echomq.app.errors import split_traceback
 from echomq.app.jobs.job_context import due_ms
 from echomq.app.jobs.job_function import JobFunction
-from echomq.app.jobs.memo import words
 from echomq.app.log_batch import log_batch, only_reader
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.json_values import encode_value
+from echomq.app.payload.memo_values import words
 from echomq.identity.text import escaped
 from echomq.protocol.errors import is_cancellation
 from echomq.protocol.replies import Claimed, RetryReply

@@ -14,8 +14,9 @@ from echomq.app.client.sender_events import announce_added, is_observed
 from echomq.app.errors import ResultError
 from echomq.app.jobs.flow import CallOrFlow, Flow
 from echomq.app.jobs.job_function import Bound, call_text
-from echomq.app.jobs.memo import Memo, words
+from echomq.app.jobs.memo import Memo
 from echomq.app.jobs.retry_snooze_discard import Discard
+from echomq.app.payload.memo_values import words
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import minter
 from echomq.protocol.call import Plan
@@ -28,6 +29,7 @@ from echomq.protocol.verbs import flows
 from echomq.protocol.verbs.admission import Admitted, admit_many
 from echomq.protocol.verbs.memo import of_child, read_in_steps
 from echomq.protocol.verbs.results import statuses
+from echomq.runtime.outcomes import Later
 
 _log: Final = logging.getLogger("echomq.worker")
 
@@ -114,8 +116,6 @@ class Gather:
         return flows.unsent_children(self._as_parent(self._children))
 
     def _send(self, children: list[str]) -> Plan[None]:
-        from echomq.runtime.outcomes import Later
-
         memo, backend = self._memo, self._memo.mq.backend
         expire = any(each.parent.options.expires_ms is not None for each in self._calls)
         if expire and backend.test is None and backend.server_clock.is_stale:

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Final, Unpack
 
 from echomq.app.client.client import Client
 from echomq.app.jobs.decorator_options import JobOptions, attempts_allowed
-from echomq.app.jobs.memo import Memo
 from echomq.app.jobs.resumable import Resumable
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Snooze, Suspended
 from echomq.app.payload.encoding import Envelope
@@ -31,6 +30,7 @@ from echomq.protocol.verbs import admin, lanes
 from echomq.wire.outage import is_outage
 
 if TYPE_CHECKING:
+    from echomq.app.jobs.memo import Memo
     from echomq.runtime.cancellation import CancelToken
 
 _log: Final = logging.getLogger("echomq.worker")

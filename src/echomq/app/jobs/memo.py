@@ -1,7 +1,6 @@
 """One run's use of its job's memo (protocol §15): which names it has taken, when it must end, and the round trips.
 
-Whatever talks to the server is a plan that is safe to repeat, which `Memo.run` and `Memo.arun` drive. The runtime is
-imported where it is needed, since a program that only sends may still import `current_job`.
+Whatever talks to the server is a plan that is safe to repeat, which `Memo.run` and `Memo.arun` drive.
 """
 
 from __future__ import annotations
@@ -13,12 +12,12 @@ import time
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn, TypeVar
 
 from echomq.app.client.client import Client
 from echomq.app.errors import SerializationError
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Suspended
-from echomq.app.payload.memo_values import MemoValue
+from echomq.app.payload.memo_values import MemoValue, words
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import OverloadedError, StaleTokenError, StateError
@@ -26,11 +25,9 @@ from echomq.protocol.limits import MAX_MEMO_NAMES, MAX_MEMO_PAYLOADS, MAX_STEP_N
 from echomq.protocol.replies import Claimed
 from echomq.protocol.validation import new_name
 from echomq.protocol.verbs import memo
+from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.outcomes import RELEASED, Outcome, Waiting
 from echomq.wire.outage import is_outage
-
-if TYPE_CHECKING:
-    from echomq.runtime.active_jobs import ActiveJob
-    from echomq.runtime.outcomes import Outcome
 
 T = TypeVar("T")
 
@@ -42,12 +39,6 @@ _AGAIN_S: Final = 0.2
 
 _inside: Final[ContextVar[frozenset[str]]] = ContextVar("echomq_steps", default=frozenset())
 """The steps whose functions have called the running code."""
-
-
-def words(entry: str) -> str:
-    """Name an entry for people: `step 'bill'`."""
-    kind, _, name = entry.partition(":")
-    return f"{kind} {name!r}"
 
 
 class MemoState:
@@ -83,7 +74,7 @@ class MemoState:
         if self.ending is None:
             return raised
         if isinstance(self.ending, Exception):
-            ending, self.ending = self.ending, _released()  # its traceback will refer to the run
+            ending, self.ending = self.ending, RELEASED  # its traceback will refer to the run
             return ending.with_traceback(raised.__traceback__)
         if isinstance(raised, Suspended):
             return raised
@@ -119,11 +110,11 @@ class Memo:
         self._state.raise_if_ended()
         if (active := self._active) is not None:
             if active.lost or active.outcome is not None:
-                self.end(_released())
+                self.end(RELEASED)
             if active.reason is not None:
                 self.end(Cancelled(active.reason))
             if active.interrupted:
-                self.end(_released())
+                self.end(RELEASED)
 
     def _was_elsewhere(self) -> bool:
         """Whether another worker may have got further with the job since the memo was loaded."""
@@ -136,13 +127,13 @@ class Memo:
         if state.standing.cancel_reason:
             self.end(Cancelled(state.standing.cancel_reason))
         if self._was_elsewhere() or time.monotonic() >= state.asked_at + state.standing.lease_left_ms / 1_000:
-            self.end(_released())
+            self.end(RELEASED)
 
     def check_may_go_on(self) -> None:
         """Like `check_holds_job`. Also leave a stopping worker, unless that would interrupt a step beside this one."""
         self.check_holds_job()
         if self._state.standing.is_stopping and self._state.running <= _inside.get():
-            self.end(_released())
+            self.end(RELEASED)
 
     # Names
 
@@ -219,11 +210,9 @@ class Memo:
 
     def suspend(self, entry: str, delay_ms: int, at_ms: int | None = None) -> NoReturn:
         """End the run, to go on when `entry` has come, after a span or at an instant."""
-        from echomq.runtime.outcomes import Waiting
-
         self._check_not_ended()
         if self._was_elsewhere():
-            self.end(_released())
+            self.end(RELEASED)
         for each in sorted(self._state.raised - self.entries.keys()):
             _log.warning(
                 "%s: %s has raised, so it runs again after %s; catch the error inside the step to record it",
@@ -282,7 +271,7 @@ class Memo:
     def keep(self, entry: str, form: MemoValue, value: object) -> Plan[Any]:
         """Record a value, and return it as every later run will see it."""
         if entry.startswith("cursor:") and (self._state.ending is not None or self._was_elsewhere()):
-            self.end(_released())
+            self.end(RELEASED)
         try:
             data, restored = form.stored(value)
         except SerializationError as error:
@@ -322,16 +311,10 @@ class Memo:
     def _end_unless_temporary(self, error: EchoMQError, token: int) -> None:
         if isinstance(error, StaleTokenError):
             if token == self._token:
-                self.end(_released())
+                self.end(RELEASED)
         elif not (is_outage(error) or isinstance(error, OverloadedError)):
             self.end(error)
         self._check_not_ended()
-
-
-def _released() -> Outcome:
-    from echomq.runtime.outcomes import RELEASED
-
-    return RELEASED
 
 
 def _current_task() -> asyncio.Task[Any] | None:

@@ -8,18 +8,20 @@ import math
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import datetime
 from types import NoneType
-from typing import Any, Generic, ParamSpec, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, Unpack, cast, overload
 
 from echomq.app.client.client import Client
-from echomq.app.jobs.flow import CallOrFlow
-from echomq.app.jobs.gather import Gather
-from echomq.app.jobs.job_function import Bound
-from echomq.app.jobs.memo import Memo, words
 from echomq.app.jobs.retry_snooze_discard import Discard
-from echomq.app.payload.memo_values import Signal, checked_signal, returned_by
+from echomq.app.payload.memo_values import Signal, checked_signal, returned_by, words
 from echomq.app.times import Seconds, SpanDict, instant_ms, wait_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.validation import MAX_SPAN_MS
+
+if TYPE_CHECKING:
+    # Imported lazily: a program that only sends does not need them.
+    from echomq.app.jobs.flow import CallOrFlow
+    from echomq.app.jobs.job_function import Bound
+    from echomq.app.jobs.memo import Memo
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -164,6 +166,8 @@ class Resumable:
         A later run does not send them again. If a child dies so does this job, unless the call is wrapped in
         `may_fail`, whose result is then None.
         """
+        from echomq.app.jobs.gather import Gather
+
         self._mq.warn_on_a_loop("gather")
         memo = self._memo()
         return memo.run(Gather(memo, _take_wait(memo, "gather", name), calls).results)
@@ -175,6 +179,8 @@ class Resumable:
 
     async def agather(self, name: str, calls: Iterable[CallOrFlow[Any]]) -> list[Any]:
         """Async version of `gather`."""
+        from echomq.app.jobs.gather import Gather
+
         memo = self._memo()
         return await memo.arun(Gather(memo, await _atake_wait(memo, "gather", name), calls).results)
 

@@ -33,6 +33,12 @@ class Signal(Generic[T]):
             raise InvalidInputError(f"signal {self.name!r} needs the type of its value, not {kind!r:.200}")
 
 
+def words(entry: str) -> str:
+    """Name an entry for people: `step 'bill'`."""
+    kind, _, name = entry.partition(":")
+    return f"{kind} {name!r}"
+
+
 def checked_signal(given: Signal[T]) -> Signal[T]:
     """Raise `InvalidInputError` for anything but a `Signal`."""
     if not isinstance(given, Signal):

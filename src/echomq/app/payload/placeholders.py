@@ -18,7 +18,7 @@ from echomq.app.payload.user_codecs import Codecs
 from echomq.identity.text import cut
 from echomq.protocol.call import Plan
 from echomq.protocol.replies import Claimed
-from echomq.protocol.verbs import flows, memo
+from echomq.protocol.verbs import flows
 
 
 class TakesFrom(Enum):
@@ -120,7 +120,9 @@ def read_children(queue: str, job: Claimed, codecs: Codecs) -> Plan[tuple[Child,
     done, ignored = yield from read_child_results(queue, job.id)
     children = done.keys() | ignored.keys()
     if children and job.attempts > 1:
-        children -= yield from memo.gathered_ids(queue, job.id)
+        from echomq.protocol.verbs.memo import gathered_ids  # here: a program that only sends needs no such scripts
+
+        children -= yield from gathered_ids(queue, job.id)
     returns = ReturnValue("child", None, codecs, 0)
     out: list[Child] = []
     for child in sorted(children):
