@@ -8,13 +8,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import MAXYEAR, datetime, timedelta
 from itertools import islice
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
-from echomq.app.inspect.jobs import JobInfo
-from echomq.app.inspect.overview import envelope_of
-from echomq.app.inspect.schedule_runs import last_runs
 from echomq.app.payload.encoding import Envelope, name_in
 from echomq.app.schedules.registration import datetime_of, pause, registered, resume, run_now
 from echomq.identity.errors import InvalidInputError
@@ -24,6 +21,9 @@ from echomq.protocol.schedule_store import ScheduleClock, ScheduleStore, server_
 from echomq.protocol.validation import integer
 from echomq.protocol.verbs import cron
 from echomq.protocol.views import schedule_view
+
+if TYPE_CHECKING:
+    from echomq.app.inspect.jobs import JobInfo
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +83,8 @@ class ScheduleInfo:
         return None if (call := self._call()) is None else call.kwargs
 
     def _call(self) -> Envelope | None:
+        from echomq.app.inspect.overview import envelope_of  # here: a program that only sends inspects nothing
+
         call = self.definition and envelope_of(self.definition.template)
         return call if isinstance(call, Envelope) and call.codec is None else None
 
@@ -219,6 +221,8 @@ def preview(store: ScheduleStore, name: str, count: int) -> Plan[list[datetime]]
 
 
 def _last_runs(store: ScheduleStore, name: str) -> Plan[list[JobInfo]]:
+    from echomq.app.inspect.schedule_runs import last_runs
+
     history = registered(store.queue, name, (yield store.look(name)))[0].history
     return (yield from last_runs(store.queue, (history.last_id, *history.earlier_ids)))
 
