@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from echomq import EchoMQ, InvalidInputError, Worker
+from echomq import EchoMQ, InvalidInputError, Worker, current_job
 
 
 def test_the_jobs_that_sit_out_their_backoff_run_now_and_no_others(mq: EchoMQ) -> None:
@@ -26,3 +26,34 @@ def test_the_jobs_that_sit_out_their_backoff_run_now_and_no_others(mq: EchoMQ) -
     assert mq.inspect.jobs(name=send).promote() == 1
     with pytest.raises(InvalidInputError, match="only scheduled jobs"):
         mq.inspect.jobs(state="dead").promote()
+
+
+def test_a_job_that_has_failed_and_then_waits_is_not_retrying(mq: EchoMQ) -> None:
+    @mq.job(name="trial", backoff=0)
+    def trial() -> None:
+        if current_job().attempt == 1:
+            raise OSError
+        current_job().sleep("trial", days=14)
+
+    job = trial.enqueue()
+    Worker(mq, burst=True).run()
+    assert (job.info().failures, mq.inspect.jobs(state="retrying").promote()) == (1, 0)
+    assert (list(mq.inspect.jobs(state="retrying")), list(mq.inspect.failures())) == ([], [])
+
+
+def test_a_job_that_wakes_and_fails_before_its_first_step_is_retrying(mq: EchoMQ) -> None:
+    down = list[bool]()
+
+    @mq.job(name="trial", backoff=3_600)
+    def trial() -> None:
+        if down:
+            raise OSError
+        current_job().sleep("trial", days=14)
+
+    job = trial.enqueue()
+    Worker(mq, burst=True).run()
+    down.append(True)
+    job.promote()
+    Worker(mq, burst=True).run()
+    assert "sleeps" not in (job.info().why or "")
+    assert mq.inspect.jobs(state="retrying").promote() == 1

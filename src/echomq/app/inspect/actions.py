@@ -88,7 +88,7 @@ def targets(
     found: dict[tuple[str, str], State] = {}
     while search.next and len(found) < most:
         for job in (yield from search.take(most - len(found), SCAN)):
-            if only_retrying and not job.failures:
+            if only_retrying and (job.waits or not job.failures):
                 continue
             if job.id.startswith("JOB") and job.created_ms is not None:
                 found[job.queue, job.id] = job.state

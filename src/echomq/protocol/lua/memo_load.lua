@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- memo load: begin a run's use of its memo (protocol §15). A job that is claimed was due, so the wait in `waits` is over.
+-- memo load: begin a run's use of its memo (protocol §15). That closes the wait in `waits`.
 -- What was recorded for another payload is deleted, except the signals that have arrived. Safe to repeat.
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> the digest of the payload
@@ -13,7 +13,7 @@ if not row then return standing end
 if row[4] ~= 'active' then return redis.error_reply('EMQSTALE step not active') end
 local waits, size = row[6], tonumber(row[8] or nil) or 0
 if row[5] and string.match(row[5], '%S*$') ~= digest then
-  local void = { 'reached' }
+  local void = { 'reached', 'waits' }
   size = 0
   for _, field in ipairs(memo_fields(id)) do
     local kept = string.sub(field, 1, 9) == 'm:signal:' and value_size(id, field) or 0
@@ -23,10 +23,9 @@ if row[5] and string.match(row[5], '%S*$') ~= digest then
   for i = 1, #void, 1000 do redis.call('HDEL', KEYS[1], unpack(void, i, math.min(i + 999, #void))) end
   redis.call('HSET', KEYS[1], 'memo_size', string.format('%.0f', size))
 elseif waits then
-  redis.call('HSETNX', KEYS[1], 'm:' .. waits, STAMP)
+  close_wait(id, waits)
 end
 redis.call('HSET', KEYS[1], 'memo', ARGV[2] .. ' ' .. digest)
-if waits then redis.call('HDEL', KEYS[1], 'waits') end
 if row[7] == '1' then redis.call('HSET', KEYS[1], 'child_news', '0') end
 if size > 65536 or redis.call('HLEN', KEYS[1]) > 250 then return { standing } end
 local fields = memo_fields(id)

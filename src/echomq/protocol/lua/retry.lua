@@ -27,7 +27,7 @@ if not max then return redis.error_reply('ERR retry max must be a non-negative i
 local refused = check_callbacks(7, 9)
 if refused then return refused end
 local id = ARGV[1]
-local row, stale = check_token('retry', id, ARGV[2], 'group', 'failures', 'cancel', 'follower')
+local row, stale = check_token('retry', id, ARGV[2], 'group', 'failures', 'cancel', 'follower', 'waits')
 if not row then return stale end
 local group = row[2]
 local place = place_of(id, group)
@@ -42,6 +42,11 @@ local has_parent = not again and check_parent_types(id)
 local opened = leave_place(id, group, place)
 local failures = string.format('%.0f', (tonumber(row[3] or nil) or 0) + 1)
 redis.call('HSET', row_of(id), 'failures', failures)
+if row[6] then
+  -- It failed before it loaded its memo (protocol §15). Included here so that other jobs do not create the functions.
+  -- @include memo
+  close_wait(id, row[6])
+end
 if again then
   redis.call('HSET', row_of(id), 'state', 'scheduled', 'last_error', ARGV[5], 'due_ms', string.format('%.0f', now + delay))
   redis.call('ZADD', base .. 'schedule', now + delay, id)

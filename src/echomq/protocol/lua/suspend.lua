@@ -20,4 +20,5 @@ if reply then return reply end
 note_reached(id, entry)
 redis.call('HSET', KEYS[1], 'waits', entry)
 redis.call('HDEL', KEYS[1], 'stalled', 'stalled_alone')
+best_effort('ZREM', base .. 'metrics:failing', id)
 return 1
