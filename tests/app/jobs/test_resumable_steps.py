@@ -7,8 +7,11 @@ import base64
 import logging
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import date
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
 from functools import partial
+from typing import TypeVar
+from uuid import UUID, uuid4
 
 import pytest
 
@@ -18,6 +21,8 @@ from echomq.protocol.limits import MAX_MEMO_NAMES, MAX_STEP_NAME
 from support.apps import burst
 from support.resuming import after, death, entries, row
 from support.servers import Server
+
+T = TypeVar("T")
 
 
 @dataclass
@@ -63,6 +68,79 @@ def test_a_recorded_step_is_skipped_and_every_run_gets_the_restored_value(mq: Ec
     assert seen == 2 * [[receipt(1), receipt(2), date(2030, 1, 3), (1, 2), receipt(4), ["keyword", 1]]]
 
 
+def same(value: T) -> T:
+    return value
+
+
+def test_ids_times_and_handles_need_no_annotation(mq: EchoMQ) -> None:
+    seen, sent = list[list[object]](), list[int]()
+
+    @mq.job(name="send")
+    def send(number: int) -> date:
+        sent.append(number)
+        return date(2030, 1, number)
+
+    @mq.job(name="work")
+    def work() -> None:
+        job = current_job()
+        seen.append(
+            [
+                job.step("id", uuid4),
+                job.step("now", datetime.now, UTC),
+                job.step("day", lambda: date.min),
+                job.step("span", same, timedelta(days=1)),
+                job.step("price", lambda: Decimal("1.50")),
+                job.step("handle", send.enqueue, 1),
+                job.step("lambda", lambda: send.enqueue(2)),
+            ]
+        )
+        job.sleep("nap", 0)
+
+    job = work.enqueue()
+    burst(mq)
+    first, second = seen
+    assert (job.state(), sorted(sent), first) == (State.COMPLETED, [1, 2], second)
+    assert [type(each) for each in second] == [UUID, datetime, date, timedelta, Decimal, Job, Job]
+    assert second[-1].get(0) == date(2030, 1, 2)  # type: ignore[attr-defined]
+
+
+def test_a_step_whose_annotation_cannot_be_stored_is_refused_before_its_effect(mq: EchoMQ) -> None:
+    called = list[object]()
+
+    def connect() -> list[Printer]:
+        called.append(1)
+        return [Printer()]
+
+    @mq.job(name="work")
+    def work(many: bool) -> None:
+        if many:
+            current_job().step("b", mq.enqueue_many, map(called.append, [1]))  # type: ignore[arg-type]
+        current_job().step("b", connect)
+
+    jobs = [work.enqueue(many=False), work.enqueue(many=True)]
+    burst(mq)
+    assert called == []
+    assert all("step 'b' has not run, since what it returns cannot be kept: list[" in death(job) for job in jobs)
+
+
+@pytest.mark.parametrize(
+    ("start", "saved"), [((date.min, 0), (date.max, 7)), (("", None), ("a", 1)), ((), (1, 2)), (None, UUID(int=7))]
+)
+def test_a_cursor_may_be_a_tuple_or_start_with_none(mq: EchoMQ, start: object, saved: object) -> None:
+    seen = list[object]()
+
+    @mq.job(name="work")
+    def work() -> None:
+        done = current_job().cursor("rows", start)
+        seen.append(done.value)
+        done.save(saved)
+        current_job().sleep("nap", 0)
+
+    work.enqueue()
+    burst(mq)
+    assert seen == [start, saved]
+
+
 def mistyped() -> int:
     return "7"  # type: ignore[return-value]
 
@@ -74,7 +152,7 @@ async def awaitable() -> None:
 @pytest.mark.parametrize(
     ("name", "function", "reason"),
     [
-        ("b", lambda: date.min, "the value of step 'b' cannot be kept, date: "),
+        ("b", lambda: receipt(1), "the value of step 'b' cannot be kept, Receipt: "),
         ("b", mistyped, "the value of step 'b' does not fit the annotation"),
         ("b", lambda: "x" * 2**20, "at most 1,048,576 are allowed (max_payload)"),
         ("b", awaitable, "step 'b' got a coroutine function: write await job.astep(...)"),

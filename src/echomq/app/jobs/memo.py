@@ -17,7 +17,8 @@ from typing import Any, Final, NoReturn, TypeVar
 from echomq.app.client.client import Client
 from echomq.app.errors import SerializationError
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Suspended
-from echomq.app.payload.memo_values import MemoValue, words
+from echomq.app.jobs.step_values import StepValue, type_of_cursor
+from echomq.app.payload.memo_values import words
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import OverloadedError, StaleTokenError, StateError
@@ -185,12 +186,14 @@ class Memo:
         state = self._state
         return state.token is None or (entry not in self.entries and time.monotonic() - state.asked_at > _FRESH_S)
 
-    def starts(self, entry: str) -> bool:
+    def starts(self, entry: str, form: StepValue) -> bool:
         """Return False for a step that is recorded. Otherwise count it as running, or end the run."""
         if entry in self.entries:
             return False
         self.check_may_go_on()
         self.check_room(entry)
+        if why := form.why_never_stored():
+            self.end(Discard(f"{words(entry)} has not run, since what it returns cannot be kept: {why}"))
         self._state.running.add(entry)
         return True
 
@@ -224,11 +227,15 @@ class Memo:
 
     # Values
 
-    def form(self, entry: str, annotation: Any) -> MemoValue:
+    def form(self, entry: str, annotation: Any) -> StepValue:
         """Return how an entry's value is stored."""
-        return MemoValue(words(entry), annotation, self.mq.codecs, self.mq.max_payload)
+        return StepValue(words(entry), annotation, self.mq)
 
-    def restored(self, entry: str, form: MemoValue) -> Any:
+    def cursor_form(self, entry: str, start: object) -> StepValue:
+        """Like `form`, for a cursor."""
+        return self.form(entry, type_of_cursor(start))
+
+    def restored(self, entry: str, form: StepValue) -> Any:
         """Return an entry's value. If it does not fit, the attempt fails: the next worker may have other code."""
         try:
             return form.restored(self.entries[entry])
@@ -268,7 +275,7 @@ class Memo:
         self.entries[entry] = data
         return data
 
-    def keep(self, entry: str, form: MemoValue, value: object) -> Plan[Any]:
+    def keep(self, entry: str, form: StepValue, value: object) -> Plan[Any]:
         """Record a value, and return it as every later run will see it."""
         if entry.startswith("cursor:") and (self._state.ending is not None or self._was_elsewhere()):
             self.end(RELEASED)

@@ -7,7 +7,6 @@ import inspect
 import math
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import datetime
-from types import NoneType
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, Unpack, cast, overload
 
 from echomq.app.client.client import Client
@@ -51,8 +50,7 @@ class _MemoCursor(Cursor[T]):
 
     def __init__(self, memo: Memo, entry: str, start: T) -> None:
         self._memo, self._entry = memo, entry
-        kind: object = type(start)
-        self._form = memo.form(entry, Any if kind is NoneType else kind)
+        self._form = memo.cursor_form(entry, start)
         self._value: T = memo.restored(entry, self._form) if entry in memo.entries else start
 
     def __repr__(self) -> str:
@@ -94,7 +92,7 @@ class Resumable:
             form = memo.form(entry, returned_by(function))
             if memo.must_ask(entry):
                 memo.run(memo.ask, entry)
-            if not memo.starts(entry):
+            if not memo.starts(entry, form):
                 return cast("T", memo.restored(entry, form))
             if inspect.iscoroutine(value := function(*args, **kwargs)):
                 value.close()
@@ -108,7 +106,7 @@ class Resumable:
             form = memo.form(entry, returned_by(function))
             if memo.must_ask(entry):
                 await memo.arun(memo.ask, entry)
-            if not memo.starts(entry):
+            if not memo.starts(entry, form):
                 return cast("T", memo.restored(entry, form))
             value: object = function(*args, **kwargs)
             if inspect.isawaitable(value):  # else its work is done, and a refusal would only repeat it

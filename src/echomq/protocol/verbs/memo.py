@@ -53,6 +53,19 @@ def _value(stored: Reply) -> bytes:
     return as_bytes(stored).partition(b" ")[2]
 
 
+def with_type(name: str, value: bytes) -> bytes:
+    """Put the name of its type before a value that no annotation describes."""
+    return b"=%b %b" % (name.encode(), value)
+
+
+def split_type(value: bytes) -> tuple[str | None, bytes]:
+    """The inverse of `with_type`. Most values have no name."""
+    if not value.startswith(b"="):
+        return None, value
+    name, _, rest = value[1:].partition(b" ")
+    return text_of(name), rest
+
+
 def digest_of(payload: bytes) -> str:
     """Identify the payload that a memo is for. Its expiry is left out, since the first record removes that."""
     expiry = _EXPIRY.search(payload, max(0, len(payload) - 40))

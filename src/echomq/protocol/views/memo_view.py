@@ -8,7 +8,7 @@ from echomq.identity.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import State
-from echomq.protocol.verbs.memo import FIELD_PREFIX, read_in_steps
+from echomq.protocol.verbs.memo import FIELD_PREFIX, read_in_steps, split_type
 from echomq.protocol.views.job_details import JobDetails
 from echomq.protocol.views.queue_view import number
 
@@ -43,5 +43,5 @@ def recorded(seen: JobDetails) -> Plan[list[Recorded]]:
     for field, stored in (yield from read_in_steps(key, fields)).items():
         kind, _, name = field.removeprefix(FIELD_PREFIX).partition(":")
         at, _, value = stored.partition(b" ")
-        found.append(Recorded(number(at), kind, name, value))
+        found.append(Recorded(number(at), kind, name, split_type(value)[1]))
     return sorted(found, key=lambda each: each.at_ms or 0)
