@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -9,7 +10,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from echomq import EchoMQ, InvalidInputError, chain, flow, jobs, mint
-from echomq.app.inspect.error_parts import common_line, messages, pattern_of
+from echomq.app.inspect.error_parts import common_line, messages, pattern_of, says
 from echomq.app.inspect.time_range import typed_range
 from echomq.identity.times import utc_text
 from echomq.protocol.keys import keys
@@ -129,6 +130,12 @@ def test_an_unreadable_time_is_refused(text: str) -> None:
         typed_range(text, None, datetime.now(UTC), "--")
 
 
+@pytest.mark.parametrize("text", ["tomorrow", "today 22:00", "2028-01-04"])
+def test_a_since_that_is_still_to_come_is_refused(text: str) -> None:
+    with pytest.raises(InvalidInputError, match=r"--since .* is still to come"):
+        typed_range(text, None, datetime(2027, 1, 5, 8, tzinfo=UTC), "--")
+
+
 @pytest.mark.parametrize(
     ("lines", "shown"),
     [
@@ -169,3 +176,24 @@ def test_one_outage_is_one_row_with_its_parents_below(mq: EchoMQ) -> None:
     for group in mq.inspect.failures():
         assert mq.inspect.jobs(name=group.name, error=group.error).count() == group.count
     assert found(mq, error="gateway * out") == set()
+
+
+@pytest.mark.parametrize(
+    ("text", "fits"),
+    [
+        ("KeyError: order * of shop 3", True),
+        ("keyerror: order * of shop *", True),
+        ("KeyError: order * of shop 4", False),
+        ("order *", False),
+        ("*", False),
+    ],
+)
+def test_a_star_is_a_star_except_in_the_whole_line_of_a_group(text: str, *, fits: bool) -> None:
+    assert says("KeyError: order 17 of shop 3\nmore", text, match_case=False) is fits
+    assert says("KeyError: no order * here", text, match_case=True) is (text in ("order *", "*"))
+
+
+def test_a_long_list_of_numbers_in_an_error_is_searched_at_once() -> None:
+    began = time.thread_time()
+    assert not says("E: " + "1," * 8_000, "* failed", match_case=False)
+    assert time.thread_time() - began < 0.5

@@ -7,6 +7,8 @@ from collections.abc import Collection
 from typing import Final
 
 from echomq.app.errors import split_traceback
+from echomq.identity.text import first_line
+from echomq.protocol.views.job_view import LONG
 
 _ANY: Final = "*"
 """Stands where the messages of one cause differ."""
@@ -37,13 +39,21 @@ def messages(error: str) -> str:
 
 
 def says(error: str, text: str, *, match_case: bool) -> bool:
-    """Whether an error's `messages` have a text. A star stands for an id or number, as in a group of failures."""
-    said = messages(error)
-    if not match_case:
-        said, text = said.casefold(), text.casefold()
-    if text in said or _ANY not in text:
-        return text in said
-    return re.search(f"(?>{_VARIABLE.pattern})".join(map(re.escape, text.split(_ANY))), said) is not None
+    """Whether an error's `messages` have a text, or the text is the whole line of a group of failures that it fits."""
+    fold = str if match_case else str.casefold
+    if fold(text) in fold(messages(error)):
+        return True
+    if _ANY not in text:
+        return False
+    wanted, parts = _parts(text), _parts(line_of(error))
+    return len(wanted) == len(parts) and all(
+        each == _ANY or fold(each) == fold(part) for each, part in zip(wanted, parts, strict=True)
+    )
+
+
+def line_of(error: str | None) -> str:
+    """Return the line by which an error is grouped, however much of the error was read."""
+    return first_line((error or "").encode()[:LONG].decode("utf-8", "replace"))
 
 
 def pattern_of(line: str) -> str:

@@ -6,18 +6,17 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
-from echomq.app.inspect.error_parts import cause_of, common_line, pattern_of
+from echomq.app.inspect.error_parts import cause_of, common_line, line_of, pattern_of
 from echomq.app.inspect.overview import job_name
 from echomq.app.inspect.search import SCAN, Query, Search
 from echomq.app.inspect.time_range import TimeRange
-from echomq.identity.text import first_line
 from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError, is_cancellation
 from echomq.protocol.replies import State
 from echomq.protocol.views import failing_jobs, job_details, job_walk, queue_view
-from echomq.protocol.views.job_view import LONG, JobView
+from echomq.protocol.views.job_view import JobView
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,17 +89,13 @@ def _rank(group: FailureInfo) -> tuple[int, str, bool]:
 
 
 def group_key(job: JobView) -> tuple[str | None, str]:
-    """Return what the jobs of a group have in common, however much of this one's error was read."""
-    return job_name(job), pattern_of(_line(job))
+    """Return what the jobs of a group have in common."""
+    return job_name(job), pattern_of(line_of(job.last_error))
 
 
 def key_of(group: FailureInfo) -> tuple[str | None, str]:
     """Return the `group_key` of a group's jobs."""
     return group.name, pattern_of(group.error)
-
-
-def _line(job: JobView) -> str:
-    return first_line((job.last_error or "").encode()[:LONG].decode("utf-8", "replace"))
 
 
 def _counts(job: JobView) -> bool:
@@ -114,7 +109,7 @@ def _summary(jobs: list[JobView], failed_ms: dict[str, list[int]], *, at_least: 
     return FailureInfo(
         queue=jobs[0].queue,
         name=job_name(jobs[0]),
-        error=common_line(set(map(_line, jobs))),
+        error=common_line({line_of(job.last_error) for job in jobs}),
         count=len(jobs),
         dead=len(dead),
         retrying=len(jobs) - len(dead),

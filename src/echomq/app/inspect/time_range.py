@@ -73,6 +73,8 @@ def typed_range(since: str | None, until: str | None, now: datetime, prefix: str
         return Bound(instant_ms(what, parse_instant(what, text, now, day_at=day_at, past=True)))
 
     ends = read(f"{prefix}since", since, time.min), read(f"{prefix}until", until, _END_OF_DAY)
+    if ends[0] and ends[0].at(now_ms := instant_ms("now", now)) > now_ms:
+        raise InvalidInputError(f"{prefix}since {since!r:.100} is still to come: a search goes by times in the past")
     return _in_order(TimeRange(*ends), now)
 
 
