@@ -50,3 +50,9 @@ def test_a_memo_too_large_for_one_step_is_read_whole(mq: EchoMQ) -> None:
     job = pages.enqueue()
     burst(mq)
     assert {each.name for each in job.info().steps} == {f"page:{number}" for number in range(300)}
+
+
+def test_a_wait_without_a_timeout_gives_its_queue_no_time(mq: EchoMQ, queue: str) -> None:
+    waiting_order(mq, "signal")
+    info = mq.queue(queue).info()
+    assert (info.why, info.next_run) == ("no worker is alive; its scheduled jobs wait without a time limit", None)

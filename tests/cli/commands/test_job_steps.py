@@ -21,3 +21,4 @@ def test_steps_are_listed_and_their_values_only_with_payload(run_cli: Any, cli_s
     assert sorted((each["kind"], each["name"]) for each in document.json["steps"]) == sorted(ENTRIES)
     assert "4111" not in document.out
     assert run_cli("job", job.id, "--json", "--payload").json["step_values"]["cursor:rows"] == "17"
+    assert run_cli("queues", queue, "--json").json["queues"][0]["next_run_ms"] is None

@@ -13,6 +13,7 @@ from typing import Final
 
 from echomq.app.errors import EnvelopeError
 from echomq.app.payload.encoding import Envelope, decode, name_in
+from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
 from echomq.protocol.views import failing_jobs, lane_view, queue_view
@@ -163,9 +164,9 @@ class QueueOverview:
 
     @property
     def next_run_ms(self) -> int | None:
-        """When the next scheduled job or schedule is due, which may be in the past."""
+        """When the next scheduled job or schedule is due, which may be in the past. A wait without a limit is never."""
         heads = (self.seen.schedule_head_ms, self.seen.repeat_head_ms, self.seen.cron_head_ms)
-        return min((ms for ms in heads if ms is not None), default=None)
+        return min((ms for ms in heads if ms is not None and instant(max(ms, 0))), default=None)
 
     @property
     def late_ms(self) -> int:

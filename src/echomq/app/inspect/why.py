@@ -85,7 +85,10 @@ def why_queue(each: QueueOverview, names: Iterable[str | None], workers: Sequenc
         reasons += _limited(seen)
     reasons += (_held_lanes(hold) for hold in each.in_lanes if hold.why)
     if not each.pending and seen.schedule_head_ms is not None and seen.schedule_head_ms > seen.now_ms:
-        reasons.append(f"the next job is not due {_before(seen.schedule_head_ms, seen)}")
+        if instant(seen.schedule_head_ms):
+            reasons.append(f"the next job is not due {_before(seen.schedule_head_ms, seen)}")
+        else:
+            reasons.append("its scheduled jobs wait without a time limit")
     return _joined(reasons or [_busy(workers) or "jobs are waiting for their turn"], server_full=each.server_full)
 
 
