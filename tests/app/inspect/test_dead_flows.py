@@ -12,6 +12,7 @@ from echomq.protocol.errors import StateError
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import admin
 from echomq.protocol.verbs.flow_notices import deliver_outbox
+from support.deployments.cluster import ClusterServers
 from support.servers import Server
 
 
@@ -56,6 +57,20 @@ def test_any_dead_job_of_a_flow_runs_all_of_it_again(start: int, mq: EchoMQ, ste
     assert (mq.inspect.jobs(state="dead").count(), waiting(mq)) == (0, (2, 2))
     assert steps.work() == ["a", "b", "middle", "top"]
     assert waiting(mq) == (0, 0)
+
+
+@pytest.mark.parametrize("start", range(3), ids=["top", "middle", "leaf"])
+def test_on_a_cluster_the_flow_may_be_on_any_nodes(start: int, cluster: ClusterServers) -> None:
+    queues = [cluster.queue_on(node) for node in cluster.primaries]
+    with EchoMQ(cluster.url, default_queue=queues[0], queues=queues) as mq:
+        steps = Steps(mq)
+        top, middle, leaf = (steps.near.options(queue=each) for each in queues)
+        sent = flow(top.s("top"), [flow(middle.s("middle"), [leaf.s("a"), top.s("b")])]).enqueue()
+        assert steps.work("a", "b") == []
+        with EchoMQ(cluster.url) as operator:  # knows none of the queues
+            assert operator.inspect.jobs(queues[start], state="dead").retry() == (2 if start == 0 else 1)
+        assert (sent.job.state(), waiting(mq)) == (State.AWAITING_CHILDREN, (2, 2))
+        assert steps.work() == ["a", "b", "middle", "top"]
 
 
 def test_a_member_of_a_group_takes_along_the_step_before_it_and_the_other_members(steps: Steps) -> None:
