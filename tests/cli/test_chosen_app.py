@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from echomq import EchoMQ
 from echomq.cli import program
 from support.servers import Server
 
@@ -57,11 +58,32 @@ def test_the_server_and_the_prefix_are_the_apps(run_cli: Any, mq: Any, shop: Any
 @pytest.mark.usefixtures("mq")
 def test_the_environment_names_it_too(run_cli: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ECHOMQ_APP", APP)
+    monkeypatch.delenv("ECHOMQ_URL")
     assert [run_cli("send", *words).code for words in (["charge"], [APP, "charge"], [])] == [0, 0, 2]
     assert len(run_cli("jobs", "mail", "--json").json["jobs"]) == 3
-    assert len(run_cli("jobs", "--name", "charge", "--text", "order_id=17", "--json").json["jobs"]) == 1
+    assert len(run_cli("jobs", "--name", "shop.charge", "--text", "order_id=17", "--json").json["jobs"]) == 1
     assert run_cli("cron", "0 9 * * *", "--json").json["next_runs"][0].endswith("T09:00:00+09:00")
     assert "not the embedded server" in run_cli("server").err
+
+
+def test_two_servers_in_the_environment_are_refused(
+    run_cli: Any, mq: Any, server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ECHOMQ_APP", APP)
+    result = run_cli("jobs", "--remove", "--yes")
+    assert (result.code, "name two servers" in result.err, mq.inspect.jobs().count()) == (2, True, 1)
+    monkeypatch.setenv("ECHOMQ_URL", server.url)
+    assert run_cli("jobs", "--remove", "--yes").lines == ["1 job removed"]
+
+
+def test_a_name_is_never_taken_for_a_longer_one(run_cli: Any, mq: Any, server: Server) -> None:
+    with EchoMQ(server.url, default_queue="shop:mail") as before_the_rename:
+        before_the_rename.job(name="charge")(lambda: None).enqueue()
+    remove = ("jobs", "--app", APP, "--name", "charge", "--remove", "--yes")
+    assert run_cli(*remove).lines == ["1 job removed"]
+    assert [job.name for job in mq.inspect.jobs()] == ["shop.charge"]
+    for words in (remove, remove[:-2], ("history", *remove[1:-2])):
+        assert "such as shop.charge" in run_cli(*words).err
 
 
 @pytest.mark.usefixtures("mq")

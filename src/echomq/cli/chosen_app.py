@@ -66,11 +66,14 @@ def functions() -> Mapping[str, Any]:
     return {} if (mq := app()) is None else functions_of(mq)
 
 
-def full_name(name: str) -> str:
-    """Return the name of the app's only job whose name ends in this part, or else what was given."""
-    jobs = () if (mq := app()) is None else tuple(mq.jobs)
-    fitting = [each for each in jobs if each.endswith(f".{name}")]
-    return fitting[0] if len(fitting) == 1 and name not in jobs else name
+def check_same_server(url: str | None) -> None:
+    """Refuse ECHOMQ_APP beside an ECHOMQ_URL that is not its server, since either may be meant."""
+    if not url or (chosen := choice()) is None or chosen.typed:
+        return
+    own = chosen.app.backend.connections.server
+    servers = {each.target and (each.target.name, each.target.database) for each in (own, own.with_url(url))}
+    if len(servers) > 1:
+        raise InvalidInputError("ECHOMQ_APP and ECHOMQ_URL name two servers: unset one of them, or give --app or --url")
 
 
 def zone() -> str:

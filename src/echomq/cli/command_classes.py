@@ -67,6 +67,7 @@ class Command(TyperCommand):
             # A command with a `target` loads the app in its own way.
             if "target" not in params and "url" in params and (mq := chosen_app.app()):
                 if not _is_typed(ctx, "url"):  # ECHOMQ_URL counts only for an app that names no server
+                    chosen_app.check_same_server(params["url"])
                     params["url"] = None
                 if params.get("queue"):
                     params["queue"] = mq.queue_name(params["queue"])

@@ -1,4 +1,4 @@
-"""What the commands that search share: the flags for a range of time, and a line of progress."""
+"""What the commands that search share: the flags for a range of time, a hint, and a line of progress."""
 
 from __future__ import annotations
 
@@ -38,6 +38,15 @@ def chosen_times(since: str | None, until: str | None, tz: str | None) -> TimeRa
     from echomq.scheduling.time_zones import zone
 
     return typed_range(since, until, datetime.now(zone(tz or chosen_app.zone())), "--")
+
+
+def name_hint(name: str) -> str | None:
+    """Say what a `--name` that has found nothing may be short for. It is not completed, since jobs may have it too."""
+    if (mq := chosen_app.app()) is None:
+        longer = None if "." in name else f"tasks.{name}"
+    else:
+        longer = next((each for each in mq.jobs if each.endswith(f".{name}")), None)
+    return longer and f"--name takes a job's full name, such as {longer}"
 
 
 @contextmanager

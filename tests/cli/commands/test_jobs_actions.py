@@ -66,3 +66,15 @@ def test_lanes_and_schedules_need_no_queue(run_cli: Any, mq: EchoMQ, open_queue:
     assert "ago, died" in run_cli("schedules").lines[1]
     assert run_cli("schedules", "other", "sooner", "--remove").code == 0
     assert run_cli("schedules").lines[-1] == "1 listed, of 1 schedule in all queues"
+
+
+def test_an_action_says_how_it_has_read_the_times(run_cli: Any, shop: Any) -> None:
+    shop.put()
+    night = ("jobs", "--since", "2020-01-04 22:00", "--tz", "Europe/Berlin")
+    assert "(1 pending) since 2020-01-04 21:00:00 UTC?" in run_cli(*night, "--remove", answer="n\n").err
+    assert run_cli(*night, "--retry").lines == ["0 jobs retried (since 2020-01-04 21:00:00 UTC)"]
+
+
+def test_a_star_that_finds_nothing_gets_a_hint(run_cli: Any, shop: Any) -> None:
+    shop.put()
+    assert "the whole error of a group" in run_cli("jobs", "--error", "order *", "--remove").err

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from echomq.cli import chosen_app
+from echomq.cli.searching import name_hint
 from echomq.cli.shared import AnyQueue, Fence, Json, Url, WireText, connected, known_queues
 from echomq.identity.times import as_ms, format_duration
 
@@ -47,11 +47,13 @@ def history(
     ring = reading.ring_of("--period", period)
     with connected(url, fence, wire) as conn:
         queues = known_queues(conn, [queue] if queue else [])
-        found = conn.run(reading.history(queues, [chosen_app.full_name(name)] if name else [], ring, total=total))
+        found = conn.run(reading.history(queues, [name] if name else [], ring, total=total))
     if json:
         output.document({"period": period, "history": [values.as_json(each) for each in found]})
     elif not found:
         output.line(f"no runs{f' of {name}' if name else ''} were recorded in the last {period}")
+        if name and (hint := name_hint(name)):
+            output.warn(hint)
     elif name or total:
         rows = [
             [each.queue, f"{point.start:%Y-%m-%d %H:%M %Z}", *_numbers(point)]

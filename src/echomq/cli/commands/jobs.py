@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 import typer
 
 from echomq.cli import chosen_app
-from echomq.cli.searching import Since, Until, Zone, chosen_times, progress
+from echomq.cli.searching import Since, Until, Zone, chosen_times, name_hint, progress
 from echomq.cli.shared import (
     AnyQueue,
     Fence,
@@ -46,7 +46,7 @@ COMPLETED_HEADINGS: Final = ("id", "name", "completed", ">took", "worker", "lane
 
 _LISTED: Final = 50
 
-_Name: TypeAlias = Annotated[str | None, typer.Option("--name", metavar="NAME", help="Only jobs of this name.")]
+_Name: TypeAlias = Annotated[str | None, typer.Option("--name", metavar="NAME", help="Only jobs of this full name.")]
 _Limit: TypeAlias = Annotated[
     int | None,
     typer.Option(
@@ -153,6 +153,7 @@ def jobs(
     from echomq.app.inspect.arguments import ValueWriter
     from echomq.app.inspect.lanes import id_of_lane
     from echomq.app.inspect.search import Query, Search, places_of
+    from echomq.cli import output
 
     flags = {"--retry": retry, "--now": now, "--cancel": cancel, "--remove": remove, "--send-again": send_again}
     flag = chosen_action({**flags, "--page": after})
@@ -163,19 +164,22 @@ def jobs(
     lane_id = None if lane is None else id_of_lane(lane)
     if action not in (None, "resend") and places == ("completed",):
         raise InvalidInputError(f"{flag} does not apply to completed jobs: they expire, and --send-again copies them")
-    names, times = () if name is None else (chosen_app.full_name(name),), chosen_times(since, until, tz)
+    names, times = () if name is None else (name,), chosen_times(since, until, tz)
     writer = ValueWriter(chosen_app.functions())
     query = Query(places, names, error, text, lane_id, times, reverse=reverse, oldest_first=reverse, writer=writer)
     with connected(url, fence, wire, mints=send_again) as conn:
         queues = known_queues(conn, [queue] if queue else [])
         if action:
-            done, left = _change(conn, queues, query, action, limit, _by_state, yes=yes)
+            done, left = _change(conn, queues, query, action, limit, lambda chosen: _by_state(chosen, query), yes=yes)
             if queue and lane is not None and not done.done + left:
                 find_lane(conn, queue, lane)
             why_left = "had moved on, or had a child that is deleted" if retry else "had moved on"
             why_left = "had expired, or took their arguments from children" if send_again else why_left
             _, outcome, said = _WORDS[action]
+            said += f" ({times})" if times and not done.done else ""
             _report(queue, outcome, f"{counted(done.done, 'job')} {said}", done, left, why_left, json=json)
+            if not (json or done.done + left) and (hint := _filter_hint(query)):
+                output.warn(hint)
             return
         with progress() as show:
             search = Search(queues, query, after, show)
@@ -284,11 +288,11 @@ def _report(
     report(about, f"{sentence}; {left:,} {why_left}" if left else sentence, json=json)
 
 
-def _by_state(chosen: list[FoundJob]) -> str:
+def _by_state(chosen: list[FoundJob], query: Query) -> str:
     states = ", ".join(f"{n:,} {state.value}" for state, n in Counter(job.state for job in chosen).items())
     queues = len({job.queue for job in chosen})
     where = f"queue {chosen[0].queue}" if queues == 1 else counted(queues, "queue")
-    return f"{counted(len(chosen), 'job')} of {where} ({states})"
+    return f"{counted(len(chosen), 'job')} of {where} ({states}) {query.times}".rstrip()
 
 
 def _in_words(query: Query) -> str:
@@ -357,17 +361,22 @@ def _list(
 def _hint(query: Query, kept: int) -> str | None:
     """Say what a search that has found nothing could not see."""
     from echomq.app.inspect.completed import NONE_KEPT_HINT
-    from echomq.app.inspect.text_search import names_an_argument
 
     if "completed" in query.places and not kept:
         return NONE_KEPT_HINT
     if "completed" not in query.places and kept and query.text:
         return "completed jobs are searched only with --state completed"
+    return _filter_hint(query)
+
+
+def _filter_hint(query: Query) -> str | None:
+    from echomq.app.inspect.text_search import names_an_argument
+
+    if "*" in (query.error or ""):
+        return "a star stands for an id or number only in the whole error of a group, as echomq failures shows it"
     if names_an_argument(query.text or "") and not query.writer.jobs:
         return "arguments that were sent by position have names only with --app; without it, search for the value"
-    if query.names and "." not in query.names[0] and not query.writer.jobs:
-        return f"without --app, --name takes a job's full name, such as tasks.{query.names[0]}"
-    return None
+    return name_hint(query.names[0]) if query.names else None
 
 
 def _list_dead(
