@@ -38,6 +38,8 @@ def test_a_text_is_looked_for_in_what_the_pages_show(mq: EchoMQ, queue: str) -> 
     mq.run(jobs.enqueue(queue, ids["foreign"], b"no envelope \xff"))
     for text, names in {
         "order_id=17": "position keyword",
+        "order_id=17 ": "position keyword",
+        " parent_order_id=1": "",
         "ORDER_ID=170, parent_order_id=17": "longer",
         "order_id=a-17": "text",
         'order_id="A-17"': "text",
@@ -193,7 +195,8 @@ def test_a_star_is_a_star_except_in_the_whole_line_of_a_group(text: str, *, fits
     assert says("KeyError: no order * here", text, match_case=True) is (text in ("order *", "*"))
 
 
-def test_a_long_list_of_numbers_in_an_error_is_searched_at_once() -> None:
+def test_a_long_list_of_numbers_or_stars_is_searched_at_once() -> None:
     began = time.thread_time()
     assert not says("E: " + "1," * 8_000, "* failed", match_case=False)
+    assert not any(says("E: 1", "* " * 500_000, match_case=True) for _ in range(10))
     assert time.thread_time() - began < 0.5

@@ -43,7 +43,7 @@ def says(error: str, text: str, *, match_case: bool) -> bool:
     fold = str if match_case else str.casefold
     if fold(text) in fold(messages(error)):
         return True
-    if _ANY not in text:
+    if _ANY not in text or len(text) > LONG:
         return False
     wanted, parts = _parts(text), _parts(line_of(error))
     return len(wanted) == len(parts) and all(

@@ -24,7 +24,7 @@ _TRACE: Final = "otel"
 
 def names_an_argument(text: str) -> bool:
     """Whether a text has the form `name=value`."""
-    return _ARGUMENT.fullmatch(text) is not None
+    return _ARGUMENT.fullmatch(text.strip()) is not None
 
 
 def has_text(job: JobView, text: str, writer: ValueWriter) -> bool:
@@ -35,9 +35,9 @@ def has_text(job: JobView, text: str, writer: ValueWriter) -> bool:
 @lru_cache(maxsize=16)
 def _finder(text: str) -> Callable[[str], object]:
     text = text.casefold()
-    if argument := _ARGUMENT.fullmatch(text):
+    if argument := _ARGUMENT.fullmatch(text.strip()):
         name, value = map(re.escape, argument.groups())
-        ends = r"(?!\w|\.\d)" if text[-1].isalnum() else ""
+        ends = r"(?!\w|\.\d)" if argument[2][-1].isalnum() else ""
         return re.compile(rf'(?<!\w){name}=(?:{value}{ends}|"{value}")').search
     in_json = text.replace("\\", "\\\\").replace('"', '\\"')
     return lambda shown: text in shown or in_json in shown
