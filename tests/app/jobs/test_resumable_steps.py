@@ -320,6 +320,22 @@ class Base64:
     decode = staticmethod(base64.b64decode)
 
 
+def test_eager_mode_has_the_same_limit_and_lists_the_steps(server: Server) -> None:
+    with EchoMQ(server.url, max_payload=1_024) as mq:
+
+        @mq.job(name="work")
+        def work() -> None:
+            done = current_job().cursor("c", "")
+            for n in range(5):
+                done.save("x" * 900)  # in the place of the last
+                current_job().step(f"s{n}", lambda: "x" * 900)
+
+        with mq.eager():
+            info = work.enqueue().info()
+    assert "step 's3' takes the job's values over 4,096 bytes" in (info.error or "")
+    assert [each.name for each in info.steps or ()] == ["s0", "s1", "s2", "c"]
+
+
 def test_a_codec_covers_all_values_but_not_their_names(server: Server, queue: str) -> None:
     word = Signal("word", str)
     with EchoMQ(server.url, default_queue=queue, codec=Base64()) as mq:

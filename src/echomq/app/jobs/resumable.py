@@ -114,7 +114,7 @@ class Resumable:
             return cast("T", await memo.arun(memo.keep, entry, form, value))
 
     def cursor(self, name: str, start: T) -> Cursor[T]:
-        """Return a loop's position, which has the type of `start`. With None it takes any JSON value."""
+        """Return a loop's position, which has the type of `start`. With None it is like an unannotated step's value."""
         self._mq.warn_on_a_loop("cursor")
         memo = self._memo()
         entry = memo.take("cursor", name)

@@ -19,7 +19,7 @@ from echomq.app.execution.dispatcher import Dispatcher
 from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.side_threads import ExecutorThreads
 from echomq.app.execution.unknown_jobs import UnknownJobs
-from echomq.app.inspect.jobs import JobInfo, with_arguments, with_result
+from echomq.app.inspect.jobs import JobInfo, StepInfo, with_arguments, with_result
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
 from echomq.app.jobs.retry_snooze_discard import Suspended
@@ -34,6 +34,7 @@ from echomq.identity.minter import mint, wall_clock_ms
 from echomq.identity.times import instant, utc_datetime
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.composition import one
+from echomq.protocol.errors import StateError
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import Admission, Claimed, State
 from echomq.protocol.validation import MAX_SPAN_MS, flag, payload_of
@@ -67,19 +68,28 @@ class _EagerJob:
     progress: str | None = None
     progress_is_number: bool = False
     log: list[str] = field(default_factory=list[str])
-    memo: dict[str, bytes] = field(default_factory=dict[str, bytes])
-    """The fields of its memo, as a row would have them."""
+    memo: dict[str, tuple[int, bytes]] = field(default_factory=dict[str, tuple[int, bytes]])
+    """The time and the value of each entry, oldest first."""
 
     def record(self, entry: str, value: bytes) -> None:
-        self.memo[FIELD_PREFIX + entry] = b"%d %b" % (wall_clock_ms(), value)
+        self.memo.pop(entry, None)
+        self.memo[entry] = wall_clock_ms(), value
+
+    def steps(self) -> tuple[StepInfo, ...]:
+        parts = ((entry.partition(":"), at_ms) for entry, (at_ms, _) in self.memo.items())
+        return tuple(StepInfo(name, kind, instant(at_ms)) for (kind, _, name), at_ms in parts)
 
     def memo_reply(self, call: Call[Any]) -> Reply:
         """Reply as the memo's scripts would to a run that nothing interrupts."""
         standing: Reply = [MAX_SPAN_MS, 0, b""]
         if call.verb == "memo load":
-            return [standing, [name.encode() for name in self.memo], list(self.memo.values())]
+            fields: Reply = [(FIELD_PREFIX + entry).encode() for entry in self.memo]
+            return [standing, fields, [b"%d %b" % each for each in self.memo.values()]]
         if call.verb == "memo put":
-            self.record(_text(call.args[2]), cast("bytes", call.args[3]))
+            entry, value, most = cast("tuple[str, bytes, int]", call.args[2:5])
+            if len(value) + sum(len(each) for other, (_, each) in self.memo.items() if other != entry) > most:
+                raise StateError("memo is full", reply="EMQSTATE memo is full")
+            self.record(entry, value)
             return [standing, 0]
         return standing
 
@@ -193,6 +203,7 @@ class Eager(Trial):
             stalled=0,
             own_id=call.own_id,
             priority=sent.options.get("priority", 0),
+            steps=job.steps(),
         )
         info = with_arguments(info, job.payload, self.mq.codecs if decode else None)
         return info if result is None else with_result(info, result, self.mq.return_value_of(call.job).value)
