@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from echomq import EchoMQ, jobs
-from echomq.app.inspect.timeline import MOST_MARKS, MOST_PENDING, Part, timelines
+from echomq.app.schedules.timeline import MOST_MARKS, MOST_PENDING, Part, timelines
 
 
 def nothing() -> None: ...
