@@ -118,7 +118,7 @@ async def test_every_action_works_by_keyboard_and_without_a_script(lively):
         assert (await mq.queue("images").ainfo()).dead == 3
 
         await page.goto("jobs?queue=images&state=pending")
-        await page.get_by_label("Text in").fill("products/2")
+        await page.get_by_label("Text, or").fill("products/2")
         await press("Filter", "Cancel all", "Cancel 5 jobs", says="Cancelled 5 jobs")
         assert (await mq.queue("images").ainfo()).pending == 19
 
@@ -161,13 +161,13 @@ async def test_a_refresh_keeps_focus_and_what_was_typed(empty):
     first = await notify.aenqueue("first")
     async with browsing(url) as page:
         await page.goto("jobs")
-        await page.get_by_label("Text in").fill("half a wo")
+        await page.get_by_label("Text, or").fill("half a wo")
         link = page.locator(f"a[href*={first.id}]")
         await link.focus()
         await notify.aenqueue("<script>second()</script>")
         await expect(page.locator("tbody tr").first).to_contain_text("<script>second()</script>")
         await expect(link).to_be_focused()
-        await expect(page.get_by_label("Text in")).to_have_value("half a wo")
+        await expect(page.get_by_label("Text, or")).to_have_value("half a wo")
 
 
 async def test_the_clock_is_pulled_by_keys_mouse_and_finger(empty):
