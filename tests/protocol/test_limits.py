@@ -134,5 +134,5 @@ def test_what_an_earlier_version_stored_can_be_read_run_and_removed(server: Serv
 def test_the_manual_states_every_limit() -> None:
     manual = (Path(__file__).parents[2] / "docs" / "limits.md").read_text()
     table = "".join(line for line in manual.splitlines() if line.startswith("|"))
-    stated = set(re.findall(r"\d+,\d+|(?<=\| )\d{3}(?=, )", table))
-    assert stated - {"1,000"} == {f"{value:,}" for name, value in vars(limits).items() if name.startswith("MAX_")}
+    stated = set(re.findall(r"\d+,\d+|(?<=\| )\d+(?=, | times)", table))
+    assert stated == {f"{value:,}" for name, value in vars(limits).items() if name.startswith("MAX_")}
