@@ -164,3 +164,7 @@ async def test_an_idle_worker_costs_three_commands_a_beat_at_most(scene: Consume
         await consumer.beats.next(8)
         cost = (spent() - before) / (consumer.beats.count - beats)
     assert cost <= 3, cost
+
+
+def test_workers_of_one_process_never_share_a_name() -> None:
+    assert len({identity(["q"]).name for _ in range(2_000)}) == 2_000

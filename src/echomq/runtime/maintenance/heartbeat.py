@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import secrets
@@ -34,6 +35,9 @@ _WRONG_CLOCK_MS: Final = 10_000
 _MAX_NAMES: Final = 5_000
 """The most job names that a worker lists, in all its queues together."""
 
+_nonces: Final = itertools.count(secrets.randbits(16))
+"""Counted, so that two workers of one process never share a name."""
+
 
 @dataclass(frozen=True, slots=True)
 class WorkerIdentity:
@@ -43,7 +47,7 @@ class WorkerIdentity:
     host: str = field(default_factory=socket.gethostname)
     pid: int = field(default_factory=os.getpid)
     started_ms: int = field(default_factory=wall_clock_ms)
-    nonce: str = field(default_factory=lambda: secrets.token_hex(2))
+    nonce: str = field(default_factory=lambda: f"{next(_nonces) % 0x10000:04x}")
     jobs: Collection[str] | None = field(default=None, compare=False)
     """The job names that it knows; None if it does not go by names."""
     schedules: Mapping[str, Mapping[str, str]] | None = field(default=None, compare=False)
