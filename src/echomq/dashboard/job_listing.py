@@ -20,6 +20,9 @@ _STEP: Final = 500
 """How many jobs a search looks at between two reports."""
 _UNWATCHED_S: Final = 30.0
 """A search ends if no page has asked about it for so long."""
+_CROWD: Final = 3
+_CROWDED_S: Final = 3.0
+"""The same among more than `_CROWD` searches, since they share one interpreter."""
 
 
 class Row(NamedTuple):
@@ -57,10 +60,9 @@ def listing(visit: Visit, query: JobFilter) -> Listing:
         rows: list[Row] = []
         try:
             while search.next and len(rows) < ROWS:
+                until = mine.asked_at + (_CROWDED_S if len(readings.under_way) > _CROWD else _UNWATCHED_S)
                 # After a change the rows so far may be wrong. The next request starts anew.
-                if query.filters and (
-                    readings.generation != generation or time.monotonic() > mine.asked_at + _UNWATCHED_S
-                ):
+                if query.filters and (readings.generation != generation or time.monotonic() > until):
                     raise StillReadingError
                 found = yield from search.take(ROWS - len(rows), _STEP)
                 for info, job in zip((yield from described(found)), found, strict=True):
