@@ -8,7 +8,7 @@ from echomq import EchoMQ, jobs
 from echomq.dashboard import dashboard_wsgi
 from echomq.dashboard.server import serving
 from echomq.protocol.verbs import admin, history
-from support.browser import IN_BROWSER, PHONE, browsing, check_looks, expect
+from support.browser import IN_BROWSER, OVERFLOW, PHONE, browsing, check_looks, expect
 
 pytestmark = IN_BROWSER
 
@@ -106,3 +106,5 @@ async def test_a_schedule_is_found_on_the_clock_and_run(site):
         lines = "(link) => [...link.childNodes].filter((each) => each.data).map((each) => {"
         lines += "const range = new Range(); range.selectNode(each); return range.getClientRects().length })"
         assert await page.get_by_role("link", name="quarterly").evaluate(lines) == [1, 1, 1, 1]
+        await page.goto(f"queue-info?name={'long' * 15}")
+        assert not await page.evaluate(OVERFLOW)

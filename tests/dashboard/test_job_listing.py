@@ -89,6 +89,27 @@ def test_a_search_ends_when_it_is_of_no_use_and_starts_anew(
     wait_until(lambda: "needle-z" in get(site, SEARCH))
 
 
+def test_among_many_searches_those_that_were_left_end_sooner(
+    held: tuple[Site, Gate], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site, gate = held
+    monkeypatch.setattr("echomq.dashboard.job_listing._CROWDED_S", 0)
+    for n in range(5):
+        get(site, f"jobs?state=pending&text=other{n}")
+    gate.open.set()
+    wait_until(lambda: not site._readings.under_way)
+    assert gate.calls < 6 * 9
+
+
+def test_a_search_that_finds_waiting_jobs_still_offers_the_completed(mq: EchoMQ) -> None:
+    charge = mq.job(name="charge")(lambda order_id: None)
+    charge.enqueue(17)
+    burst(mq)
+    charge.enqueue(17)
+    page = get(Site(mq), "jobs?text=order_id%3D17")
+    assert ("1 job shown" in page, "Search the completed jobs" in page) == (True, True)
+
+
 def test_a_mask_hides_its_values_from_searches_and_nothing_else(mq: EchoMQ) -> None:
     charge = mq.job(name="charge")(lambda order_id, card: f"paid by {card}")
     charge.options(meta={"card": "4111-1"}).enqueue(17, "4111-1")

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import compress
+from itertools import compress, islice
 from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
 from echomq.app.inspect.dead_flows import Scope, revival
 from echomq.app.inspect.search import PLACES, SCAN, Progress, Query, Search
-from echomq.app.inspect.send_again import send_again
+from echomq.app.inspect.send_again import can_send_again, send_again
 from echomq.identity.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, together
@@ -100,6 +100,10 @@ def remarks(action: Action, chosen: Sequence[FoundJob], scope: Scope) -> Plan[li
     if action == "promote":
         count = sum((yield from together(one(sleeps_or_receives(each.queue, each.id)) for each in chosen)))
         return [f"For {counted(count, 'job')}, this ends a sleep or times out a wait for a signal."] if count else []
+    if action == "resend":
+        can = yield from _in_batches(can_send_again(each.queue, each.id) for each in chosen)
+        why = "because children gave the arguments, or these are gone"
+        return [] if all(can) else [f"{counted(can.count(False), 'job')} cannot be sent again, {why}."]
     if action != "retry":
         return []
     found = yield from revival([(each.queue, each.id) for each in chosen], scope)
@@ -121,17 +125,21 @@ def apply(
 ) -> Plan[Outcome]:
     """Act on the jobs. Others may have got there first. `functions` are the app's jobs, for `send_again`."""
     if action == "resend":
-        done = 0
-        for start in range(0, len(chosen), _COPIES):
-            some = chosen[start : start + _COPIES]
-            done += sum((yield from together(_resend(each, functions or {}, alone=len(chosen) == 1) for each in some)))
-        return Outcome(done)
+        sent = yield from _in_batches(_resend(each, functions or {}, alone=len(chosen) == 1) for each in chosen)
+        return Outcome(sum(sent))
     if action == "retry":
         return (yield from _retry([(each.queue, each.id) for each in chosen], scope))
     done = sum((yield from together(_apply(action, each, reason) for each in chosen)))
     if action == "remove":
         yield from together(map(deliver_outbox, {each.queue for each in chosen}))
     return Outcome(done)
+
+
+def _in_batches(plans: Iterator[Plan[bool]]) -> Plan[list[bool]]:
+    results: list[bool] = []
+    while some := list(islice(plans, _COPIES)):
+        results += yield from together(some)
+    return results
 
 
 def _apply(action: Action, job: FoundJob, reason: str) -> Plan[bool]:

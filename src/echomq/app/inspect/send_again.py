@@ -36,6 +36,11 @@ def why_not(seen: JobDetails) -> str | None:
     return None
 
 
+def can_send_again(queue: str, job_id: str) -> Plan[bool]:
+    """Return whether `send_again` would work now."""
+    return why_not((yield details(queue, job_id, logs=1, children=1, whole=True))) is None
+
+
 def send_again(queue: str, job_id: str, jobs: Mapping[str, Any]) -> Plan[str]:
     """Return the new job's id, or raise `StateError`. The app's `jobs` know the limits that go with a lane.
 

@@ -25,6 +25,11 @@ _MOST_QUEUES: Final = 100
 _PER_PAGE: Final = 20
 """Schedules on a page. A queue without any counts as one."""
 _KINDS: Final = {"job": "job", "retry": "retry", "slot": "run", "maybe": "run, if the last has ended"}
+_WAITS: Final = {
+    "sleep": "the end of its sleep",
+    "signal": "the timeout of its wait for a signal",
+    "gather": "its next look at its children",
+}
 
 _PICTURE: Final = """<div id="clock">
 <div class="head" id="controls" data-keep>
@@ -190,7 +195,7 @@ def _row(visit: Visit, line: Timeline, mark: _Mark, rank: int) -> Html:
 def _of_job(job: JobView) -> _Mark:
     return _Mark(
         row=_row_id(job.queue),
-        kind="retry" if job.failures else "job",
+        kind="retry" if job.failures and not job.waits else "job",
         name=short(job_name(job)),
         created_ms=job.created_ms or 0,
         score=job.at_ms if job.state is State.SCHEDULED else None,
@@ -204,6 +209,8 @@ def _of_job(job: JobView) -> _Mark:
 def _which_clock(job: JobView) -> str:
     if job.state is not State.SCHEDULED:
         return "none: it is pending already"
+    if job.waits:
+        return _WAITS.get(job.waits.partition(":")[0], "not known")
     if job.attempts:
         return f"server: now + {'backoff' if job.failures else 'a delay'}, after attempt {job.attempts}"
     envelope = envelope_of(job.payload)

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from echomq.app.inspect import send_again
 from echomq.app.inspect.jobs import JobInfo, described, info_of_details
+from echomq.app.inspect.queue_names import queues_with
 from echomq.app.inspect.search import Search, places_of
 from echomq.dashboard import charts, edit_and_resend, page_parts, shared_reads
 from echomq.dashboard.arguments import arguments, masked, result, writer
@@ -24,6 +25,8 @@ from echomq.protocol.views.job_details import LONG, Field, JobDetails, details
 from echomq.protocol.views.memo_view import recorded
 
 _CHILDREN: Final = 20
+_QUEUES: Final = 50
+"""In how many of the app's queues a child is looked for."""
 _LARGEST: Final = 4 << 20
 """Of a payload or result with more bytes, only the size is shown."""
 _FOLDED: Final = 5_000
@@ -78,8 +81,9 @@ def _read(queue: str, job_id: str, *, whole: bool = False) -> Plan[tuple[JobInfo
 
 def _verdict(visit: Visit, job: JobInfo) -> Html:
     if job.state is State.DEAD:
-        tried, when = counted(job.attempts or 0, "attempt"), page_parts.relative(visit, job.finished)
-        return html('<span class="soft">{} after {}:</span> {}', when, tried, cut(first_line(job.error)))
+        tried = f" after {counted(job.attempts, 'attempt')}" if job.attempts else ""
+        when = page_parts.relative(visit, job.finished)
+        return html('<span class="soft">{}{}:</span> {}', when, tried, cut(first_line(job.error)))
     if job.why:
         return html('<span class="soft">·</span> {}', page_parts.sentence(cut(job.why, 600)))
     when = page_parts.relative(visit, job.finished or job.started)
@@ -198,7 +202,9 @@ def _flow(visit: Visit, job: JobInfo, seen: JobDetails) -> Html:
         return html("<small>returned <code>{}</code></small>", cut(text, 80)) if text else Html()
 
     def tree(queue: str, parent_id: str) -> Html:
-        parent, children, total, results = visit.read(("family", queue, parent_id), lambda: _family(queue, parent_id))
+        parent, children, total, results = visit.read(
+            ("family", queue, parent_id, job.queue), lambda: _family(queue, parent_id, job.queue, visit.mq.scope()[1])
+        )
         items = [html("<li>{} {}{}</li>", name(child), state, gave(results.get(child.id))) for child, state in children]
         if total > len(items):
             rest = link(visit.url("jobs", parent=parent_id), "find the unfinished")
@@ -217,8 +223,16 @@ def _child_count(seen: JobDetails) -> int:
     return max(seen.outstanding or 0, seen.failed.total) + seen.processed.total + seen.ignored.total
 
 
-def _family(queue: str, parent_id: str) -> Plan[_Family]:
-    """A parent records only the children that have ended; the others are searched for in its queue."""
+def _family(queue: str, parent_id: str, near: str, own: Sequence[str]) -> Plan[_Family]:
+    """A parent records only the children that have ended, and not their queues.
+
+    Those are looked for in the app's `own` queues too. The others take a search: of its queue, and of `near`.
+    """
+
+    def ended_child(child: str) -> Plan[JobInfo]:
+        found = yield from queues_with(child, list(dict.fromkeys([queue, near, *own[:_QUEUES]])))
+        return (yield from _read(next(iter(found), queue), child))[0]
+
     parent, seen = yield from _read(queue, parent_id)
     kinds = (
         (seen.failed, dot("dead")),
@@ -226,10 +240,9 @@ def _family(queue: str, parent_id: str) -> Plan[_Family]:
         (seen.processed, dot("completed")),
     )
     ended = {child: state for kind, state in kinds for child in sorted(kind.some)[:_CHILDREN]}
-    children = {job.id: (job, ended[job.id]) for job, _ in (yield from together(_read(queue, each) for each in ended))}
-    if seen.outstanding:
-        found = yield from Search([queue], JobFilter(places_of([]), parent=parent_id)).take(
-            _CHILDREN, shared_reads.SCAN
-        )
+    children = {job.id: (job, ended[job.id]) for job in (yield from together(map(ended_child, ended)))}
+    unfinished = JobFilter((*places_of([]), "awaiting_children"), parent=parent_id)
+    for each in {queue, near} if seen.outstanding else ():
+        found = yield from Search([each], unfinished).take(_CHILDREN, shared_reads.SCAN)
         children = {job.id: (job, dot(job.state.value)) for job in (yield from described(found))} | children
     return _Family(parent, [children[each] for each in sorted(children)], _child_count(seen), seen.processed.some)

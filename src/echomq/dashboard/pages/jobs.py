@@ -57,17 +57,18 @@ def page(visit: Visit) -> Page:
         time_fields(visit),
         keep=("state", "failure", "error", "parent"),
     )
-    body += join(_leads(visit, query)) + (_how_far(visit, query, found, counts) if found.searching else Html())
+    body += join(_leads(visit, query, counts["completed"]))
+    body += _how_far(visit, query, found, counts) if found.searching else Html()
     skip = 0 if visit.request.may_write else 1
     columns = dict([("Pick", "fit"), *_COLUMNS.items()][skip:])
     rows = {(row.job.queue, row.job.id): _row(visit, row)[skip:] for row in found.rows}
-    table = page_parts.table("Jobs", columns, rows) if rows else _nothing(visit, query, found, counts["completed"])
+    table = page_parts.table("Jobs", columns, rows) if rows else _nothing(query, found, counts["completed"])
     bar = _bar(visit, found) if rows or visit.param("after") else None
     body += html('<form id="jobs" class="pickable" method="post">{}{}</form>', table, bar)
     return Page("Jobs", body, growing=found.searching)
 
 
-def _leads(visit: Visit, query: JobFilter) -> Iterator[Html]:
+def _leads(visit: Visit, query: JobFilter, completed: int) -> Iterator[Html]:
     """Say what the filter holds that its fields do not show."""
     hidden = (
         query.failure and "one group of failures",
@@ -84,6 +85,9 @@ def _leads(visit: Visit, query: JobFilter) -> Iterator[Html]:
         )
         what = "Ended" if query.places in (("dead",), ("completed",)) else "Ended, or else sent,"
         yield html('<p class="lead soft">{} {}.</p>', what, join(said, " and "))
+    if completed and query.filters and not visit.param("state"):
+        others = link(visit.here(state="completed", after=""), "Search the completed jobs")
+        yield html('<p class="lead soft">This leaves out what has completed. {}</p>', others)
     if query.text and query.text.startswith("JOB") and query.text.isalnum():
         yield html('<p class="lead">{}</p>', link(visit.url("job", id=query.text), "Open the job with this id"))
 
@@ -102,15 +106,12 @@ def _how_far(visit: Visit, query: JobFilter, found: Listing, counts: dict[str, i
     )
 
 
-def _nothing(visit: Visit, query: JobFilter, found: Listing, completed: int) -> Html:
+def _nothing(query: JobFilter, found: Listing, completed: int) -> Html:
     if found.searching:
         return Html()
     if "completed" in query.places and not completed:
         return page_parts.empty(f"{NONE_KEPT}:", HOW_TO_KEEP)
     said = f"No match among {counted(found.looked_at, 'job')}." if found.looked_at else "There is no such job."
-    if completed and query.filters and not visit.param("state"):
-        others = link(visit.here(state="completed", after=""), "Search the completed jobs")
-        return html('<p class="empty">{} {}</p>', said, others)
     return page_parts.empty(said)
 
 
@@ -131,6 +132,7 @@ def _tabs(visit: Visit, counts: dict[str, int]) -> Html:
 
 def _row(visit: Visit, row: Row) -> list[object]:
     job = row.job
+    when = job.due if job.state is State.SCHEDULED else job.finished or job.started or job.enqueued
     where = job.worker and f"on {job.worker}"
     if job.state is State.COMPLETED:
         took = f"in {page_parts.duration(job.finished - job.started)}" if job.started and job.finished else None
@@ -156,7 +158,7 @@ def _row(visit: Visit, row: Row) -> list[object]:
         html(
             "{}<small>{}</small>{}",
             page_parts.dot(job.state.value),
-            page_parts.relative(visit, job.finished or job.due or job.started or job.enqueued),
+            page_parts.relative(visit, when),
             page_parts.progress(job) if job.state is State.ACTIVE else None,
         ),
         html('<code class="soft">{}</code>', short(job.id)),
