@@ -1,10 +1,10 @@
 """An order that is billed, waits for its payment, is packed in parts, and asks for a review three days later.
 
-    echomq worker examples.order:mq          # stop or kill it at any time, and start it again
-    python examples/order.py place 17
-    python examples/order.py pay 17          # what the payment provider's webhook would do
-    echomq job order-17                      # its steps, and what it waits for
-    echomq job order-17 --now                # if you can't wait three days
+echomq worker examples.order:mq          # stop or kill it at any time, and start it again
+python examples/order.py place 17
+python examples/order.py pay 17          # what the payment provider's webhook would do
+echomq job order-17                      # its steps, and what it waits for
+echomq job order-17 --now                # if you can't wait three days
 """
 
 import sys
