@@ -224,8 +224,10 @@ def long_search(address: str, page: str, wanted: str) -> Figures:
 
 def longest_step(client: Client, what: str) -> tuple[str, bool]:
     """The slow log goes by the clock, so it also counts the time in which other processes had the core."""
-    steps = sorted(entry[2] / 1e3 for entry in client.execute("SLOWLOG", "GET", -1)) or [1.0]
+    steps = sorted(entry[2] / 1e3 for entry in client.execute("SLOWLOG", "GET", -1))
     client.execute("SLOWLOG", "RESET")
+    if not steps:
+        return f"the server's steps in {what}: none of 1 ms or more (goal: {GOAL_STEP_MS} ms)", True
     text = f"{len(steps):,} of 1 ms or more, median {median(steps):.1f} ms, longest {steps[-1]:.1f} ms"
     over = sum(ms > GOAL_STEP_MS for ms in steps)
     return f"the server's steps in {what}: {text}, {over} too long (goal: {GOAL_STEP_MS} ms)", not over

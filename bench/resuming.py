@@ -8,114 +8,102 @@ A step's cost beside DBOS is the rows `step` and `astep` of `make bench`. The ex
 from __future__ import annotations
 
 import logging
-import os
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from _server import Server
 from completed import Figures, longest_step
 from peers.processes import resident, worked
 
-from echomq import EchoMQ, Worker, current_job
+from echomq import EchoMQ, Job, Worker, current_job
 from echomq.protocol.limits import MAX_GATHERED, MAX_MEMO_NAMES
 
 SLEEPERS, IDLE_S = 100_000, 20
-
-mq = EchoMQ(result_ttl=0)
-
-
-@mq.job(name="sleeps")
-async def sleeps(until: datetime) -> None:
-    await current_job().asleep("nap", until)
+IDLE_WORKER = "import sys, echomq, resuming; echomq.Worker(resuming.app(sys.argv[1])).run()"
 
 
-@mq.job(name="records")
-def records(names: int, size: int) -> None:
-    job = current_job()
-    for number in range(names):
-        job.step(f"page:{number}", lambda: "x" * size)
-    job.sleep("nap", days=1)
+def app(url: str) -> EchoMQ:
+    mq = EchoMQ(url, result_ttl=0)
+
+    @mq.job(name="records")
+    async def records(names: int, size: int) -> None:
+        job = current_job()
+        for number in range(names):
+            await job.astep(f"page:{number}", text, size)
+        await job.asleep("nap", days=1)
+
+    @mq.job(name="child")
+    async def child(number: int) -> int:
+        return number
+
+    @mq.job(name="gathers")
+    async def gathers() -> None:
+        job = current_job()
+        assert await job.agather("all", map(child.s, range(MAX_GATHERED))) == list(range(MAX_GATHERED))
+        await job.asleep("nap", days=1)
+
+    return mq
 
 
-@mq.job(name="child")
-async def child(number: int) -> int:
-    return number
+async def text(size: int) -> str:
+    return "x" * size
 
 
-@mq.job(name="gathers")
-async def gathers() -> None:
-    job = current_job()
-    assert len(await job.agather("all", map(child.s, range(MAX_GATHERED)))) == MAX_GATHERED
-    await job.asleep("nap", days=1)
+def work(mq: EchoMQ) -> None:
+    Worker(mq, burst=True).run()
 
 
-def work() -> None:
-    Worker(mq, burst=True, concurrency=100).run()
+def run_through(mq: EchoMQ, job: Job[None]) -> None:
+    """Run a job up to its sleep, look at it, and run it to its end."""
+    while not (job.info().why or "").startswith("it sleeps"):
+        assert job.state() != "dead", job.info().error
+        work(mq)
+    job.promote()
+    work(mq)
+    assert job.state() == "absent"
 
 
-def put_to_sleep(count: int) -> None:
-    mq.enqueue_many([sleeps.s(datetime.now(UTC) + timedelta(days=1))] * count)
-    work()
-
-
-def idle(server: Server) -> tuple[float, float]:
-    """Return the share of a core and the megabytes of a worker that has nothing to do."""
-    command = [sys.executable, "-m", "echomq.cli", "worker", "resuming:mq", "--url", server.url, "--log-level", "error"]
-    with subprocess.Popen(command, cwd=Path(__file__).parent) as worker:
+def idle_beside(server: Server, mq: EchoMQ, count: int) -> tuple[float, float]:
+    """Put so many jobs to sleep in all. Return the share of a core and the megabytes of a worker beside them."""
+    mq.enqueue_many([mq.jobs["records"].s(0, 0)] * (count - mq.queue("default").info().scheduled))
+    work(mq)
+    assert mq.queue("default").info().scheduled == count
+    command = [sys.executable, "-c", IDLE_WORKER, server.url]
+    with subprocess.Popen(command, cwd=Path(__file__).parent, stderr=subprocess.DEVNULL) as worker:
         try:
-            time.sleep(IDLE_S)  # its start, and its one scan of the keys for queues
+            time.sleep(IDLE_S)  # its start
             before = worked(worker.pid)
             time.sleep(IDLE_S)
+            assert mq.queue("default").info().workers == 1
             return (worked(worker.pid) - before) / IDLE_S, resident(worker.pid) / 1e6
         finally:
             worker.terminate()
 
 
-def resumes(send: Callable[[], object]) -> Callable[[], None]:
-    """Run a job up to its sleep, look at it, and run it to its end."""
-
-    def run() -> None:
-        job = send()
-        while not (job.info().why or "").startswith("it sleeps"):
-            assert job.state() != "dead", job.info().error
-            work()
-        job.promote()
-        work()
-
-    return run
-
-
-def figures(server: Server) -> Figures:
+def figures(server: Server, mq: EchoMQ) -> Figures:
     client = server.client()
-    for what, run in {
-        f"{MAX_MEMO_NAMES:,} names": resumes(lambda: records.enqueue(MAX_MEMO_NAMES - 1, 4_000)),
-        "four values of a megabyte": resumes(lambda: records.enqueue(4, 1_000_000)),
-        f"{MAX_GATHERED:,} children": resumes(gathers.enqueue),
+    for what, call in {
+        f"{MAX_MEMO_NAMES:,} names": mq.jobs["records"].s(MAX_MEMO_NAMES - 1, 4_000),
+        "four values of a megabyte": mq.jobs["records"].s(4, 1_000_000),
+        f"{MAX_GATHERED:,} children": mq.jobs["gathers"].s(),
     }.items():
-        run()
+        run_through(mq, call.enqueue())
         yield longest_step(client, f"a job with {what}")
-    put_to_sleep(1)
-    core, size = idle(server)
-    put_to_sleep(SLEEPERS - 1)
-    core_now, size_now = idle(server)
-    text = f"an idle worker beside {SLEEPERS:,} sleeping jobs: {core_now:.2%} of a core and {size_now:.1f} MB"
-    yield f"{text}; beside one: {core:.2%} and {size:.1f} MB", core_now < core + 0.001 and size_now < size + 1
+    (core, size), (core_now, size_now) = (idle_beside(server, mq, count) for count in (1, SLEEPERS))
+    told = f"an idle worker beside {SLEEPERS:,} sleeping jobs: {core_now:.2%} of a core and {size_now:.1f} MB"
+    yield f"{told}; beside one: {core:.2%} and {size:.1f} MB", core_now < core + 0.001 and size_now < size + 1
     yield longest_step(client, f"putting {SLEEPERS:,} jobs to sleep")
 
 
 def main() -> int:
     logging.disable(logging.WARNING)
     missed = False
-    with Server("--slowlog-log-slower-than", "1000") as server:
-        os.environ["ECHOMQ_URL"] = server.url
-        with mq:
-            for text, met in figures(server):
-                print("met   " if met else "MISSED", text, flush=True)
-                missed |= not met
+    with Server("--slowlog-log-slower-than", "1000", "--slowlog-max-len", "100000") as server, app(server.url) as mq:
+        for told, met in figures(server, mq):
+            print("met   " if met else "MISSED", told, flush=True)
+            missed |= not met
     return int(missed)
 
 
