@@ -154,7 +154,7 @@ def by_jobs(sizes: list[int]) -> Iterator[Column]:
     # Otherwise the server would spend the time of a command on growing its table of keys.
     with Server("--activerehashing", "no") as server, connect(server.url) as conn:
         conn.run(jobs.enqueue(QUEUE, job_id := conn.mint(), b"{}"))
-        commands = (["health"], ["queues"], ["stats"], ["workers"], ["job", job_id])
+        commands = (["health"], ["queues"], ["workers"], ["job", job_id])
         command_ms(server, "job", job_id)  # loads the scripts
         for before, size in zip([0, *sizes], sizes, strict=False):
             fill(server.client(), before, size)
