@@ -25,7 +25,7 @@ def _note(what: str, name: str, **facts: object) -> None:
 def _work(name: str) -> float:
     """Return another value each time."""
     _note("step ran", name)
-    time.sleep(random.uniform(0, 0.03))  # its work
+    time.sleep(random.uniform(0, 0.4))  # its work, long enough for faults to hit
     return time.time()
 
 
