@@ -27,7 +27,7 @@ _FORMATTED_FIELDS: Final = frozenset(
         *("state", "attempts", "failures", "stalled", "payload", "group", "last_error", "died_ms", "cancel"),
         *("parent", "parent_policy", "parent_queue", "also", "progress", "progress_number", "dedup"),
         *("started", "tries", "finished_ms", "lane", "own_id", "priority"),
-        *("memo", "memo_size", "reached", "waits", "child_news"),
+        *("memo", "memo_size", "reached", "waits", "child_news", "due_ms"),
     )
 )
 """Row fields with their own formatting. Any others are printed as stored."""

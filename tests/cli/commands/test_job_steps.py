@@ -16,7 +16,7 @@ def test_steps_are_listed_and_their_values_only_with_payload(run_cli: Any, cli_s
     for text in ("it waits for signal <i>review</i>", f"step {BILL}: ", "signal late: timed out", "pack: sent 2 jobs"):
         assert text in plain
     assert ("step card: 11 bytes" in plain, 'step card: "4111 1111"' in whole) == (True, True)
-    assert not any(word in plain for word in ("4111", "run-at", "memo", "reached"))
+    assert not any(word in plain for word in ("4111", "run-at", "memo", "reached", "due_ms"))
     document = run_cli("job", job.id, "--json")
     assert sorted((each["kind"], each["name"]) for each in document.json["steps"]) == sorted(ENTRIES)
     assert "4111" not in document.out
