@@ -23,6 +23,7 @@ _READERS = {
     "flow:rejected": "LRANGE",
     "flow:parents": "ZRANGE",
     "limiter": "GET",
+    "turn:lane": "GET",
 }
 _SLACK_MS = 5
 
@@ -68,6 +69,8 @@ def expected(model: AdminModel) -> dict[str, Any]:
     out["gweight"] = {group: b"%d" % weight for group, weight in model.weights.items()}
     out |= {"flow:outbox": model.outbox, "flow:rejected": model.rejected, "meta": model.meta()}
     out["flow:parents"] = sorted(each.encode() for each, row in model.rows.items() if row.state == "awaiting_children")
+    if model.lane_turn:
+        out["turn:lane"] = "{} {}".format(*model.lane_turn).encode()
     if model.spent:
         out["limiter"] = b"%d" % model.spent
     return {name: value for name, value in out.items() if value or isinstance(value, bytes)}

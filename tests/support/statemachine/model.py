@@ -100,6 +100,8 @@ class Model:
     limits: dict[str, int] = field(default_factory=dict)
     weights: dict[str, int] = field(default_factory=dict)
     turn: int = 0
+    lane_turn: tuple[str, int] | None = None
+    """The weighted lane whose turn goes on, and for how many more jobs."""
     paused: bool = False
     ceiling: int = 0
     completed: int = 0

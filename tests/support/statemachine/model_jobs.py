@@ -93,6 +93,18 @@ class JobModel(Model):
                 self.take(min(self.lanes[group], key=self.rank), deadline, out)
         return len(out) > before
 
+    def begin_turn(self, deadline: Span, out: list[Claimed]) -> bool:
+        """The first job of the next lane, which is then owed the rest of its weight."""
+        if not self.take_turn(lambda _: 1, deadline, out):
+            return False
+        group = str(out[-1].group)
+        self.owe(group, self.weights.get(group, 1) - 1)
+        return True
+
+    def owe(self, group: str, jobs: int) -> None:
+        """A lane that is closed forfeits the rest of its turn."""
+        self.lane_turn = (group, jobs) if jobs and self.served(group) else None
+
     def claim(self, n: int, lease_ms: int) -> tuple[list[Claimed], Idle | None]:
         want, why = self.gate(n)
         out: list[Claimed] = []
@@ -100,11 +112,15 @@ class JobModel(Model):
         while len(out) < want:
             lanes = len(self.ring)
             self.turn = min(self.turn, lanes) if lanes else self.turn
-            if lanes and self.turn and self.take_turn(lambda _: 1, deadline, out):
+            if lanes and self.lane_turn:
+                group, jobs = self.lane_turn
+                took = self.served(group) and self.take(min(self.lanes[group], key=self.rank), deadline, out)
+                self.owe(group, jobs - took)
+            elif lanes and self.turn and self.begin_turn(deadline, out):
                 self.turn -= 1
             elif self.take_flat(deadline, out):
                 self.turn = len(self.ring) if lanes else self.turn
-            elif not self.take_turn(lambda _: 1, deadline, out):
+            elif not self.begin_turn(deadline, out):
                 why = Idle.EMPTY
                 break
         self.swept = not out

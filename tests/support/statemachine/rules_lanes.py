@@ -47,6 +47,8 @@ class LaneRules(JobRules):
     def weigh_lane(self, group: str, weight: int) -> None:
         def foresee() -> None:
             self.model.weights[group] = weight
+            if self.model.lane_turn and self.model.lane_turn[0] == group:
+                self.model.lane_turn = None
 
         self.step(lanes.weight(self.queue, group, weight), foresee)
 
