@@ -57,7 +57,7 @@ bench:
 		$(if $(AGAINST),--against $(AGAINST)) $(if $(ALONE),--alone)
 
 chaos:
-	@PYTHON="$(PYTHON)" sh .ci/venv build/venv runtime
+	@PYTHON="$(PYTHON)" sh .ci/venv build/venv test
 	@PYTHONPATH=tests build/venv/bin/python -m support.chaos --minutes $(MINUTES) --on $(ON) $(if $(SEED),--seed $(SEED))
 
 native:

@@ -44,6 +44,7 @@ SOUND = [
     event("step ran", "order", name="bill", claim=1),  # a frozen holder that has lost its lease
     event("received", "order", name="paid", value=None, patient=False),
     event("woke", "order", due=10),
+    event("rows", "load", rows=list(range(count.ROWS))),
     *[event("started", "part", child="b/1")] * 2,
     event("healed"),
 ]
@@ -69,6 +70,7 @@ SOUND = [
         ("short sleep", [event("woke", "x", due=10.01)], {}),
         ("missed signal", [event("signalled", "order")], {}),
         ("missed signal", [event("received", "x", name="paid", value=None, patient=True)], {}),
+        ("lost row", [event("rows", "x", rows=list(range(1, count.ROWS)))], {}),
         ("doubled child", [event("started", "x", child="b/1")], {}),
         *((kind, [event(kind, text="x")], {}) for kind in ("wrong result", "crashed", "stuck", "audit")),
     ],
@@ -114,5 +116,6 @@ def test_a_short_run_finds_nothing(tmp_path: Path) -> None:
     assert ran.returncode == 0, ran.stdout + ran.stderr
     (folder,) = tmp_path.iterdir()
     started = {each["job"] for each in Journal(folder).read() if each["what"] == "started"}
-    assert started == {"plain", "threaded", "retried", "doomed", "limited", "parent", "tick", "order", "pay", "part"}
+    resuming = {"order", "pay", "part", "load"}
+    assert started == {"plain", "threaded", "retried", "doomed", "limited", "parent", "tick"} | resuming
     assert list(folder.glob("server-*/appendonlydir/*.aof"))

@@ -18,7 +18,7 @@ from echomq import EchoMQ
 from echomq.wire.module_file import find_module
 from support.chaos import count
 from support.chaos.journal import Journal
-from support.chaos.leftovers import audit_findings, dead_jobs, unfinished
+from support.chaos.leftovers import audit_findings, dead_jobs, rows_of, unfinished
 from support.chaos.nemesis import Nemesis, ProcessNemesis, ServerNemesis
 from support.chaos.network import Network
 from support.chaos.processes import PRODUCERS, WORKERS, AppProcess
@@ -94,6 +94,8 @@ def _run(servers: Deployment, network: Network, folder: Path, seed: int, seconds
     _settle(servers, processes, journal)
     for text in audit_findings(servers):
         journal.write("audit", text=text)
+    for job_id in {each["id"] for each in journal.read() if each["what"] == "started" and each["job"] == "load"}:
+        journal.write("rows", id=job_id, rows=rows_of(folder, job_id))
     events = journal.read()
     print(count.summary(events))
     return count.faults(events, dead_jobs(servers))

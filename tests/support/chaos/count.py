@@ -17,6 +17,9 @@ BACKOFF_S = 0.7
 LANE_LIMIT, LANE_STARTS, LANE_PERIOD_MS = 2, 4, 500
 """The limits of each shop's lane: so many jobs at once, and so many claims in any period."""
 
+ROWS = 6
+"""How many rows a job with a cursor in transactions writes."""
+
 _ROUNDING_S = 0.002  # the server counts in whole milliseconds
 
 
@@ -102,6 +105,7 @@ def _of_resuming_jobs(events: Sequence[Event]) -> dict[str, list[str]]:
         "two values of one step": _shared(((each["id"], each["name"]), repr(each["value"])) for each in seen),
         "short sleep": [event["id"] for event in _of(events, "woke") if event["due"] - event["at"] > _ROUNDING_S],
         "missed signal": [event["id"] for event in timed_out if event["patient"] or event["id"] in signalled],
+        "lost row": [f"{each['id']} has {each['rows']}" for each in _of(events, "rows") if len(each["rows"]) != ROWS],
         "doubled child": _shared((event["child"], event["id"]) for event in events if "child" in event),
     }
 
@@ -143,6 +147,8 @@ def summary(events: Sequence[Event]) -> str:
         f"{len(_in_one_period(events, LANE_STARTS)):,} its rate\n"
         f"{len(received):,} jobs resumed, {sum(value is None for value in received.values()):,} of them before their "
         f"signal came; of {len(steps):,} steps, {sum(times > 1 for times in steps.values()):,} were interrupted\n"
+        f"{len(_of(events, 'rows')):,} jobs wrote {sum(len(each['rows']) for each in _of(events, 'rows')):,} rows in "
+        f"transactions; {len(_of(events, 'rolled back')):,} times one rolled back after its save\n"
         f"injected: {', '.join(f'{times} {name}' for name, times in sorted(injected.items()))}"
     )
 

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
 
 import echomq
 from echomq.protocol.verbs.audit import audit
@@ -43,3 +46,15 @@ def audit_findings(servers: Deployment) -> list[str]:
                     breaches = [*conn.run(audit(queue)), *check_queue_invariants(client, queue)]
                     found += [f"queue {queue}: {breach}" for breach in breaches]
     return found
+
+
+def database_of(folder: Path, job_id: str) -> Path:
+    """The SQLite file of a job that writes rows."""
+    (folder / "rows").mkdir(exist_ok=True)
+    return folder / "rows" / f"{job_id.encode().hex()}.db"  # ids may differ only in case
+
+
+def rows_of(folder: Path, job_id: str) -> list[int]:
+    """The rows that such a job has committed."""
+    with closing(sqlite3.connect(database_of(folder, job_id))) as db:
+        return [row for (row,) in db.execute("SELECT n FROM rows ORDER BY n")]

@@ -39,18 +39,15 @@ def _asks(send: str) -> Any:
     return pay.options(own_id=f"{send}/pay").after(seconds=random.uniform(0, 2 * _SHORT_S)).s(job.id, job.queue)
 
 
-def _parts(send: str) -> list[Any]:
-    first, second, third = (f"{send}/{number}" for number in range(3))
-    return [
-        part.s(first),
-        part.options(queue="children").s(second),
-        part.options(queue="lanes", lane="lane1", priority=1).s(third),
-    ]
+def _parts(send: str) -> list[tuple[str, Any]]:
+    """Each child's expected result and its call, in another order each time."""
+    ways = [part, part.options(queue="children"), part.options(queue="lanes", lane="lane1", priority=1)]
+    return random.sample([(f"{send}/{number}", way.s(f"{send}/{number}")) for number, way in enumerate(ways)], 3)
 
 
-def _check(send: str, packed: list[str]) -> None:
-    if packed != [f"{send}/{number}" for number in range(3)]:
-        journal.write("wrong result", text=f"{current_job().id} gathered {packed} for {send}")
+def _check(parts: list[tuple[str, Any]], packed: list[str]) -> None:
+    if packed != (expected := [name for name, _ in parts]):
+        journal.write("wrong result", text=f"{current_job().id} gathered {packed} for {expected}")
 
 
 @mq.job(queue="children")
@@ -77,14 +74,14 @@ def _order(send: str, *, patient: bool) -> None:
             _recorded(f"item {item}", item)
         job.step("ask", lambda: _asks(send).enqueue().id)
         _note("received", "paid", value=job.receive(PAID, timeout=math.inf if patient else _SHORT_S), patient=patient)
-        _check(send, job.gather("pack", _parts(send)))
+        _check(parts := _parts(send), job.gather("pack", [call for _, call in parts]))
         shipped = _recorded("ship", job.step("ship", _work, "ship"))
         job.sleep("delivery", _SHORT_S)
         _note("woke", "delivery", due=shipped + _SHORT_S)
 
 
 threaded_order = mq.job(name="threaded order", queue="parents")(_order)
-process_order = mq.job(name="process order", queue="parents", process=True)(_order)
+process_order = mq.job(name="process order", queue="apart", process=True)(_order)
 
 
 @mq.job(queue="parents")
@@ -107,7 +104,7 @@ async def async_order(send: str, *, patient: bool) -> None:
         await job.astep("ask", ask)
         paid = await job.areceive(PAID, timeout=math.inf if patient else _SHORT_S)
         _note("received", "paid", value=paid, patient=patient)
-        _check(send, await job.agather("pack", _parts(send)))
+        _check(parts := _parts(send), await job.agather("pack", [call for _, call in parts]))
         shipped = await step("ship")
         await job.asleep("delivery", _SHORT_S)
         _note("woke", "delivery", due=shipped + _SHORT_S)

@@ -15,14 +15,14 @@ from typing import Any
 
 from echomq import CatchUp, Cron, Every, Fixed, Job, Worker, chain, current_job, flow, group, results
 from echomq.errors import DisconnectedError, EchoMQError, EnqueueManyError
-from support.chaos import resuming
+from support.chaos import resuming, transactions
 from support.chaos.app import FOLDER, journal, mq, run
 from support.chaos.count import BACKOFF_S, LANE_LIMIT, LANE_PERIOD_MS, LANE_STARTS
 from support.chaos.processes import QUEUES, WORKERS
 from support.claim_times import ClaimTimes
 
 _KINDS = {"plain": 30, "threaded": 5, "delayed": 15, "retried": 10, "doomed": 1, "laned": 20, "flow": 8, "bulk": 2}
-_KINDS |= {"fan": 5, "own id": 5, "priority": 10, "limited": 4, "resuming": 5}
+_KINDS |= {"fan": 5, "own id": 5, "priority": 10, "limited": 4, "resuming": 5, "load": 2}
 _SENDERS = 5
 """Threads or tasks of a producer."""
 _RATE = 12
@@ -134,10 +134,14 @@ def _call(kind: str, send: str, dice: random.Random) -> Any:
             return [job.s(part, shop, refused=dice.random() < 0.05) for part in parts]
         case "resuming":
             return resuming.order(send, dice)
+        case "load":
+            return transactions.load(send, dice)
         case "own id":
             return [plain.options(own_id=send).s(send)] * 2
         case "bulk":
-            return [plain.options(queue=dice.choice(QUEUES)).s(part) for part in parts]
+            return [
+                plain.options(queue=dice.choice([each for each in QUEUES if each != "apart"])).s(part) for part in parts
+            ]
         case _ if kind in WORKERS:
             return plain.options(queue=kind).s(send)
         case _:
