@@ -126,11 +126,11 @@ if TYPE_CHECKING:
     from echomq.app.inspect.workers import WorkerInfo
     from echomq.app.inspector import Inspect, JobPage, JobSearch
     from echomq.app.jobs.callback_arguments import Failure, Success
+    from echomq.app.jobs.cursor import Cursor
     from echomq.app.jobs.flow import Flow, FlowJobs, Group, chain, chord, flow, group, may_fail
     from echomq.app.jobs.job_context import JobContext, current_job
     from echomq.app.jobs.job_function import Bound
     from echomq.app.jobs.middleware import Middleware
-    from echomq.app.jobs.resumable import Cursor
     from echomq.app.jobs.retry_snooze_discard import Cancel, Cancelled, Discard, Retry, Snooze, Suspended
     from echomq.app.payload.depends import Depends
     from echomq.app.payload.memo_values import Signal
@@ -160,7 +160,7 @@ else:
         "Child": "echomq.app.payload.placeholders",
         "Codec": "echomq.app.payload.user_codecs",
         "Cron": "echomq.app.schedules.declared",
-        "Cursor": "echomq.app.jobs.resumable",
+        "Cursor": "echomq.app.jobs.cursor",
         "Dedup": "echomq.app.client.send_options",
         "Depends": "echomq.app.payload.depends",
         "Discard": "echomq.app.jobs.retry_snooze_discard",

@@ -49,16 +49,20 @@ def in_project(*words: str, **environment: str) -> subprocess.CompletedProcess[s
     return python(*words, **{"PYTHONPATH": path, "DJANGO_SETTINGS_MODULE": "settings", **environment})
 
 
-def passes(*cases: str, **environment: str) -> None:
+def passes(*cases: str, inherited: int = 0, **environment: str) -> None:
     done = manage("test", *(f"cases.{each}" for each in cases), "--noinput", "--buffer", **environment)
     assert done.returncode == 0, done.stderr
     written = sum((PROJECT / "cases" / f"{each}.py").read_text().count("def test_") for each in cases)
-    assert f"Ran {written} tests" in done.stderr
+    assert f"Ran {written + inherited} tests" in done.stderr
 
 
 def test_the_cases_pass_without_the_real_database(tmp_path: Path) -> None:
     passes("admin", "backend", "checks", "draining")
     assert list(tmp_path.glob("real.*")) == []
+
+
+def test_saves_and_steps_in_atomic_blocks() -> None:
+    passes("atomic", inherited=2)
 
 
 def test_drains_leave_no_connection_that_keeps_the_test_database_from_being_dropped(postgres: Database) -> None:

@@ -380,6 +380,12 @@ def _waiting(scene: Scene, entry: str = "signal:s") -> str:
     return job_id
 
 
+def _timed_out(scene: Scene) -> str:
+    job_id = _active_jobs(scene)[0]
+    scene.run(memo.put(scene.queue, job_id, 1, "signal:s", b"", max_bytes=9))
+    return job_id
+
+
 def _dead_in_a_wait(scene: Scene) -> str:
     job_id = _waiting(scene)
     scene.run(admin.cancel_job(scene.queue, job_id))
@@ -398,6 +404,7 @@ MEMOS: dict[str, Verb] = {
         s.queue, _cancelled(s, _active_jobs(s)[0]), 1, "sleep:s", at_ms=5
     ),
     "signal": lambda s: memo.signal(s.queue, _waiting(s), "s", b"1", max_bytes=9),
+    "signal again": lambda s: memo.signal_again(s.queue, _timed_out(s), 1, "signal:s", "timeout:s:1"),
     "reprocess of a wait": lambda s: admin.reprocess_job(s.queue, _dead_in_a_wait(s)),
 }
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Any
 
-from echomq import EchoMQ, Job, State, metrics
+from echomq import EchoMQ, Job, State, Worker, current_job, metrics
 from echomq.protocol.verbs.for_tests import make_due
 from support.apps import burst
+from support.servers import wait_until
 
 
 def after(mq: EchoMQ, **span: float) -> None:
@@ -18,6 +19,13 @@ def after(mq: EchoMQ, **span: float) -> None:
 
 def row(job: Job[Any]) -> dict[str, bytes]:
     return job.mq.run(metrics.row(job.queue, job.id))
+
+
+def stop_now(mq: EchoMQ, worker: Worker) -> None:
+    """From a plain job, stop its worker and wait until the server knows."""
+    job = current_job()
+    worker.stop()
+    wait_until(lambda: mq.run(metrics.row(job.queue, job.id)).get("run", b"").endswith(b"stopping"))
 
 
 def entries(job: Job[Any]) -> set[str]:

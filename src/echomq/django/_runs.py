@@ -13,8 +13,7 @@ from asgiref.sync import sync_to_async
 from django.utils import timezone
 
 from echomq.app.inspect.jobs import AttemptInfo, JobInfo
-from echomq.app.jobs.job_context import JobContext, current_job, ending_of, timeout_of
-from echomq.app.jobs.retry_snooze_discard import Suspended
+from echomq.app.jobs.job_context import JobContext, check_return, current_job, ending_of, timeout_of
 from echomq.app.payload.depends import signature_of
 from echomq.django._app import mq
 from echomq.django._framework import base, signals
@@ -59,8 +58,7 @@ class _Run:
         """Note the task's success, and return what to store."""
         if self._job.cancelled and (late := timeout_of(self._job)) is not None:
             raise late  # the worker has failed this attempt already
-        if ending_of(self._job) is not None:
-            raise Suspended  # the task has swallowed the first
+        check_return(self._job)
         value = as_json(value)
         update(self.result, status=base.TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
         return value

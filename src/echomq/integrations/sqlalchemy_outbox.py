@@ -23,6 +23,7 @@ from echomq.app.app import App, periodic_tasks_of
 from echomq.app.client.job_handle import Job
 from echomq.app.client.sending import Chunk, Sent, asend_batches
 from echomq.app.jobs.job_function import Bound
+from echomq.app.jobs.session_writes import await_in_greenlet
 from echomq.app.times import Seconds
 from echomq.identity.errors import InvalidInputError
 from echomq.integrations.outbox_relay import Relay, Table, check_database, forget_before, once_key
@@ -48,7 +49,6 @@ _ONCE: Final = sa.Table(
 )
 _INSERT: Final = _OUTBOX.insert()
 _CREATE_LOCK: Final = int.from_bytes(b"echomq")
-_await: Final[Callable[[Any], Any]] = getattr(util, "await_", None) or util.await_only  # renamed in SQLAlchemy 2.1
 
 
 class Outbox:
@@ -186,7 +186,7 @@ class _Rows(Table):
 
     def send(self, mq: App, chunks: list[Chunk], record: Callable[[Sent], None]) -> None:
         if self._bind.dialect.is_async:
-            _await(asend_batches(mq, chunks, record))
+            await_in_greenlet(asend_batches(mq, chunks, record))
         else:
             super().send(mq, chunks, record)
 

@@ -20,7 +20,7 @@ from support.consumer_scene import until
 from support.deployments.cluster import ClusterServers
 from support.deployments.sentinel import SentinelServers
 from support.proxy import Proxy
-from support.resuming import entries, row
+from support.resuming import entries, row, stop_now
 from support.servers import Server, wait_until
 
 GO = Signal("go", int)
@@ -39,8 +39,7 @@ def test_a_stopping_worker_hands_a_job_back_without_a_failure(mq: EchoMQ, monkey
     def item(number: int) -> None:
         ran.append(number)
         if number == 1:
-            worker.stop()
-            wait_until(lambda: is_stopping(mq))
+            stop_now(mq, worker)
 
     def loop() -> None:
         done = current_job().cursor("items", 0)
@@ -60,8 +59,7 @@ def test_a_stopping_worker_hands_a_job_back_without_a_failure(mq: EchoMQ, monkey
         for number in range(4) if where == "after other code" else ():
             job.step(str(number), ran.append, number)
             if ran == [0, 1] and number == 1 and worker is not None:
-                worker.stop()
-                wait_until(lambda: is_stopping(mq))
+                stop_now(mq, worker)
 
     if where == "after other code":
         monkeypatch.setattr(run_memo, "_FRESH_S", 0)
@@ -99,6 +97,20 @@ async def test_a_stopping_worker_interrupts_no_step_that_runs_beside_the_next(mq
     async with working(grace=timedelta(seconds=40)) as worker:
         await over.wait()
     assert await asyncio.to_thread(entries, job) == {"step:slow", "step:stop", "step:beside"}
+
+
+def test_a_stopping_worker_lets_a_job_finish_its_clean_up(mq: EchoMQ) -> None:
+    @mq.job(name="work", max_attempts=1)
+    def work() -> None:
+        try:
+            raise OSError
+        finally:
+            current_job().step("refund", stop_now, mq, worker)
+            current_job().step("return", int)
+
+    job, worker = work.enqueue(), Worker(mq)
+    worker.run()
+    assert (job.state(), entries(job)) == (State.DEAD, {"step:refund", "step:return"})
 
 
 def lose_lease(mq: EchoMQ) -> None:

@@ -291,7 +291,10 @@ def test_a_job_is_dead_at_one_name_too_many_and_a_full_memo_resumes(mq: EchoMQ) 
 
     job = work.enqueue()
     burst(mq)
-    assert "step 'more' is over the limit of 1,000 names: loop with a cursor" in death(job)
+    assert (
+        "step 'more' is over the limit of 1,000 names: loop with a cursor, and wait between the rounds with"
+        in death(job)
+    )
     job.retry()
     burst(mq)
     assert (ran, seen[0]) == (list(range(MAX_MEMO_NAMES)), seen[1])

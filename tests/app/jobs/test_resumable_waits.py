@@ -241,6 +241,47 @@ def test_a_signal_is_too_late_once_the_job_has_resumed_by_timeout_or_promotion(m
     assert (promoted.get(0), timed_out.get(0)) == (None, None)
 
 
+def test_a_signal_can_be_awaited_again_after_each_timeout(mq: EchoMQ) -> None:
+    reminders = list[int]()
+
+    @mq.job(name="work")
+    def work() -> list[Payment | None]:
+        job, seen = current_job(), list[Payment | None]()
+        while not any(seen):
+            seen.append(job.receive(PAID, timeout=600))
+            job.step(f"remind:{len(seen)}", reminders.append, len(seen))
+            job.sleep(f"nap:{len(seen)}", 100)
+        return seen
+
+    job = work.enqueue()
+    burst(mq)
+    for _ in range(2):
+        after(mq, seconds=600)
+        assert not job.signal(PAID, Payment(1)), "the job has gone on without it"
+        after(mq, seconds=100)
+    assert [job.signal(PAID, Payment(cents)) for cents in (2, 3)] == [True, False]
+    burst(mq)
+    assert [each.name for each in job.info().steps or () if each.kind == "signal"] == 3 * ["paid"]
+    after(mq, seconds=100)
+    assert (job.get(0), reminders) == ([None, None, Payment(2)], [1, 2, 3])
+
+
+@pytest.mark.parametrize("comes", [False, True])
+def test_waiting_again_has_the_limit_of_names_and_is_not_for_a_signal_that_has_come(mq, monkeypatch, comes) -> None:
+    monkeypatch.setattr("echomq.app.jobs.memo.MAX_MEMO_NAMES", 3)
+
+    @mq.job(name="work")
+    async def work() -> None:
+        while True:
+            await current_job().areceive(PAID, timeout=0)
+
+    job = work.enqueue()
+    if comes:
+        job.signal(PAID, Payment(1))
+    burst(mq)
+    assert ("it has come already" if comes else "signal 'paid' is over the limit of 3 names") in death(job)
+
+
 async def test_a_signal_from_any_handle_wakes_an_idle_worker(server: Server, mq: EchoMQ, queue: str, working) -> None:
     @mq.job(name="work")
     async def work() -> list[int | None]:

@@ -151,8 +151,9 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
     def signal(self, signal: Signal[T], value: T) -> bool:
         """Give the job a value to `receive`, now or later. The first one of each signal counts.
 
-        Returns False if the job has it already, has gone on after its timeout, or has completed or is gone. Raises
-        `InvalidInputError` if the value does not have the signal's type, and `StateError` if the job has no room.
+        Returns False if the job has it already, has gone on after its timeout and not waited for it again, or has
+        completed or is gone. Raises `InvalidInputError` if the value does not have the signal's type, and `StateError`
+        if the job has no room.
         """
         call = _signal_call(self, signal, value)
         self.mq.warn_on_a_loop("signal")

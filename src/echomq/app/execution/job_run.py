@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import nullcontext
 from functools import lru_cache
 from typing import Any, Final
 
@@ -16,16 +18,19 @@ from echomq.app.execution.job_log import LogEntry
 from echomq.app.execution.middleware_runner import MiddlewareRunner
 from echomq.app.execution.retry_decision import outcome_of_error
 from echomq.app.jobs.job_context import ContextSource, JobContext
-from echomq.app.jobs.memo import Memo, MemoState
-from echomq.app.jobs.retry_snooze_discard import Suspended
+from echomq.app.jobs.memo import Memo
+from echomq.app.jobs.memo_state import MemoState
+from echomq.app.jobs.retry_snooze_discard import Discard, Suspended
+from echomq.app.jobs.transactions import OpenTransaction
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken, current
 from echomq.runtime.consumer.handler_runner import is_awaitable
-from echomq.runtime.outcomes import DONE, Done, Outcome
+from echomq.runtime.outcomes import DONE, Done, Outcome, Retry
 
 log: Final = logging.getLogger("echomq.worker")
 
 _creating_memo: Final = threading.Lock()
+_NO_LIMIT: Final = nullcontext()
 
 
 async def _cancelled_by_worker() -> bool:
@@ -63,6 +68,8 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
     """`JobContext.state`, created on first use."""
     memo_state: MemoState | None = None
     """Created at the job's first step, cursor or wait."""
+    sessions: Sequence[OpenTransaction] = ()
+    """The SQLAlchemy sessions among its dependencies."""
 
     @property
     def function(self) -> Callable[..., Any]:
@@ -81,15 +88,20 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         """See `ContextSource`."""
         with _creating_memo:
             if self.memo_state is None:
-                self.memo_state = MemoState()
+                self.memo_state = MemoState(self._claimed.id)
         active = token if isinstance(token, ActiveJob) and token.run is self else None
-        return Memo(self._job.mq, self.queue, self._claimed, active, self.memo_state)
+        return Memo(self._job.mq, self.queue, self._claimed, active, self.memo_state, self.sessions)
 
-    def ending(self) -> BaseException | None:
+    def used_memo(self) -> MemoState | None:
         """See `ContextSource`."""
-        if self.memo_state is None or (ending := self.memo_state.ending) is None:
-            return None
-        return ending if isinstance(ending, Exception) else Suspended()
+        return self.memo_state
+
+    def note_dependencies(self, values: Collection[object]) -> None:
+        """See `ContextSource`."""
+        if "sqlalchemy.orm" in sys.modules:  # or the app has no sessions, and may not have SQLAlchemy
+            from echomq.app.jobs.session_writes import watch
+
+            self.sessions = [found for each in values if (found := watch(each)) is not None]
 
     def real_error(self, error: BaseException) -> BaseException:
         """Return what the run ends with, now that its function has raised `error`."""
@@ -111,17 +123,17 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
             if self.timeout_ms is not None:
                 limit = timeouts.Limit(context, self.timeout_ms, active, self.timed_out)
         try:
-            if limit is None:
-                value = await (
-                    function(*args, **kwargs) if middleware is None else middleware.call(function, args, kwargs)
-                )
-            else:
-                with limit:
+            with _NO_LIMIT if limit is None else limit:
+                try:
                     value = await (
                         function(*args, **kwargs) if middleware is None else middleware.call(function, args, kwargs)
                     )
-            if self.memo_state is not None:
-                self.memo_state.raise_if_ended()
+                    if self.memo_state is not None:
+                        self.memo_state.check_return()
+                except BaseException:
+                    if self.memo_state is not None:
+                        await self.memo_state.afinish_steps()
+                    raise
         except asyncio.CancelledError as error:
             if await _cancelled_by_worker():
                 if middleware is not None:
@@ -170,9 +182,16 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
 
     def failed(self, error: BaseException) -> Outcome:
         self.stop_timer()
-        if type(error) is Suspended and self.memo_state is not None and isinstance(self.memo_state.ending, Outcome):
-            return self.memo_state.ending
-        return self.ended(outcome_of_error(error, self._job, self._claimed, self._envelope))
+        state = self.memo_state
+        if state is not None and state.death is not None and type(error) is not Discard:
+            error = Discard(state.death)  # also if its clean-up has timed out
+        if state is not None and type(error) is Suspended and isinstance(state.ending, Outcome):
+            return state.ending
+        outcome = outcome_of_error(error, self._job, self._claimed, self._envelope)
+        is_retried = isinstance(outcome, Retry) and self._claimed.failures + 1 < (outcome.max_attempts or 0)
+        if is_retried and state is not None:
+            state.warn_of_cleanups()
+        return self.ended(outcome)
 
     def timed_out(self, context: JobContext, what_became_of_it: str) -> Outcome:
         """Fail a run that has not ended by itself when its time was over."""
@@ -206,12 +225,12 @@ class ThreadRun:
             return self._run_with_middleware(self._middleware, args, kwargs)
         try:
             value = self._run.function(*args, **kwargs)
+            if is_awaitable(value):
+                return self._run.run_async(self._active, self._context, None, lambda: value, (), {})
             if self._run.memo_state is not None:
-                self._run.memo_state.raise_if_ended()
+                self._run.memo_state.check_return()
         except BaseException as error:  # noqa: BLE001  (a SystemExit in a job is the job's failure)
-            return self._run.failed(self._run.real_error(error))
-        if is_awaitable(value):
-            return self._run.run_async(self._active, self._context, None, lambda: value, (), {})
+            return self._run.failed(self._error_after_steps(error))
         return self._run.returned(value)
 
     def _run_with_middleware(
@@ -220,12 +239,17 @@ class ThreadRun:
         try:
             value = middleware.call_in_thread(self._run.function, args, kwargs)
             if self._run.memo_state is not None:
-                self._run.memo_state.raise_if_ended()
+                self._run.memo_state.check_return()
         except BaseException as error:  # noqa: BLE001  (a SystemExit in a job is the job's failure)
-            return self._fail_and_leave(middleware, self._run.real_error(error))
+            return self._fail_and_leave(middleware, self._error_after_steps(error))
         outcome = self._run.returned(value)
         raised = middleware.leave_in_thread(value, None)
         return outcome if raised is None else self._run.failed(raised)
+
+    def _error_after_steps(self, error: BaseException) -> BaseException:
+        if self._run.memo_state is not None:
+            self._run.memo_state.finish_steps()
+        return self._run.real_error(error)
 
     def _fail_and_leave(self, middleware: MiddlewareRunner, error: BaseException) -> Outcome:
         outcome = self._run.failed(error)

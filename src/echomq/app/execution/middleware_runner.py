@@ -14,9 +14,9 @@ from contextlib import AsyncExitStack, ExitStack
 from functools import partial
 from typing import Any, Final
 
-from echomq.app.execution.dependency_injection import LoopManager, Needs, Values, resolve, resolve_in_thread
+from echomq.app.execution.dependency_injection import Created, LoopManager, Needs, Values, resolve, resolve_in_thread
 from echomq.app.execution.side_threads import SideThreads, await_on_loop
-from echomq.app.jobs.job_context import JobContext
+from echomq.app.jobs.job_context import JobContext, check_return, run_of
 from echomq.app.jobs.middleware import Hook, Layer
 from echomq.runtime import fork_guard
 from echomq.runtime.consumer.handler_runner import is_awaitable
@@ -59,13 +59,17 @@ class MiddlewareRunner:
             return await function(*args, **kwargs)
         value: object = None
         failure: BaseException | None = None
+        run, created = run_of(self._job), Created()
         async with AsyncExitStack() as stack:
             try:
-                value = await function(
-                    *args, **kwargs, **await resolve(self._needs, self._values, stack, self._side_threads)
-                )
+                given = await resolve(self._needs, self._values, stack, self._side_threads, created)
+                run.note_dependencies((*given.values(), *created.values()))
+                value = await function(*args, **kwargs, **given)
+                check_return(self._job)
             except BaseException as error:
                 failure = error
+                if (state := run.used_memo()) is not None:
+                    await state.afinish_steps()  # while they still have the dependencies
                 raise
             finally:
                 fork_guard.end_if_forked(self._forks)
@@ -114,13 +118,18 @@ class MiddlewareRunner:
             return self._awaited(function(*args, **kwargs))
         value: object = None
         failure: BaseException | None = None
+        run, created = run_of(self._job), Created()
         with ExitStack() as stack:
             try:
-                given = resolve_in_thread(self._needs, self._values, stack, self._loop)
+                given = resolve_in_thread(self._needs, self._values, stack, self._loop, created)
+                run.note_dependencies((*given.values(), *created.values()))
                 value = self._awaited(function(*args, **kwargs, **given))
+                check_return(self._job)
             except BaseException as error:
                 fork_guard.end_if_forked(self._forks)
                 failure = error
+                if (state := run.used_memo()) is not None:
+                    state.finish_steps()
                 raise
         if failure is not None:
             raise failure

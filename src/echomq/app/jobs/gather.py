@@ -7,16 +7,18 @@ the job as a flow's children do.
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from echomq.app.client.sender_events import announce_added, is_observed
 from echomq.app.errors import ResultError
 from echomq.app.jobs.flow import CallOrFlow, Flow
+from echomq.app.jobs.gather_pairing import fingerprint, paired
 from echomq.app.jobs.job_function import Bound, call_text
 from echomq.app.jobs.memo import Memo
-from echomq.app.jobs.retry_snooze_discard import Discard
-from echomq.app.payload.memo_values import words
+from echomq.app.payload.memo_values import MemoValue, words
+from echomq.app.payload.return_values import NOT_KEPT
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import minter
 from echomq.protocol.call import Plan
@@ -27,7 +29,7 @@ from echomq.protocol.limits import MAX_GATHERED
 from echomq.protocol.replies import Admission, State
 from echomq.protocol.verbs import flows
 from echomq.protocol.verbs.admission import Admitted, admit_many
-from echomq.protocol.verbs.memo import of_child, read_in_steps
+from echomq.protocol.verbs.memo import OWN_PREFIX, of_child, read_in_steps
 from echomq.protocol.verbs.results import statuses
 from echomq.runtime.outcomes import Later
 
@@ -48,13 +50,13 @@ class Gather:
         if memo.mq.backend.eager is not None:
             memo.suspend(entry, 0)  # which eager mode refuses
         if not isinstance(calls, Iterable):
-            memo.end(Discard(f"{words(entry)} takes a list of calls such as send.s(...), not {calls!r:.200}"))
+            memo.die(f"{words(entry)} takes a list of calls such as [send.s(...)], not {calls!r:.200}")
         self._calls: list[Flow[Any]] = []
         for call in calls:
             try:
                 self._calls.append(self._checked(call))
             except InvalidInputError as error:
-                memo.end(Discard(f"{words(entry)}: {error}"))
+                memo.die(f"{words(entry)}: {error}")
         self._children: dict[str, Flow[Any]] = {}
         """The calls by id."""
 
@@ -80,10 +82,17 @@ class Gather:
             recorded = yield from memo.write(entry, minted, count)
         if len(ids := recorded.decode().split()) != count:
             why = f"had {len(ids):,} calls and now has {count:,}: build them from arguments and recorded values"
-            memo.end(Discard(f"{words(entry)} {why}"))
+            memo.die(f"{words(entry)} {why}")
+        if not ids:
+            return []
+        if (calls_entry := OWN_PREFIX + ids[0]) in memo.entries:
+            ids = self._in_order_of_calls(ids, memo.restored(calls_entry, self._calls_form))
         self._children = dict(zip(ids, self._calls, strict=True))
-        if ids and self._sent not in memo.entries:
-            yield from self._send(ids if recorded is minted else (yield from self._unsent()))
+        if self._sent not in memo.entries:
+            unsent = ids if recorded is minted else (yield from self._unsent())
+            if len(unsent) == count and calls_entry not in memo.entries:  # a worker before 0.4 may have sent some
+                yield from memo.write(calls_entry, self._calls_form.stored(self._fingerprints())[0])
+            yield from self._send(unsent)
             if recorded is minted:
                 memo.suspend(entry, _LOOK_AGAIN_MS)
         done = yield from self._read("processed", ids)
@@ -96,7 +105,26 @@ class Gather:
 
     @property
     def _sent(self) -> str:
-        return "sent:" + self._entry.partition(":")[2]
+        return OWN_PREFIX + self._entry.partition(":")[2]
+
+    @property
+    def _calls_form(self) -> MemoValue:
+        """Fingerprints pass through the app's codec, since short arguments could be guessed from them."""
+        return MemoValue(f"the calls of {words(self._entry)}", list[str], self._memo.mq.codecs, sys.maxsize)
+
+    def _fingerprints(self) -> list[str]:
+        return [fingerprint(each.parent) for each in self._calls]
+
+    def _in_order_of_calls(self, ids: list[str], sent: list[str]) -> list[str]:
+        """Return the id of each call's child, given the fingerprints of the calls that were sent under `ids`."""
+        if (places := paired(sent, self._fingerprints())) is not None:
+            return [ids[place] for place in places]
+        _log.warning(
+            "%s: %s has other calls than those it sent, and gets their results by position; "
+            "build the calls from arguments and recorded values",
+            *(self._memo.id, words(self._entry)),
+        )
+        return ids
 
     def _read(self, kind: Subkey, children: list[str]) -> Plan[dict[str, bytes]]:
         return read_in_steps(keys(self._memo.queue).subkey(self._memo.id, kind), children)
@@ -105,7 +133,10 @@ class Gather:
         try:
             return self._children[child].parent.job.returns.value(data)
         except ResultError as error:
-            self._memo.end(ResultError(f"{words(self._entry)}: child {child}: {error}"))
+            why = f"{words(self._entry)}: child {child}: {error}"
+            if data.startswith(NOT_KEPT):
+                self._memo.die(why)  # the result is gone, so other code can't read it either
+            self._memo.end(ResultError(why))
 
     def _as_parent(self, children: Iterable[str]) -> flows.Node:
         below = tuple(flows.Node(self._children[child].parent.queue, child, b"") for child in children)
@@ -161,7 +192,7 @@ class Gather:
         gone: list[str] = []
         for child, (status,) in zip(failed, (yield from together(asked)), strict=True):
             if status.state is State.DEAD:
-                self._memo.end(Discard(f"child {child} failed: {status.error}"))
+                self._memo.die(f"child {child} failed: {status.error}")
             if status.state is State.ABSENT and status.result is None:
                 gone.append(child)
         # It was deleted, unless its notice is on the way or has just arrived.
@@ -169,7 +200,7 @@ class Gather:
         for child, reason in (
             yield from self._read("failed", [each for each in gone if each not in reporting])
         ).items():
-            self._memo.end(Discard(f"child {child} failed: {reason.decode(errors='replace')}"))
+            self._memo.die(f"child {child} failed: {reason.decode(errors='replace')}")
 
 
 def _is_added(answer: object) -> bool:

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Collection, Generator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
@@ -31,6 +31,7 @@ from echomq.wire.outage import is_outage
 
 if TYPE_CHECKING:
     from echomq.app.jobs.memo import Memo
+    from echomq.app.jobs.memo_state import MemoState
     from echomq.runtime.cancellation import CancelToken
 
 _log: Final = logging.getLogger("echomq.worker")
@@ -49,8 +50,12 @@ class ContextSource:
         """Return the memo, whose state all contexts of this run share."""
         raise NotImplementedError
 
-    def ending(self) -> BaseException | None:
-        """Return what the run ends with, if a step or a wait has decided that."""
+    def used_memo(self) -> MemoState | None:
+        """Return the memo's state, or None if the job has called no step, cursor or wait."""
+        raise NotImplementedError
+
+    def note_dependencies(self, values: Collection[object]) -> None:
+        """Hear what the job's function is about to be given, directly or through other dependencies."""
         raise NotImplementedError
 
 
@@ -162,8 +167,7 @@ class JobContext(Resumable):
         from echomq.runtime.cancellation import LOST
         from echomq.runtime.outcomes import Released, Retry
 
-        if type(error) is Suspended:
-            error = ending_of(self) or error
+        error = ending_of(self) or error
         kind = type(error)  # not isinstance(): an exception can override `__class__`
         settled = getattr(self._token, "outcome", None)  # the worker may not have waited for the run's end
         if isinstance(settled, Released):
@@ -364,7 +368,22 @@ def due_ms(claimed: Claimed, sent: Envelope) -> int | None:
 
 def ending_of(job: JobContext) -> BaseException | None:
     """Return what a step or a wait has ended the run with, whatever its function does: `Suspended`, or an error."""
-    return job._run.ending()  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (no name for users)
+    if (state := run_of(job).used_memo()) is None:
+        return None
+    if state.death is not None:
+        return Discard(state.death)
+    return state.ending if state.ending is None or isinstance(state.ending, Exception) else Suspended()
+
+
+def check_return(job: JobContext) -> None:
+    """Raise if a step or a wait keeps the run from succeeding, although its function has returned."""
+    if (state := run_of(job).used_memo()) is not None:
+        state.check_return()
+
+
+def run_of(job: JobContext) -> ContextSource:
+    """Return the run that a context belongs to."""
+    return job._run  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (no name for users)
 
 
 def timeout_of(job: JobContext) -> TimeoutError | None:

@@ -9,16 +9,21 @@ import asyncio
 import logging
 import threading
 import time
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import partial
+from types import CoroutineType
 from typing import Any, Final, NoReturn, TypeVar
 
 from echomq.app.client.client import Client
 from echomq.app.errors import SerializationError
+from echomq.app.jobs.checked_calls import is_cleaning_up
+from echomq.app.jobs.memo_state import MemoState
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Suspended
 from echomq.app.jobs.step_values import StepValue, type_of_cursor
-from echomq.app.payload.memo_values import words
+from echomq.app.jobs.transactions import OpenTransaction, Transaction, atomic_blocks
+from echomq.app.payload.memo_values import MemoValue, words
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import OverloadedError, StaleTokenError, StateError
@@ -42,56 +47,22 @@ _inside: Final[ContextVar[frozenset[str]]] = ContextVar("echomq_steps", default=
 """The steps whose functions have called the running code."""
 
 
-class MemoState:
-    """What all contexts of one run know of its memo. It refers to no `ActiveJob`, which refers to the run."""
-
-    def __init__(self) -> None:
-        self.entries: dict[str, bytes] = {}
-        self.ending: Outcome | Exception | None = None
-        """Once set, it decides how the run ends, whatever the job catches."""
-        self.token: int | None = None
-        """The token that the memo was loaded under."""
-        self.standing = memo.Standing(0, False, "")
-        self.asked_at = 0.0
-        """When the call that gave the standing was made, in monotonic seconds."""
-        self.taken: dict[str, frozenset[str]] = {}
-        """The entries of this run, each with the steps that enclose it."""
-        self.names = set[str]()
-        """The entries that count towards the limit."""
-        self.open = set[str]()
-        self.running = set[str]()
-        """The open steps whose functions have been called."""
-        self.raised = set[str]()
-        self.loading = threading.Lock()
-        self.aloading = asyncio.Lock()
-
-    def raise_if_ended(self) -> None:
-        """Raise `Suspended` if the run has its ending. The job may have swallowed the first."""
-        if self.ending is not None:
-            raise Suspended
-
-    def real_error(self, raised: BaseException) -> BaseException:
-        """Return what the run ends with, given what its function has raised."""
-        if self.ending is None:
-            return raised
-        if isinstance(self.ending, Exception):
-            ending, self.ending = self.ending, RELEASED  # its traceback will refer to the run
-            return ending.with_traceback(raised.__traceback__)
-        if isinstance(raised, Suspended):
-            return raised
-        if isinstance(raised, Exception):
-            _log.warning("a job raised an error on its way to a wait, which goes ahead", exc_info=raised)
-        return Suspended()
-
-
 class Memo:
     """A context's access to its run's memo. `active` is None in eager mode."""
 
-    __slots__ = ("_active", "_claimed", "_state", "entries", "id", "mq", "queue")
+    __slots__ = ("_active", "_claimed", "_sessions", "_state", "entries", "id", "mq", "queue")
 
-    def __init__(self, mq: Client, queue: str, claimed: Claimed, active: ActiveJob | None, state: MemoState) -> None:
+    def __init__(
+        self,
+        mq: Client,
+        queue: str,
+        claimed: Claimed,
+        active: ActiveJob | None,
+        state: MemoState,
+        sessions: Sequence[OpenTransaction],
+    ) -> None:
         self.mq, self.queue, self.id, self.entries = mq, queue, claimed.id, state.entries
-        self._claimed, self._active, self._state = claimed, active, state
+        self._claimed, self._active, self._state, self._sessions = claimed, active, state, sessions
 
     @property
     def _token(self) -> int:
@@ -107,8 +78,32 @@ class Memo:
         del ending  # it will get this traceback, and so refer to this frame
         raise Suspended
 
+    def die(self, reason: str) -> NoReturn:
+        """Make the job dead. The error passes through its code like any other, so that it can clean up in steps."""
+        state = self._state
+        if state.ending is not None:
+            raise Suspended
+        if state.death is None:
+            state.death, state.died_in = reason, _task_or_thread()
+        raise Discard(reason)
+
+    def expect_await(self, call: CoroutineType[Any, Any, object]) -> None:
+        """Fail the run if the job never awaits this."""
+        self._state.expect_await(call)
+
+    def _check_may_begin(self) -> None:
+        """End a run that has forgotten an `await`, or that has caught its death and goes on."""
+        state = self._state
+        state.notice_dropped_calls()
+        if state.death is not None and not is_cleaning_up.get():
+            # Any other task or thread may be one that the job has started in order to clean up.
+            own_task = None if self._active is None else self._active.task
+            if _task_or_thread() in (state.died_in, id(own_task)):
+                raise Suspended
+
     def _check_not_ended(self) -> None:
-        self._state.raise_if_ended()
+        if self._state.ending is not None:
+            raise Suspended  # the job may have swallowed the first
         if (active := self._active) is not None:
             if active.lost or active.outcome is not None:
                 self.end(RELEASED)
@@ -131,32 +126,57 @@ class Memo:
             self.end(RELEASED)
 
     def check_may_go_on(self) -> None:
-        """Like `check_holds_job`. Also leave a stopping worker, unless that would interrupt a step beside this one."""
+        """Like `check_holds_job`. Also leave a stopping worker, unless that would interrupt something."""
+        state = self._state
         self.check_holds_job()
-        if self._state.standing.is_stopping and self._state.running <= _inside.get():
+        if state.standing.is_stopping and not (
+            state.running - _inside.get() or state.death or is_cleaning_up.get() or self.open_transactions()
+        ):
             self.end(RELEASED)
+
+    def check_may_save(self) -> None:
+        """A save in a `finally` block doesn't count on the way to a wait."""
+        self._check_may_begin()
+        if self._state.ending is not None:
+            raise Suspended
+
+    # Transactions
+
+    def open_transactions(self) -> list[Transaction]:
+        """Return the job's own database transactions that are open around the caller."""
+        blocks = atomic_blocks()
+        if self.mq.backend.eager is not None:
+            self._state.eager_transactions.update(blocks)
+        return blocks + [found for each in self._sessions if (found := each()) is not None]
 
     # Names
 
     def take(self, kind: str, name: str) -> str:
         """Reserve a name for this run, and return its entry."""
+        self._check_may_begin()
         self._check_not_ended()
         try:
             entry = f"{kind}:{new_name(f'the name of a {kind}', name, MAX_STEP_NAME)}"
         except InvalidInputError as error:
-            self.end(Discard(str(error)))
+            self.die(str(error) if isinstance(name, str) else f"{error}: write {kind}('a name', ...)")
         if entry in self._state.taken:
-            advice = "receive it once" if kind == "signal" else f"give each its own name, as in f{name + ':{n}'!r}"
-            self.end(Discard(f"{words(entry)} is used twice in one run: {advice}"))
+            advice = f"give each its own name, as in f{name + ':{n}'!r}"
+            if kind == "signal":
+                advice = "it has come already, so keep what receive has returned"
+            self.die(f"{words(entry)} is used twice in one run: {advice}")
         self._state.taken[entry] = _inside.get()
         return entry
 
-    def check_room(self, entry: str) -> None:
-        """Count a name towards the limit, before anything is done under it."""
+    def check_room(self, entry: str, what: str | None = None) -> None:
+        """Count a name towards the limit, before anything is done under it. A dead job may clean up without room."""
         names = self._state.names
-        if entry not in names and len(names) >= MAX_MEMO_NAMES:
-            self.end(Discard(f"{words(entry)} is over the limit of {MAX_MEMO_NAMES:,} names: loop with a cursor"))
-        names.add(entry)
+        if entry in names or len(names) < MAX_MEMO_NAMES:
+            names.add(entry)
+        elif self._state.death is None:
+            self.die(
+                f"{words(what or entry)} is over the limit of {MAX_MEMO_NAMES:,} names: loop with a cursor, "
+                "and wait between the rounds with raise Snooze(...)"
+            )
 
     # Steps
 
@@ -165,10 +185,14 @@ class Memo:
         """Take a step's name. If the block raises, it is free again, and so are those taken inside the step."""
         state, entry = self._state, self.take("step", name)
         if not callable(function):
-            self.end(Discard(f"{words(entry)} needs a function, not {type(function).__name__}: write step(name, f, x)"))
-        state.open.add(entry)
+            self.die(f"{words(entry)} needs a function, not {type(function).__name__}: write step(name, f, x)")
+        state.open[entry] = _current_task()
         _inside.set((outside := _inside.get()) | {entry})
         try:
+            if state.is_left_behind and not outside:
+                raise Suspended
+            if is_cleaning_up.get():
+                state.cleanups[entry] = outside
             yield entry
         except BaseException:
             for each, enclosing in list(state.taken.items()):
@@ -178,10 +202,10 @@ class Memo:
             raise
         finally:
             _inside.set(outside)  # `reset` would raise for an abandoned coroutine, which ends in another context
-            state.open.discard(entry)
+            state.open.pop(entry, None)
             state.running.discard(entry)
 
-    def must_ask(self, entry: str) -> bool:
+    def must_ask(self, entry: str | None) -> bool:
         """Whether `ask` has anything to do."""
         state = self._state
         return state.token is None or (entry not in self.entries and time.monotonic() - state.asked_at > _FRESH_S)
@@ -193,7 +217,7 @@ class Memo:
         self.check_may_go_on()
         self.check_room(entry)
         if why := form.why_never_stored():
-            self.end(Discard(f"{words(entry)} has not run, since what it returns cannot be kept: {why}"))
+            self.die(f"{words(entry)} has not run, since what it returns cannot be kept: {why}")
         self._state.running.add(entry)
         return True
 
@@ -202,14 +226,36 @@ class Memo:
     def check_is_alone(self, entry: str) -> None:
         """A wait ends the whole run, so nothing else may be under way."""
         task = None if self._active is None else self._active.task
+        if self._state.death is not None:
+            self.die(self._state.death)  # a dead job can't wait
         if self._state.open or (task is not None and _current_task() not in (None, task)):
-            self.end(Discard(f"{words(entry)} is inside or beside a step or task: wait in the job's own function"))
+            self.die(f"{words(entry)} is inside or beside a step or task: wait in the job's own function")
         self.check_room(entry)
 
     def wait(self, entry: str, delay_ms: int, at_ms: int | None = None) -> None:
         """Return if the wait is over, and otherwise begin it."""
         if entry not in self.entries:
             self.suspend(entry, delay_ms, at_ms)
+
+    def receive(self, entry: str, limit_ms: int) -> Plan[bool]:
+        """Return whether a signal has come or this wait for it has timed out. If neither, begin the wait.
+
+        All waits for a signal use the entry that senders write. Each moves the timeout of the one before out of it.
+        """
+        state = self._state
+        before = state.timeouts.get(entry, 0)
+        if before and (last := memo.timeout_entry(entry, before)) not in self.entries:
+            self.check_room(last, entry)
+            asked_at = time.monotonic()
+            self._heard((yield memo.signal_again(self.queue, self.id, self._token, entry, last)), asked_at)
+            self.entries[last] = self.entries.pop(entry)
+        if memo.timeout_entry(entry, before + 1) not in self.entries:
+            self.wait(entry, limit_ms)
+            if self.entries[entry]:
+                return True
+        state.timeouts[entry] = before + 1
+        del state.taken[entry]
+        return False
 
     def suspend(self, entry: str, delay_ms: int, at_ms: int | None = None) -> NoReturn:
         """End the run, to go on when `entry` has come, after a span or at an instant."""
@@ -235,7 +281,14 @@ class Memo:
         """Like `form`, for a cursor."""
         return self.form(entry, type_of_cursor(start))
 
-    def restored(self, entry: str, form: StepValue) -> Any:
+    def stored(self, form: StepValue, value: object) -> tuple[bytes, Any]:
+        """Encode a value, and return it also as every later run will see it."""
+        try:
+            return form.stored(value)
+        except SerializationError as error:
+            self.die(str(error))  # a retry would only repeat the work
+
+    def restored(self, entry: str, form: MemoValue) -> Any:
         """Return an entry's value. If it does not fit, the attempt fails: the next worker may have other code."""
         try:
             return form.restored(self.entries[entry])
@@ -251,10 +304,11 @@ class Memo:
             token, state.asked_at = self._token, time.monotonic()
             state.standing, entries = yield from memo.load(self.queue, self.id, token, self._claimed.payload)
             self.entries.update(entries | self.entries)
-            state.names.update(entry for entry in entries if not entry.startswith("sent:"))
+            state.names.update(entry for entry in entries if not entry.startswith(memo.OWN_PREFIX))
+            state.own_bytes = sum(len(data) for entry, data in entries.items() if entry.startswith(memo.OWN_PREFIX))
             state.token = token
 
-    def ask(self, entry: str) -> Plan[None]:
+    def ask(self, entry: str | None = None) -> Plan[None]:
         """Renew the run's standing, unless it is fresh or `entry` is recorded."""
         if self.must_ask(entry):
             asked_at = time.monotonic()
@@ -262,13 +316,19 @@ class Memo:
 
     def write(self, entry: str, data: bytes, children: int = 0) -> Plan[bytes]:
         """Record an entry, and return the value that counts."""
-        most, asked_at = MAX_MEMO_PAYLOADS * self.mq.max_payload, time.monotonic()
+        state, most, asked_at = self._state, MAX_MEMO_PAYLOADS * self.mq.max_payload, time.monotonic()
+        if entry.startswith("cursor:") and self._was_elsewhere():
+            self.end(RELEASED)
+        own_bytes = state.own_bytes + (len(data) if entry.startswith(memo.OWN_PREFIX) else 0)
         try:
             standing, was_there = yield memo.put(
-                self.queue, self.id, self._token, entry, data, max_bytes=most, children=children
+                self.queue, self.id, self._token, entry, data, max_bytes=most + own_bytes, children=children
             )
         except StateError:
-            self.end(Discard(f"{words(entry)} takes the job's values over {most:,} bytes: keep large data elsewhere"))
+            if state.death is None:
+                self.die(f"{words(entry)} takes the job's values over {most:,} bytes: keep large data elsewhere")
+            return data  # a dead job may clean up without room
+        state.own_bytes = own_bytes
         self._heard(standing, asked_at)
         if was_there and (first := (yield memo.get(self.queue, self.id, entry))) is not None:
             data = first
@@ -276,14 +336,14 @@ class Memo:
         return data
 
     def keep(self, entry: str, form: StepValue, value: object) -> Plan[Any]:
-        """Record a value, and return it as every later run will see it."""
-        if entry.startswith("cursor:") and (self._state.ending is not None or self._was_elsewhere()):
-            self.end(RELEASED)
-        try:
-            data, restored = form.stored(value)
-        except SerializationError as error:
-            self.end(Discard(str(error)))  # a retry would only repeat the work
-        return restored if (yield from self.write(entry, data)) is data else self.restored(entry, form)
+        """Record a step's value, and return it as every later run will see it."""
+        data, restored = self.stored(form, value)
+        if entry not in self._state.names:
+            return restored  # see `check_room`
+        counts = yield from self.write(entry, data)
+        for each in self.open_transactions():
+            each.listeners[self.id, entry] = partial(_warn_if_rolled_back, self.id, entry)
+        return restored if counts is data else self.restored(entry, form)
 
     def _heard(self, standing: memo.Standing, asked_at: float) -> None:
         if asked_at >= self._state.asked_at:
@@ -322,6 +382,19 @@ class Memo:
         elif not (is_outage(error) or isinstance(error, OverloadedError)):
             self.end(error)
         self._check_not_ended()
+
+
+def _warn_if_rolled_back(job_id: str, entry: str, ended: Transaction) -> None:
+    if not ended.committed:
+        _log.warning(
+            "%s: the transaction around %s was rolled back, but the step stays recorded and won't run again; "
+            "let the step's function commit its own work",
+            *(job_id, words(entry)),
+        )
+
+
+def _task_or_thread() -> int:
+    return id(_current_task() or threading.current_thread())
 
 
 def _current_task() -> asyncio.Task[Any] | None:

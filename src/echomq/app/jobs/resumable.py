@@ -7,11 +7,12 @@ import inspect
 import math
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, cast, overload
 
-from echomq.app.client.client import Client
-from echomq.app.jobs.retry_snooze_discard import Discard
-from echomq.app.payload.memo_values import Signal, checked_signal, returned_by, words
+from echomq.app.jobs.checked_calls import checked
+from echomq.app.jobs.cursor import Cursor, MemoCursor
+from echomq.app.jobs.step_types import closing_unused, returned_by
+from echomq.app.payload.memo_values import Signal, checked_signal, words
 from echomq.app.times import Seconds, SpanDict, instant_ms, wait_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.validation import MAX_SPAN_MS
@@ -26,84 +27,39 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class Cursor(Generic[T]):
-    """How far a loop has come, as `current_job().cursor(...)` returns it."""
-
-    __slots__ = ()
-
-    @property
-    def value(self) -> T:
-        """What was saved last, in this run or an earlier one; at first, the start."""
-        raise NotImplementedError
-
-    def save(self, value: T) -> None:
-        """Record that all up to `value` is done. If the worker is stopping, the job goes on elsewhere from here."""
-        raise NotImplementedError
-
-    async def asave(self, value: T) -> None:
-        """Async version of `save`."""
-        raise NotImplementedError
-
-
-class _MemoCursor(Cursor[T]):
-    __slots__ = ("_entry", "_form", "_memo", "_value")
-
-    def __init__(self, memo: Memo, entry: str, start: T) -> None:
-        self._memo, self._entry = memo, entry
-        self._form = memo.cursor_form(entry, start)
-        self._value: T = memo.restored(entry, self._form) if entry in memo.entries else start
-
-    def __repr__(self) -> str:
-        return f"<{words(self._entry)}>"
-
-    @property
-    def value(self) -> T:
-        return self._value
-
-    def save(self, value: T) -> None:
-        self._memo.mq.warn_on_a_loop("save")
-        self._value = self._memo.run(self._memo.keep, self._entry, self._form, value)
-        self._memo.check_may_go_on()
-
-    async def asave(self, value: T) -> None:
-        self._value = await self._memo.arun(self._memo.keep, self._entry, self._form, value)
-        self._memo.check_may_go_on()
-
-
 class Resumable:
     """A job that resumes starts again at its top, and skips what it has recorded under each name."""
 
     __slots__ = ()
 
-    _mq: Client
-
     def _memo(self) -> Memo:
         raise NotImplementedError
 
+    @checked("job.step('bill', bill, 17), with a name first and then the function and its arguments")
     def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Call `function` and record what it returns. A later run of the job gets that value without the call.
 
         The value is stored like a result, by the return annotation. An interrupted step runs again, so it must be safe
         to repeat. If it raises, nothing is recorded.
         """
-        self._mq.warn_on_a_loop("step")
-        memo = self._memo()
-        with memo.open_step(name, function) as entry:
-            form = memo.form(entry, returned_by(function))
+        memo, given = self._memo(), (*args, *kwargs.values())
+        with closing_unused(function, given), memo.open_step(name, function) as entry:
+            form = memo.form(entry, returned_by(function, given))
             if memo.must_ask(entry):
                 memo.run(memo.ask, entry)
             if not memo.starts(entry, form):
                 return cast("T", memo.restored(entry, form))
             if inspect.iscoroutine(value := function(*args, **kwargs)):
                 value.close()
-                memo.end(Discard(f"{words(entry)} got a coroutine function: write await job.astep(...)"))
+                memo.die(f"{words(entry)} got a coroutine function: write await job.astep(...)")
             return cast("T", memo.run(memo.keep, entry, form, value))
 
+    @checked("await job.astep('bill', bill, 17), with a name first and then the function and its arguments")
     async def astep(self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Async version of `step`. Several may run side by side."""
-        memo = self._memo()
-        with memo.open_step(name, function) as entry:
-            form = memo.form(entry, returned_by(function))
+        memo, given = self._memo(), (*args, *kwargs.values())
+        with closing_unused(function, given), memo.open_step(name, function) as entry:
+            form = memo.form(entry, returned_by(function, given))
             if memo.must_ask(entry):
                 await memo.arun(memo.ask, entry)
             if not memo.starts(entry, form):
@@ -113,60 +69,66 @@ class Resumable:
                 value = await value
             return cast("T", await memo.arun(memo.keep, entry, form, value))
 
+    @checked("job.cursor('users', 0), with a name and a start")
     def cursor(self, name: str, start: T) -> Cursor[T]:
         """Return a loop's position, which has the type of `start`. With None it is like an unannotated step's value."""
-        self._mq.warn_on_a_loop("cursor")
         memo = self._memo()
         entry = memo.take("cursor", name)
         memo.run(memo.ask, entry)
-        return _cursor(memo, entry, start)
+        return MemoCursor(memo, entry, start)
 
+    @checked("await job.acursor('users', 0), with a name and a start")
     async def acursor(self, name: str, start: T) -> Cursor[T]:
         """Async version of `cursor`."""
         memo = self._memo()
         entry = memo.take("cursor", name)
         await memo.arun(memo.ask, entry)
-        return _cursor(memo, entry, start)
+        return MemoCursor(memo, entry, start)
 
+    @checked("job.sleep('trial', days=3), with a name first")
     def sleep(self, name: str, when: Seconds | datetime | None = None, /, **parts: Unpack[SpanDict]) -> None:
         """Go on after a span or at an aware datetime, holding no worker meanwhile: `job.sleep("trial", days=3)`."""
-        self._mq.warn_on_a_loop("sleep")
         memo, moment = self._memo(), _moment(name, when, parts)
         memo.wait(_take_wait(memo, "sleep", name), *moment)
 
+    @checked("await job.asleep('trial', days=3), with a name first")
     async def asleep(self, name: str, when: Seconds | datetime | None = None, /, **parts: Unpack[SpanDict]) -> None:
         """Async version of `sleep`."""
         memo, moment = self._memo(), _moment(name, when, parts)
         memo.wait(await _atake_wait(memo, "sleep", name), *moment)
 
+    @checked("job.receive(PAID, timeout=timedelta(days=7))")
     def receive(self, signal: Signal[T], *, timeout: Seconds) -> T | None:
         """Return the value that the job's handle was given with `signal`, holding no worker meanwhile.
 
-        Returns None if it has not come after `timeout`. `math.inf` waits for ever.
+        Returns None if it has not come after `timeout`. `math.inf` waits for ever. After a timeout the job may wait for
+        the signal again.
         """
-        self._mq.warn_on_a_loop("receive")
         memo, limit_ms = self._memo(), _limit_ms(timeout)
-        return _received(memo, _take_wait(memo, "signal", checked_signal(signal).name), signal, limit_ms)
+        entry = _take_wait(memo, "signal", checked_signal(signal).name)
+        return _value_of(memo, entry, signal) if memo.run(memo.receive, entry, limit_ms) else None
 
+    @checked("await job.areceive(PAID, timeout=timedelta(days=7))")
     async def areceive(self, signal: Signal[T], *, timeout: Seconds) -> T | None:  # noqa: ASYNC109  (on the server)
         """Async version of `receive`."""
         memo, limit_ms = self._memo(), _limit_ms(timeout)
-        return _received(memo, await _atake_wait(memo, "signal", checked_signal(signal).name), signal, limit_ms)
+        entry = await _atake_wait(memo, "signal", checked_signal(signal).name)
+        return _value_of(memo, entry, signal) if await memo.arun(memo.receive, entry, limit_ms) else None
 
     @overload
     def gather(self, name: str, calls: Iterable[Bound[T]]) -> list[T]: ...  # pyright: ignore[reportOverlappingOverload]
     @overload
     def gather(self, name: str, calls: Iterable[CallOrFlow[T]]) -> list[T | None]: ...
 
+    @checked("job.gather('pack', [pack.s(1), pack.s(2)]), with a name and one list of calls")
     def gather(self, name: str, calls: Iterable[CallOrFlow[Any]]) -> list[Any]:
         """Send the calls as children and return their results in order, holding no worker meanwhile.
 
-        A later run does not send them again. If a child dies so does this job, unless the call is wrapped in
-        `may_fail`, whose result is then None.
+        A later run does not send them again, and may give them in another order. If a child dies so does this job,
+        unless the call is wrapped in `may_fail`, whose result is then None.
         """
         from echomq.app.jobs.gather import Gather
 
-        self._mq.warn_on_a_loop("gather")
         memo = self._memo()
         return memo.run(Gather(memo, _take_wait(memo, "gather", name), calls).results)
 
@@ -175,17 +137,13 @@ class Resumable:
     @overload
     async def agather(self, name: str, calls: Iterable[CallOrFlow[T]]) -> list[T | None]: ...
 
+    @checked("await job.agather('pack', [pack.s(1), pack.s(2)]), with a name and one list of calls")
     async def agather(self, name: str, calls: Iterable[CallOrFlow[Any]]) -> list[Any]:
         """Async version of `gather`."""
         from echomq.app.jobs.gather import Gather
 
         memo = self._memo()
         return await memo.arun(Gather(memo, await _atake_wait(memo, "gather", name), calls).results)
-
-
-def _cursor(memo: Memo, entry: str, start: T) -> Cursor[T]:
-    memo.check_room(entry)
-    return _MemoCursor(memo, entry, start)
 
 
 def _take_wait(memo: Memo, kind: str, name: str) -> str:
@@ -203,9 +161,8 @@ async def _atake_wait(memo: Memo, kind: str, name: str) -> str:
     return entry
 
 
-def _received(memo: Memo, entry: str, signal: Signal[T], limit_ms: int) -> T | None:
-    memo.wait(entry, limit_ms)
-    return cast("T", memo.restored(entry, memo.form(entry, signal.kind))) if memo.entries[entry] else None
+def _value_of(memo: Memo, entry: str, signal: Signal[T]) -> T:
+    return cast("T", memo.restored(entry, memo.form(entry, signal.kind)))
 
 
 def _moment(name: str, when: Seconds | datetime | None, parts: SpanDict) -> tuple[int, int | None]:

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import inspect
-from collections.abc import Callable
 from dataclasses import dataclass
-from functools import lru_cache, partial
-from types import FunctionType, MethodType
+from functools import lru_cache
 from typing import Any, Generic, TypeVar
-from weakref import WeakKeyDictionary
 
 from echomq.app.errors import ResultError, SerializationError
-from echomq.app.payload.return_values import NOT_KEPT, ReturnValue, return_annotation
+from echomq.app.payload.return_values import NOT_KEPT, ReturnValue
 from echomq.app.payload.signature import Parameter
 from echomq.app.payload.user_codecs import Codecs
 from echomq.identity.errors import InvalidInputError
@@ -49,8 +45,6 @@ def checked_signal(given: Signal[T]) -> Signal[T]:
 
 
 _cached_parameter = lru_cache(maxsize=1_024)(Parameter)
-_returned = WeakKeyDictionary[FunctionType, Any]()
-"""Resolving an annotation is a tenth of a step's cost. The keys are weak, since a closure holds its job's data."""
 
 
 def converter_for(annotation: Any) -> Parameter:
@@ -61,20 +55,6 @@ def converter_for(annotation: Any) -> Parameter:
         except Exception:  # noqa: BLE001, S112  (as for results, an unusable annotation counts as none)
             continue
     return _cached_parameter(Any)
-
-
-def returned_by(function: Callable[..., object]) -> Any:
-    """Return the type of what a step's function returns. A class returns itself."""
-    called: Any = function.__func__ if isinstance(function, MethodType) else function
-    if isinstance(called, FunctionType):
-        if (known := _returned.get(called)) is None:
-            known = _returned[called] = return_annotation(called)
-        return known
-    while isinstance(called, partial):
-        called = called.func  # pyright: ignore[reportUnknownMemberType, reportUnknownVariableType]
-    if isinstance(called, type):
-        return called
-    return return_annotation(called if inspect.isroutine(called) or hasattr(called, "__wrapped__") else called.__call__)
 
 
 class MemoValue(ReturnValue):

@@ -135,6 +135,24 @@ def _signals(scene: ScenarioQueue) -> None:
         scene.expect("its reply", scene.run(_signal(scene, job, "gone")), False)
 
 
+@scenario("signal_again", "A job that waits for a signal again keeps its timeouts, and can be signalled once more.")
+def _signals_again(scene: ScenarioQueue) -> None:
+    job = scene.active_job()
+    _suspend(scene, job, "signal:s")
+    scene.make_due(job.id)
+    _expect_due(scene, "after the timeout", 1)
+    _load(scene, job := scene.claim())
+    scene.expect("a late signal", scene.run(_signal(scene, job, "s")), False)
+    for _ in range(2):
+        scene.run(memo.signal_again(scene.queue, job.id, job.attempts, "signal:s", "timeout:s:1"))
+    scene.expect("a signal for the second wait", scene.run(_signal(scene, job, "s")), True)
+    with scene.expect_unchanged("waiting again for a signal that has come"):
+        scene.run(memo.signal_again(scene.queue, job.id, job.attempts, "signal:s", "timeout:s:2"))
+    stale = memo.signal_again(scene.queue, job.id, job.attempts - 1, "signal:s", "timeout:s:2")
+    scene.expect_refused(stale, "EMQSTALE step token mismatch")
+    scene.expect("the memo", _load(scene, job), {"timeout:s:1": b"", "signal:s": b"1"})
+
+
 @scenario("gather", "A job that gathers is due when its last child has ended or one has failed it, even while it ran.")
 def _gathers(scene: ScenarioQueue) -> None:
     parent = scene.active_job()

@@ -21,6 +21,8 @@ from echomq.protocol.verbs.flows import OnDeath
 
 FIELD_PREFIX: Final = "m:"
 """What the fields of a row's memo begin with. The entry follows."""
+OWN_PREFIX: Final = "sent:"
+"""What the entries begin with that are a gather's own notes. Users don't see them, and they count towards no limit."""
 
 _PAGE: Final = 250
 _PAGE_BYTES: Final = 256 * 1024
@@ -31,6 +33,7 @@ _CHECK = script("memo_check")
 _PUT = script("memo_put")
 _SUSPEND = script("suspend")
 _SIGNAL = script("signal")
+_SIGNAL_AGAIN = script("signal_again")
 _FIELD_SIZES = script("field_sizes")
 
 
@@ -132,6 +135,17 @@ def signal(queue: str, job_id: str, name: str, value: bytes, *, max_bytes: int) 
     """Store a signal, and return whether it counts. Raises `StateError` if the memo is full."""
     args = (job_id, f"signal:{name}", value, max_bytes, MAX_MEMO_NAMES)
     return Call("signal", (keys(queue).job(check_job(job_id)),), args, as_flag, _SIGNAL, subject=job_id)
+
+
+def timeout_entry(entry: str, number: int) -> str:
+    """Return the entry that keeps a signal's first, second or later timeout, once the job has waited for it again."""
+    return f"timeout:{entry.partition(':')[2]}:{number}"
+
+
+def signal_again(queue: str, job_id: str, token: int, entry: str, timeout: str) -> Call[Standing]:
+    """Move the timeout in a signal's `entry` to the entry `timeout`, so that the signal can still come."""
+    row, args = keys(queue).job(check_job(job_id)), (job_id, token, entry, timeout)
+    return Call("signal again", (row,), args, _standing, _SIGNAL_AGAIN, subject=job_id)
 
 
 def of_child(packed: bytes, parent: str, parent_queue: str | None, on_death: OnDeath) -> bytes:

@@ -8,7 +8,7 @@ from echomq.identity.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import State
-from echomq.protocol.verbs.memo import FIELD_PREFIX, read_in_steps, split_type
+from echomq.protocol.verbs.memo import FIELD_PREFIX, OWN_PREFIX, read_in_steps, split_type
 from echomq.protocol.views.job_details import JobDetails
 from echomq.protocol.views.queue_view import number
 
@@ -38,10 +38,12 @@ def recorded(seen: JobDetails) -> Plan[list[Recorded]]:
     """Return a job's entries, oldest first."""
     names, job = keys(seen.job.queue), seen.job
     key = names.subkey(job.id, "info") if job.state is State.COMPLETED else names.job(job.id)
-    fields = [each for each in seen.memo_fields if not each.startswith(f"{FIELD_PREFIX}sent:")]
+    fields = [each for each in seen.memo_fields if not each.startswith(FIELD_PREFIX + OWN_PREFIX)]
     found: list[Recorded] = []
     for field, stored in (yield from read_in_steps(key, fields)).items():
         kind, _, name = field.removeprefix(FIELD_PREFIX).partition(":")
+        if kind == "timeout":
+            kind, name = "signal", name.rpartition(":")[0]
         at, _, value = stored.partition(b" ")
         found.append(Recorded(number(at), kind, name, split_type(value)[1]))
     return sorted(found, key=lambda each: each.at_ms or 0)

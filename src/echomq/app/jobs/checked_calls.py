@@ -1,0 +1,53 @@
+"""Catches the slips in calls of `step`, `sleep` and the like: wrong arguments, no `await`, and blocking a loop."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import sys
+from collections.abc import Callable
+from contextvars import ContextVar
+from functools import wraps
+from typing import Any, Final, TypeVar, cast
+
+F = TypeVar("F", bound=Callable[..., object])
+
+is_cleaning_up: Final = ContextVar("echomq_is_cleaning_up", default=False)
+"""Whether the current call was made in an `except` block, or in a `finally` block that an exception passes through.
+
+It is noted at the call, since a coroutine may start in another task, which handles no exception.
+"""
+
+
+def checked(usage: str) -> Callable[[F], F]:
+    """Decorate a method of an object that has `_memo()`. `usage` is an example of a right call."""
+
+    def decorate(method: F) -> F:
+        is_async = inspect.iscoroutinefunction(method)
+
+        @wraps(method)
+        def call(self: Any, /, *args: object, **kwargs: object) -> object:
+            is_cleaning_up.set(sys.exception() is not None)
+            if not is_async:
+                self._memo().mq.warn_on_a_loop(method.__name__)
+            try:
+                returned = method(self, *args, **kwargs)
+            except TypeError as error:
+                if error.__traceback__ is None or error.__traceback__.tb_next is not None:
+                    raise  # from inside the method, such as from a step's function
+                raise TypeError(f"{str(error).partition('.')[2]}: write {usage}") from None
+            if is_async:
+                self._memo().expect_await(returned)
+            return returned
+
+        return cast("F", _marked_as_async(call) if is_async else call)
+
+    return decorate
+
+
+def _marked_as_async(function: F) -> F:
+    """Mocks with a spec, and `async_to_sync`, ask whether a method is a coroutine function."""
+    if sys.version_info >= (3, 12):
+        return inspect.markcoroutinefunction(function)
+    vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
+    return function

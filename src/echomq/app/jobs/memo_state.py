@@ -1,0 +1,184 @@
+"""What all tasks and threads of one run share about its memo, and how that decides the end of the run."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import logging
+import threading
+import time
+import weakref
+from collections import deque
+from contextlib import suppress
+from contextvars import ContextVar
+from types import CoroutineType
+from typing import Any, Final
+
+from echomq.app.jobs.retry_snooze_discard import Discard, Suspended
+from echomq.app.jobs.transactions import Transaction, end_transactions
+from echomq.app.payload.memo_values import words
+from echomq.identity.errors import InvalidInputError
+from echomq.protocol.verbs import memo
+from echomq.runtime.outcomes import RELEASED, Outcome
+
+_log: Final = logging.getLogger("echomq.worker")
+
+_POLL_S: Final = 0.01
+"""How often a failing run looks whether its steps have ended."""
+
+_has_failed: Final[ContextVar[object]] = ContextVar("echomq_has_failed", default=None)
+"""Set where a job's function has raised. So its hooks and dependencies see it, but not the tasks that it has left."""
+
+
+class MemoState:
+    """What all contexts of one run know of its memo. It refers to no `ActiveJob`, which refers to the run."""
+
+    def __init__(self, job_id: str) -> None:
+        self._id = job_id
+        self.entries: dict[str, bytes] = {}
+        self.ending: Outcome | Exception | None = None
+        """Once set, it decides how the run ends, whatever the job catches. No further step runs."""
+        self.death: str | None = None
+        """Why the job is dead, whatever it catches. It counts over `ending`, but lets the job clean up in steps."""
+        self.died_in: int | None = None
+        """The id of the task or thread in which the death was raised."""
+        self.token: int | None = None
+        """The token that the memo was loaded under."""
+        self.standing = memo.Standing(0, False, "")
+        self.asked_at = 0.0
+        """When the call that gave the standing was made, in monotonic seconds."""
+        self.taken: dict[str, frozenset[str]] = {}
+        """The entries of this run, each with the steps that enclose it."""
+        self.names = set[str]()
+        """The entries that count towards the limit."""
+        self.own_bytes = 0
+        """The size of the entries that are EchoMQ's own, and so don't count towards the limit."""
+        self.open: dict[str, asyncio.Task[Any] | None] = {}
+        """The steps that have been called and have not ended, each with its task if it has one."""
+        self.running = set[str]()
+        """The open steps whose functions have been called."""
+        self.raised = set[str]()
+        self.cleanups: dict[str, frozenset[str]] = {}
+        """Like `taken`, for the steps in `except` and `finally` blocks."""
+        self.timeouts: dict[str, int] = {}
+        """How many of this run's waits for each signal have returned None."""
+        self.eager_transactions = set[Transaction]()
+        """In eager mode a job's atomic block may lie in its caller's, and then never commits by itself."""
+        self.loading = threading.Lock()
+        self.aloading = asyncio.Lock()
+        self._failure: object = None
+        self._new_calls: deque[CoroutineType[Any, Any, object]] = deque()
+        self._kept_calls: list[CoroutineType[Any, Any, object]] = []
+
+    # A forgotten `await`
+
+    def expect_await(self, call: CoroutineType[Any, Any, object]) -> None:
+        """Remember a coroutine that the job was given."""
+        self._new_calls.append(call)
+
+    def notice_dropped_calls(self) -> None:
+        """Fail the run if it has dropped a coroutine without starting it. One that it keeps may yet be awaited."""
+        with suppress(IndexError):  # none is left; another thread may take the last one at any moment
+            while True:
+                call = self._new_calls.popleft()
+                if self._is_missed(call):
+                    name, reference = call.__name__, weakref.ref(call)
+                    del call
+                    if (kept := reference()) is None:
+                        self._fail_for_missing_await(name)
+                    else:
+                        self._kept_calls.append(kept)
+
+    def _is_missed(self, call: CoroutineType[Any, Any, object]) -> bool:
+        """Whether it has yet to start. A recorded step need not: it may be an argument of a step that is skipped."""
+        if inspect.getcoroutinestate(call) != inspect.CORO_CREATED:
+            return False
+        return call.__name__ != "astep" or f"step:{inspect.getcoroutinelocals(call)['name']}" not in self.entries
+
+    def _fail_for_missing_await(self, name: str) -> None:
+        if self.ending is None:
+            self.ending = InvalidInputError(f"{name}(...) was called without await, so it did nothing: write await")
+
+    # The end of the job's function
+
+    def check_return(self) -> None:
+        """Raise if the run must not succeed, although its function has returned."""
+        if unstarted := next(filter(self._is_missed, (*self._kept_calls, *self._new_calls)), None):
+            self._fail_for_missing_await(unstarted.__name__)
+        self._function_ended()
+        if self.death is not None:
+            raise Discard(self.death)
+        if self.ending is not None:
+            raise Suspended
+
+    def finish_steps(self) -> None:
+        """Wait for the open steps of a function that has raised, or they would run beside its retry."""
+        self._function_raised()
+        while self._is_busy():
+            time.sleep(_POLL_S)
+
+    async def afinish_steps(self) -> None:
+        """Async version of `finish_steps`. A timeout, a cancel request or the grace period's end cancels the steps."""
+        self._function_raised()
+        task, loop = asyncio.current_task(), asyncio.get_running_loop()
+        with suppress(asyncio.CancelledError):  # the function's error stays
+            while self._is_busy() and not (task and task.cancelling()):  # noqa: ASYNC110  (threads set no event)
+                await asyncio.sleep(_POLL_S)
+        if tasks := {each for each in tuple(self.open.values()) if each and each.get_loop() is loop}:
+            for each in tasks:
+                if not each.cancelling():
+                    each.cancel()
+            await asyncio.wait(tasks)
+
+    @property
+    def is_left_behind(self) -> bool:
+        """Whether the caller is a task or thread that goes on after the job's function has raised."""
+        return self._failure is not None and _has_failed.get() is not self._failure
+
+    def _function_raised(self) -> None:
+        if self._failure is None:
+            self._failure = object()
+            if running := sorted(self.running):
+                _log.info("%s: its run ends after %s", self._id, ", ".join(map(words, running)))
+        _has_failed.set(self._failure)
+        self._function_ended()
+
+    def _function_ended(self) -> None:
+        self._new_calls.clear()
+        self._kept_calls.clear()
+        end_transactions(self.eager_transactions, committed=True)
+
+    def _is_busy(self) -> bool:
+        """A step can't end on a loop that a plain function has run and left."""
+        return any(task is None or task.get_loop().is_running() for task in tuple(self.open.values()))
+
+    # The end of the run
+
+    def real_error(self, raised: BaseException) -> BaseException:
+        """Return what the run ends with, given what its function has raised."""
+        if self.death is not None:
+            if type(raised) is Discard and raised.reason == self.death:
+                return raised
+            if isinstance(raised, Exception):
+                _log.warning("%s is dead, and raised another error on its way out", self._id, exc_info=raised)
+            return Discard(self.death).with_traceback(raised.__traceback__)
+        if self.ending is None:
+            return raised
+        if isinstance(self.ending, Exception):
+            ending, self.ending = self.ending, RELEASED  # its traceback will refer to the run
+            return ending.with_traceback(raised.__traceback__)
+        if isinstance(raised, Suspended):
+            return raised
+        if isinstance(raised, Exception):
+            _log.warning("a job raised an error on its way to a wait, which goes ahead", exc_info=raised)
+        return Suspended()
+
+    def warn_of_cleanups(self) -> None:
+        """Before a retry, name the steps that may have undone what the retry takes for done."""
+        for entry, enclosing in tuple(self.cleanups.items()):
+            if entry in self.entries and not any(each in self.entries for each in enclosing):
+                _log.warning(
+                    "%s is retried after %s ran in an except or finally block; the retry repeats neither that step nor "
+                    "what it has undone: undo work only `if not job.will_retry(error)`",
+                    *(self._id, words(entry)),
+                )

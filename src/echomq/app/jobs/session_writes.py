@@ -1,0 +1,94 @@
+"""Follows whether an injected SQLAlchemy session has uncommitted writes, and what becomes of them.
+
+A session is in a transaction from its first query on. One that has only read has nothing to lose, and may never commit.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Final, cast
+
+from sqlalchemy import Connection, event, util
+from sqlalchemy.orm import Session, SessionTransaction, scoped_session
+
+from echomq.app.jobs.transactions import OpenTransaction, Transaction, end_transactions
+
+await_in_greenlet: Final[Callable[[Awaitable[Any]], Any]] = getattr(util, "await_", None) or util.await_only
+"""Lets SQLAlchemy's blocking code, run for an async session, wait for a coroutine. It was renamed in 2.1."""
+
+_WRITE: Final = re.compile(
+    r"(?:\s|--[^\n]*|/\*.*?\*/)*+(?:WITH\b.*?\b)?"
+    r"(?:INSERT|UPDATE|DELETE|MERGE|REPLACE|COPY|CALL|EXEC|EXECUTE|DO|CREATE|ALTER|DROP|TRUNCATE)\s",
+    re.IGNORECASE | re.DOTALL,
+)
+
+
+def watch(value: object) -> OpenTransaction | None:
+    """Follow a dependency from now on, if it is a session of any kind."""
+    kind, given = type(value), cast("Any", value)  # not isinstance(), which would wake a lazy proxy
+    asynchronous: Any = sys.modules.get("sqlalchemy.ext.asyncio")
+    if issubclass(kind, scoped_session) or (asynchronous and issubclass(kind, asynchronous.async_scoped_session)):
+        return watch(given())
+    if asynchronous and issubclass(kind, asynchronous.AsyncSession):
+        return _watch(given.sync_session, await_in_greenlet)
+    return _watch(given, None) if issubclass(kind, Session) else None
+
+
+def _watch(session: Session, wait_for: Callable[[Awaitable[Any]], object] | None) -> OpenTransaction:
+    if __name__ not in session.info:  # a session may serve many jobs
+        session.info[__name__] = _Writes(session, wait_for)
+    return partial(session.info[__name__].open_transaction, session)
+
+
+class _Writes:
+    """Listens to one session. It lives in the session's `info`, and has no reference to it."""
+
+    def __init__(self, session: Session, wait_for: Callable[[Awaitable[Any]], object] | None) -> None:
+        self._wait_for = wait_for
+        self._has_written = self._has_committed = False
+        self._within: dict[SessionTransaction, list[Transaction]] = {}
+        """For the transaction and each open savepoint: its own `Transaction`, then those of its released savepoints."""
+        event.listen(session, "after_begin", self._began)
+        event.listen(session, "after_commit", self._committed)
+        event.listen(session, "after_transaction_end", self._ended)
+        # The dependency may have run a statement already, such as SET LOCAL. No public call lists the connections.
+        for connection, *_ in getattr(session.get_transaction(), "_connections", {}).values():
+            self._began(session, None, connection)
+
+    def open_transaction(self, session: Session) -> Transaction | None:
+        """See `OpenTransaction`."""
+        self._has_written = self._has_written or bool(session.new or session.deleted or session.dirty)
+        innermost = _innermost(session)
+        return self._of(innermost)[0] if self._has_written and innermost is not None else None
+
+    def _of(self, scope: SessionTransaction) -> list[Transaction]:
+        return self._within.setdefault(scope, [Transaction(self._wait_for)])
+
+    def _began(self, _session: Session, _scope: object, connection: Connection) -> None:
+        if not getattr(connection, "_is_autocommit_isolation", bool)():
+            event.listen(connection, "after_cursor_execute", self._executed)
+
+    def _executed(self, _connection: Connection, _cursor: object, statement: str, *_: object) -> None:
+        self._has_written = self._has_written or _WRITE.match(statement) is not None
+
+    def _committed(self, _session: Session) -> None:
+        self._has_committed = True
+
+    def _ended(self, session: Session, scope: SessionTransaction) -> None:
+        if scope.parent is not None and not scope.nested:
+            return  # that of a flush
+        committed, self._has_committed = self._has_committed, False
+        ended = self._within.pop(scope, [])
+        if scope.parent is None:
+            self._has_written = False
+        elif committed and (outer := _innermost(session)) is not None:
+            self._of(outer).extend(ended)
+            return
+        end_transactions(ended, committed=committed)
+
+
+def _innermost(session: Session) -> SessionTransaction | None:
+    return session.get_nested_transaction() or session.get_transaction()

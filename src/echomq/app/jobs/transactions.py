@@ -1,0 +1,88 @@
+"""The database transactions that are open around a step or a save, and how Django's are found.
+
+Django is not imported unless the app has set it up. SQLAlchemy's side is `session_writes.py`.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Awaitable, Callable, Hashable, Iterable
+from typing import Any, Final
+from weakref import WeakKeyDictionary
+
+
+class Transaction:
+    """A transaction or a savepoint. A savepoint commits only with the transaction around it."""
+
+    __slots__ = ("committed", "listeners", "wait_for")
+
+    def __init__(self, wait_for: Callable[[Awaitable[Any]], object] | None = None) -> None:
+        self.committed: bool | None = None
+        """None while it is open."""
+        self.listeners: dict[Hashable, Callable[[Transaction], None]] = {}
+        """Called when it has ended. They must not raise, since the database's library calls them."""
+        self.wait_for = wait_for
+        """If it ends on an event loop, how a listener waits for a coroutine there."""
+
+
+def end_transactions(transactions: Iterable[Transaction], *, committed: bool) -> None:
+    """End those that are open, all before the first listener is called."""
+    ended = [each for each in tuple(transactions) if each.committed is None]
+    for each in ended:
+        each.committed = committed
+    for each in ended:
+        listeners, each.listeners = each.listeners, {}
+        for listener in listeners.values():
+            listener(each)
+
+
+_on_connection: Final = WeakKeyDictionary[Any, set[Transaction]]()
+"""The open transaction and savepoints of each of Django's connections, as far as a job has asked for them."""
+
+
+class _CommitHook:
+    """An `on_commit` callback. Django has none for a rollback, but drops these then."""
+
+    __slots__ = ("_all", "savepoints", "transaction")
+
+    def __init__(self, connection: Any) -> None:
+        self.transaction = Transaction()
+        self.savepoints = set(connection.savepoint_ids)
+        self._all = _on_connection.setdefault(connection, set())
+        self._all.add(self.transaction)
+
+    def __call__(self) -> None:
+        survivors = tuple(self._all)
+        self._all.clear()
+        end_transactions(survivors, committed=True)
+
+    def __del__(self) -> None:
+        self._all.discard(self.transaction)
+        end_transactions((self.transaction,), committed=False)
+
+
+def atomic_blocks() -> list[Transaction]:
+    """Return the innermost atomic block of each of this thread's Django connections that is in one."""
+    registry: Any = sys.modules.get("django.apps")
+    if registry is None or not registry.apps.ready or (db := sys.modules.get("django.db")) is None:
+        return []
+    return [_innermost(each) for each in db.connections.all(initialized_only=True) if _will_commit(each)]
+
+
+def _will_commit(connection: Any) -> bool:
+    """A `TestCase` never commits its blocks, and without autocommit no block does."""
+    blocks = connection.atomic_blocks
+    return bool(connection.commit_on_exit) and not all(getattr(each, "_from_testcase", False) for each in blocks)
+
+
+def _innermost(connection: Any) -> Transaction:
+    hook = connection.run_on_commit[-1][1] if connection.run_on_commit else None
+    # One hook serves a whole loop of saves.
+    is_open = isinstance(hook, _CommitHook) and hook.transaction.committed is None
+    if hook is None or not is_open or hook.savepoints != set(connection.savepoint_ids):
+        connection.on_commit(hook := _CommitHook(connection))
+    return hook.transaction
+
+
+OpenTransaction = Callable[[], Transaction | None]
+"""Returns a session's innermost transaction, if the session has uncommitted writes."""

@@ -1,0 +1,14 @@
+#!lua flags=allow-oom
+-- signal again: move a signal's timeout to an entry of its own, so that the job can wait for the signal once more and
+-- senders are heard again (protocol §15). Safe to repeat.
+-- KEYS[1] -> row
+-- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> the signal's entry   ARGV[4] -> the entry for the timeout
+-- returns the run's standing; EMQSTALE job gone, EMQSTALE step token mismatch
+-- @include run_standing
+local signal, timeout = 'm:' .. ARGV[3], 'm:' .. ARGV[4]
+local row, standing = run_standing(ARGV[1], ARGV[2], signal, timeout)
+if row and not row[5] and string.match(row[4] or '', '^%d+ $') then
+  redis.call('HSET', KEYS[1], timeout, row[4])
+  redis.call('HDEL', KEYS[1], signal)
+end
+return standing

@@ -1,0 +1,130 @@
+"""A wrong call of `step`, `sleep` and the like says what to write, and a forgotten `await` fails the run."""
+
+from __future__ import annotations
+
+import asyncio
+from unittest import mock
+
+import pytest
+
+from echomq import EchoMQ, JobContext, Signal, State, current_job
+from echomq.errors import BlockingCallWarning
+from support.apps import burst
+from support.resuming import death, entries
+
+PAID = Signal("paid", int)
+
+pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+
+
+def increment(job: JobContext) -> None:
+    job.cursor("c", 0).value += 1
+
+
+@pytest.mark.parametrize(
+    ("call", "advice"),
+    [
+        (lambda job: job.step(int), "TypeError: step() missing 1 required positional argument: 'function': write job."),
+        (lambda job: job.astep(int), "write await job.astep('bill', bill, 17)"),
+        (lambda job: job.sleep(days=3), "write job.sleep('trial', days=3)"),
+        (lambda job: job.receive(PAID, days=7), "write job.receive(PAID, timeout=timedelta(days=7))"),
+        (lambda job: job.areceive(PAID), "write await job.areceive(PAID, timeout="),
+        (lambda job: job.gather("a", 1, 2), "write job.gather('pack', [pack.s(1), pack.s(2)])"),
+        (lambda job: job.cursor("c"), "write job.cursor('users', 0)"),
+        (lambda job: job.cursor("c", 0).save(), "write cursor.save(position)"),
+        (increment, "AttributeError: cursor 'c' takes no assignment: write cursor.save("),
+        (lambda job: job.step("s", len), "TypeError: len() takes exactly one argument (0 given)\n"),
+    ],
+)
+def test_a_wrong_call_says_what_to_write_and_is_retried_since_a_deploy_can_mend_it(mq: EchoMQ, call, advice) -> None:
+    job = mq.job(name="work")(lambda: call(current_job())).enqueue()
+    burst(mq)
+    info = job.info()
+    assert (info.state, info.failures) == (State.SCHEDULED, 1)
+    assert advice in f"{info.error}\n"
+
+
+def test_a_function_in_the_place_of_the_name_says_what_to_write(mq: EchoMQ) -> None:
+    job = mq.job(name="work")(lambda: current_job().step(int, "7")).enqueue()
+    burst(mq)
+    assert "write step('a name', ...)" in death(job)
+
+
+FORGOTTEN = {
+    "astep": lambda job, _: job.astep("s", asyncio.sleep, 0),
+    "asleep": lambda job, _: job.asleep("nap", days=3),
+    "areceive": lambda job, _: job.areceive(PAID, timeout=5),
+    "agather": lambda job, _: job.agather("g", []),
+    "acursor": lambda job, _: job.acursor("other", 0),
+    "asave": lambda _, done: done.asave(1),
+}
+
+
+@pytest.mark.parametrize("name", FORGOTTEN)
+def test_a_forgotten_await_fails_the_run_before_its_next_step(mq: EchoMQ, name: str) -> None:
+    @mq.job(name="work")
+    async def work() -> None:
+        job = current_job()
+        FORGOTTEN[name](job, await job.acursor("c", 0))
+        await job.astep("ship", asyncio.sleep, 0)
+
+    job = work.enqueue()
+    burst(mq)
+    info = job.info()
+    assert (info.state, info.failures, entries(job)) == (State.SCHEDULED, 1, set())
+    assert f"{name}(...) was called without await" in (info.error or "")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_one_that_is_kept_in_a_variable_fails_the_run_at_its_end(mq: EchoMQ, is_async: bool) -> None:
+    def plain() -> bool:
+        paid = current_job().areceive(PAID, timeout=5)
+        return paid is not None
+
+    async def awaited() -> bool:
+        paid = current_job().areceive(PAID, timeout=5)
+        await current_job().astep("ship", asyncio.sleep, 0)
+        return paid is not None
+
+    job = mq.job(name="work", max_attempts=1)(awaited if is_async else plain).enqueue()
+    burst(mq)
+    assert "areceive(...) was called without await" in death(job)
+
+
+def test_a_call_may_be_awaited_later_or_be_cancelled_or_be_left_to_a_skipped_step(mq: EchoMQ) -> None:
+    async def run_all(calls: list) -> None:
+        await asyncio.gather(*calls)
+
+    @mq.job(name="work", max_attempts=1)
+    async def work() -> int:
+        job = current_job()
+        later = job.astep("later", asyncio.sleep, 0, 7)
+        job.astep("closed", fail_test).close()
+        asyncio.ensure_future(job.astep("cancelled", fail_test)).cancel()
+        await job.astep("outer", run_all, [job.astep("inner", asyncio.sleep, 0)])
+        await job.asleep("nap", 0)
+        return await later
+
+    async def fail_test() -> None:
+        raise AssertionError
+
+    job = work.enqueue()
+    burst(mq)
+    assert job.get(0) == 7
+
+
+def test_a_mock_of_the_context_knows_which_methods_are_awaited() -> None:
+    for job in (mock.Mock(spec=JobContext), mock.create_autospec(JobContext, instance=True)):
+        assert (isinstance(job.astep, mock.AsyncMock), isinstance(job.step, mock.AsyncMock)) == (True, False)
+
+
+def test_the_warning_of_a_blocking_call_names_the_users_line(mq: EchoMQ) -> None:
+    @mq.job(name="work")
+    async def work() -> str:
+        with pytest.warns(BlockingCallWarning, match=r"await acursor\(\) instead") as caught:
+            current_job().cursor("c", 0)
+        return caught[0].filename
+
+    job = work.enqueue()
+    burst(mq)
+    assert job.get(0) == __file__
