@@ -1,7 +1,8 @@
 """What the commands answer a machine: exit codes, and the fields of their JSON.
 
 `answers.txt` has command lines, each with what it is promised to answer. They are asked in this order, of the server
-that `stored/d465b2d` has left. To promise more, add a line with a command, and once the tests pass:
+that `stored/d465b2d` has left; those of `answers-970fa289.txt`, of what that version has left. To promise more, add a
+line with a command, and once the tests pass:
 
     PYTHONPATH=tests build/venv/bin/python -m promises.answers
 """
@@ -26,8 +27,9 @@ from echomq.protocol.verbs import workers
 from echomq.wire import connect
 from support import embedded
 
-PROMISED = Path(__file__).with_name("answers.txt")
-DATA = Path(__file__).with_name("stored") / "d465b2d" / "data"
+HERE = Path(__file__).parent
+PROMISED = {"d465b2d": HERE / "answers.txt", "970fa289": HERE / "answers-970fa289.txt"}
+"""The files of answers, by the folder in `stored/` that they are about."""
 PROMPT = "$ "
 ID = re.compile("[A-Z]{3}[0-9A-Za-z]{11}")
 
@@ -35,10 +37,10 @@ Answers = dict[str, list[str]]
 """Command lines, each with its exit code and its fields."""
 
 
-def read() -> Answers:
-    """Everything that has been promised."""
+def read(stored: str) -> Answers:
+    """Everything that has been promised about a folder."""
     answers: Answers = {}
-    for line in PROMISED.read_text().splitlines():
+    for line in PROMISED[stored].read_text().splitlines():
         if line.startswith(PROMPT):
             fields = answers.setdefault(line.removeprefix(PROMPT), [])
         elif line:
@@ -46,11 +48,12 @@ def read() -> Answers:
     return answers
 
 
-def ask(lines: list[str]) -> Answers:
+def ask(stored: str, lines: list[str]) -> Answers:
     """What command lines answer now, one after the other."""
+    data = HERE / "stored" / stored / "data"
     with embedded.folder() as home:
-        shutil.copytree(DATA, home / "data")
-        with patch.dict(os.environ, ECHOMQ_HOME=str(home)), chdir(DATA), connect() as conn:
+        shutil.copytree(data, home / "data")
+        with patch.dict(os.environ, ECHOMQ_HOME=str(home)), chdir(data), connect() as conn:
             # The stored worker is silent, but must not be so old that it is no longer listed.
             for worker in conn.run(workers.seen("books")):
                 conn.execute("ZADD", keys("books").workers, conn.run(clock()) - 90_000, worker.name)
@@ -98,11 +101,12 @@ def _known(told: str, answer: list[str]) -> bool:
 
 def main() -> None:
     """Adds what is new to what is promised."""
-    promised = read()
-    now = ask(list(promised))
-    if wrong := broken(promised, now):
-        sys.exit("\n".join(wrong))
-    PROMISED.write_text("\n\n".join("\n".join([PROMPT + line, *fields]) for line, fields in now.items()) + "\n")
+    for stored, file in PROMISED.items():
+        promised = read(stored)
+        now = ask(stored, list(promised))
+        if wrong := broken(promised, now):
+            sys.exit("\n".join(wrong))
+        file.write_text("\n\n".join("\n".join([PROMPT + line, *fields]) for line, fields in now.items()) + "\n")
 
 
 if __name__ == "__main__":

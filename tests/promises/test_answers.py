@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import pytest
 
-from promises.answers import ask, broken, read
+from promises.answers import PROMISED, ask, broken, read
 
 
-def test_every_command_answers_as_promised() -> None:
-    promised = read()
-    if wrong := broken(promised, ask(list(promised))):
+@pytest.mark.parametrize("stored", PROMISED)
+def test_every_command_answers_as_promised(stored: str) -> None:
+    promised = read(stored)
+    if wrong := broken(promised, ask(stored, list(promised))):
         pytest.fail("\n".join(wrong), pytrace=False)
 
 

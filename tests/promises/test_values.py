@@ -1,6 +1,6 @@
 """A program may make, change, compare, copy and take apart every value that was a dataclass or a named tuple.
 
-`values.txt` has one of each, whole. To promise a later one, add it.
+`values.txt` has one of each, whole, and another once it has gained fields. To promise a later one, add it.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ import echomq
 from promises.face import things
 
 VALUES = Path(__file__).with_name("values.txt").read_text().splitlines()
-NAMED_TUPLES = [line for line in VALUES if line.startswith(("Claimed(", "echomq.jobs.Finished("))]
+NAMED_TUPLES = [line for line in VALUES if line.startswith(("Claimed(", "Service(", "echomq.jobs.Finished("))]
+STRUCTS = [line for line in VALUES if line.startswith(("echomq.Failure(", "echomq.Success("))]
 NAMES: dict[str, Any] = {"echomq": echomq} | {name: thing for name, thing, _ in things() if "." not in name}
 NAMES["Claimed"] = echomq.runtime.Claimed
 
@@ -38,7 +39,7 @@ def test_a_value_is_used_as_it_always_was(line: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "line", [line for line in VALUES if line not in NAMED_TUPLES], ids=lambda line: line.partition("(")[0]
+    "line", [line for line in VALUES if line not in NAMED_TUPLES + STRUCTS], ids=lambda line: line.partition("(")[0]
 )
 def test_what_was_a_dataclass_is_taken_as_one(line: str) -> None:
     value, given = made(line)
@@ -73,7 +74,7 @@ def test_what_was_a_named_tuple_is_taken_as_one(line: str) -> None:
     assert value._asdict() == given
     assert type(value)(*plain) == type(value)._make(plain) == value == value._replace(**given)
     assert (value.index(first), value.count(first)) == (0, 1)
-    assert value._replace(id="JOB0NgWEfAEJfz") > value
+    assert value._replace(**{value._fields[0]: f"{first}z"}) > value
     match value:
         case [one, *_]:
             assert one == first
