@@ -193,3 +193,12 @@ def test_no_script_touches_a_key_outside_its_queue(confined: Scene) -> None:
     for call in (jobs.browse(q), jobs.browse_dead(q), jobs.pending_size(q)):
         scene.run(call)
     assert all(key.startswith(b"emq:{confined}:") for key in scene.dump())
+
+
+def test_no_number_is_formatted_as_a_c_long() -> None:
+    """Lua's `%d` and its kin go through a `long`, which has 32 bits on some servers. `%.0f` is exact up to 2^53."""
+    whole_number = re.compile(
+        r"""format\(\s*(['"])(?:(?!\1).)*%[-+ #\d.]*[diouxX]|%[-+ #\d.]*[diouxX][^\n]*\):format"""
+    )
+    scripts = Path(str(FOLDER)).rglob("*.lua")
+    assert [path.name for path in scripts if whole_number.search(path.read_text(encoding="utf-8"))] == []

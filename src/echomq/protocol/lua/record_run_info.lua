@@ -11,12 +11,12 @@
 -- @include trim_completed
 local wrong = check_list_shape('record_run_info', 1, 6)
 if wrong then return wrong end
-local now_text, by_finish, by_end = string.format('%d', now), {}, {}
+local now_text, by_finish, by_end = string.format('%.0f', now), {}, {}
 local last_ttl, ends, last_end
 -- The row is about to go, so only the copy is told of the run's start.
 local function keep_info(id, group, ttl, started)
   if ttl ~= last_ttl then
-    last_ttl, ends = ttl, string.format('%d', now + ttl)
+    last_ttl, ends = ttl, string.format('%.0f', now + ttl)
     if not last_end or tonumber(ends) > tonumber(last_end) then last_end = ends end
   end
   local n, row = #by_end, row_of(id)
@@ -36,7 +36,7 @@ for i = 2, #ARGV, 6 do
   if row and row[1] == token and (row[2] == 'active' or row[2] == 'pending') then
     local started = row[4]
     if not started or string.match(started, '^%d+') ~= token then
-      started = token .. string.format(' %d ', now - age) .. ARGV[1]
+      started = token .. string.format(' %.0f ', now - age) .. ARGV[1]
       if ttl == '0' or reason ~= '' then redis.call('HSET', row_of(id), 'started', started) end
     end
     if reason ~= '' then add_failed_attempt(id, token, reason, class) end

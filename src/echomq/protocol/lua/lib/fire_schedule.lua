@@ -83,7 +83,8 @@ local function fire_schedule(kind, score, from, to, ids, unsorted)
   if runs >= most then next_slot, next_run = '', 'inf' end
   local fields = not newest and { 'slot_ms', next_slot } or {
     'slot_ms', next_slot, 'last_id', last, 'last_slot_ms', ARGV[newest + 1], 'last_run_ms', now_text,
-    'last_late_ms', string.format('%d', now - ARGV[newest + 2]), 'runs', string.format('%d', runs), 'earlier_ids', earlier,
+    'last_late_ms', string.format('%.0f', now - ARGV[newest + 2]),
+    'runs', string.format('%.0f', runs), 'earlier_ids', earlier,
   }
   if next_slot ~= '' and offset ~= '' then
     redis.call('HSET', target, 'slot_offset', next_slot .. ' ' .. offset, unpack(fields))

@@ -5,7 +5,7 @@
 -- @include best_effort
 local COMPLETED, COMPLETED_ENDS = base .. 'completed', base .. 'completed:ends'
 local function trim_completed(most)
-  local over = best_effort('ZCOUNT', COMPLETED_ENDS, '-inf', string.format('(%d', now)) or 0
+  local over = best_effort('ZCOUNT', COMPLETED_ENDS, '-inf', string.format('(%.0f', now)) or 0
   local expired, limit = over, tonumber(best_effort('HGET', base .. 'meta', 'completed_max') or nil)
   if limit and limit >= 0 then over = math.max(over, (best_effort('ZCARD', COMPLETED_ENDS) or 0) - math.floor(limit)) end
   if over < 1 then return 0 end
