@@ -17,6 +17,13 @@ _ATOMIC_BYTES: Final[int] = getattr(select, "PIPE_BUF", 512)
 """The most that a pipe takes in one piece. A longer write could be torn by another process that shares the pipe."""
 
 
+class JobError(Exception):
+    """Stands for a job's exception in a record's `exc_info`, with its message and traceback as text.
+
+    The exception itself is gone when the server has confirmed the outcome, and may have been in another process.
+    """
+
+
 class LineFormatter(logging.Formatter):
     """A formatter that can do without records."""
 

@@ -10,13 +10,14 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from types import TracebackType
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, cast
 
 from echomq.app.disabled_loggers import enable_loggers
-from echomq.app.log_batch import BatchingHandler, LineFormatter
+from echomq.app.hook_logging import WorkerLog, worker_logs
+from echomq.app.log_batch import BatchingHandler, JobError, LineFormatter
 from echomq.identity.text import escaped, escaped_json
 from echomq.identity.url_passwords import without_passwords
 
@@ -71,14 +72,22 @@ class TextFormatter(_Formatter):
         text = f"{_time(record.created, record.msecs, ' ', ',')} {record.levelname} {record.name}: {_message(record)}"
         if record.exc_info and not record.exc_text:
             record.exc_text = self.formatException(record.exc_info)
-        if record.exc_text or record.stack_info:
+        if (record.exc_text or record.stack_info) and not _has_job_error(record):
             for more in filter(None, (record.exc_text, record.stack_info)):
                 text = text.removesuffix("\n") + f"\n{more}"
-        return _safe_text(text, getattr(record, "traceback", None))
+        trace = getattr(record, "traceback", None)
+        if trace and hasattr(record, "outcome") and str(trace) in text:  # a `QueueHandler` has put it into the message
+            trace = None
+        return _safe_text(text, trace)
 
     def lines(self, logger: str, level: int, entries: Iterable[tuple[str, Mapping[str, object]]]) -> list[str]:
         head = f"{_now(' ', ',')} {logging.getLevelName(level)} {logger}: "
         return [head + _safe_text(message, extra.get("traceback")) for message, extra in entries]
+
+
+def _has_job_error(record: logging.LogRecord) -> bool:
+    """Whether `exc_info` only repeats the field `traceback`."""
+    return bool(record.exc_info and record.exc_info[0] is JobError)
 
 
 def _safe_text(text: str, trace: object) -> str:
@@ -110,7 +119,7 @@ class JsonFormatter(_Formatter):
             "message": _message(record),
             **{name: value for name, value in vars(record).items() if name not in _STANDARD_FIELDS},
         }
-        if record.exc_info:
+        if record.exc_info and not _has_job_error(record):
             fields["traceback"] = self.formatException(record.exc_info)
         elif record.stack_info:
             fields["traceback"] = record.stack_info
@@ -185,41 +194,57 @@ class _QuietLibraries(logging.Filter):
             if logger.level:
                 return True
             logger = logger.parent
-        return logger.level != self._root_level or self._is_own_file(record.pathname)
+        return logger.level != self._root_level or self.is_own_file(record.pathname)
 
-    def _is_own_file(self, path: str) -> bool:
+    def is_own_file(self, path: str) -> bool:
         return not _INSTALLED.search(path) or any(f"-packages{os.sep}{name}{os.sep}" in path for name in self._own)
 
 
 class _NotTwice(logging.Filter):
-    """Drops what a logger's own handler has just written to stderr, as Django's does with `DEBUG`."""
+    """Drops what another handler writes to stdout or stderr, as Django's does with `DEBUG`."""
 
     def filter(self, record: logging.LogRecord) -> bool:
-        logger = logging.getLogger(record.name)
-        while logger.parent is not None:
+        logger: logging.Logger | None = logging.getLogger(record.name)
+        while logger is not None:
             for handler in logger.handlers:
-                on_stderr = getattr(handler, "stream", None) is sys.stderr
-                if on_stderr and record.levelno >= handler.level and handler.filter(record):
+                is_other = self not in handler.filters
+                if is_other and _on_console(handler) and record.levelno >= handler.level and handler.filter(record):
                     return False
             logger = logger.parent
         return True
+
+
+def _on_console(handler: logging.Handler) -> bool:
+    stream = getattr(handler, "stream", None)
+    return stream is not None and stream in (sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__)
+
+
+def _may_print(quiet: _QuietLibraries, handler: logging.Handler) -> bool:
+    """Whether a handler prints or passes records on. Libraries' others write to a file or a service."""
+    if isinstance(handler, logging.StreamHandler):
+        return _on_console(cast("logging.Handler", handler))
+    if any(kind.__name__ in ("QueueHandler", "RichHandler") for kind in type(handler).__mro__):
+        return True
+    return quiet.is_own_file(getattr(sys.modules.get(type(handler).__module__), "__file__", None) or "")
 
 
 def configure(level: Level | None, form: Format | None = None, target: str = "") -> None:
     """Log to stderr at `level` (info by default). The package of `target` is the project's own, even if installed.
 
     An app that has configured logging keeps its handlers unless `form` is given, and its level unless either argument
-    is given.
+    is given. Its startup hooks may still replace what is set up here: see `hook_logging`.
     """
     enable_loggers()
     if form is not None or all(isinstance(each, logging.NullHandler) for each in logging.root.handlers):
-        level = level or Level.INFO
+        has_level, level = level is not None or form is not None, level or Level.INFO
         logging.basicConfig(level="WARNING" if level is Level.ERROR else level.name, handlers=[], force=True)
         quiet = _QuietLibraries(re.split("[.:]", target)[0])
         if form is Format.JSON:
-            logging.root.addHandler(BatchingHandler(JsonFormatter(), quiet))
+            handler = BatchingHandler(JsonFormatter(), quiet)
         else:
-            logging.root.addHandler(BatchingHandler(TextFormatter(), quiet, _NotTwice()))
+            handler = BatchingHandler(TextFormatter(), quiet, _NotTwice())
+        logging.root.addHandler(handler)
+        worker_logs[:] = [WorkerLog(handler, partial(_may_print, quiet), has_level, has_format=form is not None)]
         if "django.tasks" in sys.modules and not (tasks := logging.getLogger("django.tasks")).level:
             tasks.setLevel(logging.WARNING)  # Django's default adds two lines to the worker's one for each task
         # Python would print these straight to stderr, unformatted and with any passwords.

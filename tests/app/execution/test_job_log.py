@@ -5,13 +5,18 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import pickle
+import traceback
 from datetime import UTC, datetime, timedelta
+from logging.handlers import QueueHandler
+from queue import SimpleQueue
 from typing import Any
 
 import pytest
 
 from echomq import Dedup, Discard, EchoMQ, Snooze, current_job, jobs, mint
 from echomq.app.execution.job_log import LogEntry
+from echomq.cli.log_format import JsonFormatter, TextFormatter
 from echomq.identity.minter import wall_clock_ms
 from support.apps import burst
 from support.consumer_scene import until
@@ -245,3 +250,54 @@ def test_arguments_are_there_when_asked_for_and_cut(mq: EchoMQ, lines, asked: bo
     assert ("hush" in line.getMessage()) == asked
     assert len(line.getMessage()) < 500
     assert len(getattr(line, "arguments", "")) == (2_000 if asked else 0)
+
+
+def look_up_the_price() -> int:
+    return {}["id"]
+
+
+def chains() -> None:
+    try:
+        look_up_the_price()
+    except KeyError as error:
+        raise Discard("no price") from error
+
+
+async def waits_for_the_price() -> None:
+    await asyncio.Event().wait()
+
+
+@pytest.mark.parametrize(
+    ("work", "options", "call"),
+    [
+        (look_up_the_price, {"backoff": 3_600}, "look_up_the_price"),
+        (look_up_the_price, {"max_attempts": 1}, "look_up_the_price"),
+        (chains, {}, "look_up_the_price"),
+        (waits_for_the_price, {"max_attempts": 1, "timeout": 0.01}, "waits_for_the_price"),
+    ],
+)
+def test_any_formatter_finds_the_traceback_of_a_failure(mq: EchoMQ, lines, work: Any, options: Any, call: str) -> None:
+    mq.job(name="work", **options)(work).enqueue()
+    burst(mq)
+    (line,) = told(lines)
+    calls = line.traceback.count(f", in {call}\n")
+    assert calls
+    standard = logging.Formatter().format(line)
+    assert "\nTraceback (most recent call last):\n" in standard
+    for text in (
+        standard,
+        QueueHandler(SimpleQueue()).prepare(line).getMessage(),
+        "".join(traceback.format_exception(*line.exc_info)),  # all that loguru and structlog are given
+        TextFormatter().format(line),
+    ):
+        assert text.count(f", in {call}\n") == calls
+    assert TextFormatter().format(line).count(line.error) == 1 + line.traceback.count(line.error)
+    assert json.loads(JsonFormatter().format(line))["traceback"] == line.traceback
+    assert pickle.loads(pickle.dumps(line)).exc_text == line.exc_text
+
+
+@pytest.mark.parametrize("error", [None, Discard("of no use"), Snooze(hours=1)])
+def test_a_line_without_a_traceback_has_no_exception(mq: EchoMQ, lines, error: Any) -> None:
+    mq.job(name="work")(raising(error)).enqueue()
+    burst(mq)
+    assert [(line.exc_info, line.exc_text) for line in told(lines)] == [(None, None)]

@@ -4,6 +4,8 @@ For formatters and filters, each record has the attributes `job_id`, `job_name`,
 `duration_ms` and, when known, `lane`, `lateness_ms`, `retry_in_ms`, `waits_for`, `error` and `traceback`. Arguments are
 included only on request. Above INFO, a round trip's completed jobs cost just a level check.
 
+A record with a `traceback` also has `exc_info` and `exc_text`, which is where other formatters look for one.
+
 `lateness_ms` is the time, by the server's clock, from when the job was due (`due_ms`) to the start of its first run.
 """
 
@@ -21,7 +23,7 @@ from echomq.app.disabled_loggers import enable_loggers
 from echomq.app.errors import split_traceback
 from echomq.app.jobs.job_context import due_ms
 from echomq.app.jobs.job_function import JobFunction
-from echomq.app.log_batch import log_batch, only_reader
+from echomq.app.log_batch import JobError, log_batch, only_reader
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.json_values import encode_value
 from echomq.app.payload.memo_values import words
@@ -37,6 +39,7 @@ log: Final = logging.getLogger("echomq.worker.jobs")
 
 MAX_ARGUMENTS: Final = 2_000
 """The most characters of a job's arguments that are logged."""
+_HEADING: Final = "Traceback (most recent call last):"
 
 
 class End(StrEnum):
@@ -102,7 +105,17 @@ class JobLog(BatchReporter):
                 # As `log.log` does, without searching the stack for the caller.
                 record = log.makeRecord(log.name, level, __file__, 0, "%s", (text,), None, "write")
                 vars(record).update(fields)
+                if not is_done and "traceback" in fields:
+                    _add_exception(record, str(fields["error"]), str(fields["traceback"]))
                 log.handle(record)
+
+
+def _add_exception(record: logging.LogRecord, error: str, frames: str) -> None:
+    """Python's formatters print `exc_text`. Others, such as loguru's and structlog's, read only `exc_info`."""
+    error, frames = escaped(error), escaped(frames)
+    record.exc_info = (JobError, JobError(f"{error}\n{frames}"), None)
+    # The frames of a lone exception are only its calls.
+    record.exc_text = frames if _HEADING in frames else f"{_HEADING}\n{frames}\n{error}"
 
 
 def _describe_outcome(fields: dict[str, object], end: End, outcome: Outcome | None) -> str:
