@@ -119,6 +119,17 @@ def test_with_debug_no_line_is_printed_twice(mq: EchoMQ) -> None:
     assert [done.stderr.count(f"a warning of {who}") for who in ("django.request", "shop")] == [1, 1], done.stderr
 
 
+def test_a_startup_hook_may_set_up_logging(mq: EchoMQ, tmp_path: Path) -> None:
+    hooks = (
+        "import logging\nfrom echomq.django import mq\nmq.on_startup(lambda: logging.basicConfig(filename='own.log'))"
+    )
+    (tmp_path / "hooks.py").write_text(hooks)
+    mq.remote("shop.tasks.warns").enqueue()
+    done = manage("echomq_worker", "--burst", "--import=hooks")
+    logs = (done.stderr, (tmp_path / "own.log").read_text())
+    assert [each.count("a warning of shop") for each in logs] == [0, 1], done.stderr
+
+
 def test_a_worker_in_a_program_gives_its_job_processes_the_project(mq: EchoMQ) -> None:
     job = mq.remote("shop.tasks.parent_process").enqueue()
     done = in_project("-c", "from echomq import Worker; from echomq.django import mq; Worker(mq, burst=True).run()")

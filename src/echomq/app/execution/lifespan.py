@@ -19,6 +19,7 @@ from echomq.app.errors import StartupError
 from echomq.app.execution import django_connections
 from echomq.app.execution.dependency_injection import resolve
 from echomq.app.execution.framework_scopes import framework_layers
+from echomq.app.hook_logging import open_to_hooks
 from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.depends import Dependency, FactoryKind
 from echomq.identity.errors import InvalidInputError
@@ -76,7 +77,8 @@ class Lifespan:
         # Use a dedicated task: some context managers must be left by the task that entered them.
         self._task = asyncio.create_task(self._run(started), name="echomq lifecycle")
         try:
-            await asyncio.wait((started, self._task), return_when=asyncio.FIRST_COMPLETED)
+            with open_to_hooks():
+                await asyncio.wait((started, self._task), return_when=asyncio.FIRST_COMPLETED)
         except asyncio.CancelledError:
             await self._cut_short(self._task)
             raise
