@@ -39,7 +39,8 @@ class _RootHandlers(list[logging.Handler]):
         self.is_configured = False
 
     def __len__(self) -> int:
-        if sys._getframe(1).f_code.co_name == "basicConfig" and self == [self._own.handler]:  # noqa: SLF001
+        caller = sys._getframe(1).f_code.co_name  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+        if caller == "basicConfig" and self == [self._own.handler]:
             if not self._own.has_format:
                 self.is_configured = True
                 return 0
