@@ -50,6 +50,19 @@ def test_workers_are_listed_once_with_all_their_queues(
     assert [each["name"] for each in run_cli("workers", one.queue, "--json").json["workers"]] == ["w-1"]
 
 
+def test_mixed_versions_of_live_workers_are_named(run_cli: Any, shop: Any) -> None:
+    arrive(shop, "new-1", version="0.4.0")
+    arrive(shop, "new-2", version="0.4.0")
+    arrive(shop, "mute")
+    arrive(shop, "gone", ago_ms=90_000, version="0.1.0")
+    assert "mixed" not in run_cli("workers").out
+    arrive(shop, "old", version="0.1.0")
+    lines = run_cli("workers").lines
+    assert lines[-1] == "Versions are mixed: 0.4.0 (2 workers), before 0.4 (1 worker)"
+    assert "  before 0.4  " in next(line for line in lines if line.startswith("old"))
+    assert {each["version"] for each in run_cli("workers", "--json").json["workers"]} == {"0.4.0", "0.1.0", None}
+
+
 def test_what_a_worker_says_of_itself_may_be_anything(run_cli: Any, shop: Any) -> None:
     for name, info in (("a", b"\xff"), ("b", b"[1]"), ("c", b'{"pid": "x", "queues": 5, "host": 1}'), ("d", b"{}")):
         shop.run(workers.beat(shop.queue, name, info))

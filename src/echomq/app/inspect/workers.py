@@ -38,6 +38,7 @@ class WorkerInfo:
     jobs: tuple[str, ...] | None = field(repr=False)
     """The job names that it knows."""
     version: str | None
+    """Its version of EchoMQ. Every release before 0.4 says 0.1.0."""
     started: datetime | None
     uptime: timedelta | None
     silent: timedelta

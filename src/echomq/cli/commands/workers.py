@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
@@ -9,6 +10,7 @@ import typer
 from echomq.cli.shared import Fence, Json, Url, WireText, connected, known_queues, queue_name
 from echomq.identity.text import counted
 from echomq.identity.times import as_ms, format_duration
+from echomq.identity.version import shown_version
 
 if TYPE_CHECKING:
     from echomq.app.inspect.workers import WorkerInfo
@@ -29,6 +31,7 @@ def workers(
 
     A worker counts as silent after 15 seconds without a heartbeat, and drops off the list after five minutes.
     Clients that send no heartbeats, such as your own claim loops, are not listed.
+    A last line says if the live workers have different versions of EchoMQ.
 
     Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue.
 
@@ -51,6 +54,10 @@ def workers(
     alive = sum(each.alive for each in found)
     where = f"queue {queue}" if queue else "all queues"
     output.line(f"{counted(alive, 'live worker')} for {where}, {len(found) - alive:,} silent")
+    versions = Counter(shown_version(each.version) for each in found if each.alive and each.version)
+    if len(versions) > 1:
+        mixed = ", ".join(f"{version} ({counted(count, 'worker')})" for version, count in versions.most_common())
+        output.line(f"Versions are mixed: {mixed}")
 
 
 def _row(worker: WorkerInfo) -> list[str]:
@@ -64,7 +71,7 @@ def _row(worker: WorkerInfo) -> list[str]:
         "-" if worker.in_hand is None else f"{worker.in_hand:,}{of}",
         format_duration(as_ms(worker.uptime)),
         format_duration(as_ms(worker.silent)),
-        worker.version or "-",
+        shown_version(worker.version) or "-",
         _state(worker),
     ]
 
