@@ -84,6 +84,7 @@ def _merged(records: list[tuple[str, LiveWorker]], now_ms: int) -> WorkerInfo:
     info = _info(latest.info)
     infos = [_info(seen.info) for _, seen in records]
     in_hand = [count for one in infos if (count := _field(one, "in_hand", int)) is not None]
+    slots = [count for one in infos if (count := _field(one, "concurrency", int)) is not None]
     active, started_ms = sum(in_hand) if in_hand else None, _field(info, "started_ms", int)
     lease_ms = _field(info, "lease_ms", int) or LEASE_MS
     return WorkerInfo(
@@ -92,7 +93,7 @@ def _merged(records: list[tuple[str, LiveWorker]], now_ms: int) -> WorkerInfo:
         pid=_field(info, "pid", int),
         queues=tuple(sorted({queue for queue, _ in records} | set(_texts(info, "queues")))),
         in_hand=active,
-        concurrency=_field(info, "concurrency", int),  # its queues share it
+        concurrency=max(slots, default=None),  # its queues share them, though some may use only a part
         lease=span(lease_ms),
         ids=tuple(each for one in infos for each in _texts(one, "ids")),
         jobs=tuple(_texts(info, "jobs")) if isinstance(info.get("jobs"), list) else None,

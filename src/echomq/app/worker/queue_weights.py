@@ -72,6 +72,12 @@ def _check_former_queue(mq: App, queue: str, wanted: Iterable[object]) -> None:
     log.warning("no job of this app is in queue %s; this worker serves it all the same", queue)
 
 
+def process_queues(mq: App) -> set[str]:
+    """Return the queues that have jobs, all of them with `process=True`."""
+    jobs = mq.jobs.values()
+    return {job.queue for job in jobs} - {job.queue for job in jobs if not job.defaults.process}
+
+
 def reserved_slots(concurrency: int, queues: int) -> ReservedSlots | None:
     """Return what keeps slots free of long jobs, or None if there are none to keep."""
     if queues == 1:

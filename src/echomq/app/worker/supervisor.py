@@ -26,6 +26,7 @@ from echomq.app.did_you_mean import check_keywords
 from echomq.app.processes.app_loader import Address, address_of
 from echomq.app.processes.process_link import LinkClosedError, ProcessLink, exit_text, start
 from echomq.app.times import Seconds, first_ms
+from echomq.app.worker.cpus import usable_cpus
 from echomq.app.worker.main_guard import line_imported_by_child, missing_guard, unguarded_line
 from echomq.app.worker.own_process import leave_pid_1
 from echomq.app.worker.reload import watch
@@ -59,7 +60,7 @@ ORPHAN_S: Final = 10.0
 
 
 class Supervisor:
-    """Runs `processes` worker processes (default: one per CPU), each with the given `Worker` options.
+    """Runs `processes` worker processes (default: one per usable CPU), each with the given `Worker` options.
 
     `app` is an `EchoMQ` that is a module global, a `MODULE:OBJECT` string, or an `Address`. `reload` is for development
     and needs `echomq[reload]`: it restarts the workers when a Python file under the current directory changes. Raises
@@ -81,7 +82,7 @@ class Supervisor:
         self._reload = flag("reload", reload)
         if reload and options.get("burst"):
             raise InvalidInputError("a burst ends when nothing is left and `reload` never ends: leave one of them out")
-        count = (os.cpu_count() or 1) if processes is None else processes
+        count = usable_cpus() if processes is None else processes
         self._places = [_WorkerPlace(n) for n in range(1, integer("processes", count, least=1, most=MAX_PROCESSES) + 1)]
         self._retiring: list[_WorkerPlace] = []
         """The places of workers that already have a successor."""

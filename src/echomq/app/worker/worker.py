@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 from collections.abc import Callable
 from contextlib import AsyncExitStack, nullcontext, suppress
 from datetime import timedelta
@@ -25,10 +24,11 @@ from echomq.app.processes.app_loader import Address, address_of, load_imports
 from echomq.app.processes.process_pool import JobProcess, ProcessPool
 from echomq.app.times import Seconds, first_ms, span_ms
 from echomq.app.worker import own_process, periodic_tasks
+from echomq.app.worker.cpus import usable_cpus
 from echomq.app.worker.job_process import run_job_process
 from echomq.app.worker.main_guard import line_imported_by_child, missing_guard, unguarded_line
 from echomq.app.worker.queue_scan import scanning_for_queues
-from echomq.app.worker.queue_weights import Order, Queues, reserved_slots, weights_of
+from echomq.app.worker.queue_weights import Order, Queues, process_queues, reserved_slots, weights_of
 from echomq.app.worker.recycling import Restart, call_after, check_max_rss, limit_reached
 from echomq.app.worker.schedule_sync import ScheduleSync
 from echomq.app.worker.schedule_watch import syncing
@@ -41,6 +41,7 @@ from echomq.protocol.verbs.jobs import LEASE_MS
 from echomq.runtime.consumer import abandoned_tasks
 from echomq.runtime.consumer.consumer import Consumer, is_stuck
 from echomq.runtime.consumer.handler_runner import Router
+from echomq.runtime.consumer.pool_slots import PoolSlots
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 from echomq.runtime.consumer.stop_notice import StopNotice
 from echomq.runtime.lease_keeper import LeaseKeeper
@@ -99,8 +100,9 @@ class Worker:
     `max_jobs`, `max_rss` (bytes): at either limit the worker stops claiming, finishes its active jobs however long they
     take, and stops. `worn` then gives the reason, and a `Supervisor` replaces it.
 
-    `pool`: the number of processes for jobs with `process=True`, by default one per CPU. It also limits how many
-    jobs that have lapsed twice run at once, each in a fresh process.
+    `pool`: the number of processes for jobs with `process=True`, by default one per CPU that this process may use.
+    Queues that have only such jobs claim no more than that, all together. It also limits how many jobs that have
+    lapsed twice run at once, each in a fresh process.
 
     `address`: where those processes find the app. Not needed if the app is a module global.
 
@@ -157,7 +159,7 @@ class Worker:
         )
         self._max_jobs = None if max_jobs is None else integer("max_jobs", max_jobs, least=1)
         self._max_rss = None if max_rss is None else integer("max_rss", max_rss, least=1)
-        pool_size = min(os.cpu_count() or 1, self._concurrency) if pool is None else pool
+        pool_size = min(usable_cpus(), self._concurrency) if pool is None else pool
         self._prune = flag("prune_schedules", prune_schedules)
         self._pool_size = integer("pool", pool_size, least=1, most=MAX_CONCURRENCY)
         self._address = address
@@ -353,8 +355,6 @@ class Worker:
             strict=self._strict,
             reserved=None if self._strict else reserved_slots(self._concurrency, len(self._queues)),
         )
-        # A single queue has nothing to share.
-        shared = self._shared_concurrency if len(self._queues) > 1 or self._max_jobs is not None else None
         if self._max_rss is not None:
             check_max_rss(self._max_rss)
         await server.retry(partial(self._sync_schedules, stack, schedules, who))
@@ -365,7 +365,9 @@ class Worker:
         bundles = bundle_queues(
             self._mq.connection_factory(), self._queues, who.name, threads, lambda: slots.is_contended
         )
-        self._consumers = [self._consumer(queue, keeper, who, shared, bundles.get(queue)) for queue in self._queues]
+        self._consumers = [
+            self._consumer(queue, keeper, who, budget, bundles.get(queue)) for queue, budget in self._budgets().items()
+        ]
         self._consumer_of = dict(zip(self._queues, self._consumers, strict=True))
         stack.push_async_callback(self._shut_down)
         self._may_exit = False
@@ -382,6 +384,15 @@ class Worker:
             await stack.enter_async_context(syncing(schedules, beats))
         else:
             log.info("schedules are off (schedules=False or ECHOMQ_SCHEDULES=0): this worker registers and fires none")
+
+    def _budgets(self) -> dict[str, SharedConcurrency | None]:
+        """Return the limit that each queue shares with others. A single queue has nothing to share."""
+        slots = self._shared_concurrency
+        budgets = dict.fromkeys(self._queues, slots if len(self._queues) > 1 or self._max_jobs is not None else None)
+        if self._dispatcher.pool is not None and self._pool_size < self._concurrency:
+            pool_slots = PoolSlots(slots, self._pool_size, strict=self._strict)
+            budgets |= dict.fromkeys(process_queues(self._mq) & budgets.keys(), pool_slots)
+        return budgets
 
     def _server_ms(self, queue: str) -> int:
         return self._consumer_of.get(queue, self._consumers[0]).server_ms()

@@ -56,7 +56,7 @@ def worker(
             *("--pool",),
             parser=integer(1, 100_000),
             metavar="N",
-            help="Job processes per worker, for jobs with process=True. Default: one per CPU.",
+            help="Job processes per worker, for jobs with process=True. Default: one per usable CPU.",
         ),
     ] = None,
     burst: Annotated[

@@ -23,6 +23,7 @@ from echomq.protocol.verbs import jobs
 from echomq.protocol.verbs.jobs import join_complete_and_claim
 from echomq.protocol.verbs.lapses import Recovery
 from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.consumer.pool_slots import whole
 from echomq.runtime.consumer.reserved_slots import LongJobs
 from echomq.runtime.consumer.settlement import Settlements, Settler
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
@@ -75,10 +76,11 @@ class Fetcher:
         self._queue = queue
         self._settler = settler
         self._active = active
-        self._late = late
+        self.late = late
         self._telemetry = watch
         self._shared = budget
-        self.long_jobs = None if budget is None or budget.reserved is None else LongJobs(budget.reserved, active)
+        reserved = None if budget is None else whole(budget).reserved
+        self.long_jobs = None if reserved is None else LongJobs(reserved, active)
         self.wake = wake
         """Called when shared concurrency may have become available."""
         self._concurrency = concurrency
@@ -148,7 +150,7 @@ class Fetcher:
         """The concurrency in use by running jobs, timed-out functions and claims under way."""
         settler = self._settler
         asked = 0 if self._is_silent else self._asked
-        return len(self._active) - len(settler.waiting) - settler.settling + asked + len(self._late)
+        return len(self._active) - len(settler.waiting) - settler.settling + asked + len(self.late)
 
     @property
     def wants(self) -> bool:

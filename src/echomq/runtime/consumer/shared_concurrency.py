@@ -41,7 +41,9 @@ class Sharer(Protocol):
 
 
 @dataclass(slots=True, eq=False)
-class _Share:
+class Share:
+    """A member's place in a `SharedConcurrency`."""
+
     member: Sharer
     weight: int
     turn: int
@@ -72,13 +74,13 @@ class SharedConcurrency:
         self.reserved = reserved
         self._left = None if most is None else integer("most", most, least=1)
         self._strict = strict
-        self._shares: dict[Sharer, _Share] = {}
-        self._owners: dict[LongJobs, _Share] = {}
-        self._line: list[_Share] = []
+        self._shares: dict[Sharer, Share] = {}
+        self._owners: dict[LongJobs, Share] = {}
+        self._line: list[Share] = []
         """The members that want to claim, in the order they are served."""
         self._weights: dict[int, int] = {}
         """How many members in the line have each weight."""
-        self._alone: _Share | None = None
+        self._alone: Share | None = None
         """The member that no other competes with. For speed, its place in the line is updated only when one does."""
         self._turns = count()
         self._clock = 0.0
@@ -99,7 +101,7 @@ class SharedConcurrency:
     def join(self, member: Sharer, weight: int = 1, long_jobs: LongJobs | None = None) -> None:
         """Add a consumer."""
         weight = integer("weight", weight, least=1, most=MAX_WEIGHT)
-        share = self._shares[member] = _Share(member, weight, next(self._turns), long_jobs)
+        share = self._shares[member] = Share(member, weight, next(self._turns), long_jobs)
         if long_jobs is not None:
             self._owners[long_jobs] = share
         self._update(member)
@@ -178,7 +180,7 @@ class SharedConcurrency:
         """Whether every share is less than a slot, so that only the first `slots` members get one."""
         return len(self._line) > self.slots * max(self._weights)
 
-    def _portions(self, spare: int) -> Iterator[tuple[_Share, int]]:
+    def _portions(self, spare: int) -> Iterator[tuple[Share, int]]:
         """Divide `spare` slots among the front of the line."""
         if self._strict:
             yield self._line[0], spare
@@ -201,7 +203,7 @@ class SharedConcurrency:
                 if not spare:
                     return
 
-    def _update(self, member: Sharer) -> _Share | None:
+    def _update(self, member: Sharer) -> Share | None:
         """Read the state of `member`, and of those whose limit on long jobs may have moved."""
         self._end_alone()
         if (share := self._shares.get(member)) is not None:
@@ -218,13 +220,13 @@ class SharedConcurrency:
             self._read(self._alone)
             self._alone = None
 
-    def _read(self, share: _Share) -> None:
+    def _read(self, share: Share) -> None:
         used = share.member.used
         self._used += used - share.used
         share.used = used
         self._set_in_line(share, share.member.wants and (share.long_jobs is None or share.long_jobs.limit() != 0))
 
-    def _set_in_line(self, share: _Share, in_line: bool) -> None:
+    def _set_in_line(self, share: Share, in_line: bool) -> None:
         if in_line == share.in_line:
             return
         share.in_line = in_line
@@ -236,7 +238,7 @@ class SharedConcurrency:
         if members := self._weights.pop(share.weight, 0) + (1 if in_line else -1):
             self._weights[share.weight] = members
 
-    def _move(self, share: _Share, served: float, turn: int) -> None:
+    def _move(self, share: Share, served: float, turn: int) -> None:
         if share.in_line:
             del self._line[bisect_left(self._line, _ORDER(share), key=_ORDER)]
         share.served, share.turn = served, turn

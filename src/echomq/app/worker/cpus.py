@@ -1,0 +1,54 @@
+"""Counts the CPUs that this process may use, which in a container are fewer than the host has."""
+
+from __future__ import annotations
+
+import math
+import os
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+_OWN: Final = Path("/proc/self")
+_QUOTA_FILES: Final = {"cgroup2": ("cpu.max",), "cgroup": ("cpu.cfs_quota_us", "cpu.cfs_period_us")}
+"""By file system: what holds the quota and its period. Without a quota, the first word is `max` or -1."""
+
+
+def usable_cpus() -> int:
+    """Return how many CPUs this process may run on, or its smallest cgroup quota, rounded up, if that is less."""
+    count: int = os.cpu_count() or 1
+    if hasattr(os, "sched_getaffinity"):
+        count = min(count, len(os.sched_getaffinity(0)))
+    with suppress(OSError, ValueError):  # not Linux, or /proc is hidden
+        for folder, names in _own_cgroups():
+            with suppress(OSError, ValueError):
+                quota, period = map(int, " ".join((folder / name).read_text() for name in names).split())
+                if quota > 0 and period > 0:
+                    count = min(count, math.ceil(quota / period))
+    return count
+
+
+def _own_cgroups() -> Iterator[tuple[Path, tuple[str, ...]]]:
+    """Yield the folders of this process's cgroup and of those above it, each with the names of its quota's files."""
+    paths: dict[str, PurePosixPath] = {}
+    for line in _lines("cgroup"):
+        _, controllers, path = line.split(":", 2)
+        if not controllers or "cpu" in controllers.split(","):
+            paths["cgroup" if controllers else "cgroup2"] = PurePosixPath(path)
+    for line in _lines("mountinfo"):
+        mount, _, system = line.partition(" - ")
+        if (kind := system.partition(" ")[0]) in paths:
+            root, point = map(_unescaped, mount.split(" ")[3:5])
+            # A container often has only its own part of the tree mounted, and may not see its path in there.
+            inside = paths[kind].relative_to(root) if paths[kind].is_relative_to(root) else PurePosixPath()
+            for each in (inside, *inside.parents):
+                yield Path(point, each), _QUOTA_FILES[kind]
+
+
+def _lines(name: str) -> list[str]:
+    return os.fsdecode((_OWN / name).read_bytes()).splitlines()
+
+
+def _unescaped(path: str) -> str:
+    return re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), path)

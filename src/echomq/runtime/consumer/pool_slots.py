@@ -1,0 +1,91 @@
+"""A smaller limit within a worker's concurrency, for the queues whose jobs all need one of its job processes.
+
+Such a queue claims only what both limits allow. While it waits for a process, it does not compete for the worker's
+slots, so the other queues get those that it cannot use.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sized
+from typing import Protocol, cast
+
+from echomq.runtime.consumer.reserved_slots import LongJobs
+from echomq.runtime.consumer.shared_concurrency import Share, SharedConcurrency, Sharer
+
+
+class _WithThreads(Protocol):
+    late: Sized
+
+
+class _Candidate:
+    """A member as the worker's limit sees it: it wants a slot only while a process is free for it."""
+
+    def __init__(self, member: Sharer, has_process: Callable[[Sharer], bool]) -> None:
+        self._member = member
+        self._has_process = has_process
+        self.wake = member.wake
+
+    @property
+    def used(self) -> int:
+        return self._member.used
+
+    @property
+    def wants(self) -> bool:
+        return self._has_process(self._member)
+
+
+class PoolSlots(SharedConcurrency):
+    """Lets its members share `processes` of the slots of `worker`, by weight or in strict order."""
+
+    def __init__(self, worker: SharedConcurrency, processes: int, *, strict: bool) -> None:
+        super().__init__(processes, strict=strict)
+        self.worker = worker
+        self._candidates: dict[Sharer, _Candidate] = {}
+        self._next: set[Sharer] = set()
+        """The members whose turn it is for the free processes."""
+
+    @property
+    def claiming(self) -> bool:
+        return self.worker.claiming
+
+    def join(self, member: Sharer, weight: int = 1, long_jobs: LongJobs | None = None) -> None:
+        super().join(member, weight)
+        self._candidates[member] = _Candidate(member, lambda each: each in self._next)
+        self.worker.join(self._candidates[member], weight, long_jobs)
+
+    def leave(self, member: Sharer) -> None:
+        super().leave(member)
+        self.worker.leave(self._candidates.pop(member))
+
+    def room(self, member: Sharer) -> int:
+        room = super().room(member)
+        return room and min(room, self.worker.room(self._candidates[member]))
+
+    def asked(self, member: Sharer, jobs: int) -> None:
+        super().asked(member, jobs)
+        self.worker.asked(self._candidates[member], jobs)
+
+    def claim_returned(self, member: Sharer, asked: int, jobs: int) -> None:
+        super().claim_returned(member, asked, jobs)
+        self.worker.claim_returned(self._candidates[member], asked, jobs)
+
+    def changed(self, member: Sharer) -> None:
+        self._update(member)
+        before, spare = self._next, self._spare()
+        self._next = {share.member for share, _ in self._portions(spare)} if self._line and spare > 0 else set()
+        for each in ((before ^ self._next) | {member}) & self._candidates.keys():
+            self.worker.changed(self._candidates[each])
+        for each in self._next - {member}:
+            each.wake()
+
+    def _read(self, share: Share) -> None:
+        """A plain job may be sent to such a queue too. Past its timeout, its thread holds only a slot of the worker."""
+        super()._read(share)
+        late = len(cast("_WithThreads", share.member).late)
+        share.used -= late
+        self._used -= late
+
+
+def whole(budget: SharedConcurrency) -> SharedConcurrency:
+    """Return the limit that all the queues of a worker share, of which `budget` may be a part."""
+    return budget.worker if isinstance(budget, PoolSlots) else budget
