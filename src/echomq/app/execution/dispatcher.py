@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Awaitable, Mapping
 from contextvars import copy_context
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from msgspec.structs import replace
 
@@ -42,6 +42,8 @@ from echomq.runtime.consumer.handler_runner import InThread
 from echomq.runtime.outcomes import Bury, Lapsed, Later, Mismatched, Outcome
 
 log: Final = logging.getLogger("echomq.worker")
+
+Work: TypeAlias = Outcome | InThread | Awaitable[Outcome | InThread]
 
 
 class Dispatcher:
@@ -79,7 +81,7 @@ class Dispatcher:
         self.runs_started = 0
         """Does not count jobs that were postponed or marked dead without running."""
 
-    def route(self, queue: str, claimed: Claimed) -> Outcome | InThread | Awaitable[Outcome]:  # noqa: C901  (hot path)
+    def route(self, queue: str, claimed: Claimed, runs_here: bool = False) -> Work:  # noqa: C901  (hot path)
         """Return the work to await or run in a thread, or an outcome if the job cannot run."""
         try:
             envelope = decode(claimed.payload)
@@ -93,9 +95,11 @@ class Dispatcher:
                 if isinstance(token, ActiveJob):
                     token.run = LogEntry(claimed, job, envelope)
                 return expired
-            if (claimed.stalled or job.defaults.process) and (
-                elsewhere := self._route_elsewhere(queue, claimed, job, envelope)
-            ) is not None:
+            if (
+                (claimed.stalled or job.defaults.process)
+                and not runs_here
+                and (elsewhere := self._route_elsewhere(queue, claimed, job, envelope)) is not None
+            ):
                 return elsewhere
             if envelope.codec is not None:
                 if (codec := job.mq.codecs.get(envelope.codec)) is None:
@@ -109,9 +113,11 @@ class Dispatcher:
         except EnvelopeError as error:
             return Bury(str(error))
         active = token if isinstance(token, ActiveJob) and token.job is claimed else None
+        needs = job.arguments.needs
+        if needs and self._lifespan.lacks(job):
+            return self._provide_first(queue, claimed, job, envelope, active)
         run = self._new_run(queue, claimed, job, envelope, active)
         context = middleware = None
-        needs = job.arguments.needs
         if needs or self._layers or self._lifespan.layers:
             context, layers = run.context(token), self._lifespan.layers + self._layers
             middleware = MiddlewareRunner(context, layers, needs, self._lifespan.values, self.side_threads)
@@ -129,6 +135,15 @@ class Dispatcher:
             None if self._in_job_process else run.timeout_ms,
             wrapped.timed_out,
         )
+
+    async def _provide_first(
+        self, queue: str, claimed: Claimed, job: JobFunction[..., Any], envelope: Envelope, active: ActiveJob | None
+    ) -> Outcome | InThread:
+        """Build the worker-scoped dependencies that the job lacks, before its timeout begins."""
+        if (error := await self._lifespan.provide(job)) is not None:
+            return self._new_run(queue, claimed, job, envelope, active).failed(error)
+        work = self.route(queue, claimed, runs_here=True)
+        return work if isinstance(work, Outcome | InThread) else await work
 
     def _expired(self, queue: str, envelope: Envelope) -> Bury | None:
         if envelope.expires_ms is None or self._in_job_process or self._now_ms(queue) <= envelope.expires_ms:
@@ -161,7 +176,10 @@ class Dispatcher:
             return self._expired(queue, envelope) or await check_before_process(job, queue, token)
 
         try:
-            outcome = await pool.run(queue, claimed, fresh=alone, limit_s=limit_s, on_extend=context.grant, check=check)
+            needs_of = job.name if job.arguments.needs else None
+            outcome = await pool.run(
+                queue, claimed, fresh=alone, limit_s=limit_s, on_extend=context.grant, check=check, needs_of=needs_of
+            )
             if isinstance(outcome, Mismatched):
                 self.runs_started -= 1
                 outcome = await self._leave_after_a_look(queue, claimed, outcome.error)

@@ -2,7 +2,8 @@
 
 They start in the order they were registered, dependencies last, and stop in reverse. If one fails, the later ones never
 start and the earlier ones are stopped. A shutdown hook counts as started once everything before it has started. All of
-this happens in one task on the worker's loop, while no job runs.
+this happens in one task on the worker's loop. A dependency that was not required at the start is built in that task
+too, when a job first needs it.
 """
 
 from __future__ import annotations
@@ -10,8 +11,9 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, contextmanager, nullcontext
+from contextvars import copy_context
 from typing import Any, Final, cast
 
 from echomq.app.disabled_loggers import enable_loggers
@@ -19,6 +21,7 @@ from echomq.app.errors import StartupError
 from echomq.app.execution import django_connections
 from echomq.app.execution.dependency_injection import resolve
 from echomq.app.execution.framework_scopes import framework_layers
+from echomq.app.jobs.job_function import JobFunction
 from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.depends import Dependency, FactoryKind
 from echomq.identity.errors import InvalidInputError
@@ -47,15 +50,43 @@ class Lifespan:
         self.values: dict[Callable[..., object], object] = {}
         """The values of worker-scoped dependencies, by factory."""
         self._task: asyncio.Task[None] | None = None
-        self._end = asyncio.Event()
+        self._context = copy_context()
         self._hooks: tuple[tuple[str, Callable[[], object]], ...] = ()
+        self._orders = asyncio.Queue[tuple[Dependency, asyncio.Future[BaseException | None]] | None]()
+        """For the task: a dependency to build and where to put its error, or None to end."""
+        self._is_building = False
+        self._provided: set[str] = set()
+        """The names of the jobs that are known to lack nothing."""
+        self.closing: str | None = None
+        """The name of the hook or dependency that is being shut down."""
 
     def require(self, dependencies: Iterable[Dependency]) -> None:
-        """Collect the worker-scoped dependencies, nested ones included, in the order they must be created."""
-        for each in dependencies:
-            self.require(each.needs.values())
-            if each.scope == "worker":
-                self._needs.setdefault(each.factory, each)
+        """Have the worker-scoped ones among these dependencies built at the start."""
+        for each in _worker_scoped(dependencies):
+            self._needs.setdefault(each.factory, each)
+
+    def lacks(self, job: JobFunction[..., Any]) -> bool:
+        """Return whether `provide` has something to do before this job can run."""
+        if job.name in self._provided or self._in_callers_scope:
+            return False
+        if any(each.factory not in self.values for each in _worker_scoped(job.arguments.needs.values())):
+            return True
+        self._provided.add(job.name)
+        return False
+
+    async def provide(self, job: JobFunction[..., Any]) -> BaseException | None:
+        """Build the job's worker-scoped dependencies that are missing. If a factory raises, return its error."""
+        for need in _worker_scoped(job.arguments.needs.values()):
+            if need.factory not in self.values:
+                built: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()
+                self._orders.put_nowait((need, built))
+                task = self._task or self._new_task(asyncio.get_running_loop().create_future())
+                await asyncio.wait((built, task), return_when=asyncio.FIRST_COMPLETED)
+                if not built.done():
+                    return StartupError(f"the dependency {need.name} cannot be built: its task was cancelled")
+                if (error := built.result()) is not None:
+                    return error
+        return None
 
     @property
     def is_needed(self) -> bool:
@@ -65,7 +96,8 @@ class Lifespan:
     async def start(self, hooks: Iterable[tuple[str, Callable[[], object]]]) -> None:
         """Start everything. If something raises, stop what has started and raise `StartupError`."""
         self._hooks = tuple(hooks)
-        self._end = asyncio.Event()
+        self._task, self._context, self._orders = None, copy_context(), asyncio.Queue()
+        self._provided.clear()
         self.state.clear()
         self.values.clear()
         enable_loggers()
@@ -73,32 +105,40 @@ class Lifespan:
             self._find_frameworks()
             return
         started = asyncio.get_running_loop().create_future()
-        # Use a dedicated task: some context managers must be left by the task that entered them.
-        self._task = asyncio.create_task(self._run(started), name="echomq lifecycle")
+        task = self._new_task(started)
         try:
-            await asyncio.wait((started, self._task), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((started, task), return_when=asyncio.FIRST_COMPLETED)
         except asyncio.CancelledError:
-            await self._cut_short(self._task)
+            await self._cut_short(task)
             raise
         enable_loggers()  # a hook may have set up a framework
-        if self._task.done():
-            self._task.result()
+        if task.done():
+            task.result()
+
+    def _new_task(self, started: asyncio.Future[None]) -> asyncio.Task[None]:
+        """Some context managers must be left by the task that entered them, and none may see a job's context."""
+        self._task = asyncio.create_task(self._run(started), name="echomq lifecycle", context=self._context)
+        return self._task
 
     async def stop(self, hurry: asyncio.Event | None = None) -> None:
         """Stop everything in reverse order, logging any errors.
 
         Setting `hurry` cancels the cleanup. If it ignores the cancellation, it is abandoned (see `stuck`).
         """
-        self._end.set()
+        while not self._orders.empty():
+            self._orders.get_nowait()  # its job has left
+        self._orders.put_nowait(None)
         if self._task is None or self._task.cancelling():
             return
+        if self._is_building:
+            self._task.cancel()
         hurried = asyncio.ensure_future((hurry or asyncio.Event()).wait())
         try:
             await asyncio.wait((self._task, hurried), return_when=asyncio.FIRST_COMPLETED)
         finally:
             hurried.cancel()
         if not self._task.done():
-            log.warning("what the worker ends with is cut short")
+            log.warning("at the end of the worker: %s is cut short", self.closing or "what it still does")
             await self._cut_short(self._task)
 
     @property
@@ -128,7 +168,22 @@ class Lifespan:
                     raise _startup_error(f"the dependency {need.name}", error) from error
             self._find_frameworks()  # in this task, where a hook may have pushed a context
             started.set_result(None)
-            await self._end.wait()
+            while (order := await self._orders.get()) is not None:
+                need, built = order
+                built.set_result(None if need.factory in self.values else await self._open_late(need, stack))
+
+    async def _open_late(self, need: Dependency, stack: AsyncExitStack) -> BaseException | None:
+        self._is_building = True
+        try:
+            await self._open(need, stack)
+        except BaseException as error:  # noqa: BLE001  (it counts as the job's)
+            _raise_if_cancelled(error)
+            return error
+        finally:
+            self._is_building = False
+        enable_loggers()
+        self._find_frameworks()
+        return None
 
     def _find_frameworks(self) -> None:
         self.layers = [] if self._in_callers_scope else framework_layers()
@@ -137,11 +192,11 @@ class Lifespan:
         await _call(function)
 
     async def _shutdown(self, function: Callable[[], object], stack: AsyncExitStack) -> None:
-        stack.push_async_callback(_call_and_log_errors, function, _name(function))
+        stack.push_async_callback(self._close, function, _name(function))
 
     async def _lifespan(self, function: Callable[[], Any], stack: AsyncExitStack) -> None:
         plain = not inspect.isasyncgenfunction(function)
-        inner = _cleanups(stack, _name(function), plain=plain)
+        inner = self._cleanups(stack, _name(function), plain=plain)
         yielded: object
         with _scope(plain):
             if plain:
@@ -157,25 +212,42 @@ class Lifespan:
 
     async def _open(self, need: Dependency, stack: AsyncExitStack) -> None:
         plain = need.kind in (FactoryKind.VALUE, FactoryKind.MANAGER)
-        inner = _cleanups(stack, need.name, plain=plain)
+        inner = self._cleanups(stack, need.name, plain=plain)
         with _scope(plain):
             self.values[need.factory] = (await resolve({"it": need}, self.values, inner, None, self.values))["it"]
+
+    def _cleanups(self, stack: AsyncExitStack, name: str, *, plain: bool) -> AsyncExitStack:
+        """Return a stack that closes with `stack`, and whose errors are only logged."""
+        inner = AsyncExitStack()
+
+        async def close() -> None:
+            with _scope(plain):
+                await inner.aclose()
+
+        stack.push_async_callback(self._close, close, name)
+        return inner
+
+    async def _close(self, function: Callable[[], object], name: str) -> None:
+        self.closing = name
+        try:
+            await _call(function)
+        except BaseException as error:
+            _raise_if_cancelled(error)
+            log.exception("at the end of the worker: %s raised", name)
+        finally:
+            self.closing = None
+
+
+def _worker_scoped(dependencies: Iterable[Dependency]) -> Iterator[Dependency]:
+    """Yield the worker-scoped dependencies, nested ones included, in the order they must be created."""
+    for each in dependencies:
+        yield from _worker_scoped(each.needs.values())
+        if each.scope == "worker":
+            yield each
 
 
 def _scope(plain: bool) -> AbstractContextManager[None]:
     return django_connections.on_loop() if plain else nullcontext()
-
-
-def _cleanups(stack: AsyncExitStack, name: str, *, plain: bool) -> AsyncExitStack:
-    """Return a stack that closes with `stack`, and whose errors are only logged."""
-    inner = AsyncExitStack()
-
-    async def close() -> None:
-        with _scope(plain):
-            await inner.aclose()
-
-    stack.push_async_callback(_call_and_log_errors, close, name)
-    return inner
 
 
 async def _call(function: Callable[[], object]) -> None:
@@ -183,14 +255,6 @@ async def _call(function: Callable[[], object]) -> None:
         value = function()
     if is_awaitable(value):
         await value
-
-
-async def _call_and_log_errors(function: Callable[[], object], name: str) -> None:
-    try:
-        await _call(function)
-    except BaseException as error:
-        _raise_if_cancelled(error)
-        log.exception("at the end of the worker: %s raised", name)
 
 
 def _raise_if_cancelled(error: BaseException) -> None:

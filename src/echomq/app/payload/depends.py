@@ -126,8 +126,9 @@ def Depends(factory: Callable[..., Any], *, scope: Scope = "job") -> Any:  # noq
 
     `factory`, plain or async, returns the value, or yields it once and then cleans up. Its own arguments may use
     `Depends(...)` too. With scope `job` it is called once per run and cleaned up afterwards, and an error in either
-    step fails the job. With scope `worker` it is called once per process at startup, where an error stops the worker,
-    and cleaned up at shutdown.
+    step fails the job. With scope `worker` it is called once in each process that runs the job, and cleaned up at
+    shutdown. A worker calls it at startup, where an error stops the worker, if it serves the job's queue and the job
+    has no `process=True`. Otherwise it is called before the job's first run.
     """
     if not callable(factory):
         raise InvalidInputError(f"Depends takes a function, not {factory!r:.200}: write Depends(database)")

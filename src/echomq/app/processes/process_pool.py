@@ -92,6 +92,7 @@ class JobProcess:
         self._loop = asyncio.get_running_loop()
         self.jobs = 0
         self.rss = 0
+        self._provided: set[str] = set()
         self._died: asyncio.Future[int] = self._loop.create_future()
         try:
             with ExitStack() as on_error:
@@ -110,14 +111,25 @@ class JobProcess:
         self._inbox = _Inbox()
         self._transport: asyncio.Transport | None = None
 
-    async def ready(self) -> None:
-        """Wait until the app is imported. Raises `JobProcessUnavailableError` if that fails."""
-        self._socket.setblocking(False)
-        self._transport, _ = await self._loop.create_unix_connection(lambda: self._inbox, sock=self._socket)
+    async def ready(self, needs_of: str | None) -> None:
+        """Wait until the app is imported, and the worker-scoped dependencies of the job `needs_of` are built.
+
+        Raises `JobProcessUnavailableError` if that fails.
+        """
+        if self._transport is None:
+            self._socket.setblocking(False)
+            self._transport, _ = await self._loop.create_unix_connection(lambda: self._inbox, sock=self._socket)
+            await self._until_ready("imported the app")
+        if needs_of is not None and needs_of not in self._provided:
+            self._send("provide", needs_of)
+            await self._until_ready("built the job's dependencies")
+            self._provided.add(needs_of)
+
+    async def _until_ready(self, doing: str) -> None:
         try:
             kind, *rest = await self._frame()
         except JobProcessDiedError as error:
-            raise JobProcessUnavailableError(f"its process ended while it imported the app: {error}") from error
+            raise JobProcessUnavailableError(f"its process ended while it {doing}: {error}") from error
         if kind != "ready":
             raise JobProcessUnavailableError(f"its process cannot begin: {' '.join(map(str, rest))}")
 
@@ -243,16 +255,17 @@ class ProcessPool:
         limit_s: float | None,
         on_extend: Callable[[int], None] = _ignore,
         check: Callable[[], Awaitable[Outcome | None]] | None = None,
+        needs_of: str | None = None,
     ) -> Outcome:
         """Run a job in a process, a single-use one if `fresh`, and return its outcome.
 
         Raises `JobProcessDiedError` if the process dies, and `JobProcessUnavailableError` if none can be started. After
         `limit_s` seconds, plus any extensions (which are reported to `on_extend`), it kills the process and raises
         `TimeoutError`. Cancelling this call ends the job. Once the process is ready, `check()` may return an outcome in
-        place of the run.
+        place of the run. `needs_of` is the job's name, if it has dependencies; building them does not count as its time.
         """
         async with self._fresh_limit if fresh else self._reused_limit:
-            process = await self._acquire(fresh=fresh)
+            process = await self._acquire(needs_of, fresh=fresh)
             try:
                 outcome = None if check is None else await check()
                 if outcome is None and limit_s is None:
@@ -278,7 +291,17 @@ class ProcessPool:
                 self._idle.append(process)
             return outcome
 
-    async def _acquire(self, *, fresh: bool) -> JobProcess:
+    async def _acquire(self, needs_of: str | None, *, fresh: bool) -> JobProcess:
+        process = self._idle_or_new(fresh=fresh)
+        try:
+            await process.ready(needs_of)
+        except BaseException:
+            self._all.discard(process)
+            process.kill()
+            raise
+        return process
+
+    def _idle_or_new(self, *, fresh: bool) -> JobProcess:
         while self._idle and not fresh:
             process = self._idle.pop()
             if process.alive:
@@ -287,12 +310,6 @@ class ProcessPool:
             process.kill()
         process = JobProcess(self._main, self._address, self._folder)
         self._all.add(process)
-        try:
-            await process.ready()
-        except BaseException:
-            self._all.discard(process)
-            process.kill()
-            raise
         return process
 
     def _retire(self, process: JobProcess) -> None:

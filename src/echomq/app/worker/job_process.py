@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from echomq.app.app import App
+from echomq.app.errors import StartupError
 from echomq.app.execution.dispatcher import Dispatcher
 from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.side_threads import SideThreads
@@ -30,7 +31,7 @@ from echomq.app.processes.app_loader import Address
 from echomq.app.processes.process_link import LinkClosedError, ProcessLink, current_folder
 from echomq.app.processes.process_pool import encode_outcome
 from echomq.app.worker.main_thread import MainThread
-from echomq.app.worker.own_process import STOP_SIGNALS, new_runner
+from echomq.app.worker.own_process import STOP_SIGNALS, log, new_runner
 from echomq.app.worker.recycling import rss_bytes
 from echomq.app.worker.signals import default_signals_in_forks
 from echomq.identity.errors import EchoMQError
@@ -120,26 +121,36 @@ class _JobLoop:
             threading.Thread(target=self._listen, name="echomq link", daemon=True).start()
             main_thread.lend_loop()
             self._link.send("ready")
-            while (message := _receive(self._link))[0] == "run":
-                _, queue, members = message
-                outcome = Context().run(self._run, queue, Claimed(*members), state)
-                if witness.cancelling():
-                    raise asyncio.CancelledError
-                _flush_streams()
-                self._link.send("done", *encode_outcome(outcome), rss_bytes())
+            while (message := _receive(self._link))[0] != "end":
+                if message[0] == "provide":
+                    main_thread.run(self._provide(message[1]))
+                    state = _ProcessState()  # what a dependency sets up is for good
+                    self._link.send("ready")
+                else:
+                    _, queue, members = message
+                    outcome = Context().run(self._run, queue, Claimed(*members), state)
+                    if witness.cancelling():
+                        raise asyncio.CancelledError
+                    _flush_streams()
+                    self._link.send("done", *encode_outcome(outcome), rss_bytes())
                 main_thread.lend_loop()
         finally:
             main_thread.run(self._stop())
 
     async def _start(self) -> asyncio.Task[object]:
         """Start the app. Return an idle task, which shows whether a job has cancelled all tasks."""
-        for job in self._mq.jobs.values():
-            self._lifespan.require(job.arguments.needs.values())
         await self._lifespan.start(self._mq.lifespan_hooks)
         # Find the embedded server before a job can change the folder.
         self._mq.backend.connections.server.source(quiet=True)
         fork_guard.guard(self)
         return asyncio.create_task(asyncio.Event().wait())
+
+    async def _provide(self, name: str) -> None:
+        """Build the worker-scoped dependencies of a job that is about to run here."""
+        job = self._mq.names.get(name)
+        if job is not None and (error := await self._lifespan.provide(job)) is not None:
+            log.error("a dependency of %s raised; the job process ends", name, exc_info=error)
+            raise StartupError(f"a dependency of {name} raised {type(error).__name__}: {one_line(error)}")
 
     async def _stop(self) -> None:
         await self._lifespan.stop()

@@ -245,14 +245,15 @@ class Worker:
         for unusable annotations, `InvalidInputError` if the process exceeds `max_rss` before its first job, and
         `StartupError` if a startup hook, lifespan or worker-scoped dependency raises.
         """
+        address = self._address_for_children()
         for job in self._mq.jobs.values():
-            # This also rejects a bad definition now, rather than when the job runs.
-            self._lifespan.require(job.arguments.needs.values())
+            needs = job.arguments.needs  # this also rejects a bad definition now, rather than when the job runs
+            if job.queue in self._weights and (address is None or not job.defaults.process):
+                self._lifespan.require(needs.values())
             check_callbacks(job.defaults.callbacks, job.name, self._mq.names)
             hint_at_short_backoff(job)
         self._stopping, self._at_once = asyncio.Event(), asyncio.Event()
         self._loop, self.worn = asyncio.get_running_loop(), None
-        address = self._address_for_children()
         async with AsyncExitStack() as stack:
             stack.enter_context(default_signals_in_forks(owns_process=self._owns_process))
             try:

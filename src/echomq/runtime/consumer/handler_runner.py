@@ -56,7 +56,8 @@ class InThread:
 class Router:
     """A handler that decides how to run each job. It is called on the event loop and must not block.
 
-    `route(job)` returns an awaitable to run as the job's task, an `InThread`, or the outcome itself.
+    `route(job)` returns an awaitable to run as the job's task, an `InThread`, or the outcome itself. The awaitable may
+    give an `InThread` too.
     """
 
     route: Callable[[Claimed], object]
@@ -289,10 +290,15 @@ class Runner:
         except BaseException as error:  # noqa: BLE001  (also SystemExit, KeyboardInterrupt: signals go elsewhere)
             self._end(active, RELEASED if self.shutting_down and _is_cancelled() else _outcome_of_error(active, error))
         else:
-            outcome = value if type(value) is Done else _outcome(value)
-            if self.shutting_down and isinstance(outcome, Retry) and _is_cancelled():
-                outcome = RELEASED
-            self._end(active, outcome)
+            if type(value) is Done:
+                self._end(active, value)
+            elif type(value) is InThread:
+                active.task = None
+                self._into_thread(active, value.run, value)
+            else:
+                outcome = _outcome(value)
+                is_cut_off = self.shutting_down and isinstance(outcome, Retry) and _is_cancelled()
+                self._end(active, RELEASED if is_cut_off else outcome)
 
     def _ended_unstarted(self, active: ActiveJob, _: asyncio.Task[None]) -> None:
         self._end(active, RELEASED if self.shutting_down else _outcome_of_error(active, asyncio.CancelledError()))
