@@ -248,7 +248,7 @@ async def test_one_that_is_told_to_end_may_still_be_done(tasks: ModuleType, tmp_
 async def test_what_is_killed_to_be_handed_back_has_not_died_by_itself(tasks: ModuleType, tmp_path: Path) -> None:
     job = await tasks.sleeps.aenqueue(60)
     row = await tasks.mq.arun(metrics.row(job.queue, job.id))
-    pool = ProcessPool(run_job_process, Address(f"{tasks.__name__}:mq"), 1, lambda process: False)
+    pool = ProcessPool(run_job_process, Address(f"{tasks.__name__}:mq"), 1, lambda process: False, 30)
     running = asyncio.ensure_future(
         pool.run(job.queue, Claimed(job.id, row["payload"], 1, 0, 0), fresh=False, limit_s=None)
     )
@@ -261,17 +261,17 @@ async def test_what_is_killed_to_be_handed_back_has_not_died_by_itself(tasks: Mo
     running.cancel()
     with pytest.raises(asyncio.CancelledError):
         await running
-    await pool.close()
+    await pool.close(asyncio.Event())
     await tasks.mq.aclose()
 
 
 async def test_an_exit_of_a_task_in_a_job_process_does_not_end_it(tasks: ModuleType, queue: str) -> None:
     payload = tasks.exits.payload((), {})
-    pool = ProcessPool(run_job_process, Address(f"{tasks.__name__}:mq"), 1, lambda process: False)
+    pool = ProcessPool(run_job_process, Address(f"{tasks.__name__}:mq"), 1, lambda process: False, 30)
     outcome = await pool.run(queue, Claimed(mint(), payload, 2, 0, 1), fresh=True, limit_s=20)
     assert isinstance(outcome, Done)
     assert outcome.result == b'"SystemExit"'
-    await pool.close()
+    await pool.close(asyncio.Event())
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])

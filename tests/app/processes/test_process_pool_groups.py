@@ -39,9 +39,9 @@ def starts(then: str) -> None:
 )
 
 
-@pytest.fixture
-def program(tmp_path: Path, server: Server, queue: str) -> Iterator[Process]:
-    process = Process(tmp_path, TASKS, server, queue, "--pool", "1")
+@pytest.fixture(params=["", "vars(os).pop('waitid', None)"], ids=["waitid", "no waitid"])
+def program(request: pytest.FixtureRequest, tmp_path: Path, server: Server, queue: str) -> Iterator[Process]:
+    process = Process(tmp_path, TASKS + request.param, server, queue, "--pool", "1")
     yield process
     process.signal(signal.SIGTERM)
     try:

@@ -32,7 +32,6 @@ log: Final = logging.getLogger("echomq.worker")
 CANCEL_S: Final = 0.5
 """How long a cancelled job has before its process is killed. Shorter than a shutdown waits for it."""
 
-_EXIT_TIMEOUT_S: Final = 1.0
 _LAST_MESSAGE_S: Final = 0.2
 
 _KINDS: Final[dict[str, Any]] = {
@@ -92,7 +91,10 @@ class JobProcess:
         self._loop = asyncio.get_running_loop()
         self.jobs = 0
         self.rss = 0
+        self.job: str | None = None
+        """The id of the job that it is running."""
         self._provided: set[str] = set()
+        self._is_killed = False
         self._died: asyncio.Future[int] = self._loop.create_future()
         try:
             with ExitStack() as on_error:
@@ -136,11 +138,14 @@ class JobProcess:
     async def run(self, queue: str, claimed: Claimed, on_extend: Callable[[int], None]) -> Outcome:
         """Run a job, passing timeout extensions to `on_extend`. Raises `JobProcessDiedError` if the process dies."""
         self.jobs += 1
+        self.job = claimed.id
         self._send("run", queue, tuple(claimed))
         return await self._outcome(on_extend)
 
     async def cancel(self) -> Outcome | None:
-        """Cancel the job, wait briefly, and kill the process. Return the outcome if one arrived in time."""
+        """Cancel the job, and return its outcome if that arrives soon. Otherwise kill the process."""
+        if self.job is None:
+            return None
         try:
             self._cancels.send("the job is to end")
             async with asyncio.timeout(CANCEL_S):
@@ -148,21 +153,27 @@ class JobProcess:
         except (TimeoutError, JobProcessDiedError):
             return None
         finally:
-            self.kill()
+            if self.job is not None:
+                self.kill("its job does not end when told to")
 
-    async def end(self) -> None:
-        """Let an idle process run its shutdown hooks, and kill it if that takes too long."""
+    async def end(self, limit_s: float) -> None:
+        """Let an idle process run its shutdown hooks and `atexit` functions. Kill it after `limit_s` seconds."""
         try:
             self._send("end")
-            await asyncio.wait((self._died,), timeout=_EXIT_TIMEOUT_S)
+            await asyncio.wait((self._died,), timeout=limit_s)
+            self.kill(f"its shutdown hooks and atexit functions have had {limit_s:g} s")
         finally:
-            self.kill()
+            self.kill("its worker cannot wait for it")
 
-    def kill(self) -> None:
-        """Kill the process and its process group."""
+    def kill(self, why: str | None = None) -> None:
+        """Kill the process and its process group. `why` is for the log, unless the job's outcome says it."""
         with self._reaping:
-            if self._process.returncode is None:
+            if kills := self._process.returncode is None and not self._is_killed:
+                self._is_killed = True
                 _kill_group(self._process.pid)
+        if kills and why is not None:
+            job = "" if self.job is None else f", which runs {self.job},"
+            log.warning("job process %d%s is killed: %s", self._process.pid, job, why)
         self._cancels.socket.close()
         if self._transport is not None:
             self._transport.abort()
@@ -182,6 +193,7 @@ class JobProcess:
             self.kill()
             raise JobProcessDiedError(f"its process gave up: {' '.join(map(str, rest))}")
         name, members, self.rss = rest
+        self.job = None
         outcome: Outcome = _KINDS[name](**members)
         return outcome
 
@@ -210,6 +222,9 @@ class JobProcess:
                     # Until it is reaped, its pid cannot be reused, so this is still its group.
                     _kill_group(process.pid)
                     process.wait()
+        else:
+            process.wait()
+            _kill_group_of_reaped(process.pid)
         code = process.wait()
         with suppress(RuntimeError):  # the loop is closed: nobody waits
             self._loop.call_soon_threadsafe(self._exited, code)
@@ -222,10 +237,23 @@ def _kill_group(pid: int) -> None:
             kill(pid, signal.SIGKILL)
 
 
+def _kill_group_of_reaped(pid: int) -> None:
+    """Kill what is left of the group of a process that has just been reaped.
+
+    An id is not reused while a group has it. So if some process has this one, nothing was left, and the group is its.
+    """
+    with suppress(ProcessLookupError, PermissionError):
+        try:
+            os.kill(pid, 0)
+        except ProcessLookupError:
+            os.killpg(pid, signal.SIGKILL)
+
+
 class ProcessPool:
     """Up to `size` reusable processes, plus up to `size` single-use ones.
 
-    After each job, `should_recycle(process)` decides whether the process is replaced.
+    After each job, `should_recycle(process)` decides whether the process is replaced. One that is to end gets `end_s`
+    seconds for that.
     """
 
     def __init__(
@@ -234,7 +262,9 @@ class ProcessPool:
         address: Address,
         size: int,
         should_recycle: Callable[[JobProcess], bool],
+        end_s: float,
     ) -> None:
+        self._end_s = end_s
         self._main = main
         self._address = address
         self._folder = current_folder()  # before a job can change it
@@ -262,7 +292,7 @@ class ProcessPool:
         Raises `JobProcessDiedError` if the process dies, and `JobProcessUnavailableError` if none can be started. After
         `limit_s` seconds, plus any extensions (which are reported to `on_extend`), it kills the process and raises
         `TimeoutError`. Cancelling this call ends the job. Once the process is ready, `check()` may return an outcome in
-        place of the run. `needs_of` is the job's name, if it has dependencies; building them does not count as its time.
+        place of the run. `needs_of` is the job's name, if it has dependencies; building them is outside `limit_s`.
         """
         async with self._fresh_limit if fresh else self._reused_limit:
             process = await self._acquire(needs_of, fresh=fresh)
@@ -274,8 +304,10 @@ class ProcessPool:
                     async with asyncio.timeout(limit_s) as limit:
                         outcome = await process.run(queue, claimed, partial(_extend, limit, on_extend))
             except asyncio.CancelledError:
-                reported = await process.cancel()
-                self._all.discard(process)
+                try:
+                    reported = await process.cancel()
+                finally:
+                    self._retire(process)  # one that has heard of a cancel request runs no further job
                 if isinstance(reported, Done):
                     return reported  # it finished before the cancel request arrived
                 raise
@@ -295,9 +327,12 @@ class ProcessPool:
         process = self._idle_or_new(fresh=fresh)
         try:
             await process.ready(needs_of)
+        except JobProcessUnavailableError:
+            self._retire(process)  # it may still have an error to report
+            raise
         except BaseException:
             self._all.discard(process)
-            process.kill()
+            process.kill("it is not ready, and its job no longer waits for it")
             raise
         return process
 
@@ -313,7 +348,7 @@ class ProcessPool:
         return process
 
     def _retire(self, process: JobProcess) -> None:
-        ending = asyncio.ensure_future(process.end())
+        ending = asyncio.ensure_future(process.end(self._end_s))
         self._ending.add(ending)
         ending.add_done_callback(self._ending.discard)
         ending.add_done_callback(lambda _: self._all.discard(process))
@@ -322,17 +357,19 @@ class ProcessPool:
         """Kill every process, busy or not."""
         self._killed = True
         for process in tuple(self._all):
-            process.kill()
+            process.kill("its worker stops at once")
 
-    async def close(self) -> None:
-        """Shut down the idle processes. Call this only when no job is running."""
+    async def close(self, hurry: asyncio.Event) -> None:
+        """Shut down the idle processes, and kill them if `hurry` is set. Call this only when no job is running."""
         idle, self._idle = self._idle, []
         for process in idle:
             self._retire(process)
+        hurried = asyncio.ensure_future(hurry.wait())
         try:
-            if self._ending:
-                await asyncio.wait(self._ending)
+            while self._ending and not hurried.done():
+                await asyncio.wait((*self._ending, hurried), return_when=asyncio.FIRST_COMPLETED)
         finally:
+            hurried.cancel()
             self.kill()
 
 

@@ -31,7 +31,7 @@ from echomq.app.processes.app_loader import Address
 from echomq.app.processes.process_link import LinkClosedError, ProcessLink, current_folder
 from echomq.app.processes.process_pool import encode_outcome
 from echomq.app.worker.main_thread import MainThread
-from echomq.app.worker.own_process import STOP_SIGNALS, log, new_runner
+from echomq.app.worker.own_process import STOP_SIGNALS, limit_wait_for_threads, log, new_runner
 from echomq.app.worker.recycling import rss_bytes
 from echomq.app.worker.signals import default_signals_in_forks
 from echomq.identity.errors import EchoMQError
@@ -60,6 +60,7 @@ def run_job_process(address: Address, cancels_fd: int, link: ProcessLink, *, wor
             # With a factory, the loop does not become the thread's default, which a plain function may want to run.
             runner = new_runner(asyncio.new_event_loop)
             _JobLoop(mq, link, cancels, MainThread(runner.get_loop()), worker).serve()
+        limit_wait_for_threads()
         runner.close()
     except asyncio.CancelledError:
         link.send("broken", "its job has cancelled the tasks that run it")
@@ -67,6 +68,7 @@ def run_job_process(address: Address, cancels_fd: int, link: ProcessLink, *, wor
     except (Exception, SystemExit) as error:  # noqa: BLE001  (the user's modules may raise anything)
         why = str(error) if isinstance(error, EchoMQError) else f"{type(error).__name__}: {one_line(error)}"
         link.send("broken", why)
+        limit_wait_for_threads()
         return 2
     return 0
 
@@ -136,6 +138,7 @@ class _JobLoop:
                 main_thread.lend_loop()
         finally:
             main_thread.run(self._stop())
+            _flush_streams()
 
     async def _start(self) -> asyncio.Task[object]:
         """Start the app. Return an idle task, which shows whether a job has cancelled all tasks."""

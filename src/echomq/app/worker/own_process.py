@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import logging
 import os
 import signal
@@ -25,6 +26,9 @@ log: Final = logging.getLogger("echomq.worker")
 STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 _AWAITED: Final = (*STOP_SIGNALS, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGCHLD)
 """What PID 1 waits for. It forwards all but SIGCHLD."""
+
+MARGIN_S: Final = 10.0
+"""A process that is to end, and that something waits for, gets this much more than the grace period."""
 
 
 # Inside another program
@@ -191,23 +195,79 @@ def close_without_waiting(loop: asyncio.AbstractEventLoop) -> None:
     loop.close()
 
 
-def end_process(code: int = 0) -> NoReturn:
-    """Flush the output and exit with `code` at once, without waiting for threads.
+def run_exit_functions() -> None:
+    """Run the `atexit` functions as Python does at its exit, but without waiting for threads first."""
+    _do_not_wait_for_children()
+    atexit._run_exitfuncs()  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (it has no public twin)
+
+
+def limit_wait_for_threads() -> None:
+    """Prepare an exit at which threads that jobs have left behind delay the `atexit` functions only briefly."""
+
+    def go_on() -> None:
+        names = [each.name for each in threading.enumerate() if not each.daemon and each is not threading.main_thread()]
+        if names:
+            log.warning("process %d ends without waiting for its threads %s", os.getpid(), ", ".join(names))
+            run_exit_functions()
+            end_process()
+
+    timer = call_after(CLEANUP_TIMEOUT_S, go_on)
+
+    @atexit.register  # the last one runs first
+    def stop_timer() -> None:  # pyright: ignore[reportUnusedFunction]
+        timer.cancel()
+        with suppress(RuntimeError):  # this is the timer's own thread
+            timer.join()
+
+    _do_not_wait_for_children()
+
+
+def _do_not_wait_for_children() -> None:
+    """The `atexit` function of `multiprocessing` waits for its processes, and no job is left to tell them to end."""
+
+    def terminate() -> None:
+        for child in sys.modules["multiprocessing"].active_children():
+            if not child.daemon:
+                log.warning("process %d (%s) is terminated, because its parent ends", child.pid, child.name)
+                child.terminate()
+
+    if (util := sys.modules.get("multiprocessing.util")) is not None:
+        util.Finalize(None, terminate, exitpriority=0)  # just before that wait, so the app's functions come first
+
+
+def end_process(code: int = 0, last: Callable[[], None] | None = None) -> NoReturn:
+    """Flush the output, call `last`, and exit with `code` at once, without waiting for threads.
 
     It does so even if the streams are closed, broken, full or locked.
     """
     try:
         flush_output()
+        if last is not None:
+            call_briefly(last)
     finally:
         os._exit(code)
 
 
 def flush_output() -> None:
     """Close the logs and flush the standard streams, for a limited time."""
+    call_briefly(_flush)
+
+
+def call_briefly(function: Callable[[], None]) -> None:
+    """Call a function that may block, and wait for it for a limited time."""
     with suppress(RuntimeError):  # no thread can be started
-        flusher = threading.Thread(target=_flush, daemon=True)
-        flusher.start()
-        flusher.join(CLEANUP_TIMEOUT_S)
+        thread = threading.Thread(target=function, daemon=True)
+        thread.start()
+        thread.join(CLEANUP_TIMEOUT_S)
+
+
+def call_after(seconds: float, function: Callable[[], None]) -> threading.Timer:
+    """Call a function in a thread, so that a blocked event loop cannot hold it up."""
+    timer = threading.Timer(min(seconds, threading.TIMEOUT_MAX / 2), function)
+    timer.daemon = True
+    with suppress(RuntimeError):  # no thread can be started
+        timer.start()
+    return timer
 
 
 def _flush() -> None:

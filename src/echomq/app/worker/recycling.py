@@ -101,13 +101,6 @@ class Restart:
         end_process(1)
 
 
-def call_after(seconds: float, function: Callable[[], None]) -> None:
-    """Call a function in a thread, so that a blocked event loop cannot hold it up."""
-    timer = threading.Timer(min(seconds, threading.TIMEOUT_MAX / 2), function)
-    timer.daemon = True
-    timer.start()
-
-
 def _exit_on_signals() -> None:
     """No job is active, so a request to stop is met at once. A signal that `nohup` has turned off stays off."""
 

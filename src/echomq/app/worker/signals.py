@@ -19,7 +19,7 @@ from functools import partial
 from typing import Any, Final
 
 from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
-from echomq.app.worker.own_process import STOP_SIGNALS, end_process, log
+from echomq.app.worker.own_process import STOP_SIGNALS, log
 from echomq.runtime import fork_guard
 from echomq.runtime.cancellation import current
 
@@ -33,7 +33,9 @@ class StopSignals:
     """A worker's signal handlers: each signal calls `stop`. Enter it on the running loop.
 
     It does nothing outside the main thread. A supervised worker ignores repeated signals, because its supervisor
-    decides when to stop at once. `may_exit()` says whether the process can exit without abandoning a job.
+    decides when to stop at once. `may_exit()` says whether the process can exit without abandoning a job, and
+    `end(why)` makes it.
+
     Without a supervisor, `on_first()` is called from a thread at the first signal, even if the loop is blocked.
     """
 
@@ -43,6 +45,7 @@ class StopSignals:
         *,
         is_stopping: Callable[[], bool],
         may_exit: Callable[[], bool],
+        end: Callable[[str], None],
         on_first: Callable[[], None],
         grace_ms: int,
         supervised: bool,
@@ -51,6 +54,7 @@ class StopSignals:
         self._on_first = on_first
         self._is_stopping = is_stopping
         self._may_exit = may_exit
+        self._end = end
         self._grace_ms = grace_ms
         self._supervised = supervised
         self._second_signal: SecondSignal | None = None
@@ -63,7 +67,7 @@ class StopSignals:
         for number in numbers:
             self._set_handler(number)
         if numbers and not self._supervised:
-            self._second_signal = SecondSignal(numbers, self._may_exit, self._on_first)
+            self._second_signal = SecondSignal(numbers, self._may_exit, self._end, self._on_first)
         if numbers:
             self._keep_handlers(numbers)
 
@@ -121,6 +125,12 @@ class StopSignals:
             self._stop()
 
 
+def watch_signals_after_loop(on_first: Callable[[], object], end: Callable[[str], None]) -> None:
+    """Go on hearing signals, for good, once the loop of `StopSignals` has stopped. It must not be closed."""
+    if numbers := _signals_to_handle():
+        SecondSignal(numbers, lambda: True, end, on_first)
+
+
 def _on_stray_alarm(*_: object) -> None:
     log.warning("SIGALRM is ignored: a job has set an alarm without a handler (use process=True for alarms)")
 
@@ -157,13 +167,20 @@ def _on_a_terminal() -> bool:
 
 
 class SecondSignal:
-    """Exits the process if a blocked loop does not acknowledge a second signal in time, provided `may_exit()`.
+    """Calls `end(why)` if a blocked loop does not acknowledge a second signal in time, provided `may_exit()`.
 
     `numbers` are signals with handlers on the running loop. A thread reads the interpreter's wakeup fd and forwards
     each byte to the loop. Create and close this in the main thread.
     """
 
-    def __init__(self, numbers: Collection[int], may_exit: Callable[[], bool], on_first: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        numbers: Collection[int],
+        may_exit: Callable[[], bool],
+        end: Callable[[str], None],
+        on_first: Callable[[], object],
+    ) -> None:
+        self._end = end
         self._on_first = on_first
         self._numbers = numbers
         self._may_exit = may_exit
@@ -195,9 +212,7 @@ class SecondSignal:
                 if not again:
                     self._on_first()
                 elif not self._wait_for_loop() and self._may_exit():
-                    name = signal.Signals(byte).name
-                    log.warning("%s again, while something blocks the event loop: it ends, with no active jobs", name)
-                    end_process()
+                    self._end(f"{signal.Signals(byte).name} again, while something blocks the event loop")
                 again = True
 
     def _wait_for_loop(self) -> bool:

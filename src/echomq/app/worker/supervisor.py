@@ -28,10 +28,10 @@ from echomq.app.processes.process_link import LinkClosedError, ProcessLink, exit
 from echomq.app.times import Seconds, first_ms
 from echomq.app.worker.cpus import usable_cpus
 from echomq.app.worker.main_guard import line_imported_by_child, missing_guard, unguarded_line
-from echomq.app.worker.own_process import leave_pid_1
+from echomq.app.worker.own_process import MARGIN_S, STOP_SIGNALS, leave_pid_1
 from echomq.app.worker.reload import watch
 from echomq.app.worker.signals import supervisor_signals
-from echomq.app.worker.worker import CONCURRENCY, GRACE, Worker, WorkerOptionsDict
+from echomq.app.worker.worker import CONCURRENCY, GRACE, Worker, WorkerOptionsDict, limit_grace
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.protocol.backoff import Exponential, delay_ms
 from echomq.protocol.validation import flag, integer
@@ -42,8 +42,8 @@ MAX_PROCESSES: Final = 1_000
 _RESTART_BACKOFF: Final = Exponential(base=500, cap=30_000)
 _STEADY_S: Final = 60.0
 """A worker that lives this long resets the restart backoff."""
-_MARGIN_S: Final = 10.0
-"""How long after its grace period a worker is killed."""
+_OVERDUE_S: Final = 5.0
+"""A worker that has outlasted its grace period and the margin is told to end at once, and killed this much later."""
 _LAST_MESSAGE_S: Final = 1.0
 _RELOAD_S: Final = 2.0
 """The grace period for running jobs when the code has changed."""
@@ -54,9 +54,6 @@ _SIGNAL_POLL_S: Final = 1.0
 _MAX_RETIRING: Final = 10
 """The most replaced workers of one place that may be finishing their jobs."""
 _OPTION_NAMES: Final = ("processes", "reload", *WorkerOptionsDict.__annotations__)
-
-ORPHAN_S: Final = 10.0
-"""How long after its grace period a worker that has lost its supervisor is forced to exit."""
 
 
 class Supervisor:
@@ -93,7 +90,7 @@ class Supervisor:
         self._served = False
         self._refusal: EchoMQError | None = None
         self._to_replace: deque[_WorkerPlace] = deque()
-        self._killed = 0
+        self._killed: set[_Child] = set()
 
     def run(self) -> None:
         """Supervise until SIGTERM or SIGINT, or until every worker has finished its burst.
@@ -122,7 +119,7 @@ class Supervisor:
         if self._refusal is not None:
             raise self._refusal
         if self._killed:
-            raise EchoMQError(f"{self._killed} workers did not end within their grace and were killed")
+            raise EchoMQError(f"{len(self._killed)} workers did not end within their grace and were killed")
 
     def stop(self) -> None:
         """Stop the workers gracefully, or at once on a second call. Safe in any thread and in signal handlers."""
@@ -154,12 +151,15 @@ class Supervisor:
         child = place.child
         if child is None:
             self._launch(place)
-        elif child.stopping and not child.stopping_at_once and not self._stopping:
-            self._send_stop(place, "now", _MARGIN_S)
-        else:
+            return
+        self._killed.add(child)
+        if child.stopping_at_once:
             log.error("worker %d (process %d) does not end: it is killed", place.number, child.process.pid)
-            self._killed += 1
             child.process.kill()
+        else:
+            # Unlike a kill, this lets it hand back the jobs that it holds, and say what it was waiting for.
+            log.error("worker %d (process %d) does not end: it is told to end at once", place.number, child.process.pid)
+            self._send_stop_now(place, _OVERDUE_S)
 
     def _launch(self, place: _WorkerPlace) -> None:
         label = f"echomq worker {self._address.target} {place.number}/{len(self._places)}"
@@ -283,20 +283,26 @@ class Supervisor:
             log.info(
                 "told to stop: the workers claim no more, and have %g s to finish their active jobs", self._grace_s
             )
-        kind, within_s = ("now", _MARGIN_S) if self._stopping else ("stop", self._grace_s + _MARGIN_S)
-        self._stopping = True
+        at_once, self._stopping = self._stopping, True
         for place in self._all_places():
             if place.child is None:
                 place.done, place.due_at = True, None
+            elif at_once:
+                self._send_stop_now(place, MARGIN_S)
             else:
-                self._send_stop(place, kind, within_s)
+                self._send_stop(place, self._grace_s)
 
-    def _send_stop(self, place: _WorkerPlace, kind: str, within_s: float) -> None:
-        child = place.child
-        if child is not None:
-            child.stopping, child.stopping_at_once = True, kind == "now"
+    def _send_stop(self, place: _WorkerPlace, grace_s: float) -> None:
+        if (child := place.child) is not None:
+            child.stopping = True
+            place.due_at = time.monotonic() + grace_s + MARGIN_S
+            child.link.send("stop", grace_s)
+
+    def _send_stop_now(self, place: _WorkerPlace, within_s: float) -> None:
+        if (child := place.child) is not None:
+            child.stopping = child.stopping_at_once = True
             place.due_at = time.monotonic() + within_s
-            child.link.send(kind)
+            child.link.send("now")
 
     def _queue_reload(self, names: list[str]) -> None:
         self._events.put(partial(self._on_files_changed, names))
@@ -310,7 +316,7 @@ class Supervisor:
             if place.child is None:
                 place.due_at = time.monotonic()
             elif not place.child.stopping:
-                self._send_stop(place, "stop", min(_RELOAD_S, self._grace_s))
+                self._send_stop(place, min(_RELOAD_S, self._grace_s))
 
     def _replace_all(self) -> None:
         if not self._stopping:
@@ -324,7 +330,7 @@ class Supervisor:
             while self._to_replace and not self._stopping:
                 place = self._to_replace.popleft()
                 if place in self._places:  # otherwise it has reached a limit and was replaced meanwhile
-                    self._send_stop(place, "stop", self._grace_s)
+                    self._send_stop(place, self._grace_s)
                     return
 
 
@@ -380,6 +386,8 @@ def run_supervised(address: Address, options: Mapping[str, Any], link: ProcessLi
         code = 2 if isinstance(error, InvalidInputError) else 1
         link.send("refused", str(error), code)
         return code
+    for number in STOP_SIGNALS:
+        signal.signal(number, lambda *_: None)  # the supervisor decides how long `atexit` functions may take
     return 0
 
 
@@ -395,14 +403,23 @@ class _SupervisorListener(threading.Thread):
     def run(self) -> None:
         while True:
             try:
-                (kind,) = self._link.receive()
+                kind, *grace_s = self._link.receive()
             except LinkClosedError:
                 break
+            if grace_s and self.worker is not None:
+                limit_grace(self.worker, *grace_s)
             self._stop_worker(at_once=kind == "now")
         self._stop_worker(at_once=False)
-        threading.Event().wait(self._grace_s + ORPHAN_S)
+        threading.Event().wait(self._grace_s + MARGIN_S)
+        self._stop_worker(at_once=True)
+        threading.Event().wait(_OVERDUE_S)
         os._exit(1)
 
     def _stop_worker(self, *, at_once: bool) -> None:
-        if self.worker is None or not self.worker.stop_soon(at_once=at_once):
+        if self.worker is not None and self.worker.stop_soon(at_once=at_once):
+            return
+        if self.worker is None or not self.worker.consumers:
             os._exit(0)  # no job is active yet
+        if at_once:
+            log.warning("process %d was told to stop at once: its atexit functions are cut short", os.getpid())
+            os._exit(0)

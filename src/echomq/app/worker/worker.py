@@ -27,20 +27,24 @@ from echomq.app.worker import own_process, periodic_tasks
 from echomq.app.worker.cpus import usable_cpus
 from echomq.app.worker.job_process import run_job_process
 from echomq.app.worker.main_guard import line_imported_by_child, missing_guard, unguarded_line
+from echomq.app.worker.own_process import call_after
+from echomq.app.worker.process_end import ProcessEnd
 from echomq.app.worker.queue_scan import scanning_for_queues
 from echomq.app.worker.queue_weights import Order, Queues, process_queues, reserved_slots, weights_of
-from echomq.app.worker.recycling import Restart, call_after, check_max_rss, limit_reached
+from echomq.app.worker.recycling import Restart, check_max_rss, limit_reached
 from echomq.app.worker.schedule_sync import ScheduleSync
 from echomq.app.worker.schedule_watch import syncing
 from echomq.app.worker.server_wait import ServerWait
-from echomq.app.worker.signals import StopSignals, default_signals_in_forks
+from echomq.app.worker.signals import StopSignals, default_signals_in_forks, watch_signals_after_loop
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import cut
 from echomq.protocol.validation import flag, integer
 from echomq.protocol.verbs.jobs import LEASE_MS
+from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer import abandoned_tasks
-from echomq.runtime.consumer.consumer import Consumer, is_stuck
+from echomq.runtime.consumer.consumer import Consumer, is_stuck, offer_cut_off_jobs
 from echomq.runtime.consumer.handler_runner import Router
+from echomq.runtime.consumer.held_jobs import HeldJobs
 from echomq.runtime.consumer.pool_slots import PoolSlots
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 from echomq.runtime.consumer.stop_notice import StopNotice
@@ -173,6 +177,8 @@ class Worker:
         self.standalone = False
         """Whether the process exists only for this worker, as with `echomq worker`."""
         self._restart: Restart | None = None
+        self._end_s = self._grace_ms / 1_000 + own_process.MARGIN_S
+        self._process_end = ProcessEnd(self._lifespan, self._job_log, self._end_s, self._due_restart)
         self._signalled = False
         self._made_on_import = line_imported_by_child()
         self._owns_process = False
@@ -182,6 +188,7 @@ class Worker:
         self._ending: list[asyncio.Future[None]] = []
         self._stop_notice: StopNotice | None = None
         self._cut_short = False
+        """Its start, or a job after the grace period, was given up, and may have left something running."""
         self._may_exit = True
         """True while no consumer is claiming or has active jobs."""
         self._stopping: asyncio.Event | None = None
@@ -228,6 +235,8 @@ class Worker:
         except RuntimeError:
             return False
         self._note_stop()
+        if at_once:
+            self._hurry()  # a hook may be blocking the loop
         return True
 
     def _note_stop(self) -> None:
@@ -239,7 +248,8 @@ class Worker:
     async def serve(self) -> None:
         """Serve until `stop` is called or the burst is over. If stopped while connecting, return at once.
 
-        Except in a burst, it waits for a server that is unreachable or not ready.
+        Except in a burst, it waits for a server that is unreachable or not ready. It never ends the process, so a plain
+        function that outlasts the grace period is handed back and keeps running in its thread.
 
         Raises `ConnectError`, `EmbeddedServerError` or `FenceError` if it gives up connecting, `JobDefinitionError`
         for unusable annotations, `InvalidInputError` if the process exceeds `max_rss` before its first job, and
@@ -253,12 +263,12 @@ class Worker:
             check_callbacks(job.defaults.callbacks, job.name, self._mq.names)
             hint_at_short_backoff(job)
         self._stopping, self._at_once = asyncio.Event(), asyncio.Event()
-        self._loop, self.worn = asyncio.get_running_loop(), None
+        self._loop, self.worn, self._cut_short = asyncio.get_running_loop(), None, False
         async with AsyncExitStack() as stack:
             stack.enter_context(default_signals_in_forks(owns_process=self._owns_process))
             try:
-                self._cut_short = not await self._open_unless_stopped(stack, self._stopping, address)
-                if self._cut_short:
+                if not await self._open_unless_stopped(stack, self._stopping, address):
+                    self._cut_short = True
                     log.info("it was told to stop while it was connecting")
                     return
                 jobs = "1 job function" if len(self._mq.jobs) == 1 else f"{len(self._mq.jobs)} job functions"
@@ -276,9 +286,10 @@ class Worker:
         Either signal calls `stop`, as does SIGHUP from a closed terminal. Signals are handled only in the main thread.
         If a startup hook blocks the loop, a second signal still ends the process, provided no job is active.
 
-        If a signal stops it and jobs have to be handed back, the process exits with code 0 instead of returning, so
-        that their threads cannot keep running alongside their next run. The same goes for a signal while it connects.
-        After `stop` or a burst it returns.
+        If a signal stops it and jobs outlast the grace period, the process exits with code 0 instead of returning,
+        after the shutdown hooks and `atexit` functions. A job that still runs in a thread is handed back only then, so
+        that it cannot keep running alongside its next run. A signal while it connects ends the process too. After
+        `stop` or a burst it returns.
 
         If a job cancels the worker's own tasks, the process exits with code 1, as if the job had killed it: the leases
         of its active jobs lapse. Outside the main thread, or at an interactive prompt, it never ends the process.
@@ -290,8 +301,11 @@ class Worker:
         self._owns_process, self._signalled = standalone or own_process.is_main_program(), False
         if self._owns_process:
             own_process.leave_pid_1()
-        with nullcontext() if standalone else own_process.keeping_signal_handlers():
-            self._run_loop(standalone=standalone)
+        try:
+            with nullcontext() if standalone else own_process.keeping_signal_handlers():
+                self._run_loop(standalone=standalone)
+        finally:
+            self._owns_process = False
 
     def _run_loop(self, *, standalone: bool) -> None:
         # No `with` block, because leaving one waits for every thread.
@@ -301,13 +315,14 @@ class Worker:
         except BaseException:
             runner.close()
             raise
-        self._restart_if_stuck()
-        handed_back = any(consumer.released_at_stop for consumer in self._consumers)
-        unfinished = self._dispatcher.in_threads or abandoned_tasks.still_running(runner.get_loop())
-        if not (unfinished or handed_back or self._cut_short or self._lifespan.stuck):
+        running = self._dispatcher.in_threads or abandoned_tasks.still_running(runner.get_loop())
+        cannot_wait = self._due_restart() is not None or (standalone and self._at_once.is_set())
+        if not (running or cannot_wait or self._cut_short or self._lifespan.stuck):
             runner.close()
-        elif standalone or (self._owns_process and self._signalled):
-            own_process.end_process()
+        elif self._may_end_process():
+            if not self.supervised:
+                watch_signals_after_loop(partial(self.stop_soon, at_once=self._is_stopping()), self._process_end.now)
+            self._process_end.in_order()
         else:
             if self._dispatcher.in_threads:
                 log.warning("it has stopped, but jobs still run in threads; their results will be ignored")
@@ -334,7 +349,8 @@ class Worker:
         keeper = LeaseKeeper(self._mq.connection_factory())
         await keeper.start()
         stack.push_async_callback(keeper.stop)
-        self._stop_notice = StopNotice(self._mq.connection_factory(), keeper.groups)
+        held = self._process_end.held = HeldJobs(self._mq.connection_factory(), self._lease_ms)
+        self._stop_notice = StopNotice(self._mq.connection_factory(), lambda: keeper.groups() + held.groups())
         stack.callback(self._stop_notice.close)
         stack.callback(self._dispatcher.side_threads.close)
         stack.push_async_callback(self._lifespan.stop, self._at_once)
@@ -346,8 +362,7 @@ class Worker:
         self._dispatcher.worker = who.name
         if address is not None:
             main = partial(run_job_process, worker=who.name)
-            pool = self._dispatcher.pool = ProcessPool(main, address, self._pool_size, self._should_recycle)
-            stack.push_async_callback(pool.close)
+            self._dispatcher.pool = ProcessPool(main, address, self._pool_size, self._should_recycle, self._end_s)
         self._isolation = Isolation(self._concurrency, 0 if address is None else self._pool_size)
         self._dispatcher.isolation = self._isolation
         self._shared_concurrency = SharedConcurrency(
@@ -373,6 +388,7 @@ class Worker:
         stack.push_async_callback(self._shut_down)
         self._may_exit = False
         for consumer in self._consumers:
+            offer_cut_off_jobs(consumer, self._hold)
             await server.retry(consumer.start)
 
     async def _sync_schedules(self, stack: AsyncExitStack, schedules: ScheduleSync, who: WorkerIdentity) -> None:
@@ -440,8 +456,9 @@ class Worker:
     async def _serve_with_signals(self) -> None:
         with StopSignals(
             self._on_signal,
-            is_stopping=lambda: self._stopping is not None and self._stopping.is_set(),
+            is_stopping=self._is_stopping,
             may_exit=lambda: self._may_exit and self._owns_process,
+            end=self._process_end.now,
             on_first=self._note_stop,
             grace_ms=self._grace_ms,
             supervised=self.supervised,
@@ -471,9 +488,28 @@ class Worker:
     def _is_replaceable(self) -> bool:
         return self.supervised or self._restart is not None
 
-    def _restart_if_stuck(self) -> None:
-        if self.worn is not None and (restart := self._restart) is not None:
-            restart()
+    def _due_restart(self) -> Restart | None:
+        return None if self.worn is None else self._restart
+
+    def _is_stopping(self) -> bool:
+        return self._stopping is not None and self._stopping.is_set()
+
+    def _may_end_process(self) -> bool:
+        return self._owns_process and (self.standalone or self.supervised or self._signalled)
+
+    def _hold(self, queue: str, active: ActiveJob, is_running: bool) -> bool:
+        self._cut_short = True
+        return self._may_end_process() and self._process_end.hold(queue, active, is_running=is_running)
+
+    def _hurry(self) -> None:
+        """Leave shutdown hooks and `atexit` functions only a moment, once the consumers have stopped. In any thread."""
+
+        def end() -> None:
+            if self._may_end_process():
+                self._process_end.now("it was told to stop at once")
+
+        if self._may_exit and self._may_end_process():
+            call_after(CLEANUP_TIMEOUT_S, end)
 
     def _should_recycle(self, process: JobProcess) -> bool:
         jobs, rss = self._max_jobs, self._max_rss
@@ -487,6 +523,7 @@ class Worker:
         self._stopping.set()
         if at_once:
             self._at_once.set()
+            self._hurry()
 
     def _stop_claiming(self) -> None:
         """Tell the consumers now: `_shut_down`, which starts the grace period, is several turns of the loop away."""
@@ -550,15 +587,20 @@ class Worker:
         grace_ms = max(self._grace_ms, 1) if self.worn is None or stopping.is_set() else _FOREVER_MS
         ending = [asyncio.ensure_future(each.stop(grace_ms)) for each in self._consumers]
         shortening = asyncio.ensure_future(self._shorten_grace(stopping))
-        await asyncio.wait(ending)
-        shortening.cancel()
-        await asyncio.wait([shortening])
-        for each in ending:
-            each.result()
-        self._may_exit = True
-        if self.worn is not None and self._restart is not None:
-            # A shutdown hook may wait for something that a stuck thread holds.
-            call_after(max(self._grace_ms / 1_000, CLEANUP_TIMEOUT_S), self._restart_if_stuck)
+        try:
+            await asyncio.wait(ending)
+            shortening.cancel()
+            await asyncio.wait([shortening])
+            for each in ending:
+                each.result()
+            self._may_exit = True
+            if self._at_once.is_set():
+                self._hurry()
+        finally:
+            if self._dispatcher.pool is not None:
+                await self._dispatcher.pool.close(self._at_once)
+        if self._due_restart() is not None:
+            call_after(max(self._grace_ms / 1_000, CLEANUP_TIMEOUT_S), self._process_end.restart_despite_hooks)
 
     async def _shorten_grace(self, stopping: asyncio.Event) -> None:
         if self.worn is not None:
@@ -569,6 +611,11 @@ class Worker:
             # Kill them before handing them back, so that no job overlaps with its next run.
             self._dispatcher.pool.kill()
         await asyncio.gather(*(each.stop(0) for each in self._consumers))
+
+
+def limit_grace(worker: Worker, grace_s: float) -> None:
+    """Shorten the grace period of a worker that is about to be stopped."""
+    worker._grace_ms = int(min(worker._grace_ms, grace_s * 1_000))  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (not for users)
 
 
 def run_standalone(worker: Worker, restart: Restart) -> None:

@@ -125,9 +125,9 @@ class Runner:
             self._handler = handler
             self.start = self._start_task if is_async(handler) else self._start_thread
 
-    def cancel(self, running: Iterable[ActiveJob]) -> None:
-        """Cancel the jobs that run in tasks. Each is released when its task ends."""
-        self.shutting_down = True
+    def cancel(self, running: Iterable[ActiveJob], ended: Callable[[ActiveJob], None]) -> None:
+        """Cancel the jobs that run in tasks. Each is released when its task ends. From now on, `ended` is told."""
+        self.shutting_down, self._ended = True, ended
         for active in running:
             if active.task is not None:
                 abandoned_tasks.keep_alive(active.task)

@@ -33,7 +33,7 @@ class ShutdownPhase(Enum):
 class Shutdown:
     """Steps through the phases, without counting a failure or lowering a token.
 
-    Times are seconds on the event loop's clock.
+    `ended` is told of each job that ends after the grace period. Times are seconds on the event loop's clock.
     """
 
     def __init__(
@@ -59,8 +59,7 @@ class Shutdown:
 
     def step(self, now: float, *, under_way: bool, degraded: bool) -> None:
         """Do what is due at `now`. `under_way`: a round trip is outstanding. `degraded`: the last one failed."""
-        if not self._active_jobs.active and not under_way:
-            self.phase = ShutdownPhase.OVER
+        self._end_if_settled(under_way)
         if self.phase is ShutdownPhase.GRACE and now >= self.ends_at:
             running = self._running()
             if running or self._runner.threaded:
@@ -69,7 +68,7 @@ class Shutdown:
                     self._active_jobs.queue,
                     len(running) + len(self._runner.threaded),
                 )
-            self._runner.cancel(running)
+            self._runner.cancel(running, self._ended)
             self.phase, self.ends_at = ShutdownPhase.CANCELLED, now + self._cleanup_s
         if self.phase is ShutdownPhase.CANCELLED and (now >= self.ends_at or not self._running()):
             self._release(self._running())
@@ -79,12 +78,17 @@ class Shutdown:
         ):
             self._release(list(self._runner.threaded))
             self.phase, self.ends_at = ShutdownPhase.SIGN_OFF, self._over_at
+            self._end_if_settled(under_way)  # they may be held, and so need no settlement
         if self.phase is ShutdownPhase.SIGN_OFF and now >= self.ends_at:
             log.warning(
                 "queue %s: %d jobs could not be settled; their leases will lapse",
                 self._active_jobs.queue,
                 len(self._active_jobs.active),
             )
+            self.phase = ShutdownPhase.OVER
+
+    def _end_if_settled(self, under_way: bool) -> None:
+        if not self._active_jobs.active and not under_way:
             self.phase = ShutdownPhase.OVER
 
     def _running(self) -> list[ActiveJob]:

@@ -1,0 +1,100 @@
+"""How a worker ends its process when it cannot leave that to Python, because a job or a hook may still be running.
+
+After the shutdown hooks, the `atexit` functions run. Only then are the jobs that still run handed back, and the process
+exits at once, so that none of them overlaps with its next run.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import thread as executor_threads
+from functools import partial
+from itertools import pairwise
+from traceback import walk_stack
+from types import CodeType
+from typing import NoReturn
+
+from echomq.app.execution.job_log import JobLog
+from echomq.app.execution.lifespan import Lifespan
+from echomq.app.worker import own_process
+from echomq.app.worker.own_process import call_after, log
+from echomq.app.worker.recycling import Restart
+from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.consumer.held_jobs import HeldJobs
+
+
+class ProcessEnd:
+    """Ends the process, or starts it anew if `restart()` says how. `atexit` functions get `limit_s` seconds."""
+
+    def __init__(
+        self, lifespan: Lifespan, job_log: JobLog, limit_s: float, restart: Callable[[], Restart | None]
+    ) -> None:
+        self._lifespan = lifespan
+        self._job_log = job_log
+        self._limit_s = limit_s
+        self._restart = restart
+        self.held: HeldJobs | None = None
+        # Neither is ever released: a second thread that comes this way waits for the first to end the process.
+        self._in_order = threading.Lock()
+        self._now = threading.Lock()
+
+    def hold(self, queue: str, active: ActiveJob, *, is_running: bool) -> bool:
+        """Keep a job until the end if any of it may still be running, and return whether it is kept."""
+        if self.held is None or not (is_running or _is_an_executor_busy()):
+            return False
+        log.info("job %s may still be running, so it is handed back when this process ends", active.job.id)
+        self.held.add(queue, active)
+        return True
+
+    def in_order(self) -> NoReturn:
+        """Run the `atexit` functions, and end. Safe in any thread."""
+        self._in_order.acquire()
+        call_after(self._limit_s, partial(self.now, f"atexit has had {self._limit_s:g} s"))
+        own_process.run_exit_functions()
+        self.now()
+
+    def restart_despite_hooks(self) -> None:
+        """Go on with a restart that a shutdown hook holds up, perhaps for something that a stuck thread has."""
+        if self._restart() is not None and not self._in_order.locked():
+            log.warning("the grace period is over: %s is cut short", self._unfinished())
+            self.in_order()
+
+    def now(self, why: str | None = None) -> NoReturn:
+        """Hand back the jobs that are held, and end. `why` is the reason for not waiting. Safe in any thread."""
+        self._now.acquire()
+        groups = [] if self.held is None else self.held.groups()
+        held = [(group.queue, active) for group in groups for active in group.active]
+
+        def write_log() -> None:
+            if why is not None:
+                jobs = "and hands back the jobs that still run" if held else "with no active jobs"
+                log.warning("%s: it ends, %s; %s is cut short", why, jobs, self._unfinished())
+            for queue, active in held:
+                self._job_log.told(queue, active, None)
+
+        own_process.call_briefly(write_log)
+        if (restart := self._restart()) is not None:
+            restart()
+        own_process.end_process(0, self.held.hand_back if self.held is not None and held else None)
+
+    def _unfinished(self) -> str:
+        for stack in _stacks():
+            for called, caller in pairwise(stack):
+                if caller is own_process.run_exit_functions.__code__:
+                    return f"the atexit function {called.co_qualname}"
+        return self._lifespan.closing or "what it was doing"
+
+
+def _is_an_executor_busy() -> bool:
+    """Return whether a cancelled coroutine may have left work in `asyncio.to_thread` or `sync_to_async`."""
+    return any(
+        code.co_name == "run" and code.co_filename == executor_threads.__file__ for stack in _stacks() for code in stack
+    )
+
+
+def _stacks() -> list[list[CodeType]]:
+    """Return what each thread is running, innermost first."""
+    frames = sys._current_frames().values()  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (it is documented)
+    return [[each.f_code for each, _ in walk_stack(frame)] for frame in frames]

@@ -1,0 +1,66 @@
+"""Jobs that still run when their worker has stopped, and that only the end of its process will end.
+
+Handed back any sooner, they would run in two places at once. Whatever they return or raise is ignored.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from contextlib import closing, suppress
+from typing import Final
+
+from echomq.identity.errors import EchoMQError
+from echomq.protocol.validation import MAX_SPAN_MS
+from echomq.protocol.verbs import jobs
+from echomq.runtime.active_jobs import ActiveJob, ActiveJobs
+from echomq.runtime.connection_factory import ConnectionFactory
+from echomq.runtime.error_text import one_line
+from echomq.runtime.lease_keeper import LeaseKeeper
+from echomq.runtime.periodic_loop import log
+
+_RENEW_S: Final = 1.0
+
+
+class HeldJobs:
+    """Keeps the leases of such jobs, from a thread that needs no event loop."""
+
+    def __init__(self, dial: ConnectionFactory, lease_ms: int) -> None:
+        self._connections = dial
+        self._lease_ms = lease_ms
+        self._keeper = LeaseKeeper(dial)
+        self._queues: dict[str, ActiveJobs] = {}
+
+    def add(self, queue: str, active: ActiveJob) -> None:
+        """Take a job over from its consumer. Call this on the loop."""
+        if not self._queues:
+            with suppress(RuntimeError):  # without a thread, the lease lasts as long as it does
+                threading.Thread(target=self._renew, name="echomq held jobs", daemon=True).start()
+        if queue not in self._queues:
+            self._queues[queue] = ActiveJobs(queue, set(), self._lease_ms, stuck_ms=MAX_SPAN_MS)
+            self._keeper.add(self._queues[queue])
+        self._queues[queue].active.add(active)
+
+    def groups(self) -> list[ActiveJobs]:
+        """Return the jobs by queue. Safe in any thread."""
+        return self._keeper.groups()
+
+    def hand_back(self) -> None:
+        """Release them, without using up an attempt. The process must end right after this."""
+        held = [(group.queue, active.job) for group in self.groups() for active in group.active]
+        try:
+            with closing(self._connections.connect("handing back")) as conn:
+                answers = conn.run_many(jobs.release(queue, job.id, job.attempts) for queue, job in held)
+        except (EchoMQError, OSError) as error:
+            log.warning("%d jobs could not be handed back; their leases will lapse: %s", len(held), one_line(error))
+            return
+        for (queue, job), answer in zip(held, answers, strict=True):
+            if isinstance(answer, EchoMQError):
+                log.warning("job %s of %s could not be handed back: %s", job.id, queue, one_line(answer))
+
+    def _renew(self) -> None:
+        while True:
+            # A job arrives with at least half of its lease left.
+            time.sleep(min(self._lease_ms / 4_000, _RENEW_S))
+            with suppress(EchoMQError, OSError):  # the server is away
+                self._keeper.beat()
