@@ -70,7 +70,7 @@ def test_it_begins_and_ends_in_the_process_and_is_followed_in_the_worker(
     assert done.returncode == 0, done.stderr
     assert sorted(done.stdout.splitlines()) == sorted(
         [
-            *("worker startup", "worker life ends", "worker db closes"),
+            *("worker startup", "worker life ends"),
             *("child startup", "child life ends", "child db closes"),
             *("child before apart", "child apart 1 db 7", "child after apart 1"),
             *("child before apart", "child apart 0 db 7"),

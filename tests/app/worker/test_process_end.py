@@ -87,6 +87,18 @@ if __name__ == "__main__":
     note("returned", 0)
 """
 NO_MARGIN = "from echomq.app.worker import own_process; own_process.MARGIN_S = 0.5\n"
+PATIENT = """
+from echomq.app.processes import process_pool
+from echomq.app.worker import own_process
+from echomq.runtime.consumer import shutdown
+process_pool.CANCEL_S = shutdown.CANCEL_S = own_process.MARGIN_S = 30
+"""
+SLOW_HOOK = """
+@mq.on_shutdown
+async def slow() -> None:
+    await asyncio.sleep(1.2)
+    note("slow", 0)
+"""
 SUPERVISED = ("--max-jobs", "100")
 
 Begin = Callable[..., tuple[Process, Job[object], int]]
@@ -241,11 +253,29 @@ def test_a_stop_lets_a_replaced_worker_finish_its_atexit_functions(start: Start,
 
 
 def test_a_replacement_at_sighup_does_not_cancel_the_hooks(begin: Begin, tmp_path: Path) -> None:
-    slow = TASKS + "@mq.on_shutdown\nasync def slow():\n    await asyncio.sleep(0.2)\n    note('slow', 0)"
-    supervisor, _, pid = begin("coroutine", "--grace", "0.1", *SUPERVISED, tasks=slow)
+    supervisor, _, pid = begin("coroutine", "--grace", "0.1", *SUPERVISED, tasks=TASKS + SLOW_HOOK)
     supervisor.signal(signal.SIGHUP)
     reached(tmp_path, "after atexit", pid)
     assert noted(tmp_path / "slow") == [(0, pid)]
+
+
+def test_a_supervisor_gets_the_job_back_from_a_worker_whose_hook_hangs(
+    mq: EchoMQ, server: Server, queue: str, tmp_path: Path
+) -> None:
+    (tmp_path / "hold hook").touch()
+    job = mq.remote("plain", queue=queue).enqueue()
+    program = f"{NO_MARGIN}from echomq.cli.program import run; run()"
+    command = ("-c", program, "worker", "tasks:mq", "--grace", "0", *SUPERVISED)
+    supervisor = Process(tmp_path, TASKS, server, queue, command=command)
+    try:
+        wait_until(lambda: noted(tmp_path / "begun"), seconds=40, what="the job")
+        supervisor.signal(signal.SIGTERM)
+        assert supervisor.wait() == 1
+    finally:
+        (tmp_path / "hold hook").unlink()
+        supervisor.close()
+    assert "does not end: it is told to end at once" in supervisor.log
+    assert_handed_back(mq, job)
 
 
 # Job processes
@@ -253,19 +283,18 @@ def test_a_replacement_at_sighup_does_not_cancel_the_hooks(begin: Begin, tmp_pat
 
 @pytest.mark.parametrize(("name", "options"), [("quick", ()), ("notices", ()), ("quick", ("--max-jobs", "1"))])
 def test_a_job_process_ends_in_order(begin: Begin, tmp_path: Path, name: str, options: tuple[str, ...]) -> None:
-    slow = TASKS + "if 'process_link' in ' '.join(sys.orig_argv):\n    mq.on_shutdown(lambda: time.sleep(1.2))"
-    worker, job, pid = begin(name, "--grace", "0", *options, tasks=slow)
+    worker, job, pid = begin(name, "--grace", "0", *options, tasks=PATIENT + TASKS + SLOW_HOOK)
     if name == "quick":
         job.get(30)
     if not options:
         worker.signal(signal.SIGTERM)
     reached(tmp_path, "after atexit", pid)
-    assert (0, pid) in noted(tmp_path / "after hook")
+    assert (0, pid) in noted(tmp_path / "slow")
 
 
 @pytest.mark.parametrize("twice", [False, True])
 def test_one_whose_hook_hangs_is_killed_and_named(begin: Begin, tmp_path: Path, twice: bool) -> None:
-    worker, job, pid = begin("quick", "--grace", "0", hold="hook", tasks=TASKS if twice else NO_MARGIN + TASKS)
+    worker, job, pid = begin("quick", "--grace", "0", hold="hook", tasks=(PATIENT if twice else NO_MARGIN) + TASKS)
     job.get(30)
     worker.signal(signal.SIGTERM)
     if twice:

@@ -113,7 +113,7 @@ class JobProcess:
         self._inbox = _Inbox()
         self._transport: asyncio.Transport | None = None
 
-    async def ready(self, needs_of: str | None) -> None:
+    async def ready(self, needs_of: str | None = None) -> None:
         """Wait until the app is imported, and the worker-scoped dependencies of the job `needs_of` are built.
 
         Raises `JobProcessUnavailableError` if that fails.
@@ -364,7 +364,7 @@ class ProcessPool:
         idle, self._idle = self._idle, []
         for process in idle:
             self._retire(process)
-        hurried = asyncio.ensure_future(hurry.wait())
+        hurried: asyncio.Future[Any] = asyncio.ensure_future(hurry.wait())
         try:
             while self._ending and not hurried.done():
                 await asyncio.wait((*self._ending, hurried), return_when=asyncio.FIRST_COMPLETED)

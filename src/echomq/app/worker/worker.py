@@ -405,10 +405,15 @@ class Worker:
     def _budgets(self) -> dict[str, SharedConcurrency | None]:
         """Return the limit that each queue shares with others. A single queue has nothing to share."""
         slots = self._shared_concurrency
-        budgets = dict.fromkeys(self._queues, slots if len(self._queues) > 1 or self._max_jobs is not None else None)
-        if self._dispatcher.pool is not None and self._pool_size < self._concurrency:
-            pool_slots = PoolSlots(slots, self._pool_size, strict=self._strict)
-            budgets |= dict.fromkeys(process_queues(self._mq) & budgets.keys(), pool_slots)
+        shared = slots if len(self._queues) > 1 or self._max_jobs is not None else None
+        budgets: dict[str, SharedConcurrency | None] = dict.fromkeys(self._queues, shared)
+        pooled = sorted(process_queues(self._mq) & budgets.keys())
+        if pooled and self._dispatcher.pool is not None and self._pool_size < self._concurrency:
+            names = cut(", ".join(pooled), 500)
+            log.info(
+                "the jobs of %s all have process=True, so the pool limits them to %d at once", names, self._pool_size
+            )
+            budgets |= dict.fromkeys(pooled, PoolSlots(slots, self._pool_size, strict=self._strict))
         return budgets
 
     def _server_ms(self, queue: str) -> int:

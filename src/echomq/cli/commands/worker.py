@@ -112,8 +112,8 @@ def worker(
     The worker also handles retries, schedules and crash recovery. No separate scheduler is needed.
 
     On SIGTERM or SIGINT it stops claiming jobs and gives active jobs --grace seconds to finish. Any that remain go back
-    to the queue without using up an attempt. A second signal skips the wait. While it is still connecting, one signal
-    stops it at once.
+    to the queue without using up an attempt. Shutdown hooks and atexit functions run before it exits. A second signal
+    skips the wait, and leaves those two seconds. While it is still connecting, one signal stops it at once.
 
     If functions that outlast their timeout hold every slot, it starts itself anew, under the same process id.
 
