@@ -86,7 +86,7 @@ async def test_a_coroutine_whose_task_is_cancelled_before_its_first_step_is_clos
     work, active, ended = asyncio.sleep(0), ActiveJob(JOB), list[ActiveJob]()
     runner = Runner(Router(lambda _: work), queue=queue, threads=1, ended=ended.append)
     runner.start(active)
-    runner.cancel([active])
+    runner.cancel([active], ended.append)
     await until(lambda: ended)
     runner.close()
     assert inspect.getcoroutinestate(work) == inspect.CORO_CLOSED

@@ -14,7 +14,7 @@ import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, contextmanager, nullcontext
 from contextvars import copy_context
-from typing import Any, Final, cast
+from typing import Any, Final, TypeAlias, cast
 
 from echomq.app.disabled_loggers import enable_loggers
 from echomq.app.errors import StartupError
@@ -32,6 +32,9 @@ log: Final = logging.getLogger("echomq.worker")
 
 CLEANUP_TIMEOUT_S: Final = 2.0
 """How long to wait for code that cannot be forced to stop."""
+
+_Order: TypeAlias = tuple[Dependency, asyncio.Future[BaseException | None]] | None
+"""For the lifespan's task: a dependency to build and where to put its error, or None to end."""
 
 
 class Lifespan:
@@ -52,8 +55,7 @@ class Lifespan:
         self._task: asyncio.Task[None] | None = None
         self._context = copy_context()
         self._hooks: tuple[tuple[str, Callable[[], object]], ...] = ()
-        self._orders = asyncio.Queue[tuple[Dependency, asyncio.Future[BaseException | None]] | None]()
-        """For the task: a dependency to build and where to put its error, or None to end."""
+        self._orders = asyncio.Queue[_Order]()
         self._is_building = False
         self._provided: set[str] = set()
         """The names of the jobs that are known to lack nothing."""
@@ -96,7 +98,7 @@ class Lifespan:
     async def start(self, hooks: Iterable[tuple[str, Callable[[], object]]]) -> None:
         """Start everything. If something raises, stop what has started and raise `StartupError`."""
         self._hooks = tuple(hooks)
-        self._task, self._context, self._orders = None, copy_context(), asyncio.Queue()
+        self._task, self._context, self._orders = None, copy_context(), asyncio.Queue[_Order]()
         self._provided.clear()
         self.state.clear()
         self.values.clear()

@@ -146,15 +146,16 @@ class JobProcess:
         """Cancel the job, and return its outcome if that arrives soon. Otherwise kill the process."""
         if self.job is None:
             return None
+        outcome = None
         try:
             self._cancels.send("the job is to end")
-            async with asyncio.timeout(CANCEL_S):
-                return await self._outcome()
-        except (TimeoutError, JobProcessDiedError):
-            return None
+            with suppress(TimeoutError, JobProcessDiedError):
+                async with asyncio.timeout(CANCEL_S):
+                    outcome = await self._outcome()
         finally:
-            if self.job is not None:
+            if outcome is None:
                 self.kill("its job does not end when told to")
+        return outcome
 
     async def end(self, limit_s: float) -> None:
         """Let an idle process run its shutdown hooks and `atexit` functions. Kill it after `limit_s` seconds."""

@@ -33,7 +33,7 @@ from echomq.app.processes.process_pool import encode_outcome
 from echomq.app.worker.main_thread import MainThread
 from echomq.app.worker.own_process import STOP_SIGNALS, limit_wait_for_threads, log, new_runner
 from echomq.app.worker.recycling import rss_bytes
-from echomq.app.worker.signals import default_signals_in_forks
+from echomq.app.worker.signals import default_signals_in_forks, ignore_stop_signals
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.replies import Claimed
 from echomq.runtime import fork_guard
@@ -51,9 +51,8 @@ def run_job_process(address: Address, cancels_fd: int, link: ProcessLink, *, wor
     """The main function of a job process (a `JobProcessMain`)."""
     cancels = ProcessLink.inherited(cancels_fd)
     _raise_oom_score()
-    for number in STOP_SIGNALS:
-        # A signal sent to all our processes reaches the worker too, which decides what happens to the job.
-        signal.signal(number, _ignore_signal)
+    # A signal sent to all our processes reaches the worker too, which decides what happens to the job.
+    ignore_stop_signals()
     try:
         with default_signals_in_forks(owns_process=True):
             mq = address.load()
@@ -218,10 +217,6 @@ def _flush_streams() -> None:
     for stream in (sys.stdout, sys.stderr):
         with suppress(Exception):
             stream.flush()
-
-
-def _ignore_signal(*_: object) -> None:
-    """Used instead of SIG_IGN, which a job's subprocesses would inherit."""
 
 
 def _raise_oom_score() -> None:

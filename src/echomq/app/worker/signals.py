@@ -131,6 +131,16 @@ def watch_signals_after_loop(on_first: Callable[[], object], end: Callable[[str]
         SecondSignal(numbers, lambda: True, end, on_first)
 
 
+def ignore_stop_signals() -> None:
+    """Leave it to the parent process to say when this one ends."""
+
+    def ignore(*_: object) -> None:
+        """Used instead of SIG_IGN, which subprocesses would inherit."""
+
+    for number in STOP_SIGNALS:
+        signal.signal(number, ignore)
+
+
 def _on_stray_alarm(*_: object) -> None:
     log.warning("SIGALRM is ignored: a job has set an alarm without a handler (use process=True for alarms)")
 

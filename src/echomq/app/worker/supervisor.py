@@ -28,9 +28,9 @@ from echomq.app.processes.process_link import LinkClosedError, ProcessLink, exit
 from echomq.app.times import Seconds, first_ms
 from echomq.app.worker.cpus import usable_cpus
 from echomq.app.worker.main_guard import line_imported_by_child, missing_guard, unguarded_line
-from echomq.app.worker.own_process import MARGIN_S, STOP_SIGNALS, leave_pid_1
+from echomq.app.worker.own_process import MARGIN_S, leave_pid_1
 from echomq.app.worker.reload import watch
-from echomq.app.worker.signals import supervisor_signals
+from echomq.app.worker.signals import ignore_stop_signals, supervisor_signals
 from echomq.app.worker.worker import CONCURRENCY, GRACE, Worker, WorkerOptionsDict, limit_grace
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.protocol.backoff import Exponential, delay_ms
@@ -386,8 +386,7 @@ def run_supervised(address: Address, options: Mapping[str, Any], link: ProcessLi
         code = 2 if isinstance(error, InvalidInputError) else 1
         link.send("refused", str(error), code)
         return code
-    for number in STOP_SIGNALS:
-        signal.signal(number, lambda *_: None)  # the supervisor decides how long `atexit` functions may take
+    ignore_stop_signals()  # while the `atexit` functions run
     return 0
 
 
