@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from echomq.app.app import App
+from echomq.app.errors import StartupError
 from echomq.app.execution.dispatcher import Dispatcher
 from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.side_threads import SideThreads
@@ -30,9 +31,9 @@ from echomq.app.processes.app_loader import Address
 from echomq.app.processes.process_link import LinkClosedError, ProcessLink, current_folder
 from echomq.app.processes.process_pool import encode_outcome
 from echomq.app.worker.main_thread import MainThread
-from echomq.app.worker.own_process import STOP_SIGNALS, new_runner
+from echomq.app.worker.own_process import STOP_SIGNALS, limit_wait_for_threads, log, new_runner
 from echomq.app.worker.recycling import rss_bytes
-from echomq.app.worker.signals import default_signals_in_forks
+from echomq.app.worker.signals import default_signals_in_forks, ignore_stop_signals
 from echomq.identity.errors import EchoMQError
 from echomq.protocol.replies import Claimed
 from echomq.runtime import fork_guard
@@ -50,15 +51,15 @@ def run_job_process(address: Address, cancels_fd: int, link: ProcessLink, *, wor
     """The main function of a job process (a `JobProcessMain`)."""
     cancels = ProcessLink.inherited(cancels_fd)
     _raise_oom_score()
-    for number in STOP_SIGNALS:
-        # A signal sent to all our processes reaches the worker too, which decides what happens to the job.
-        signal.signal(number, _ignore_signal)
+    # A signal sent to all our processes reaches the worker too, which decides what happens to the job.
+    ignore_stop_signals()
     try:
         with default_signals_in_forks(owns_process=True):
             mq = address.load()
             # With a factory, the loop does not become the thread's default, which a plain function may want to run.
             runner = new_runner(asyncio.new_event_loop)
             _JobLoop(mq, link, cancels, MainThread(runner.get_loop()), worker).serve()
+        limit_wait_for_threads()
         runner.close()
     except asyncio.CancelledError:
         link.send("broken", "its job has cancelled the tasks that run it")
@@ -66,6 +67,7 @@ def run_job_process(address: Address, cancels_fd: int, link: ProcessLink, *, wor
     except (Exception, SystemExit) as error:  # noqa: BLE001  (the user's modules may raise anything)
         why = str(error) if isinstance(error, EchoMQError) else f"{type(error).__name__}: {one_line(error)}"
         link.send("broken", why)
+        limit_wait_for_threads()
         return 2
     return 0
 
@@ -120,26 +122,37 @@ class _JobLoop:
             threading.Thread(target=self._listen, name="echomq link", daemon=True).start()
             main_thread.lend_loop()
             self._link.send("ready")
-            while (message := _receive(self._link))[0] == "run":
-                _, queue, members = message
-                outcome = Context().run(self._run, queue, Claimed(*members), state)
-                if witness.cancelling():
-                    raise asyncio.CancelledError
-                _flush_streams()
-                self._link.send("done", *encode_outcome(outcome), rss_bytes())
+            while (message := _receive(self._link))[0] != "end":
+                if message[0] == "provide":
+                    main_thread.run(self._provide(message[1]))
+                    state = _ProcessState()  # what a dependency sets up is for good
+                    self._link.send("ready")
+                else:
+                    _, queue, members = message
+                    outcome = Context().run(self._run, queue, Claimed(*members), state)
+                    if witness.cancelling():
+                        raise asyncio.CancelledError
+                    _flush_streams()
+                    self._link.send("done", *encode_outcome(outcome), rss_bytes())
                 main_thread.lend_loop()
         finally:
             main_thread.run(self._stop())
+            _flush_streams()
 
     async def _start(self) -> asyncio.Task[object]:
         """Start the app. Return an idle task, which shows whether a job has cancelled all tasks."""
-        for job in self._mq.jobs.values():
-            self._lifespan.require(job.arguments.needs.values())
         await self._lifespan.start(self._mq.lifespan_hooks)
         # Find the embedded server before a job can change the folder.
         self._mq.backend.connections.server.source(quiet=True)
         fork_guard.guard(self)
         return asyncio.create_task(asyncio.Event().wait())
+
+    async def _provide(self, name: str) -> None:
+        """Build the worker-scoped dependencies of a job that is about to run here."""
+        job = self._mq.names.get(name)
+        if job is not None and (error := await self._lifespan.provide(job)) is not None:
+            log.error("a dependency of %s raised; the job process ends", name, exc_info=error)
+            raise StartupError(f"a dependency of {name} raised {type(error).__name__}: {one_line(error)}")
 
     async def _stop(self) -> None:
         await self._lifespan.stop()
@@ -204,10 +217,6 @@ def _flush_streams() -> None:
     for stream in (sys.stdout, sys.stderr):
         with suppress(Exception):
             stream.flush()
-
-
-def _ignore_signal(*_: object) -> None:
-    """Used instead of SIG_IGN, which a job's subprocesses would inherit."""
 
 
 def _raise_oom_score() -> None:
