@@ -82,10 +82,10 @@ class MemoState:
             while True:
                 call = self._new_calls.popleft()
                 if self._is_missed(call):
-                    name, reference = call.__name__, weakref.ref(call)
+                    text, reference = _call_text(call), weakref.ref(call)
                     del call
                     if (kept := reference()) is None:
-                        self._fail_for_missing_await(name)
+                        self._fail_for_missing_await(text)
                     else:
                         self._kept_calls.append(kept)
 
@@ -95,16 +95,16 @@ class MemoState:
             return False
         return call.__name__ != "astep" or f"step:{inspect.getcoroutinelocals(call)['name']}" not in self.entries
 
-    def _fail_for_missing_await(self, name: str) -> None:
+    def _fail_for_missing_await(self, call: str) -> None:
         if self.ending is None:
-            self.ending = InvalidInputError(f"{name}(...) was called without await, so it did nothing: write await")
+            self.ending = InvalidInputError(f"{call} was never awaited, so it did nothing: write await before it")
 
     # The end of the job's function
 
     def check_return(self) -> None:
         """Raise if the run must not succeed, although its function has returned."""
         if unstarted := next(filter(self._is_missed, (*self._kept_calls, *self._new_calls)), None):
-            self._fail_for_missing_await(unstarted.__name__)
+            self._fail_for_missing_await(_call_text(unstarted))
         self._function_ended()
         if self.death is not None:
             raise Discard(self.death)
@@ -182,3 +182,10 @@ class MemoState:
                     "what it has undone: undo work only `if not job.will_retry(error)`",
                     *(self._id, words(entry)),
                 )
+
+
+def _call_text(call: CoroutineType[Any, Any, object]) -> str:
+    """Name a call that has not started, since no traceback leads to it: `asleep 'trial'`."""
+    given = inspect.getcoroutinelocals(call)
+    name = given.get("name") or getattr(given.get("signal"), "name", None)
+    return f"{call.__name__} {name!r:.200}" if name else call.__name__
