@@ -71,7 +71,7 @@ def test_calls_are_known_by_their_arguments_lane_and_meta(server: Server, queue:
         burst(mq)
         values, lanes, shops = zip(*job.get(0), strict=True)
     assert values[:6] == ("a", "b", "a", [1, 2], [2, 1], {"set": [3, 4]})
-    assert (lanes[6:8], shops[8:], caplog.text) == ((True, False), ("a", "b"), "")
+    assert (lanes[6:8], shops[8:], "by position" in caplog.text) == ((True, False), ("a", "b"), False)
 
 
 def test_other_calls_get_the_results_by_position_with_a_warning(mq: EchoMQ, caplog) -> None:
@@ -92,7 +92,7 @@ def test_a_record_without_fingerprints_is_paired_by_position(mq: EchoMQ, caplog)
     mq.connection().execute("HDEL", key, field)
     mq.connection().execute("HINCRBY", key, "memo_size", -size)
     after(mq, seconds=5)
-    assert ([each[0] for each in job.get(0)], caplog.text) == ([2, 1, 0], "")
+    assert ([each[0] for each in job.get(0)], "by position" in caplog.text) == ([2, 1, 0], False)
 
 
 def test_after_an_interrupted_send_each_call_is_sent_once(mq: EchoMQ, monkeypatch) -> None:

@@ -165,6 +165,24 @@ def test_an_error_hook_may_still_run_a_step(mq: EchoMQ) -> None:
     assert entries(job) == {"step:report"}
 
 
+def test_an_error_hook_hears_that_a_run_which_a_step_has_failed_was_the_last(mq: EchoMQ) -> None:
+    answers = list[bool]()
+
+    class Ask(Middleware):
+        def error(self, job: JobContext, error: BaseException) -> None:
+            answers.append(job.will_retry(error))
+
+    @mq.job(name="work", max_attempts=2, backoff=0)
+    def work() -> None:
+        current_job().asleep("nap", 5)
+
+    mq.middleware(Ask)
+    work.enqueue()
+    with pytest.warns(RuntimeWarning, match="never awaited"):
+        burst(mq)
+    assert answers == [True, False]
+
+
 DEATHS = {
     "child": (lambda job, child: job.gather("g", [child.s(True)]), "failed: OSError: refused"),
     "result": (lambda job, child: job.gather("g", [child.s(False)]), "its result could not be kept"),

@@ -80,6 +80,7 @@ WAYS = {
     "Mock with a spec": lambda: (mock.Mock(spec=bill, return_value=ONE), 17),
     "Mock with a spec and a side effect": lambda: (mock.Mock(spec=bill, side_effect=bill), 17),
     "AsyncMock with a spec": lambda: (mock.AsyncMock(spec=abill, return_value=ONE), 17),
+    "Mock that wraps": lambda: (mock.Mock(wraps=bill), 17),
     "Mock": lambda: (mock.Mock(return_value=ONE), 17),
 }
 

@@ -167,7 +167,8 @@ class JobContext(Resumable):
         from echomq.runtime.cancellation import LOST
         from echomq.runtime.outcomes import Released, Retry
 
-        error = ending_of(self) or error
+        if (ending := ending_of(self)) is not None and (type(error) is Suspended or type(ending) is Discard):
+            error = ending
         kind = type(error)  # not isinstance(): an exception can override `__class__`
         settled = getattr(self._token, "outcome", None)  # the worker may not have waited for the run's end
         if isinstance(settled, Released):

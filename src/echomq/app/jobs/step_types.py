@@ -95,7 +95,9 @@ def _returned_by_coroutine(coroutine: Any) -> Any:
 
 
 def _returned_by_mock(function: Any, mock: Any) -> Any:
-    """Go by the signature of its spec, or else by the class of its `return_value`."""
+    """Go by the function that it wraps, the signature of its spec, or else by the class of its `return_value`."""
+    if (wrapped := getattr(mock, "_mock_wraps", None)) is not None:
+        return returned_by(wrapped)
     signature = getattr(function, "__signature__", None) or getattr(mock, "_spec_signature", None)
     value = mock.return_value
     kind: type = type(value)  # pyright: ignore[reportUnknownVariableType]
