@@ -29,6 +29,7 @@ from support.deployments.nodes import Deployment
 from support.deployments.sentinel import SentinelServers
 from support.invariants import check_queue_invariants, queues_on
 from support.known_keys import databases, strays
+from support.patient_pages import patient_pages
 from support.postgres import Database, Postgres, find_programs
 from support.servers import Kind, Server, chosen, wire_6
 
@@ -205,6 +206,13 @@ def patient_connects() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setattr("echomq.wire.connector_options.CONNECT_TIMEOUT_S", 30)
         monkeypatch.setattr("echomq.wire.sentinels.CONNECT_TIMEOUT_S", 30)
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def pages_wait_for_their_readings() -> Iterator[None]:
+    """In every folder: the tests of commands and of apps look at pages too."""
+    with patient_pages():
         yield
 
 

@@ -26,12 +26,6 @@ def mq(server: Server, queue: str) -> Iterator[EchoMQ]:
         yield mq
 
 
-@pytest.fixture(autouse=True)
-def patient_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    for limit in ("_PATIENCE_S", "_PREVIEW_S", "_MENU_S"):
-        monkeypatch.setattr(f"echomq.dashboard.page_context.{limit}", 120)
-
-
 def page(mq: EchoMQ, path: str, *, masked: bool = False, **query: str) -> str:
     site = Site(mq, mask=(lambda _name, _value: "*") if masked else None)
     answer = site.respond(Request("GET", path, {name: [text] for name, text in query.items()}, {}, "", True, "ada"))

@@ -25,12 +25,6 @@ pytestmark = pytest.mark.deadline(120)
 QUEUES = sorted((*shop.SERVED, "webhooks"))
 
 
-@pytest.fixture(autouse=True)
-def patient_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    for limit in ("_PATIENCE_S", "_PREVIEW_S", "_MENU_S", "_ANSWER_S"):
-        monkeypatch.setattr(f"echomq.dashboard.page_context.{limit}", 120)
-
-
 def tour(url: str, run_cli: Any) -> str:
     """Use all parts of the product, and return the dashboard's page about the server."""
 

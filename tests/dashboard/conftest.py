@@ -35,13 +35,6 @@ def server_url() -> Iterator[str]:
 
 
 @pytest.fixture(autouse=True)
-def patient_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    """On a busy machine a page would answer before its readings have come."""
-    for limit in ("_PATIENCE_S", "_PREVIEW_S", "_MENU_S", "_SEARCH_S", "_ANSWER_S"):
-        monkeypatch.setattr(f"echomq.dashboard.page_context.{limit}", 120)
-
-
-@pytest.fixture(autouse=True)
 def no_reading_outlives_its_app(monkeypatch: pytest.MonkeyPatch) -> None:
     """It would reopen the app's connection, and go on using the server during the next test."""
     leave, earlier = EchoMQ.__exit__, set(threading.enumerate())

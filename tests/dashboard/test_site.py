@@ -452,6 +452,7 @@ def test_a_page_of_many_queues_answers_first_and_catches_up(mq: EchoMQ, monkeypa
 
     go, site = Event(), Site(mq)
     monkeypatch.setattr("echomq.dashboard.read_cache.MANY_QUEUES", 1)
+    monkeypatch.setattr("echomq.dashboard.page_context._HURRIED_S", 0.015)
     monkeypatch.setattr("echomq.dashboard.shared_reads.queue_infos", slow)
     mq.run(jobs.enqueue(mq.default_queue, mint(), "{}"))
     for n in range(30):

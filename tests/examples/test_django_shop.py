@@ -44,7 +44,7 @@ def test_one_command_starts_it_and_an_order_is_paid(
                 pass
             assert "<td>Tea<td>paid" in page()
             submit("/admin/login/?next=/admin/", username="admin", password="admin")
-            assert "shop.tasks.ship" in page("/admin/echomq/dashboard/schedules")
+            wait_until(lambda: "shop.tasks.ship" in page("/admin/echomq/dashboard/schedules"), what="the page is read")
         finally:
             shop.signal(signal.SIGTERM)
             try:

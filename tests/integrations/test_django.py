@@ -50,6 +50,7 @@ def in_project(*words: str, **environment: str) -> subprocess.CompletedProcess[s
 
 
 def passes(*cases: str, **environment: str) -> None:
+    environment["PYTHONPATH"] = os.pathsep.join([SOURCE, str(Path(__file__).parents[1])])  # for `support`
     done = manage("test", *(f"cases.{each}" for each in cases), "--noinput", "--buffer", **environment)
     assert done.returncode == 0, done.stderr
     written = sum((PROJECT / "cases" / f"{each}.py").read_text().count("def test_") for each in cases)

@@ -11,6 +11,7 @@ from shop import tasks
 
 from cases.base import InTransaction
 from echomq.django import mq
+from support.patient_pages import patient_pages
 
 HOME = "/admin/echomq/dashboard/"
 
@@ -30,6 +31,10 @@ def pauses(client, site="same-origin"):
 
 
 class Dashboard(InTransaction):
+    def setUp(self):
+        super().setUp()
+        self.enterContext(patient_pages())
+
     def test_it_takes_staff_with_a_permission(self):
         for client, status in [(Client(), 302), (visitor("view", "change", staff=False), 302), (visitor(), 403)]:
             assert {client.get(HOME + page).status_code for page in ("", "jobs", "static/dash.css")} == {status}
