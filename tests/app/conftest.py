@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from datetime import timedelta
@@ -11,6 +12,7 @@ from typing import Any
 import pytest
 
 from echomq import EchoMQ, Worker, jobs, metrics
+from echomq.runtime.consumer.deadlines import Deadlines
 from support.servers import Server
 
 Working = Callable[..., AbstractAsyncContextManager[Worker]]
@@ -37,6 +39,21 @@ def working(mq: EchoMQ) -> Working:
             await serving
 
     return work
+
+
+@pytest.fixture
+def may_time_out(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
+    """No job in this process times out until this is set: for one that must get somewhere within a short timeout."""
+    allowed, fire = threading.Event(), Deadlines._fire
+
+    def fire_if_allowed(deadlines: Deadlines, key: object, due: Callable[[], None]) -> None:
+        if allowed.is_set():
+            fire(deadlines, key, due)
+        else:
+            deadlines._old[key] = deadlines._loop.call_later(0.005, deadlines._fire, key, due)
+
+    monkeypatch.setattr(Deadlines, "_fire", fire_if_allowed)
+    return allowed
 
 
 @pytest.fixture

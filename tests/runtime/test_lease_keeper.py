@@ -62,14 +62,12 @@ async def test_a_loop_that_is_stuck_loses_its_jobs(scene: ConsumerScene) -> None
     (job_id,) = scene.enqueue()
 
     async def handler(job: Claimed) -> None:
-        end = time.monotonic() + 20
-        while deadline(scene, job_id) > scene.raw.now_ms() and time.monotonic() < end:
-            pass
+        wait_until(lambda: deadline(scene, job_id) <= scene.raw.now_ms(), what="the end of its lease")
+        scene.seen.append(job)
 
-    began = scene.raw.now_ms()
     async with scene.consuming(handler, lease_ms=LEASE, stuck_ms=LEASE, beat_ms=MINUTE) as consumer:
         await until(lambda: consumer.tally.completed == 1)
-    assert scene.raw.now_ms() - began < 15_000
+    assert (len(scene.seen), consumer.tally.retried) == (1, 0)
 
 
 async def test_a_lost_lease_is_reported_to_the_owner(scene: ConsumerScene) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 from typing import Any, Protocol
 
@@ -26,6 +25,8 @@ from support.servers import Kind, Server
 
 PAST = 1_000
 LANE = lanes.lane_id("acme")
+FOR_EVER_S = 600
+"""A connector that waits where it should refuse outlasts the test."""
 
 StartServer = Callable[..., Server]
 
@@ -42,13 +43,13 @@ def where(server: Server) -> str:
 
 
 def blocking(server: Server, calls: list[Call[Any]], wire: Wire | None = 6) -> list[Any]:
-    with connect(where(server), wire=wire, lease_node=False) as conn:
+    with connect(where(server), wire=wire, lease_node=False, timeout=FOR_EVER_S) as conn:
         return conn.run_many(calls)
 
 
 def awaited(server: Server, calls: list[Call[Any]], wire: Wire | None = 6) -> list[Any]:
     async def run() -> list[Any]:
-        async with aconnect(where(server), wire=wire, lease_node=False) as conn:
+        async with aconnect(where(server), wire=wire, lease_node=False, timeout=FOR_EVER_S) as conn:
             return await conn.run_many(calls)
 
     return asyncio.run(run())
@@ -155,14 +156,13 @@ def test_a_wire_that_is_none_is_refused_with_what_is_allowed(wire: Any) -> None:
 
 def test_wire_6_refuses_a_server_without_the_module_at_once(start_server: StartServer, run_calls: RunCalls) -> None:
     server = start_server(module=False)
-    began = time.monotonic()
+    patient = ConnectorOptions(wire=6, timeout=FOR_EVER_S)
     with pytest.raises(NativeMissingError, match=r"/s has no native commands.*EMQ\.SCHEDULE is unknown.*wire=4"):
         run_calls(server, [])
     with pytest.raises(NativeMissingError, match="wire=4"):
-        asyncio.run(AsyncConnector(where(server), ConnectorOptions(wire=6)).run(jobs.promote("q")))
+        asyncio.run(AsyncConnector(where(server), patient).run(jobs.promote("q")))
     with pytest.raises(NativeMissingError, match="wire=4"):
-        Connector(where(server), ConnectorOptions(wire=6)).run(jobs.promote("q"))
-    assert time.monotonic() - began < ConnectorOptions().timeout
+        Connector(where(server), patient).run(jobs.promote("q"))
     with server.client() as client:
         assert client.execute("KEYS", "*") == [], "who is refused claims no fence"
         client.execute("SET", "{emq}:version", "other")

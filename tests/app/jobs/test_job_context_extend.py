@@ -9,25 +9,25 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from echomq import Cancelled, EchoMQ, InvalidInputError, JobContext, State, Worker, current_job, metrics
+from echomq import Cancelled, EchoMQ, InvalidInputError, State, Worker, current_job, metrics
 from support.apps import burst, state_is
 from support.servers import wait_until
 
-SHORT = timedelta(seconds=1)
-"""A job has to get to its `extend` in this time, in a thread that is to be started first."""
+SHORT = timedelta(milliseconds=100)
 
 
 def first_line(mq: EchoMQ, job) -> str:
     return mq.run(metrics.row(job.queue, job.id))["last_error"].decode().split("\n")[0]
 
 
-def outlive(job: JobContext) -> None:
+def outlive(may_time_out: threading.Event) -> None:
     """Wait until the job's original timeout has passed."""
+    may_time_out.set()
     end = time.monotonic() + SHORT.total_seconds() + 0.1
     wait_until(lambda: time.monotonic() > end, what="the first deadline has gone by")
 
 
-def test_a_coroutine_goes_on_past_its_first_deadline(mq: EchoMQ) -> None:
+def test_a_coroutine_goes_on_past_its_first_deadline(mq: EchoMQ, may_time_out: threading.Event) -> None:
     seen: list[object] = []
 
     @mq.job(timeout=SHORT)
@@ -38,7 +38,7 @@ def test_a_coroutine_goes_on_past_its_first_deadline(mq: EchoMQ) -> None:
         assert before is not None
         assert after is not None
         seen.append(after - before)
-        await asyncio.to_thread(outlive, job)
+        await asyncio.to_thread(outlive, may_time_out)
         seen.append(job.deadline == after)
 
     job = work.enqueue()
@@ -46,24 +46,24 @@ def test_a_coroutine_goes_on_past_its_first_deadline(mq: EchoMQ) -> None:
     assert (seen, job.state()) == ([timedelta(seconds=30), True], State.COMPLETED)
 
 
-def test_a_coroutine_is_extended_from_a_thread_of_its_own(mq: EchoMQ) -> None:
+def test_a_coroutine_is_extended_from_a_thread_of_its_own(mq: EchoMQ, may_time_out: threading.Event) -> None:
     @mq.job(timeout=SHORT)
     async def work() -> None:
         job = current_job()
         await asyncio.to_thread(job.extend, timedelta(seconds=30))
-        await asyncio.to_thread(outlive, job)
+        await asyncio.to_thread(outlive, may_time_out)
 
     job = work.enqueue()
     burst(mq)
     assert job.state() is State.COMPLETED
 
 
-def test_a_plain_function_goes_on_past_its_first_deadline(mq: EchoMQ) -> None:
+def test_a_plain_function_goes_on_past_its_first_deadline(mq: EchoMQ, may_time_out: threading.Event) -> None:
     @mq.job(timeout=SHORT)
     def work() -> None:
         job = current_job()
         job.extend(seconds=30)
-        outlive(job)
+        outlive(may_time_out)
         job.raise_if_cancelled()
 
     job = work.enqueue()
@@ -71,24 +71,29 @@ def test_a_plain_function_goes_on_past_its_first_deadline(mq: EchoMQ) -> None:
     assert job.state() is State.COMPLETED
 
 
-def test_the_new_deadline_holds(mq: EchoMQ) -> None:
+def test_the_new_deadline_holds(mq: EchoMQ, may_time_out: threading.Event) -> None:
     @mq.job(timeout=SHORT, max_attempts=1)
     async def work() -> None:
         current_job().extend(milliseconds=50)
+        may_time_out.set()
         await asyncio.Event().wait()
 
     @mq.job(timeout=SHORT, max_attempts=1)
     def plain() -> None:
         job = current_job()
         job.extend(milliseconds=50)
+        may_time_out.set()
         wait_until(lambda: job.cancelled, what="its time is over")
         with pytest.raises(Cancelled):
             job.extend(milliseconds=50)
 
-    sent = [work.enqueue(), plain.enqueue()]
-    asyncio.run(Worker(mq, burst=True).serve())  # `run` ends the process while a function is in its thread
-    assert first_line(mq, sent[0]) == "TimeoutError: not done after 1050 ms"
-    assert first_line(mq, sent[1]).startswith("TimeoutError: not done after 1050 ms; its function still runs")
+    sent = []
+    for each in (work, plain):
+        may_time_out.clear()
+        sent.append(each.enqueue())
+        asyncio.run(Worker(mq, burst=True).serve())  # `run` ends the process while a function is in its thread
+    assert first_line(mq, sent[0]) == "TimeoutError: not done after 150 ms"
+    assert first_line(mq, sent[1]).startswith("TimeoutError: not done after 150 ms; its function still runs")
 
 
 def test_a_coroutine_whose_time_is_over_gets_no_more(mq: EchoMQ) -> None:
@@ -109,7 +114,7 @@ def test_a_coroutine_whose_time_is_over_gets_no_more(mq: EchoMQ) -> None:
     sent = work.enqueue()
     burst(mq)
     assert seen == ["its time is over"]
-    assert first_line(mq, sent) == "TimeoutError: not done after 1000 ms"
+    assert first_line(mq, sent) == "TimeoutError: not done after 100 ms"
 
 
 def test_without_a_timeout_there_is_nothing_to_move(mq: EchoMQ) -> None:

@@ -239,20 +239,23 @@ async def test_who_began_hears_of_an_interruption(mq: EchoMQ, working) -> None:
     assert trace == ["it before work", "it error CancelledError"]
 
 
-def test_the_time_limit_is_that_of_the_job_with_its_befores(mq: EchoMQ, dead_rows: Rows) -> None:
+def test_the_time_limit_is_that_of_the_job_with_its_befores(
+    mq: EchoMQ, dead_rows: Rows, may_time_out: threading.Event
+) -> None:
     trace: list[str] = []
 
     class Slow(Middleware):
         async def before(self, job: JobContext) -> None:
+            may_time_out.set()
             await asyncio.Event().wait()
 
     mq.middleware(plain("outer", trace))
     mq.middleware(Slow())
     work = job_of(mq, "coroutine", lambda: None, max_attempts=1)
-    work.options(timeout=timedelta(milliseconds=500)).enqueue()
+    work.options(timeout=timedelta(milliseconds=50)).enqueue()
     burst(mq)
     assert trace == ["outer before work", "outer error TimeoutError"]
-    assert dead_rows()[0]["last_error"].startswith(b"TimeoutError: not done after 500 ms")
+    assert dead_rows()[0]["last_error"].startswith(b"TimeoutError: not done after 50 ms")
 
 
 # Registering

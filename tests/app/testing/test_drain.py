@@ -9,6 +9,7 @@ import threading
 from collections import Counter
 from collections.abc import Iterator
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 
@@ -32,6 +33,8 @@ from echomq import (
 )
 from echomq.errors import DrainTimeoutError, InvalidInputError
 from echomq.testing import End
+from support.apps import state_is
+from support.consumer_scene import until
 from support.servers import Server
 
 
@@ -245,13 +248,24 @@ def test_one_at_a_time_is_the_order_of_sending(mq: EchoMQ) -> None:
     assert ran == list(range(50))
 
 
-def test_one_that_does_not_end_is_given_up_and_its_jobs_handed_back(mq: EchoMQ) -> None:
+def test_one_that_does_not_end_is_given_up_and_its_jobs_handed_back(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
+    began = threading.Event()
+
     @mq.job(name="forever")
     async def forever(n: int) -> None:
-        await (asyncio.Event().wait() if n == 0 else asyncio.sleep(0))
+        if n == 0:
+            began.set()
+            await asyncio.Event().wait()
 
-    forever.enqueue(1)
-    stuck = forever.enqueue(0)
+    async def wait_from_then_on(tasks: list[asyncio.Future[None]], **limit: float) -> object:
+        """The drain's time counts from when one job has ended and the other is stuck."""
+        await until(began.is_set)
+        await state_is(quick, State.COMPLETED)
+        return await asyncio.wait(tasks, **limit)
+
+    quick, stuck = forever.enqueue(1), forever.enqueue(0)
+    patient = SimpleNamespace(**vars(asyncio) | {"wait": wait_from_then_on})
+    monkeypatch.setattr("echomq.app.testing.drain.asyncio", patient)
     with pytest.raises(DrainTimeoutError, match=r"after 0:00:01.*1 jobs were active.*forever attempt 1 done"):
         mq.drain_blocking(timeout=timedelta(seconds=1))
     assert stuck.state() is State.PENDING

@@ -62,9 +62,9 @@ def run(tmp_path: Path) -> Run:
 
 
 @pytest.fixture
-def tasks(tmp_path: Path, server: Server, queue: str) -> Path:
+def tasks(tmp_path: Path, cli_server: Server, queue: str) -> Path:
     file = tmp_path / "tasks.py"
-    file.write_text(TASKS.format(url=server.url, queue=queue))
+    file.write_text(TASKS.format(url=cli_server.url, queue=queue))
     return file
 
 
@@ -250,10 +250,11 @@ def test_a_burst_runs_what_is_there_and_ends(run: Run, tasks: Path, server: Serv
     assert "2 jobs were run" in done.stderr
 
 
+@pytest.mark.usefixtures("stopped_clock")  # or a postponed job may come due within the burst
 def test_a_burst_counts_what_it_ran_and_says_until_when_the_others_are_kept(
-    run: Run, tasks: Path, server: Server, queue: str
+    run: Run, tasks: Path, cli_server: Server, queue: str
 ) -> None:
-    with EchoMQ(server.url, default_queue=queue) as mq:
+    with EchoMQ(cli_server.url, default_queue=queue) as mq:
         mq.job(name="greet")(lambda name: None).enqueue("a")
         unknown = [mq.job(name=name)(lambda: None).enqueue() for name in ("gret", "grete")]
         mq.run(jobs.enqueue(queue, mint(), b"no envelope"))

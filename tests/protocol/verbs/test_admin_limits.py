@@ -93,7 +93,8 @@ def test_the_window_opens_with_its_first_job_and_says_when_it_ends(scene: Scene)
     claims = scene.run(jobs.claim_many(scene.queue, 9))
     assert claims.next_at_ms is not None
     assert before + HOUR < claims.next_at_ms <= scene.now_ms() + HOUR + 1
-    assert claims.next_at_ms - HOUR - 1_000 < scene.run(admin.rate_ttl(scene.queue)) + before <= claims.next_at_ms
+    left_ms = scene.run(admin.rate_ttl(scene.queue))
+    assert before + left_ms <= claims.next_at_ms <= scene.now_ms() + left_ms + 2  # each of two readings is rounded
     later = scene.run(jobs.claim_many(scene.queue, 9))
     assert abs((later.next_at_ms or 0) - claims.next_at_ms) <= 1
 
