@@ -29,12 +29,15 @@ from support.deployments.nodes import Deployment
 from support.deployments.sentinel import SentinelServers
 from support.invariants import check_queue_invariants, queues_on
 from support.known_keys import databases, strays
+from support.machine_load import stretched
 from support.patient_pages import patient_pages
 from support.postgres import Database, Postgres, find_programs
 from support.servers import Kind, Server, chosen, wire_6
 
 DEADLINE_S = 60.0
-"""How long a test may take, its fixtures included, unless it carries a `deadline` marker."""
+"""How long a test may take, its fixtures included, unless it carries a `deadline` marker. Both are `stretched`."""
+
+_DEADLINE = pytest.StashKey[float]()
 
 # No deadline an example: these machines are shared, and every test has one of its own. In CI the same
 # examples every time, so that a red run is about the change; by hand, new ones each run.
@@ -88,7 +91,7 @@ class DeadlineExceeded(BaseException):  # not an Exception: code under test must
 
 def _deadline_of(item: pytest.Item) -> float:
     marker = item.get_closest_marker("deadline")
-    return float(marker.args[0]) if marker else DEADLINE_S
+    return item.stash.setdefault(_DEADLINE, stretched(marker.args[0] if marker else DEADLINE_S))
 
 
 @pytest.hookimpl(wrapper=True)

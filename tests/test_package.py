@@ -31,9 +31,7 @@ HEADER = re.compile(r"(#!lua.*\n)?-- \S.{10,}\n")
 
 
 def run(*words: str, cwd: Path = ROOT, **environment: str) -> str:
-    done = subprocess.run(
-        words, cwd=cwd, env=os.environ | environment, capture_output=True, text=True, timeout=50, check=False
-    )
+    done = subprocess.run(words, cwd=cwd, env=os.environ | environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -123,7 +121,6 @@ def test_a_machine_without_a_fitting_python_is_told_what_to_install(tmp_path: Pa
         env={"PATH": str(tmp_path), "PYENV_ROOT": str(tmp_path)},
         capture_output=True,
         text=True,
-        timeout=20,
         check=False,
     )
     assert done.returncode == 1

@@ -59,7 +59,6 @@ class Project:
             env=os.environ | names | {"TMPDIR": str(temporary)},
             capture_output=True,
             text=True,
-            timeout=50,
             check=False,
         )
         assert [each.name for each in temporary.glob("echomq-*")] == [], "a server was left behind"
@@ -265,13 +264,13 @@ def test_it_costs_nothing_to_those_who_do_not_use_it() -> None:
         "import sys, json, pytest; before = set(sys.modules); import echomq.pytest_plugin; "
         "print(json.dumps(sorted(set(sys.modules) - before)))"
     )
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=50)
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert "echomq.app" not in done.stdout
     loads = (
         "import sys, echomq; echomq.EchoMQ; "
         "print('pytest' in sys.modules, 'echomq.app.testing.server_mode' in sys.modules)"
     )
-    done = subprocess.run([sys.executable, "-c", loads], capture_output=True, text=True, check=True, timeout=50)
+    done = subprocess.run([sys.executable, "-c", loads], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["False", "False"]
 
 

@@ -22,7 +22,7 @@ async def test_a_coroutine_runs(queue):
 async def test_a_coroutine_that_hangs():
     await asyncio.Event().wait()
 
-@pytest.mark.deadline(-1.5)
+@pytest.mark.deadline(0)
 def test_a_function_that_hangs():
     try:
         time.sleep(100)
@@ -91,7 +91,6 @@ def test_the_harness_fails_what_it_must(tmp_path: Path) -> None:
         env=os.environ | {"PYTHONPATH": f"{ROOT / 'tests'}:{os.environ.get('PYTHONPATH', '')}"},
         capture_output=True,
         text=True,
-        timeout=50,
         check=False,
     )
     found: dict[str, list[str]] = {}

@@ -31,7 +31,6 @@ def build(target: str, folder: Path, **environment: str) -> subprocess.Completed
         env=settings | QUICK | {"TMPDIR": str(folder)} | environment,
         capture_output=True,
         text=True,
-        timeout=50,
         check=False,
     )
 
@@ -84,7 +83,7 @@ def editable(root: Path, **environment: str) -> tuple[subprocess.CompletedProces
     words = (sys.executable, "-c", f"from hatch_build import NativeModule; {hook}")
     settings = {k: v for k, v in os.environ.items() if k not in {"ECHOMQ_BUILD_NATIVE", "CC", "CFLAGS", "LDFLAGS"}}
     done = subprocess.run(
-        words, cwd=root, env=settings | QUICK | environment, capture_output=True, text=True, timeout=50, check=False
+        words, cwd=root, env=settings | QUICK | environment, capture_output=True, text=True, check=False
     )
     return done, output
 
@@ -127,7 +126,7 @@ def test_cc_is_read_as_a_shell_does_whoever_reads_it(tmp_path: Path) -> None:
     assert packed(packages)[1]
     output = tmp_path / "by hand" / "echomq.so"
     words = ("sh", str(ROOT / "native/build"), str(output))
-    subprocess.run(words, env=os.environ | {"CC": named}, check=True, timeout=50)
+    subprocess.run(words, env=os.environ | QUICK | {"CC": named}, check=True)
     assert output.exists()
 
 

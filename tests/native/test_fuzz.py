@@ -24,7 +24,6 @@ def shell(*words: str | Path, cwd: Path = ROOT, **environment: str) -> subproces
         env=os.environ | environment,
         capture_output=True,
         text=True,
-        timeout=110,
         check=False,
     )
 

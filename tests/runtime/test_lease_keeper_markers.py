@@ -138,7 +138,7 @@ async def test_a_job_that_blocks_the_loop_is_marked_meanwhile(scene: ConsumerSce
                 found.append(1)
 
     async with scene.consuming(handler, lease_ms=MINUTE, beat_ms=MINUTE) as consumer:
-        await until(lambda: consumer.tally.completed == 1, seconds=30)
+        await until(lambda: consumer.tally.completed == 1)
     assert found
 
 
@@ -157,7 +157,7 @@ async def test_a_marker_that_could_not_be_set_is_set_later(
     async with scene.consuming(handler, lease_ms=MINUTE, beat_ms=MINUTE) as consumer:
         await until(lambda: any("leases" in record.getMessage() for record in caplog.records))
         scene.raw.execute("RENAME", scene.key("limiter"), scene.key("active"))
-        await until(lambda: scene.raw.execute("EXISTS", row + ":lock"), seconds=30)
+        await until(lambda: scene.raw.execute("EXISTS", row + ":lock"))
         go.set()
         await until(lambda: consumer.tally.completed == 1)
 

@@ -12,13 +12,15 @@ from typing import Any, Self
 from echomq.identity.minter import mint
 from echomq.protocol.replies import Claimed
 from echomq.runtime import ConnectionFactory, Consumer
+from support.machine_load import stretched
 from support.servers import Server
 
 _TRANSITIONS = frozenset({"evalsha", "evalsha_ro"})
 
 
-async def until(condition: Callable[[], object], what: str = "condition", seconds: float = 40.0) -> None:
+async def until(condition: Callable[[], object], what: str = "condition", seconds: float | None = None) -> None:
     """Let the loop run until `condition()` is true, or what its coroutine gives; `TimeoutError` after `seconds`."""
+    seconds = stretched(40) if seconds is None else seconds
     end = time.monotonic() + seconds
     while not (await met if inspect.iscoroutine(met := condition()) else met):
         if time.monotonic() > end:

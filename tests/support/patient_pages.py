@@ -12,7 +12,7 @@ from unittest import mock
 
 from echomq.dashboard import job_listing, page_context
 
-_LONGER_THAN_A_TEST_S = 120
+_LONGER_THAN_A_TEST_S = 3_600
 
 
 @contextmanager

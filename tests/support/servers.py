@@ -24,6 +24,7 @@ from types import TracebackType
 from typing import Self
 
 from echomq.wire.module_file import module_path
+from support.machine_load import stretched
 from support.raw import RawClient, ReplyError
 
 
@@ -73,8 +74,9 @@ def available() -> list[Kind]:
     return [kind for kind in Kind if find_binary(kind)]
 
 
-def wait_until(condition: Callable[[], object], *, seconds: float = 40.0, what: str = "condition") -> None:
-    """Poll until `condition()` is true; `TimeoutError` after `seconds`, by when even a busy machine has got to it."""
+def wait_until(condition: Callable[[], object], *, seconds: float | None = None, what: str = "condition") -> None:
+    """Poll until `condition()` is true; `TimeoutError` after `seconds`, or when even a busy machine has got to it."""
+    seconds = stretched(40) if seconds is None else seconds
     end = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > end:

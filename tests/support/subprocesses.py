@@ -15,6 +15,7 @@ from pathlib import Path
 
 import echomq
 from support.embedded import alive
+from support.machine_load import stretched
 from support.servers import Server
 
 SOURCE = str(Path(echomq.__file__).parents[1])
@@ -49,7 +50,7 @@ def python(*args: str, folder: Path | None = None, **environment: str) -> subpro
         env=os.environ | {"PYTHONPATH": SOURCE} | environment,
         capture_output=True,
         text=True,
-        timeout=50,
+        timeout=stretched(50),
         check=False,
     )
 
@@ -103,7 +104,7 @@ class Process:
     def line(self) -> str:
         """The next line on its stdout."""
         try:
-            return self.lines.get(timeout=30)
+            return self.lines.get(timeout=stretched(30))
         except queues.Empty:
             raise AssertionError(f"it says nothing more:\n{self.log}") from None
 
@@ -118,7 +119,7 @@ class Process:
         return [int(pid) for pid in re.findall(r"worker \d+ is process (\d+)", self.log)]
 
     def wait(self, seconds: float = 30) -> int:
-        code = self.process.wait(seconds)
+        code = self.process.wait(stretched(seconds))
         for reader in self._readers:
             reader.join()
         return code

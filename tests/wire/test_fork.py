@@ -63,7 +63,6 @@ def run_program(server: Server, queue: str, kind: str, before: str = "") -> None
         [sys.executable, "-W", "ignore", "-c", before + PROGRAM, server.url, queue, kind],
         capture_output=True,
         text=True,
-        timeout=50,
         check=False,
         env={"PYTHONPATH": ":".join(sys.path)},
     )
@@ -130,7 +129,6 @@ def test_a_child_that_uses_no_connector_holds_none_open(server: Server, queue: s
         [sys.executable, "-W", "ignore", "-c", HELD, server.url, queue, kind],
         capture_output=True,
         text=True,
-        timeout=50,
         check=False,
         env={"PYTHONPATH": ":".join(sys.path)},
     )

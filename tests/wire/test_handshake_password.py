@@ -123,5 +123,5 @@ def test_worker_and_job_processes_have_the_function_and_the_replicas(
     with EchoMQ(url) as mq:
         job = mq.job(name="outer")(lambda: 0).enqueue()
         worker = ["worker", "tasks:mq", "--burst", "--processes", "2", "--url", url.replace(":token@", "")]
-        subprocess.run([sys.executable, "-m", "echomq", *worker], cwd=tmp_path, check=True, timeout=50)
+        subprocess.run([sys.executable, "-m", "echomq", *worker], cwd=tmp_path, check=True)
         assert job.get(timeout=0) == 1

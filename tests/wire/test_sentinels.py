@@ -172,7 +172,7 @@ while listeners():
 
 
 def test_a_process_has_one_listener_until_its_last_connector_closes(guarded: SentinelServers) -> None:
-    subprocess.run([sys.executable, "-W", "ignore", "-c", ONE_LISTENER, guarded.url + LOGIN], check=True, timeout=50)
+    subprocess.run([sys.executable, "-W", "ignore", "-c", ONE_LISTENER, guarded.url + LOGIN], check=True)
     wait_until(lambda: not listeners(guarded))
 
 

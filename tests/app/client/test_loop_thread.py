@@ -38,7 +38,6 @@ def test_a_program_that_has_blocked_on_a_result_ends_silently(tmp_path: Path) ->
         env=environment,
         capture_output=True,
         text=True,
-        timeout=50,
         check=False,
     )
     assert (done.returncode, done.stdout, done.stderr) == (0, "ResultTimeoutError\n", "")

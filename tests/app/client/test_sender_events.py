@@ -223,4 +223,4 @@ with EchoMQ({server.url!r}, default_queue={queue!r}) as mq:
     mq.job(name="send")(lambda: None).enqueue()
 sys.exit(any(name.startswith("echomq.runtime") for name in sys.modules))
 """
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=50)
+    subprocess.run([sys.executable, "-c", program], check=True)

@@ -39,7 +39,7 @@ def test_a_job_runs_alone_after_its_second_lapse_and_waits_without_a_place(
     for job, lapses in zip(sent, (2, 2, 1), strict=True):
         mq.connection().execute("HSET", keys(queue).job(job.id), "stalled", lapses)
     with closing(Process(tmp_path, TASKS, server, queue, "--burst", "--concurrency", "3", "--pool", "1")) as worker:
-        wait_until(lambda: len(noted(tmp_path / "begun")) == 2, seconds=40, what="two runs")
+        wait_until(lambda: len(noted(tmp_path / "begun")) == 2, what="two runs")
         assert {n: pid == worker.process.pid for n, pid in noted(tmp_path / "begun")} == {0: False, 2: True}
         assert [mq.run(metrics.row(queue, job.id)).get("run") for job in sent] == [b"1 alone", None, None]
         (tmp_path / "go").touch()
@@ -54,7 +54,7 @@ def test_a_job_runs_alone_after_its_second_lapse_and_waits_without_a_place(
 def test_a_kill_after_a_stop_is_not_counted(mq: EchoMQ, server: Server, queue: str, tmp_path: Path, kind: str) -> None:
     job = mq.job(name="waits")(lambda _: None).enqueue(0)
     with closing(Process(tmp_path, TASKS.replace("def waits", f"{kind} waits"), server, queue)) as worker:
-        wait_until(lambda: noted(tmp_path / "begun"), seconds=40, what="the run")
+        wait_until(lambda: noted(tmp_path / "begun"), what="the run")
         worker.signal(signal.SIGTERM)
         wait_until(lambda: "run" in mq.run(metrics.row(queue, job.id)), what="the notice")
     mq.connection().execute("ZADD", keys(queue).active, 1, job.id)

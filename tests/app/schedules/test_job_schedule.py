@@ -96,7 +96,7 @@ def test_the_first_occurrence_comes_at_once_though_the_clock_of_the_host_is_wron
     server: Server, queue: str, wrong_s: int
 ) -> None:
     command = [sys.executable, "-c", WRONG_CLOCK, server.url, queue, str(wrong_s)]
-    assert subprocess.run(command, check=True, timeout=30, capture_output=True, text=True).stdout == "ran\n"
+    assert subprocess.run(command, check=True, capture_output=True, text=True).stdout == "ran\n"
 
 
 def test_wrong_arguments_register_nothing(mq: EchoMQ, queue: str) -> None:

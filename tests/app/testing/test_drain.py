@@ -248,7 +248,9 @@ def test_one_at_a_time_is_the_order_of_sending(mq: EchoMQ) -> None:
     assert ran == list(range(50))
 
 
-def test_one_that_does_not_end_is_given_up_and_its_jobs_handed_back(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_that_does_not_end_is_given_up_and_its_jobs_handed_back(
+    mq: EchoMQ, monkeypatch: pytest.MonkeyPatch
+) -> None:
     began = threading.Event()
 
     @mq.job(name="forever")

@@ -216,7 +216,7 @@ def test_a_forked_child_that_leaves_the_block_takes_nothing_along(server: Server
 
 def test_one_that_is_never_stopped_ends_with_its_process() -> None:
     program = "from echomq.testing import Throwaway; server = Throwaway().start(); print(server.url)"
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=50)
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert not home_of(done.stdout.strip()).exists()
 
 

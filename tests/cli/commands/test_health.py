@@ -205,10 +205,10 @@ def test_a_worker_that_is_frozen_is_silent_and_its_lapse_is_named(
         [sys.executable, "tasks.py"], cwd=tmp_path, env=os.environ | {"PYTHONPATH": SOURCE}, stderr=subprocess.DEVNULL
     )
     try:
-        wait_until((tmp_path / "began").exists, seconds=30, what="the job begins")
+        wait_until((tmp_path / "began").exists, what="the job begins")
         wait_until(lambda: '"in_hand": 1' in run_cli("workers", "--json").out, seconds=20, what="it says so")
         worker.send_signal(signal.SIGSTOP)
-        wait_until(lambda: run_cli("workers").lines[1].endswith("silent"), seconds=30, what="it counts as silent")
+        wait_until(lambda: run_cli("workers").lines[1].endswith("silent"), what="it counts as silent")
         result = run_cli("health", shop.queue)
         assert result.code == 3
         assert "1 active job whose lease lapsed" in result.out

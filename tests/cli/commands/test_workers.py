@@ -83,7 +83,7 @@ def test_a_worker_at_work_is_seen_with_its_active_jobs(run_cli: Any, shop: Any, 
         env=os.environ | {"PYTHONPATH": SOURCE},
     )
     try:
-        wait_until((tmp_path / "began").exists, seconds=30, what="the job begins")
+        wait_until((tmp_path / "began").exists, what="the job begins")
         wait_until(lambda: run_cli("health", shop.queue).code == 0, seconds=20, what="the worker says that it is there")
         wait_until(lambda: job_id in run_cli("workers", "--json").out, seconds=20, what="a heartbeat with the job")
         (reply,) = run_cli("workers", "--json").json["workers"]

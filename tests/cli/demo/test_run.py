@@ -61,7 +61,7 @@ def files(tmp_path: Path) -> Path:
 
 
 def demo(*argv: str, **settings: Any) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([*ECHOMQ, "demo", *argv], capture_output=True, text=True, timeout=40, check=False, **settings)
+    return subprocess.run([*ECHOMQ, "demo", *argv], capture_output=True, text=True, check=False, **settings)
 
 
 def totals(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:

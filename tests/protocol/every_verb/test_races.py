@@ -71,7 +71,7 @@ def pumping(server: Server, queue: str) -> Iterator[list[Pump]]:
     """Eight pumps that run, the first of which will freeze between reading and firing."""
     pumps = [Pump(server, queue, *(["freeze"] if n == 0 else [])) for n in range(PUMPS)]
     try:
-        wait_until(lambda: all(pump.printed("ready") for pump in pumps), seconds=30, what="every pump runs")
+        wait_until(lambda: all(pump.printed("ready") for pump in pumps), what="every pump runs")
         yield pumps
     finally:
         for pump in pumps:

@@ -96,7 +96,7 @@ def test_a_host_whose_clock_is_wrong_fires_what_is_due_and_no_more(scene: Consum
     scene.recur("due", 60 * MINUTE, now - 10)
     scene.recur("later", 60 * MINUTE, now + 30 * MINUTE)
     # In a process of its own: ids of a fast clock would be ahead in all the tests that follow.
-    subprocess.run([sys.executable, "-c", BEAT, scene.server.url, scene.queue, str(wrong_ms)], check=True, timeout=30)
+    subprocess.run([sys.executable, "-c", BEAT, scene.server.url, scene.queue, str(wrong_ms)], check=True)
     assert scene.size("pending") == 1
     assert int(scene.raw.execute("ZSCORE", scene.key("repeat"), "due")) == now - 10 + 60 * MINUTE
     assert int(scene.raw.execute("ZSCORE", scene.key("repeat"), "later")) == now + 30 * MINUTE

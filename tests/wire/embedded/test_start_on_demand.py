@@ -268,7 +268,7 @@ source.release()
 def test_a_program_that_has_closed_its_standard_files_starts_a_server(home: Path, tmp_path: Path, closed: str) -> None:
     report = tmp_path / "report"
     words = ["/bin/sh", "-c", f'exec "$@" {closed}', "sh", sys.executable, "-c", STARTS, str(home), str(report)]
-    assert subprocess.run(words, timeout=30, check=False).returncode == 0
+    assert subprocess.run(words, check=False).returncode == 0
     assert report.read_text() == "up"
 
 
