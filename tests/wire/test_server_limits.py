@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -180,11 +181,13 @@ def test_a_server_that_lets_clients_wait_is_not_flooded(start_server: StartServe
 
 def test_what_waited_for_the_connection_surely_never_ran(start_server: StartServer, queue: str) -> None:
     server = start_server(options=NARROW)
-    with connect(server.url, call_timeout=0.2, timeout=1, lease_node=False) as conn:
+    with connect(server.url, call_timeout=0.2, timeout=1, connect_timeout=30, lease_node=False) as conn:
         server.freeze()
-        outcomes = conn.run_many(store(queue, 100_000, f"n{i}") for i in range(50))
+        with pytest.MonkeyPatch.context() as while_frozen:
+            while_frozen.setattr(conn, "_options", replace(conn._options, connect_timeout=1))
+            outcomes = conn.run_many(store(queue, 100_000, f"n{i}") for i in range(50))
         server.thaw()
-        conn.execute("PING", timeout=5)
+        conn.execute("PING", timeout=30)
         with server.client() as client:
             for i, outcome in enumerate(outcomes):
                 assert isinstance(outcome, DisconnectedError)

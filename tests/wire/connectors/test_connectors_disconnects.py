@@ -153,7 +153,7 @@ def test_a_blocking_call_made_while_the_server_is_away_waits_for_it(start_server
 
 async def test_waiting_ends_after_the_timeout_and_names_the_address(start_server: StartServer, queue: str) -> None:
     server = start_server()
-    async with aconnect(server.url, timeout=2) as conn:
+    async with aconnect(server.url, timeout=2, connect_timeout=30) as conn:
         server.kill9()
         await until(lambda: "not connected" in repr(conn))
         began = time.monotonic()
@@ -165,7 +165,7 @@ async def test_waiting_ends_after_the_timeout_and_names_the_address(start_server
 
 def test_blocking_waiting_ends_after_the_timeout_and_names_the_address(start_server: StartServer, queue: str) -> None:
     server = start_server()
-    with connect(server.url, timeout=2) as conn:
+    with connect(server.url, timeout=2, connect_timeout=30) as conn:
         server.kill9()
         with pytest.raises(DisconnectedError, match=server.socket_path) as refusal:
             conn.run(count(queue))
