@@ -212,6 +212,19 @@ def patient_connects() -> Iterator[None]:
         yield
 
 
+@pytest.fixture(autouse=True)
+def patient_last_calls(request: pytest.FixtureRequest) -> Iterator[None]:
+    """A stop, and a wait that is over, give the server a second or two to answer. The shared one does in the end.
+
+    A test with servers of its own may take them away, and so keeps the usual limits.
+    """
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        if "server" in request.fixturenames and "start_server" not in request.fixturenames:
+            monkeypatch.setattr("echomq.runtime.consumer.shutdown.SIGN_OFF_S", 30)
+            monkeypatch.setattr("echomq.app.client.result_waiter._ONE_LOOK_S", 30)
+        yield
+
+
 @pytest.fixture(scope="session", autouse=True)
 def pages_wait_for_their_readings() -> Iterator[None]:
     """In every folder: the tests of commands and of apps look at pages too."""

@@ -26,7 +26,7 @@ from echomq.errors import (
 from echomq.protocol.keys import keys
 from echomq.protocol.validation import MAX_SPAN_MS
 from support.consumer_scene import until
-from support.servers import Server
+from support.servers import Server, wait_until
 
 SOON = timedelta(seconds=40)
 HOUR_MS = 3_600_000
@@ -321,7 +321,10 @@ def test_nothing_is_kept_for_loops_that_have_ended(mq: EchoMQ) -> None:
     assert sum(loop() is not None for loop in loops) <= 1, "the last one goes with the next"
 
 
-def test_a_forked_child_waits_for_itself(mq: EchoMQ, queue: str, server: Server) -> None:
+def test_a_forked_child_waits_for_itself(
+    mq: EchoMQ, queue: str, server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(result_waiter, "LINGER_S", 3_600.0)  # the parent's subscription is counted below
     job = number(mq).enqueue(1)
     with pytest.raises(ResultTimeoutError):
         job.get(timedelta(milliseconds=20))  # a thread and a connection of the parent's
@@ -332,8 +335,7 @@ def test_a_forked_child_waits_for_itself(mq: EchoMQ, queue: str, server: Server)
         finally:
             os._exit(0)
     os.close(writing)
-    while listeners(server, queue) < 2:
-        time.sleep(0.005)
+    wait_until(lambda: listeners(server, queue) >= 2, what="the child's subscription")
     (claimed,) = mq.run(jobs.claim_many(queue, 1)).jobs
     mq.run(jobs.complete(queue, claimed.id, claimed.attempts, result=b"5", result_ttl_ms=HOUR_MS))
     with os.fdopen(reading, "rb") as answer:

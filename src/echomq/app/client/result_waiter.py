@@ -30,6 +30,8 @@ POLL_S: Final = 1.0
 LINGER_S: Final = 5.0
 """How long a subscription outlives its last waiter, so that consecutive waits can reuse it."""
 
+_ONE_LOOK_S: Final = 1.0
+"""How long the server has to say where a job is, after a wait that was shorter than a poll."""
 _IDS_PER_CALL: Final = 250
 _BYTES_PER_CALL: Final = 4 << 20
 """Keeps large results from holding up the server, and the other calls on the connection."""
@@ -130,7 +132,7 @@ class QueueWaiter:
         """Read the status of a job whose wait timed out before the first poll."""
         with suppress(EchoMQError, TimeoutError):
             if timeout_s is not None and timeout_s < POLL_S:
-                async with asyncio.timeout(POLL_S):
+                async with asyncio.timeout(_ONE_LOOK_S):
                     return (await self._connector.run(statuses(self.queue, (job_id,))))[0]
         return JobStatus(State.UNKNOWN)
 
