@@ -92,8 +92,12 @@ def test_a_member_of_a_wrong_type_buries_the_job_whatever_the_type_is(
     assert len(dead_rows()) == len(values)
 
 
+# Hypothesis also draws the constants of loaded modules, and some of those are envelopes.
+NO_ENVELOPE = (st.binary(max_size=60) | st.text(max_size=20).map(str.encode)).filter(lambda each: b'"job"' not in each)
+
+
 @settings(max_examples=15)
-@given(payloads=st.lists(st.binary(max_size=60) | st.text(max_size=20).map(str.encode), min_size=20, max_size=40))
+@given(payloads=st.lists(NO_ENVELOPE, min_size=20, max_size=40))
 def test_whatever_the_bytes_are_the_worker_goes_on(server: Server, payloads: list[bytes]) -> None:
     with EchoMQ(server.url, default_queue="bytes") as mq:
         mq.job(name="work")(lambda: None)
