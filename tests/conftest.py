@@ -220,7 +220,8 @@ def patient_last_calls(request: pytest.FixtureRequest) -> Iterator[None]:
     """
     with pytest.MonkeyPatch.context() as monkeypatch:
         if "server" in request.fixturenames and "start_server" not in request.fixturenames:
-            monkeypatch.setattr("echomq.runtime.consumer.shutdown.SIGN_OFF_S", 30)
+            for module in ("consumer.shutdown", "consumer.consumer", "consumer.recording", "maintenance.chores"):
+                monkeypatch.setattr(f"echomq.runtime.{module}.SIGN_OFF_S", 30)
             monkeypatch.setattr("echomq.app.client.result_waiter._ONE_LOOK_S", 30)
         yield
 

@@ -326,8 +326,13 @@ def test_a_forked_child_waits_for_itself(
 ) -> None:
     monkeypatch.setattr(result_waiter, "LINGER_S", 3_600.0)  # the parent's subscription is counted below
     job = number(mq).enqueue(1)
-    with pytest.raises(ResultTimeoutError):
-        job.get(timedelta(milliseconds=20))  # a thread and a connection of the parent's
+
+    def parent_listens() -> int:
+        with pytest.raises(ResultTimeoutError):
+            job.get(timedelta(milliseconds=20))  # it may end before it has subscribed
+        return listeners(server, queue)
+
+    wait_until(parent_listens, what="a thread and a subscription of the parent's")
     reading, writing = os.pipe()
     if (pid := os.fork()) == 0:
         try:
