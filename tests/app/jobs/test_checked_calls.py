@@ -73,7 +73,7 @@ def test_a_forgotten_await_fails_the_run_before_its_next_step(mq: EchoMQ, name: 
     burst(mq)
     info = job.info()
     assert (info.state, info.failures, entries(job)) == (State.SCHEDULED, 1, set())
-    assert re.match(rf"InvalidInputError: {name}( '\w+')? was never awaited", info.error or "")
+    assert re.match(rf"InvalidInputError: {name}\(('\w+'|1), \.\.\.\) was never awaited", info.error or "")
 
 
 @pytest.mark.parametrize("is_async", [False, True])
@@ -89,7 +89,7 @@ def test_one_that_is_kept_in_a_variable_fails_the_run_at_its_end(mq: EchoMQ, is_
 
     job = mq.job(name="work", max_attempts=1)(awaited if is_async else plain).enqueue()
     burst(mq)
-    assert "areceive 'paid' was never awaited" in death(job)
+    assert "areceive('paid', ...) was never awaited" in death(job)
 
 
 def test_a_call_may_be_awaited_later_or_be_cancelled_or_be_left_to_a_skipped_step(mq: EchoMQ) -> None:

@@ -116,7 +116,7 @@ def test_a_plain_function_does_not_wait_for_a_loop_that_it_has_left(mq: EchoMQ) 
 @pytest.mark.parametrize("limit", ["timeout", "grace", "cancel"])
 async def test_the_wait_for_open_steps_has_limits_which_cancel_them(mq, working, caplog, monkeypatch, limit) -> None:
     began, ended, limits = asyncio.Event(), list[State](), list[timeouts.Limit]()
-    monkeypatch.setattr(timeouts.Limit, "__enter__", lambda limit: limits.append(limit))
+    monkeypatch.setattr(timeouts.Limit, "start", lambda limit: limits.append(limit))
 
     async def slow() -> None:
         began.set()

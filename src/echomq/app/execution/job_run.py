@@ -8,7 +8,6 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import nullcontext
 from functools import lru_cache
 from typing import Any, Final
 
@@ -30,7 +29,6 @@ from echomq.runtime.outcomes import DONE, Done, Outcome, Retry
 log: Final = logging.getLogger("echomq.worker")
 
 _creating_memo: Final = threading.Lock()
-_NO_LIMIT: Final = nullcontext()
 
 
 async def _cancelled_by_worker() -> bool:
@@ -86,9 +84,9 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
 
     def memo(self, token: CancelToken | None) -> Memo:
         """See `ContextSource`."""
-        with _creating_memo:
-            if self.memo_state is None:
-                self.memo_state = MemoState(self._claimed.id)
+        if self.memo_state is None:
+            with _creating_memo:
+                self.memo_state = self.memo_state or MemoState(self._claimed.id)
         active = token if isinstance(token, ActiveJob) and token.run is self else None
         return Memo(self._job.mq, self.queue, self._claimed, active, self.memo_state, self.sessions)
 
@@ -107,7 +105,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         """Return what the run ends with, now that its function has raised `error`."""
         return error if self.memo_state is None else self.memo_state.real_error(error)
 
-    async def run_async(
+    async def run_async(  # noqa: C901  (hot path)
         self,
         active: ActiveJob | None,
         context: JobContext | None,
@@ -123,17 +121,24 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
             if self.timeout_ms is not None:
                 limit = timeouts.Limit(context, self.timeout_ms, active, self.timed_out)
         try:
-            with _NO_LIMIT if limit is None else limit:
+            if limit is not None:  # a `with` block would cost every other job two calls
+                limit.start()
+            try:
+                value = await (
+                    function(*args, **kwargs) if middleware is None else middleware.call(function, args, kwargs)
+                )
+                if self.memo_state is not None:
+                    self.memo_state.check_return()
+            except BaseException as error:
                 try:
-                    value = await (
-                        function(*args, **kwargs) if middleware is None else middleware.call(function, args, kwargs)
-                    )
-                    if self.memo_state is not None:
-                        self.memo_state.check_return()
-                except BaseException:
                     if self.memo_state is not None:
                         await self.memo_state.afinish_steps()
-                    raise
+                finally:
+                    if limit is not None:
+                        limit.stop(error)
+                raise
+            if limit is not None:
+                limit.stop(None)
         except asyncio.CancelledError as error:
             if await _cancelled_by_worker():
                 if middleware is not None:

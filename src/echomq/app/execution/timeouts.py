@@ -1,6 +1,6 @@
 """Job timeouts: how the limit is set and extended, and the error that a job fails with when it runs over.
 
-* A coroutine runs inside a `Limit`, which cancels it. If it goes on regardless, it is abandoned.
+* A coroutine runs under a `Limit`, which cancels it. If it goes on regardless, it is abandoned.
 * A job process is killed by `ProcessPool.run`.
 * A thread cannot be stopped. The consumer times it (`InThread`) and fails the attempt while the function keeps running.
 """
@@ -54,12 +54,14 @@ class Limit:
         self._deadlines = Deadlines(loop) if runner is None else runner.deadlines
         self.expired = False
 
-    def __enter__(self) -> None:
+    def start(self) -> None:
+        """Begin to watch the time."""
         self._deadlines.watch(self, self._began + self._ms / 1_000, self._expire)
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: object) -> None:
+    def stop(self, error: BaseException | None) -> None:
+        """Raise `TimeoutError` if the job's `error` is the cancellation that this limit has caused."""
         self._deadlines.drop(self)
-        if self.expired and self._task.uncancel() <= self._cancelling and kind is asyncio.CancelledError:
+        if self.expired and self._task.uncancel() <= self._cancelling and type(error) is asyncio.CancelledError:
             raise TimeoutError from error
 
     def _expire(self) -> None:

@@ -20,7 +20,7 @@ It is noted at the call, since a coroutine may start in another task, which hand
 
 
 def checked(usage: str) -> Callable[[F], F]:
-    """Decorate a method of an object that has `_memo()`. `usage` is an example of a right call."""
+    """Decorate a method of an object that has `_mq` and `_memo()`. `usage` is an example of a right call."""
 
     def decorate(method: F) -> F:
         is_async = inspect.iscoroutinefunction(method)
@@ -29,7 +29,7 @@ def checked(usage: str) -> Callable[[F], F]:
         def call(self: Any, /, *args: object, **kwargs: object) -> object:
             is_cleaning_up.set(sys.exception() is not None)
             if not is_async:
-                self._memo().mq.warn_on_a_loop(method.__name__)
+                self._mq.warn_on_a_loop(method.__name__)
             try:
                 returned = method(self, *args, **kwargs)
             except TypeError as error:
@@ -37,7 +37,7 @@ def checked(usage: str) -> Callable[[F], F]:
                     raise  # from inside the method, such as from a step's function
                 raise TypeError(f"{str(error).partition('.')[2]}: write {usage}") from None
             if is_async:
-                self._memo().expect_await(returned)
+                self._memo().expect_await(returned, args[0] if args else next(iter(kwargs.values())))
             return returned
 
         return cast("F", _marked_as_async(call) if is_async else call)

@@ -52,11 +52,11 @@ class _Uncommitted(NamedTuple, Generic[T]):
 class MemoCursor(Cursor[T]):
     """A cursor in a job's memo."""
 
-    __slots__ = ("_entry", "_form", "_memo_of_run", "_uncommitted", "_value")
+    __slots__ = ("_entry", "_form", "_memo_of_run", "_mq", "_uncommitted", "_value")
 
     def __init__(self, memo: Memo, entry: str, start: T) -> None:
         memo.check_room(entry)
-        self._memo_of_run, self._entry = memo, entry
+        self._memo_of_run, self._mq, self._entry = memo, memo.mq, entry
         self._form = memo.cursor_form(entry, start)
         self._value: T = memo.restored(entry, self._form) if entry in memo.entries else start
         self._uncommitted: list[_Uncommitted[T]] = []

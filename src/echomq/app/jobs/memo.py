@@ -87,9 +87,9 @@ class Memo:
             state.death, state.died_in = reason, _task_or_thread()
         raise Discard(reason)
 
-    def expect_await(self, call: CoroutineType[Any, Any, object]) -> None:
-        """Fail the run if the job never awaits this."""
-        self._state.expect_await(call)
+    def expect_await(self, coroutine: CoroutineType[Any, Any, object], subject: object) -> None:
+        """Fail the run if the job never awaits this call. `subject` is its first argument."""
+        self._state.expect_await((coroutine, subject))
 
     def _check_may_begin(self) -> None:
         """End a run that has forgotten an `await`, or that has caught its death and goes on."""
@@ -147,7 +147,10 @@ class Memo:
         blocks = atomic_blocks()
         if self.mq.backend.eager is not None:
             self._state.eager_transactions.update(blocks)
-        return blocks + [found for each in self._sessions if (found := each()) is not None]
+        for each in self._sessions:
+            if (found := each()) is not None:
+                blocks.append(found)
+        return blocks
 
     # Names
 

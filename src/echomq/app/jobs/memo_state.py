@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import logging
 import threading
 import time
@@ -12,11 +11,12 @@ from collections import deque
 from contextlib import suppress
 from contextvars import ContextVar
 from types import CoroutineType
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from echomq.app.jobs.retry_snooze_discard import Discard, Suspended
+from echomq.app.jobs.step_types import is_unstarted
 from echomq.app.jobs.transactions import Transaction, end_transactions
-from echomq.app.payload.memo_values import words
+from echomq.app.payload.memo_values import Signal, words
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.verbs import memo
 from echomq.runtime.outcomes import RELEASED, Outcome
@@ -28,6 +28,9 @@ _POLL_S: Final = 0.01
 
 _has_failed: Final[ContextVar[object]] = ContextVar("echomq_has_failed", default=None)
 """Set where a job's function has raised. So its hooks and dependencies see it, but not the tasks that it has left."""
+
+_Call: TypeAlias = "tuple[CoroutineType[Any, Any, object], object]"
+"""A coroutine that the job was given, and the first argument of that call: a name, a signal or a position."""
 
 
 class MemoState:
@@ -67,44 +70,47 @@ class MemoState:
         self.loading = threading.Lock()
         self.aloading = asyncio.Lock()
         self._failure: object = None
-        self._new_calls: deque[CoroutineType[Any, Any, object]] = deque()
-        self._kept_calls: list[CoroutineType[Any, Any, object]] = []
+        self._new_calls: deque[_Call] = deque()
+        self._kept_calls: list[_Call] = []
 
     # A forgotten `await`
 
-    def expect_await(self, call: CoroutineType[Any, Any, object]) -> None:
-        """Remember a coroutine that the job was given."""
+    def expect_await(self, call: _Call) -> None:
+        """Fail the run if the job never starts this coroutine."""
         self._new_calls.append(call)
 
     def notice_dropped_calls(self) -> None:
         """Fail the run if it has dropped a coroutine without starting it. One that it keeps may yet be awaited."""
-        with suppress(IndexError):  # none is left; another thread may take the last one at any moment
-            while True:
-                call = self._new_calls.popleft()
-                if self._is_missed(call):
-                    text, reference = _call_text(call), weakref.ref(call)
-                    del call
-                    if (kept := reference()) is None:
-                        self._fail_for_missing_await(text)
-                    else:
-                        self._kept_calls.append(kept)
+        while self._new_calls:
+            try:
+                coroutine, subject = self._new_calls.popleft()
+            except IndexError:  # another thread has taken the last one
+                return
+            if self._is_missed(coroutine, subject):
+                method, reference = coroutine.__name__, weakref.ref(coroutine)
+                del coroutine
+                if (kept := reference()) is None:
+                    self._fail_for_missing_await(method, subject)
+                else:
+                    self._kept_calls.append((kept, subject))
 
-    def _is_missed(self, call: CoroutineType[Any, Any, object]) -> bool:
+    def _is_missed(self, coroutine: CoroutineType[Any, Any, object], subject: object) -> bool:
         """Whether it has yet to start. A recorded step need not: it may be an argument of a step that is skipped."""
-        if inspect.getcoroutinestate(call) != inspect.CORO_CREATED:
-            return False
-        return call.__name__ != "astep" or f"step:{inspect.getcoroutinelocals(call)['name']}" not in self.entries
+        return is_unstarted(coroutine) and not (coroutine.__name__ == "astep" and f"step:{subject}" in self.entries)
 
-    def _fail_for_missing_await(self, call: str) -> None:
+    def _fail_for_missing_await(self, method: str, subject: object) -> None:
+        """The error names the call, since no traceback leads to it."""
         if self.ending is None:
+            call = f"{method}({subject.name if isinstance(subject, Signal) else subject!r:.200}, ...)"
             self.ending = InvalidInputError(f"{call} was never awaited, so it did nothing: write await before it")
 
     # The end of the job's function
 
     def check_return(self) -> None:
         """Raise if the run must not succeed, although its function has returned."""
-        if unstarted := next(filter(self._is_missed, (*self._kept_calls, *self._new_calls)), None):
-            self._fail_for_missing_await(_call_text(unstarted))
+        for coroutine, subject in (*self._kept_calls, *self._new_calls):
+            if self._is_missed(coroutine, subject):
+                self._fail_for_missing_await(coroutine.__name__, subject)
         self._function_ended()
         if self.death is not None:
             raise Discard(self.death)
@@ -182,10 +188,3 @@ class MemoState:
                     "what it has undone: undo work only `if not job.will_retry(error)`",
                     *(self._id, words(entry)),
                 )
-
-
-def _call_text(call: CoroutineType[Any, Any, object]) -> str:
-    """Name a call that has not started, since no traceback leads to it: `asleep 'trial'`."""
-    given = inspect.getcoroutinelocals(call)
-    name = given.get("name") or getattr(given.get("signal"), "name", None)
-    return f"{call.__name__} {name!r:.200}" if name else call.__name__

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, cast, overloa
 
 from echomq.app.jobs.checked_calls import checked
 from echomq.app.jobs.cursor import Cursor, MemoCursor
-from echomq.app.jobs.step_types import closing_unused, returned_by
+from echomq.app.jobs.step_types import close_unused, returned_by
 from echomq.app.payload.memo_values import Signal, checked_signal, words
 from echomq.app.times import Seconds, SpanDict, instant_ms, wait_ms
 from echomq.identity.errors import InvalidInputError
@@ -43,11 +43,12 @@ class Resumable:
         to repeat. If it raises, nothing is recorded.
         """
         memo, given = self._memo(), (*args, *kwargs.values())
-        with closing_unused(function, given), memo.open_step(name, function) as entry:
+        with memo.open_step(name, function) as entry:
             form = memo.form(entry, returned_by(function, given))
             if memo.must_ask(entry):
                 memo.run(memo.ask, entry)
             if not memo.starts(entry, form):
+                close_unused(function, given)
                 return cast("T", memo.restored(entry, form))
             if inspect.iscoroutine(value := function(*args, **kwargs)):
                 value.close()
@@ -58,11 +59,12 @@ class Resumable:
     async def astep(self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Async version of `step`. Several may run side by side."""
         memo, given = self._memo(), (*args, *kwargs.values())
-        with closing_unused(function, given), memo.open_step(name, function) as entry:
+        with memo.open_step(name, function) as entry:
             form = memo.form(entry, returned_by(function, given))
             if memo.must_ask(entry):
                 await memo.arun(memo.ask, entry)
             if not memo.starts(entry, form):
+                close_unused(function, given)
                 return cast("T", memo.restored(entry, form))
             value: object = function(*args, **kwargs)
             if inspect.isawaitable(value):  # else its work is done, and a refusal would only repeat it

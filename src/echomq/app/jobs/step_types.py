@@ -5,8 +5,8 @@ from __future__ import annotations
 import gc
 import inspect
 import sys
-from collections.abc import Generator, Iterable
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable
+from contextlib import suppress
 from functools import partial
 from types import CoroutineType, FunctionType, MethodType, SimpleNamespace
 from typing import Any, Final, get_type_hints
@@ -28,7 +28,9 @@ _returned = WeakKeyDictionary[FunctionType, Any]()
 
 def returned_by(function: Any, args: Iterable[object] = ()) -> Any:
     """Return the type of what `function` returns when it is called with `args`. A class returns itself."""
-    if is_mock(mock := function.__dict__.get("mock") if type(function) is FunctionType else function):
+    if type(function) is FunctionType and (known := _returned.get(function)) is not None:
+        return known
+    if is_mock(mock := vars(function).get("mock") if type(function) is FunctionType else function):
         return _returned_by_mock(function, mock)
     if isinstance(function, partial):
         bound: partial[object] = function  # pyright: ignore[reportUnknownVariableType]
@@ -40,22 +42,16 @@ def returned_by(function: Any, args: Iterable[object] = ()) -> Any:
     if isinstance(function, MethodType):
         return returned_by(function.__func__)
     if isinstance(function, FunctionType):
-        if (known := _returned.get(function)) is None:
-            known = _returned[function] = return_annotation(function)
-        return known
+        return _returned.setdefault(function, return_annotation(function))
     is_function = inspect.isroutine(function) or hasattr(function, "__wrapped__")
     return return_annotation(function if is_function else function.__call__)
 
 
-@contextmanager
-def closing_unused(function: object, args: Iterable[object]) -> Generator[None]:
-    """Keep Python from warning of the coroutine in `astep(name, wait_for, fetch(), 5)` if that step is skipped."""
-    try:
-        yield
-    finally:
-        for each in args:
-            if type(each) is CoroutineType and _is_runner(function) and _is_unstarted(each):
-                each.close()
+def close_unused(function: object, args: Iterable[object]) -> None:
+    """Keep Python from warning of the coroutine in `astep(name, wait_for, fetch(), 5)` when that step is skipped."""
+    for each in args:
+        if type(each) is CoroutineType and _is_runner(function) and is_unstarted(each):
+            each.close()
 
 
 def is_mock(value: object) -> bool:
@@ -68,7 +64,8 @@ def _is_runner(function: object) -> bool:
     return getattr(function, "__name__", None) in _RUNNERS.get(package, ())
 
 
-def _is_unstarted(coroutine: Any) -> bool:
+def is_unstarted(coroutine: Any) -> bool:
+    """Whether a coroutine has been neither awaited nor closed."""
     return inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED
 
 
@@ -78,7 +75,7 @@ def _returned_by_first(args: Iterable[object]) -> Any:
     for each in rest:
         if callable(each):
             return returned_by(each, rest)
-        if type(each) is CoroutineType and _is_unstarted(each):
+        if type(each) is CoroutineType and is_unstarted(each):
             return _returned_by_coroutine(each)
     return Any
 
