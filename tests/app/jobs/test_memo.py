@@ -20,7 +20,7 @@ from support.consumer_scene import until
 from support.deployments.cluster import ClusterServers
 from support.deployments.sentinel import SentinelServers
 from support.proxy import Proxy
-from support.resuming import entries, row, stop_now
+from support.resuming import death, entries, row, stop_now
 from support.servers import Server, wait_until
 
 GO = Signal("go", int)
@@ -224,6 +224,25 @@ def apart(path: str) -> list[object]:
         os._exit(1)
     doubled = job.gather("g", [child.s(job.receive(GO, timeout=60) or 0)])
     return [first != job.step("last", note, "last"), *doubled]
+
+
+@in_processes.job(name="doomed", process=True)
+def doomed() -> None:
+    job = current_job()
+    try:
+        job.receive(GO, timeout=0)
+        job.receive(GO, timeout=0)
+        job.step("unstorable", lambda: object())
+    finally:
+        job.step("clean up", os.getpid)
+
+
+def test_a_job_process_waits_for_a_signal_again_and_cleans_up_after_a_death(server: Server) -> None:
+    with in_processes.testing(server.url):
+        job = doomed.enqueue()
+        wait_until(lambda: in_processes.drain_blocking() and job.state() is State.DEAD)
+        assert "step 'unstorable' cannot be kept" in death(job)
+        assert entries(job) == {"timeout:go:1", "signal:go", "step:clean up"}
 
 
 def test_a_job_process_resumes_after_its_death_and_after_waits(server: Server, tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scop
 
 from echomq import Depends, EchoMQ, State, Worker, current_job
 from support.apps import burst
+from support.postgres import Database
 from support.resuming import row, stop_now
 
 ROLLED_BACK = "the transaction around step 'first' was rolled back, but the step stays recorded"
@@ -176,6 +177,32 @@ def test_a_savepoint_takes_its_saves_with_it_and_commits_nothing_itself(mq: Echo
     job = load.enqueue()
     burst(mq)
     assert seen == [(1, b""), (1, b""), (1, b"1")]
+
+
+def test_a_commit_that_the_database_refuses_takes_the_save_back(mq: EchoMQ, postgres: Database) -> None:
+    engine = sa.create_engine(postgres.url, poolclass=sa.NullPool)
+
+    def session() -> Iterator[Session]:
+        with Session(engine) as made:
+            made.execute(sa.text("CREATE TABLE late (n int UNIQUE DEFERRABLE INITIALLY DEFERRED)"))
+            made.commit()
+            yield made
+
+    @mq.job(name="load")
+    def load(db: Session = Depends(session)) -> tuple[int, str]:
+        done = current_job().cursor("items", 0)
+        for n in (1, 2):
+            db.execute(sa.text("WITH new AS (INSERT INTO late VALUES (7) RETURNING n) SELECT n FROM new"))
+            done.save(n)
+            try:
+                db.commit()
+            except sa.exc.IntegrityError:
+                db.rollback()
+        return done.value, position(job).decode()
+
+    job = load.enqueue()
+    burst(mq)
+    assert job.get(0) == (1, "1")
 
 
 def test_with_two_sessions_a_save_waits_for_both(mq: EchoMQ, engine, open_db) -> None:
