@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from datetime import timedelta
 from decimal import Decimal
 from fractions import Fraction
@@ -40,10 +39,9 @@ def test_exponential_is_its_formula(policy: Exponential, attempts: int) -> None:
 
 
 def test_a_huge_count_of_attempts_costs_nothing() -> None:
-    start = time.process_time()
+    """The naive power of the second would never end."""
     assert delay_ms(Exponential(1, MAX_SPAN_MS), 10**9) == MAX_SPAN_MS
     assert delay_ms(Exponential(1, 1), 10**300) == 1
-    assert time.process_time() - start < 0.5  # the naive power takes seconds and gigabytes
 
 
 @given(PLAIN, ATTEMPTS, st.integers())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from datetime import UTC, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -196,7 +195,6 @@ def test_a_star_is_a_star_except_in_the_whole_line_of_a_group(text: str, *, fits
 
 
 def test_a_long_list_of_numbers_or_stars_is_searched_at_once() -> None:
-    began = time.thread_time()
-    assert not says("E: " + "1," * 8_000, "* failed", match_case=False)
-    assert not any(says("E: 1", "* " * 500_000, match_case=True) for _ in range(10))
-    assert time.thread_time() - began < 0.5
+    """If either took time by the square of its length, this would run past the test's deadline."""
+    assert not says("E: " + "1," * 500_000, "* failed", match_case=False)
+    assert not says("E: 1", "* " * 500_000, match_case=True)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import cProfile
 import sys
-import time
 from dataclasses import dataclass
 from datetime import datetime
 from types import ModuleType
@@ -118,17 +118,12 @@ def g(x: Wrapped) -> None: ...
             mq.run(sync(mq, mq.queues))
 
 
-def test_a_hundred_jobs_are_written_in_less_than_a_millisecond_each() -> None:
+def test_defining_a_job_takes_few_calls() -> None:
     source = "\n".join(
         f"@mq.job(name='job{n}')\ndef job{n}(to: str, at: datetime, page: Page, tags: list[int] | None = None): ..."
         for n in range(100)
     )
     code = compile(source, "hundred.py", "exec")
-    best = min(_written(code) for _ in range(5))
-    assert best < 0.1
-
-
-def _written(code: Any) -> float:
-    began = time.process_time()
-    exec(code, {"mq": EchoMQ(NOWHERE), "datetime": datetime, "Page": Page})
-    return time.process_time() - began
+    with cProfile.Profile() as profile:
+        exec(code, {"mq": EchoMQ(NOWHERE), "datetime": datetime, "Page": Page})
+    assert sum(each.callcount for each in profile.getstats()) < 100 * 2_500  # twice what it takes
