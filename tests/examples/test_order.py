@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 from contextlib import closing
 from pathlib import Path
@@ -14,7 +15,9 @@ from support.subprocesses import Process
 
 def test_an_order_survives_a_kill_and_does_each_thing_once(server: Server, tmp_path: Path) -> None:
     def work() -> list[str]:
-        return sorted(run(server, "-m", "echomq.cli", "worker", "examples.order:mq", "--burst").splitlines())
+        printed = run(server, "-m", "echomq.cli", "worker", "examples.order:mq", "--burst")
+        # `print` writes the newline separately, so another thread's text may come before it.
+        return sorted(re.findall(r"\w+: packed|.+", printed))
 
     assert "order 17 is job JOB" in run(server, "examples/order.py", "place", "17")
     with EchoMQ(server.url, default_queue="orders") as mq:
