@@ -16,7 +16,8 @@ from echomq.app.client.send_options import SendOptions
 from echomq.app.jobs.bulk_send import asend_all, send_all
 from echomq.app.jobs.decorator import JobDecorator
 from echomq.app.jobs.decorator_options import JobOptionsDict, checked_options
-from echomq.app.jobs.job_function import Bound, CoroutineJob, JobFunction, PlainJob, callback_name
+from echomq.app.jobs.flow_tree import CallOrFlow
+from echomq.app.jobs.job_function import CoroutineJob, JobFunction, PlainJob, callback_name
 from echomq.app.jobs.job_names import check_module
 from echomq.app.jobs.middleware import HookMethods
 from echomq.app.jobs.registry import Registry
@@ -194,17 +195,17 @@ class App(Client, HookMethods):
             job.moved()
         return previous
 
-    def enqueue_many(self, calls: Iterable[Bound[R]]) -> list[Job[R]]:
+    def enqueue_many(self, calls: Iterable[CallOrFlow[R]]) -> list[Job[R]]:
         """Enqueue many jobs and return their handles in order: `mq.enqueue_many(send.s(to) for to in everybody)`.
 
         The iterable is consumed lazily, a few thousand jobs per round trip. Every job is tried; if some fail,
         `EnqueueManyError` lists what was and was not sent. An exception from the iterable stops the sending, and
-        propagates unchanged if nothing was sent yet.
+        propagates unchanged if nothing was sent yet. A flow's handle is that of its last job.
         """
         self.warn_on_a_loop("enqueue_many")
         return send_all(self, calls)
 
-    async def aenqueue_many(self, calls: Iterable[Bound[R]]) -> list[Job[R]]:
+    async def aenqueue_many(self, calls: Iterable[CallOrFlow[R]]) -> list[Job[R]]:
         """Async version of `enqueue_many`."""
         return await asend_all(self, calls)
 
@@ -322,3 +323,9 @@ def _names(what: str, names: Iterable[str]) -> Iterable[str]:
     if not isinstance(names, Iterable):
         raise InvalidInputError(f"{what} must be a list of names, not {names!r:.200}")
     return names
+
+
+def on_dead_of(mq: App) -> str | None:
+    """Return the name of the app's `on_dead` callback."""
+    name = mq._job_defaults.get("on_dead")  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+    return name if isinstance(name, str) else None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 from echomq.app.client.send_options import BY_KEYWORD, Option, Place
@@ -13,9 +14,12 @@ from echomq.cli import output
 from echomq.cli.job_rows import as_json, payload_json, payload_text, relative_time
 from echomq.identity.text import counted, first_line, printable
 from echomq.identity.times import format_duration, local_and_utc, utc_text
+from echomq.protocol.lane_rules import written_rule
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_details import Children, FailedAttempt, JobDetails, parents_of
+from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.memo_view import Recorded
+from echomq.protocol.views.queue_view import number
 
 _SHOWN_OPTIONS: Final = [
     each for each in BY_KEYWORD.values() if each.place in (Place.ENVELOPE, Place.ENVELOPE_END) and each.name != "meta"
@@ -28,6 +32,7 @@ _FORMATTED_FIELDS: Final = frozenset(
         *("parent", "parent_policy", "parent_queue", "also", "progress", "progress_number", "dedup"),
         *("started", "tries", "finished_ms", "lane", "own_id", "priority"),
         *("memo", "memo_size", "reached", "waits", "child_news", "due_ms"),
+        *("in", "at", "expires_in", "lane_rule"),
     )
 )
 """Row fields with their own formatting. Any others are printed as stored."""
@@ -70,6 +75,15 @@ def _envelope_fields(envelope: Envelope | str | None) -> list[tuple[str, str]]:
     return fields
 
 
+def _kept_options(job: JobView) -> list[tuple[str, str]]:
+    fields: list[tuple[str, str]] = []
+    with suppress(KeyError, ValueError):
+        fields.append(("lane limits", written_rule(job.options["lane_rule"])))
+    if job.state is State.AWAITING_CHILDREN and (at_ms := number(job.options.get("at", "").encode())):
+        fields.append(("not before", local_and_utc(at_ms)))
+    return fields
+
+
 def _option_text(option: Option, value: Any) -> str:
     if option.place is Place.ENVELOPE_END:
         return local_and_utc(value)
@@ -88,7 +102,7 @@ def show_details(info: JobInfo, details: JobDetails, steps: Sequence[Recorded], 
         fields.append(("why it waits", info.why))
     if job.lane_id:
         fields.append(("lane", job.lane_id if info.lane == job.lane_id else f"{info.lane} ({job.lane_id})"))
-    fields += _times(details)
+    fields += _times(details) + _kept_options(job)
     if row:
         fields += [(name, row[name].text if name in row else "0") for name in ("attempts", "failures", "stalled")]
     if details.lock_ms is not None:

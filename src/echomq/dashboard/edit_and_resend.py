@@ -16,6 +16,7 @@ from echomq.app.client.send_options import Place, SendOptions, copied
 from echomq.app.errors import EnvelopeError
 from echomq.app.inspect.jobs import info_of_details
 from echomq.app.inspect.overview import envelope_of
+from echomq.app.inspect.send_again import lane_rule_of
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope, write_envelope
 from echomq.dashboard.arguments import writer
@@ -46,7 +47,7 @@ def form(visit: Visit) -> Html:
     """Return the field in which the arguments are changed."""
     call, seen = _original(visit)
     if (function := _function(visit, call)) is None:
-        lane = seen.job.lane_id and " The dashboard lacks the job's code, so only the lane's present limits apply."
+        lane = None
     else:
         by = function.defaults.sends.lane_by
         lane = by and f" If its lane came from the argument {by}, the copy's lane follows that argument."
@@ -80,6 +81,8 @@ def send(visit: Visit) -> str:
     options = SendOptions(**copied(job, Place.ROW))
     if function := _function(visit, call):
         options = _with_lane_options(options, function, call, edited)
+    elif seen.job.lane_id:
+        options = replace(options, lane_rule=mq.run(lane_rule_of(seen.job)))
     return mq.admit(call.job, job.queue, payload, options).id
 
 

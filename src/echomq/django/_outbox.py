@@ -19,7 +19,7 @@ from django.utils.connection import ConnectionProxy
 
 from echomq.app.app import periodic_tasks_of
 from echomq.app.client.job_handle import Job
-from echomq.app.jobs.job_function import Bound
+from echomq.app.jobs.flow_tree import CallOrFlow
 from echomq.app.times import Seconds
 from echomq.django._app import ALIAS, OPTIONS, mq
 from echomq.django._settings import misconfigured
@@ -62,19 +62,19 @@ _rows: Final = _Rows()
 _last_added: Final = WeakKeyDictionary[BaseDatabaseWrapper, _Added]()
 
 
-def add(connection: BaseDatabaseWrapper, call: Bound[R]) -> Job[R]:
+def add(connection: BaseDatabaseWrapper, call: CallOrFlow[R]) -> Job[R]:
     """Write a job in the default database's transaction, and send it after the commit.
 
     The job is `absent` until it is sent. Its `after` and `expires` count from now, and its result is kept for at least
-    an hour. Raises `InvalidInputError` for a flow, and for a call with a key or an `own_id`; `ImproperlyConfigured`
-    unless the backend has the option `"outbox": True`.
+    an hour. A flow's handle is that of its last job. Raises `InvalidInputError` for a debounce or `replace`, and
+    `ImproperlyConfigured` unless the backend has the option `"outbox": True`.
     """
     _check_is_on()
     db = _database("add", connection)
     if db.alias != DEFAULT_DB_ALIAS:
         raise InvalidInputError(f"the outbox is in the default database, where workers look; not in {db.alias!r}")
-    job, text = _relay.row_of(call)
-    _execute(db, _INSERT if call.options.id is None else _INSERT + _IF_NEW, job.id, text, _now(db))
+    job, text, is_new = _relay.row_of(call)
+    _execute(db, _INSERT if is_new else _INSERT + _IF_NEW, job.id, text, _now(db))
     added = _Added(job.id)
     if (last := _last_added.get(db)) is not None:
         last.next = added

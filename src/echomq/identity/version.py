@@ -2,9 +2,21 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 __version__ = "0.4.0"
+
+OLDER_WORKERS: Final = (
+    "Workers before 0.4 skip the delay and the lane's limits of a flow's later jobs and of callbacks, "
+    "and drop a callback that has limits: upgrade them before you send such jobs"
+)
+
+
+def is_before_0_4(stated: object) -> bool:
+    """Releases 0.1, 0.2 and 0.3 all call themselves 0.1.0."""
+    return stated == "0.1.0"
 
 
 def shown_version(stated: str | None) -> str | None:
-    """Return a worker's version as people should read it. Releases 0.1, 0.2 and 0.3 all call themselves 0.1.0."""
-    return "before 0.4" if stated == "0.1.0" else stated
+    """Return a worker's version as people should read it."""
+    return "before 0.4" if is_before_0_4(stated) else stated

@@ -17,9 +17,10 @@ from msgspec.structs import replace
 
 from echomq.app.app import App
 from echomq.app.client.job_handle import Job
-from echomq.app.client.sending import Chunk, Send, Sent, send_batches
+from echomq.app.client.planned import Send
+from echomq.app.client.sending import Chunk, Sent, send_batches
 from echomq.app.client.stored_call import load_call, store_call
-from echomq.app.jobs.job_function import Bound, call_text, send_of
+from echomq.app.jobs.flow_tree import CallOrFlow, as_one
 from echomq.app.times import Seconds, first_ms
 from echomq.identity.text import cut
 from echomq.protocol.errors import EchoMQError, InvalidInputError, ServerFullError, WireError
@@ -64,17 +65,11 @@ class Relay:
         """The rows that have been logged."""
         self._remind_at = 0.0
 
-    def row_of(self, call: Bound[R]) -> tuple[Job[R], str]:
-        """Return the handle and the stored text of a call."""
-        if not isinstance(call, Bound):
-            raise InvalidInputError(
-                f"the outbox takes one call such as send.s(...), and no flow; not {type(call).__name__}: {call!r:.200}"
-            )
-        if call.job.mq is not self._mq:
-            raise InvalidInputError(f"{call_text(call)} belongs to another EchoMQ: add it to that one's outbox")
-        call.check_complete()
-        job, text = store_call(send_of(call.job, call.options, call.queue), call.encoded)
-        return Job(job.options.id or "", job.name, job.queue, False, self._mq), text
+    def row_of(self, call: CallOrFlow[R]) -> tuple[Job[R], str, bool]:
+        """Return the handle and the stored text of a call or a flow, and whether its id is a new one."""
+        each = as_one("outbox", call, self._mq)
+        job, text = store_call(each.job, each.payload)
+        return Job(job.options.id or "", job.name, job.queue, False, self._mq), text, each.job.options.id is None
 
     def flush(self, table: Table) -> int:
         """Send every row, and return how many were sent. Raises if the database or the server is away."""
@@ -124,10 +119,14 @@ class Relay:
         for job_id, text in sorted(rows.items()):
             try:
                 job, payload = load_call(text)
-                calls[job_id] = replace(job, queue=self._mq.full_queue_name(job.queue)), payload
+                calls[job_id] = self._in_own_queues(job), payload
             except InvalidInputError as error:
                 self._log_refusal(job_id, error)
         return calls
+
+    def _in_own_queues(self, job: Send) -> Send:
+        children = tuple(replace(each, job=self._in_own_queues(each.job)) for each in job.children)
+        return replace(job, queue=self._mq.full_queue_name(job.queue), children=children)
 
     def _log_refusal(self, job_id: str, error: EchoMQError) -> None:
         if job_id not in self._refused:

@@ -22,7 +22,7 @@ from sqlalchemy.schema import CreateIndex, CreateTable
 from echomq.app.app import App, periodic_tasks_of
 from echomq.app.client.job_handle import Job
 from echomq.app.client.sending import Chunk, Sent, asend_batches
-from echomq.app.jobs.job_function import Bound
+from echomq.app.jobs.flow_tree import CallOrFlow
 from echomq.app.jobs.session_writes import await_in_greenlet
 from echomq.app.times import Seconds
 from echomq.identity.errors import InvalidInputError
@@ -70,23 +70,23 @@ class Outbox:
         sweep = partial(self._relay.sweep, _Rows(self._engine))
         periodic_tasks_of(mq).append(partial(util.greenlet_spawn, sweep) if engine.dialect.is_async else sweep)
 
-    def add(self, session: Session | scoped_session[Any], call: Bound[R]) -> Job[R]:
+    def add(self, session: Session | scoped_session[Any], call: CallOrFlow[R]) -> Job[R]:
         """Write a job in the session's transaction, and send it after the commit: `outbox.add(session, send.s("ada"))`.
 
         The job is `absent` until it is sent. Its `after` and `expires` count from now, and its result is kept for at
-        least an hour. Raises `InvalidInputError` for a flow, and for a call with a key or an `own_id`.
+        least an hour. A flow's handle is that of its last job. Raises `InvalidInputError` for a debounce or `replace`.
         """
         session = _blocking_session("add", session)
-        job, text = self._relay.row_of(call)
+        job, text, is_new = self._relay.row_of(call)
         row = {"id": job.id, "call": text, "added_at": datetime.now(UTC)}
-        if call.options.id is None:
+        if is_new:
             _connection(session).execute(_INSERT, row)
         else:
             _insert_if_new(session, _OUTBOX, row)
         session.info.setdefault(__name__, {}).setdefault(self._send_committed, []).append(job.id)
         return job
 
-    async def aadd(self, session: AsyncSession | async_scoped_session[Any], call: Bound[R]) -> Job[R]:
+    async def aadd(self, session: AsyncSession | async_scoped_session[Any], call: CallOrFlow[R]) -> Job[R]:
         """Async version of `add`."""
         return await _async_session("add", session).run_sync(self.add, call)
 

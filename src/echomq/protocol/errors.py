@@ -45,6 +45,8 @@ class Refusal(Enum):
     NOT_DEAD = r"EMQSTATE not dead$"
     NO_FLOW_COPY = r"EMQSTATE flow add \S+ has no copy$"
     FLOW_ID_TAKEN = r"EMQSTATE flow add (\S+) "
+    FLOW_HELD = r"EMQSTATE flow held by (.+)"
+    """Another job has the key or the id of a flow's root. The name of its function follows, if that is another."""
     LEFT_TO_SCRIPT = r"EMQSTATE .* not native$"
     """The native command declines a call that only the script can handle."""
     OTHER_RULE = "EMQ"
@@ -98,7 +100,7 @@ UNKNOWN: Final = frozenset({Refusal.NATIVE_UNKNOWN, Refusal.OTHER_UNKNOWN})
 """The server has no such command."""
 FINAL: Final = UNKNOWN | {
     *(Refusal.NOT_DEAD, Refusal.NO_FLOW_COPY, Refusal.FLOW_ID_TAKEN, Refusal.LEFT_TO_SCRIPT, Refusal.OTHER_RULE),
-    *(Refusal.CROSS_SLOT, Refusal.DENIED_IN_SCRIPT, Refusal.BAD_PROTOCOL, Refusal.INVALID),
+    *(Refusal.FLOW_HELD, Refusal.CROSS_SLOT, Refusal.DENIED_IN_SCRIPT, Refusal.BAD_PROTOCOL, Refusal.INVALID),
 }
 """The call itself is at fault, so sending it again cannot help."""
 _TEMPORARY: Final = NOT_NOW | HALF_MOVED | UNSERVED | {Refusal.PRIMARY_DOWN}

@@ -68,7 +68,7 @@ def convert(stored: StoredSchedule, wanted: Container[SchedulePlace]) -> Plan[bo
 def _next_step(move: _Move, source: StoredSchedule | None, target: StoredSchedule | None) -> Call[bool] | None:
     if source and move_of(source) == move:
         if target is None:
-            copy = _by_name(source.fields) | {"last_id": "", "earlier_ids": "", "former_id": ""}
+            copy = _by_name(source.fields) | {"last_id": "", "earlier_ids": "", "former_id": "", "other_ids": ""}
             return write(move.target, "", source.record.kind, NEVER, copy)
         if move_of(target) in (None, move):
             return delete(source)

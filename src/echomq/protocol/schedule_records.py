@@ -5,7 +5,9 @@ docs/protocol.md lists the fields of a `cron` record.
 
 from __future__ import annotations
 
+import json
 import re
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any, Final
@@ -21,7 +23,10 @@ MAX_CATCH_UP: Final = 1_000
 
 _NUMBERS: Final = {"every_ms": 1, "anchor_ms": 0, "start_ms": 0, "end_ms": 0, "max_runs": 1, "expires_in_ms": 0}
 """The optional numbers of a definition, each with its least value."""
-_TEXTS: Final = ("line", "tz", "group", "lane", "lane_rule", "dedup", "owner", "exclude")
+_TEXTS: Final = ("line", "tz", "group", "lane", "lane_rule", "dedup", "owner", "exclude", "options")
+_OWN_FIELDS: Final[dict[str, Callable[[str], object]]] = {"dedup_ms": int, "priority": int} | dict.fromkeys(
+    ("group", "lane", "lane_rule", "dedup", "dedup_way"), str
+)
 
 
 class ScheduleKind(StrEnum):
@@ -42,6 +47,7 @@ class ScheduleDefinition:
     `catch_up`: `skip`, `one`, or `all` with a limit. `overlap`: `allow`, `skip`, `wait` or `cancel`.
     `group`, `lane`, `dedup`, `dedup_ms` (0: until the job ends), `dedup_way` (`keep`, `replace`): send options.
     `priority`: that of its occurrences. `lane_rule`: the limits that each gives its lane (protocol §6).
+    `options`: any other options of its occurrences, as a JSON object.
     `expires_in_ms`: how long after its slot an occurrence may still start.
     `owner`: whose code declares the schedule.
     `exclude`: the days and lines that have no slots. `after_end`: the period counts from the end of the last run.
@@ -70,6 +76,7 @@ class ScheduleDefinition:
     after_end: bool = False
     priority: int = 0
     lane_rule: str = ""
+    options: str = ""
 
     @property
     def is_plain(self) -> bool:
@@ -113,6 +120,13 @@ class ScheduleDefinition:
         if self.priority:
             out["priority"] = str(self.priority)
         return out
+
+
+def with_options(definition: ScheduleDefinition, options: Mapping[str, str]) -> ScheduleDefinition:
+    """Give its occurrences the options of `admit`. Those that older versions know have a field each."""
+    others = dict(options)
+    own: dict[str, Any] = {name: kind(others.pop(name)) for name, kind in _OWN_FIELDS.items() if name in others}
+    return replace(definition, **own, options=json.dumps(others, sort_keys=True) if others else "")
 
 
 REPLACED: Final = (

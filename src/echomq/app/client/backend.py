@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NoReturn, Protocol, TypeVar
 
 from echomq.app.client.connections import Connections
+from echomq.app.client.planned import Planned
 from echomq.app.client.send_options import SendOptions
 from echomq.app.client.server_clock import ServerClock
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.verbs.admission import Admitted
+from echomq.protocol.verbs.flows import Node
 from echomq.protocol.verbs.results import JobStatus
 from echomq.wire import Wire
 
@@ -25,6 +28,10 @@ class ServerStandIn(Protocol):
     def admit(self, queue: str, payload: bytes, options: SendOptions) -> Admitted: ...
 
     async def aadmit(self, queue: str, payload: bytes, options: SendOptions) -> Admitted: ...
+
+    def admit_flow(self, tops: Sequence[Planned], nodes: Sequence[Node]) -> Admitted: ...
+
+    async def aadmit_flow(self, tops: Sequence[Planned], nodes: Sequence[Node]) -> Admitted: ...
 
     def ending(self, job_id: str) -> JobStatus: ...
 

@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 from echomq.app.client.backend import Backend
 from echomq.app.client.blocking_wait import ending
 from echomq.app.client.connections import Connections
+from echomq.app.client.planned import new_send
 from echomq.app.client.send_hooks import SendHook
 from echomq.app.client.send_options import NO_OPTIONS, SendOptions
 from echomq.app.client.sender_events import observed
-from echomq.app.client.sending import asend, new_send, send
+from echomq.app.client.sending import asend, send
 from echomq.app.did_you_mean import nearest
 from echomq.app.errors import BlockingCallWarning, UndeclaredQueueWarning
 from echomq.app.inspect.queue_names import queue_of

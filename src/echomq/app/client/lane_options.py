@@ -13,6 +13,7 @@ from echomq.app.client.send_options import SendOptions
 from echomq.app.did_you_mean import nearest
 from echomq.app.errors import JobDefinitionError
 from echomq.app.payload.depends import injected, signature_of
+from echomq.app.payload.json_values import Placeholder
 from echomq.app.payload.signature import Arguments
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.lane_rules import rule_of
@@ -62,6 +63,8 @@ def in_lane(
 
 
 def _lane_text(what: str, value: object) -> str:
+    if isinstance(value, Placeholder):
+        raise InvalidInputError(f"{what} is {value!r}, which has no value yet: name the lane with options(lane=...)")
     if isinstance(value, Enum):
         value = value.value if type(value.value) in (str, int) else value.name
     if isinstance(value, bool) or not isinstance(value, str | int | UUID):

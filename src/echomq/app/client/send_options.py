@@ -9,9 +9,9 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import Enum, Flag, auto
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from operator import attrgetter
-from typing import Any, Final, Protocol, TypeAlias, TypedDict, cast
+from typing import Any, Final, Protocol, TypeAlias, TypedDict, cast, get_type_hints
 
 import msgspec
 from msgspec.structs import replace
@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from echomq.app.client.send_hooks import SendHook, Sending
 from echomq.app.client.shared_key_warning import warning_of_sharer
 from echomq.app.did_you_mean import check_keywords
+from echomq.app.errors import JobDefinitionError
 from echomq.app.payload.json_values import encode_value, why_not_json
 from echomq.app.payload.value_errors import full_reason
 from echomq.app.times import Seconds, first_ms, limit_ms
@@ -30,7 +31,7 @@ from echomq.protocol.limits import MAX_KEY, within
 from echomq.protocol.replies import Admission
 from echomq.protocol.validation import MAX_MS, check_job, flag, integer, name_of, new_name, priority_of
 from echomq.protocol.verbs import admission, jobs
-from echomq.protocol.verbs.admission import Admitted, Debounce, Throttle, admit, check_own_id, packed_options
+from echomq.protocol.verbs.admission import NO_MAP, Admitted, Debounce, Options, Throttle, check_own_id, options_of
 from echomq.protocol.verbs.lanes import lane_id
 
 
@@ -58,13 +59,18 @@ class Dedup:
 
 
 class NamedJob(Protocol):
-    """The part of `JobFunction` that a callback option needs."""
+    """The part of a job, with or without options, that a callback option needs."""
 
-    name: str
-    is_coroutine: bool
+    @property
+    def job(self) -> Any: ...
+
+    @property
+    def send_options(self) -> SendOptions: ...
 
 
 JobOrName: TypeAlias = NamedJob | str | None
+CallbackOptions: TypeAlias = tuple[tuple[str, "SendOptions"], ...]
+"""The keyword and the options of each callback that was given with some."""
 
 
 class SendOptionsDict(TypedDict, total=False):
@@ -93,7 +99,7 @@ class SendOptionsDict(TypedDict, total=False):
     id: str | None
     """An id from `mint()`, so that it is known before the send. A second send under it returns the first job."""
     on_success: JobOrName
-    """A job, or its name, to run with a `Success` after this job's completion. It replaces the job's own."""
+    """A job, with any options, or its name, to run with a `Success` after this one. It replaces the job's own."""
     on_failure: JobOrName
     """The same with a `Failure`, after each failed attempt."""
     on_dead: JobOrName
@@ -120,10 +126,12 @@ class Use(Flag):
     """In `@mq.job(...)`, as a default that each send carries."""
     CODE = auto()
     """In `@mq.job(...)`, as a default that stays in the code: a field of `JobOptions` with the same name."""
-    FLOW = auto()
+    CHILD = auto()
+    """On a job that another waits for."""
+    CALLBACK = auto()
     SCHEDULE = auto()
     COPY = auto()
-    """It is kept when the dashboard sends a copy of a job."""
+    """It is kept when a job is sent again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,7 +177,20 @@ def _id(keyword: str, value: str) -> str:
 
 
 def _callback(keyword: str, value: NamedJob | str) -> str:
-    return name_of(keyword, cast("str", getattr(value, "name", value)))
+    return name_of(keyword, cast("str", getattr(getattr(value, "job", value), "name", value)))
+
+
+def callback_options(given: Mapping[str, Any], before: CallbackOptions | None = None) -> CallbackOptions | None:
+    """Update the options of callbacks by the keywords that name one. A bare job or name has those of its definition."""
+    found = dict(before or ())
+    for keyword in _CALLBACKS:
+        if (callback := given.get(keyword)) is not None:
+            found.pop(keyword, None)
+            if isinstance(options := getattr(callback, "send_options", None), SendOptions):
+                options.check_callback(keyword, callback.job.name)
+                if callback.job is not callback:
+                    found[keyword] = options
+    return tuple(sorted(found.items(), key=lambda pair: pair[0])) or None
 
 
 def _dedup(keyword: str, value: str | Dedup) -> Dedup:
@@ -192,46 +213,50 @@ def _meta(keyword: str, value: Mapping[str, object]) -> msgspec.Raw:
         raise InvalidInputError(f"{keyword} cannot be serialised: {full_reason(error)}") from error
 
 
-_ANY_JOB: Final = Use.FLOW | Use.SCHEDULE | Use.COPY
+_ANYWHERE: Final = Use.CHILD | Use.CALLBACK | Use.SCHEDULE
+_ANY_JOB: Final = _ANYWHERE | Use.COPY
 
 OPTIONS: Final = (
     Option(
-        "", None, "debounce_or_throttle", Place.ROW, Use(0), "a debounce or throttle", "debounce(...) and throttle(...)"
-    ),
-    Option("", None, "when", Place.ROW, Use(0), "a time", "at(...) and after(...)"),
-    Option("queue", _queue, "queue", Place.KEYS, Use.CODE | _ANY_JOB),
-    Option("", None, "lane_by", Place.ROW, Use.SCHEDULE, "a lane", "lane_by=... in @mq.job(...)"),
-    Option(
         "",
         None,
-        "lane_rule",
+        "debounce_or_throttle",
         Place.ROW,
-        Use.SCHEDULE,
-        "limits for a lane",
-        "lane, lane_limit and lane_rate in @mq.job(...)",
+        Use.CALLBACK,
+        "a debounce or throttle",
+        "debounce(...) and throttle(...)",
     ),
-    Option("lane", new_name, "lane", Place.ROW, Use.JOB | Use.SCHEDULE | Use.COPY, "a lane"),
+    Option("", None, "when", Place.ROW, Use.CHILD | Use.CALLBACK, "a time", "at(...) and after(...)"),
+    Option("queue", _queue, "queue", Place.KEYS, Use.CODE | _ANY_JOB),
+    Option("", None, "lane_by", Place.ROW, Use.CHILD | Use.SCHEDULE, "lane_by", "lane_by=... in @mq.job(...)"),
+    Option("", None, "lane_rule", Place.ROW, _ANYWHERE, methods="lane, lane_limit and lane_rate in @mq.job(...)"),
+    Option("lane", new_name, "lane", Place.ROW, Use.JOB | _ANY_JOB),
     Option("priority", priority_of, "priority", Place.ROW, Use.JOB | _ANY_JOB),
-    Option("dedup", _dedup, "dedup", Place.ROW, Use.SCHEDULE, "a deduplication key"),
+    Option("dedup", _dedup, "dedup", Place.ROW, Use.CALLBACK | Use.SCHEDULE, "a deduplication key"),
     Option("id", _id, "id", Place.KEYS, Use(0), "an id"),
     Option("own_id", check_own_id, "own_id", Place.ENVELOPE, Use(0), "an own id"),
     Option("max_attempts", partial(integer, least=1), "max_attempts", Place.ENVELOPE, Use.CODE | _ANY_JOB),
     Option("timeout", limit_ms, "timeout_ms", Place.ENVELOPE, Use.CODE | _ANY_JOB),
-    Option("expires", limit_ms, "expires_ms", Place.ENVELOPE_END, Use.JOB | Use.FLOW | Use.SCHEDULE),
+    Option("expires", limit_ms, "expires_ms", Place.ENVELOPE_END, Use.JOB | _ANYWHERE),
     Option("result_ttl", first_ms, "result_ttl_ms", Place.ENVELOPE, Use.CODE | _ANY_JOB),
     Option("meta", _meta, "meta", Place.ENVELOPE, Use.JOB | _ANY_JOB),
     Option("on_success", _callback, "on_success", Place.ENVELOPE, _ANY_JOB),
     Option("on_failure", _callback, "on_failure", Place.ENVELOPE, _ANY_JOB),
     Option("on_dead", _callback, "send_on_dead", Place.ENVELOPE, _ANY_JOB),
+    Option("", None, "callbacks", Place.ENVELOPE, _ANY_JOB),
     Option("", None, "on_dead", Place.ENVELOPE, _ANY_JOB),
 )
 BY_KEYWORD: Final = {each.keyword: each for each in OPTIONS if each.keyword}
 
 _KEYWORDS: Final = tuple(BY_KEYWORD)
+_CALLBACKS: Final = frozenset(each.keyword for each in OPTIONS if each.check is _callback)
 _NOT_ALLOWED: Final = {use: [each for each in OPTIONS if use not in each.uses] for use in Use}
 _IN_ENVELOPE: Final = tuple(each.name for each in OPTIONS if each.place is Place.ENVELOPE)
 _IN_ROW: Final = tuple(each.name for each in OPTIONS if each.place is Place.ROW and each.name != "when")
 _row_options: Final = attrgetter(*_IN_ROW)
+_AS_TEXT: Final = tuple(each for each in _IN_ROW if each not in ("debounce_or_throttle", "dedup", "lane_by", "lane"))
+"""The options that the server takes under their own names, as text."""
+_for_map: Final = attrgetter("when.at_ms", "when.delay_ms", "lane", *_AS_TEXT)
 _EXPIRY: Final = re.compile(rb',"expires_ms":\d+}$')
 
 
@@ -291,6 +316,7 @@ class SendOptions(Record, frozen=True, dict=True):
     """The job's `lane_limit` and `lane_rate`, as the server stores them."""
     before_hooks: SendOptions | None = None
     """The options as the sender gave them, if middleware has seen to `meta` since."""
+    callbacks: CallbackOptions | None = None
 
     def updated(self, options: SendOptionsDict) -> SendOptions:
         """Return a copy with the given options applied. Raises `InvalidInputError` for an invalid one."""
@@ -301,6 +327,8 @@ class SendOptions(Record, frozen=True, dict=True):
             option = BY_KEYWORD[keyword]
             if value is not None and option.check is not None:
                 values[option.name] = option.check(keyword, value)
+        if not _CALLBACKS.isdisjoint(given) and (found := callback_options(given, self.callbacks)) != self.callbacks:
+            values["callbacks"] = found
         if "lane" in values:
             values["lane_by"] = None
         if "dedup" in values and self.debounce_or_throttle is not None:
@@ -321,6 +349,25 @@ class SendOptions(Record, frozen=True, dict=True):
             if (value := getattr(self, each.name)) is not None and value != getattr(NO_OPTIONS, each.name):
                 return f"{each.noun or each.keyword}, which {where}: leave out {each.how_given}"
         return None
+
+    def check_callback(self, keyword: str, name: str) -> None:
+        """Raise `JobDefinitionError` if the job `name` cannot be a callback with these options."""
+        if self.lane_by is not None:
+            raise JobDefinitionError(
+                f"{keyword} names job {name!r}, which has lane_by, but a callback's only argument is its record: "
+                f"name the lane, as in {keyword}={name.rpartition('.')[2]}.options(lane=...)"
+            )
+        if refusal := self.refusal(Use.CALLBACK, "no callback can have, because it may run many times"):
+            raise JobDefinitionError(f"{keyword} names job {name!r} with {refusal}")
+
+    @Cached
+    def stored(self) -> msgspec.Raw:
+        """All the options that are set, as JSON for `stored_options`."""
+        values = {each.name: getattr(self, each.name) for each in OPTIONS} | {"callbacks": self._stored_callbacks()}
+        return msgspec.Raw(msgspec.json.encode({k: v for k, v in values.items() if v != getattr(NO_OPTIONS, k)}))
+
+    def _stored_callbacks(self) -> dict[str, msgspec.Raw] | None:
+        return (self.callbacks and {keyword: options.stored for keyword, options in self.callbacks}) or None
 
     def with_on_dead(self, on_dead: str | None) -> SendOptions:
         return self if on_dead is None else replace(self, on_dead=on_dead)
@@ -359,6 +406,8 @@ class SendOptions(Record, frozen=True, dict=True):
         for name in _IN_ENVELOPE:
             if (value := getattr(self, name)) is not None:
                 out[name] = value
+        if self.callbacks:
+            out["callbacks"] = self._stored_callbacks()
         if self.dedup is not None and self.dedup.replace:
             # This payload may replace that of a job with another due time, which that job may keep.
             out["at_ms"] = False
@@ -392,11 +441,19 @@ class SendOptions(Record, frozen=True, dict=True):
         """Whether the job can go in a plain bulk call: it has a fresh id, and no option for its row."""
         return self is NO_OPTIONS or not (self.when.is_given or self._has_row_options or self.id)
 
+    @property
+    def for_server(self) -> Options:
+        """The options that the server acts on, as one map. Every way to send passes it on unread."""
+        if self is NO_OPTIONS:
+            return NO_MAP
+        shared = _map_and_json(_for_map(self))[0]
+        return {**shared, **options_of(dedup=self.key, own_id=self.own_id)} if self.dedup or self.own_id else shared
+
     def packed(self) -> bytes | None:
         """Return the options as `admit_many` takes them, or None if the job has a key or an id: it needs a call."""
         if self.dedup or self.id or self.own_id:
             return None
-        return _packed(self.when.at_ms, self.when.delay_ms, self.lane, self.priority, self.lane_rule)
+        return _map_and_json(_for_map(self))[1]
 
     def admit(self, queue: str, job_id: str, payload: bytes) -> Call[Admission] | Call[Admitted]:
         """Return the call that enqueues the job, using the simplest verb that supports these options."""
@@ -410,49 +467,39 @@ class SendOptions(Record, frozen=True, dict=True):
         if self.dedup is not None:
             for sent in tuple(KEYED_SENDS.values()):
                 sent[job_id] = self
-        call = admit(
-            queue,
-            job_id,
-            payload,
-            at_ms=when.at_ms,
-            delay_ms=when.delay_ms,
-            group=None if self.lane is None else _lane_id(self.lane),
-            lane_text=self.lane or "",
-            dedup=self.key,
-            own_id=self.own_id,
-            priority=self.priority or 0,
-        )
-        if self.lane_rule is not None:
-            call = admission.with_lane_rule(call, self.lane_rule)
-        return (
-            call if self.debounce_or_throttle is None else warning_of_sharer(call, payload, self.debounce_or_throttle)
-        )
-
-    def schedule_fields(self) -> dict[str, Any]:
-        """Return the fields of a `ScheduleDefinition` that hold the options which are not in its template."""
-        dedup = None if self.dedup is None else self.dedup.verb()
-        return {
-            "group": "" if self.lane is None else _lane_id(self.lane),
-            "lane": self.lane or "",
-            "lane_rule": self.lane_rule or "",
-            "dedup": "" if dedup is None else dedup.key,
-            "dedup_ms": 0 if dedup is None else dedup.window_ms or 0,
-            "dedup_way": "replace" if dedup is not None and dedup.replace else "keep",
-            "expires_in_ms": self.expires_ms,
-            "priority": self.priority or 0,
-        }
-
-
-_lane_id: Final = lru_cache(maxsize=4_096)(lane_id)
+        options = self.for_server
+        call = admission.admit_with(queue, job_id, payload, options)
+        return warning_of_sharer(call, payload, options) if self.dedup or self.own_id else call
 
 
 @lru_cache(maxsize=4_096)
-def _packed(at_ms: int | None, delay_ms: int | None, lane: str | None, priority: int | None, rule: str | None) -> bytes:
+def _map_and_json(values: tuple[Any, ...]) -> tuple[Options, bytes]:
+    at_ms, delay_ms, lane, *others = values
     group = None if lane is None else _lane_id(lane)
-    return packed_options(
-        at_ms=at_ms, delay_ms=delay_ms, group=group, lane_text=lane or "", priority=priority or 0, lane_rule=rule
-    )
+    options = options_of(at_ms=at_ms, delay_ms=delay_ms, group=group, lane_text=lane or "")
+    options |= {name: str(value) for name, value in zip(_AS_TEXT, others, strict=True) if value}
+    return options, msgspec.json.encode(options)
 
+
+def stored_options(stored: Mapping[str, Any]) -> SendOptions:
+    """Return options from their decoded JSON, by the names of `OPTIONS`. Raises `msgspec.ValidationError`."""
+    types, values = _types(), dict[str, Any]()
+    for name in (each.name for each in OPTIONS if stored.get(each.name) is not None):
+        value = stored[name]
+        if name == "meta":
+            values[name] = msgspec.Raw(msgspec.json.encode(value))
+        elif name == "callbacks":
+            each = msgspec.convert(value, dict[str, dict[str, Any]])
+            values[name] = tuple((keyword, stored_options(options)) for keyword, options in each.items())
+        elif name == "debounce_or_throttle":
+            values[name] = msgspec.convert(value, Throttle if "window_ms" in msgspec.convert(value, dict) else Debounce)
+        else:
+            values[name] = msgspec.convert(value, types[name])
+    return SendOptions(**values)
+
+
+_types: Final = cache(partial(get_type_hints, SendOptions))
+_lane_id: Final = lru_cache(maxsize=4_096)(lane_id)
 
 NO_OPTIONS: Final = SendOptions()
 

@@ -13,15 +13,16 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeAlias, cast
 
-import msgspec
-
 from echomq.app.client.backend import Connected
 from echomq.app.client.concurrent_sends import bulk_ranges
-from echomq.app.client.send_options import NO_OPTIONS, SendOptions
-from echomq.app.client.sender_events import announce_added, is_observed
+from echomq.app.client.flow_sending import FlowSent, asend_flow, flow_plan, send_flow
+from echomq.app.client.planned import Planned, Send
+from echomq.app.client.send_options import NO_OPTIONS
+from echomq.app.client.sender_events import announce_added, is_observed, observed
 from echomq.identity.id_format import unix_ms
 from echomq.identity.minter import mint, minter, wall_clock_ms
 from echomq.protocol.call import Call, Plan
+from echomq.protocol.composition import together
 from echomq.protocol.errors import DisconnectedError, EchoMQError, ReplicationError, WireError
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs import jobs
@@ -41,20 +42,6 @@ _ADMITTED: Final = Admission.ADMITTED
 _SCHEDULED: Final = Admission.SCHEDULED
 
 Answer: TypeAlias = Admission | Admitted | EchoMQError
-
-
-class Send(msgspec.Struct, frozen=True, eq=False, gc=False):
-    """What is known of a job to be sent, besides its payload."""
-
-    name: str
-    queue: str
-    options: SendOptions
-    result_ttl_ms: int
-
-
-def new_send(name: str, queue: str, options: SendOptions, default_ttl_ms: int) -> Send:
-    """`default_ttl_ms` is the `result_ttl` of the job's function, which counts unless the send has its own."""
-    return Send(name, queue, options, default_ttl_ms if options.result_ttl_ms is None else options.result_ttl_ms)
 
 
 Chunk: TypeAlias = tuple[list[Send], list[bytes]]
@@ -207,8 +194,9 @@ class _Batch:
         self._payloads = payloads
         self._calls: list[tuple[Sequence[int], Call[Any]]] = []
         """The calls of the next round trip, each with the indexes of its jobs."""
+        self._flows: list[int] = []
         first = sends[0]
-        if first.options.is_bulk and sends.count(first) == len(sends):
+        if first.options.is_bulk and not first.children and sends.count(first) == len(sends):
             for start, end in bulk_ranges(payloads):
                 call = jobs.enqueue_fresh(first.queue, self._ids[start:end], payloads[start:end])
                 self._calls.append((range(start, end), call))
@@ -221,7 +209,9 @@ class _Batch:
         with_options: defaultdict[str, dict[int, bytes]] = defaultdict(dict)
         for at in wanted:
             job = self._sends[at]
-            if job.options.is_bulk:
+            if job.children:
+                self._flows.append(at)
+            elif job.options.is_bulk:
                 plain[job.queue].append(at)
             elif (packed := job.options.packed()) is not None:
                 with_options[job.queue][at] = packed
@@ -249,7 +239,7 @@ class _Batch:
     @property
     def is_full(self) -> bool:
         """Whether another batch may follow."""
-        return len(self._sends) >= BATCH_SIZE or sum(map(len, self._payloads)) >= BATCH_BYTES
+        return bool(self._flows) or len(self._sends) >= BATCH_SIZE or sum(map(len, self._payloads)) >= BATCH_BYTES
 
     def plan(self) -> Plan[Sent]:
         """Send the jobs until each has its outcome, then announce them. It only yields lists, so it never raises."""
@@ -270,7 +260,19 @@ class _Batch:
             self._add_calls(again)
         if publications := self._announce():
             yield publications
+        yield from together(map(self._add_flow, self._flows))
         return self._sends, self._ids, self._answers
+
+    def _add_flow(self, at: int) -> Plan[None]:
+        job = self._sends[at]
+        self._ids[at] = job.options.id or self._ids[at]
+        plan = flow_plan(
+            self._mq.backend, [Planned(job, job.options.without_expiry(self._payloads[at]))], self._ids[at]
+        )
+        try:
+            _, self._answers[at] = yield from cast("Plan[FlowSent]", observed(plan, events=self._mq.events))
+        except EchoMQError as error:
+            self._answers[at] = error
 
     def _by_job(self, replies: Sequence[Any]) -> Iterator[tuple[int, Answer]]:
         """Yield each job's index and answer, but skip the bulk calls that have admitted all their jobs."""
@@ -288,7 +290,9 @@ class _Batch:
         return [
             call
             for job, job_id, answer in zip(self._sends, self._ids, self._answers, strict=True)
-            if (admitted := accepted(answer, job_id)) and (call := announce_added(job.queue, admitted, events=events))
+            if not job.children  # a flow announces its own
+            and (admitted := accepted(answer, job_id))
+            and (call := announce_added(job.queue, admitted, events=events))
         ]
 
 
@@ -306,7 +310,7 @@ def send_batches(mq: Connected, chunks: Iterable[Chunk], record: Callable[[Sent]
 
     if mq.backend.eager is not None:
         for (job,), (payload,) in chunks:
-            admitted = send(mq, job, payload)
+            admitted = send_flow(mq, [Planned(job, payload)])[1] if job.children else send(mq, job, payload)
             record(([job], [admitted.id], [admitted]))
         return
     batches = (
@@ -330,7 +334,9 @@ async def asend_batches(mq: Connected, chunks: Iterable[Chunk | None], record: C
     """Async version of `send_batches`, which sends a batch in parts. At each None it lets other tasks run."""
     if mq.backend.eager is not None:
         for (job,), (payload,) in filter(None, chunks):
-            admitted = await asend(mq, job, payload)
+            admitted = (
+                (await asend_flow(mq, [Planned(job, payload)]))[1] if job.children else await asend(mq, job, payload)
+            )
             record(([job], [admitted.id], [admitted]))
         return
     sending: list[asyncio.Task[Sent]] = []

@@ -1,38 +1,44 @@
-"""Warns a sender that two functions use one debounce or throttle key, so that one takes the other's place."""
+"""Warns a sender that two functions use one key or own id, so that one takes the other's place."""
 
 from __future__ import annotations
 
 import logging
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from echomq.app.payload.encoding import name_in
 from echomq.identity.text import cut
 from echomq.protocol.call import Call, Reply
-from echomq.protocol.verbs.admission import Admitted, Debounce, Throttle, sharer_in
+from echomq.protocol.verbs.admission import Admitted, Options, sharer_in
 
 log: Final = logging.getLogger("echomq")
 
+_KEYS: Final = {"debounce": "debounce key", "throttle": "throttle key", "throttle_replace": "throttle key"}
 _warned: Final = set[frozenset[str]]()
 
 
-def warning_of_sharer(call: Call[Admitted], payload: bytes, key: Debounce | Throttle) -> Call[Admitted]:
-    """Return the call, made to log once for each pair of functions that the server finds under one key."""
+def warning_of_sharer(call: Call[Admitted], payload: bytes, options: Options) -> Call[Admitted]:
+    """Return the call, made to warn if the server finds another function under its key or own id."""
 
     def decode(reply: Reply) -> Admitted:
         if other := sharer_in(reply):
-            _warn(name_in(payload, len(payload)) or "", other, key)
+            warn_of_sharer(name_in(payload, len(payload)) or "", other, options)
         return call.decode(reply)
 
     return replace(call, decode=decode)
 
 
-def _warn(name: str, other: str, key: Debounce | Throttle) -> None:
-    if (pair := frozenset((name, other))) in _warned:
+def warn_of_sharer(name: str, other: str | None, options: Options) -> None:
+    """Log once for each pair of functions."""
+    if other is None or other == name or (pair := frozenset((name, other))) in _warned:
         return
     _warned.add(pair)
+    own_id = options.get("own_id")
+    what = "own_id" if own_id else _KEYS.get(options["dedup_way"], "deduplication key")
     log.warning(
-        "jobs %r and %r share the %s key %r, so one of them may never run: a key belongs to the whole queue; "
-        "if both should run, give each a key of its own",
-        *(cut(other), cut(name), type(key).__name__.lower(), cut(key.key)),
+        "jobs %r and %r share the %s %r, so one of them may never run: %s belongs to the whole queue; "
+        "if both should run, give each %s of its own",
+        *(cut(other), cut(name), what, cut(own_id or options["dedup"])),
+        *(("an own_id", "one") if own_id else ("a key", "a key")),
     )

@@ -1,71 +1,92 @@
-"""A call as text, to be sent later by any process (protocol §14). Sending it again makes no second job.
+"""A call or a flow as text, to be sent later by any process (protocol §14). Sending it again makes no second job.
 
-It keeps every option of `OPTIONS` that it does not refuse, so a new option needs no change here.
+It keeps every option of `OPTIONS`, so a new option needs no change here.
 """
 
 from __future__ import annotations
 
-from typing import Any, Final, Literal, get_type_hints
+from typing import Any, Final, Literal
 
 import msgspec
 from msgspec.structs import replace
 
-from echomq.app.client.send_options import OPTIONS, Place, RunAt, SendOptions
-from echomq.app.client.sending import Send
+from echomq.app.client.planned import Planned, Send
+from echomq.app.client.send_options import OPTIONS, Place, RunAt, SendOptions, stored_options
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import mint, wall_clock_ms
 from echomq.identity.text import cut
+from echomq.protocol.verbs.flows import OnDeath
 
 REMEMBER_MS: Final = 3_600_000
 """The least `result_ttl` of a stored call: a repeat is known as one while the result is kept."""
 
-_REFUSED: Final = [each for each in OPTIONS if each.name in ("debounce_or_throttle", "dedup", "own_id")]
-"""The server may answer these with another job, whose id is not the one that was handed out."""
-_IN_ENVELOPE: Final = [each.name for each in OPTIONS if each.place is Place.ENVELOPE and each not in _REFUSED]
-_BESIDE: Final = [each.name for each in OPTIONS if each.place is not Place.ENVELOPE and each not in _REFUSED]
-_TYPES: Final = get_type_hints(SendOptions)
+# An own id is in both places, so that a version that would send the job without it leaves the row alone.
+_BESIDE: Final = [each.name for each in OPTIONS if each.place is not Place.ENVELOPE or each.name == "own_id"]
+_IN_ENVELOPE: Final = [each.name for each in OPTIONS if each.place is Place.ENVELOPE]
 
 
-class _Stored(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    v: Literal[1]
-    added_ms: int
+class _Job(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
     options: dict[str, Any]
     envelope: dict[str, msgspec.Raw]
+    children: tuple[_Job, ...] = ()
+    on_death: OnDeath = OnDeath.FAIL_PARENT
+    shares: int = 0
+
+
+class _Stored(_Job, frozen=True):
+    v: Literal[1]
+    added_ms: int
 
 
 def store_call(job: Send, payload: bytes) -> tuple[Send, str]:
     """Return the job with its id and its raised `result_ttl`, and its text. `payload` has no expiry yet."""
-    options = job.options
-    for each in _REFUSED:
-        if getattr(options, each.name) is not None:
-            raise InvalidInputError(
-                f"job {job.name!r} has {each.noun}, which the outbox does not take: leave out {each.how_given}"
-            )
-    options = replace(options, id=options.id or mint(), queue=job.queue, lane_by=None)  # `lane` has its value
-    envelope = msgspec.json.decode(payload, type=dict[str, msgspec.Raw])
+    if job.options.dedup is not None and job.options.dedup.replace:
+        raise InvalidInputError(
+            f"job {job.name!r} would replace another's arguments, which the outbox does not take, because its rows "
+            "are sent in any order: leave out debounce(...) and replace=True"
+        )
+    options = replace(job.options, id=job.options.id or mint(), queue=job.queue, lane_by=None)  # `lane` has its value
+    top = _stored(Planned(replace(job, options=options), payload))
     if job.result_ttl_ms < REMEMBER_MS:
-        envelope["result_ttl_ms"] = msgspec.Raw(b"%d" % REMEMBER_MS)
-    beside = {name: value for name in _BESIDE if (value := getattr(options, name)) is not None}
-    text = msgspec.json.encode(_Stored(1, wall_clock_ms(), beside, envelope)).decode()
-    return Send(job.name, job.queue, options, max(job.result_ttl_ms, REMEMBER_MS)), text
+        top.envelope["result_ttl_ms"] = msgspec.Raw(b"%d" % REMEMBER_MS)
+    stored = _Stored(1, wall_clock_ms(), options=top.options, envelope=top.envelope, children=top.children)
+    job = replace(job, options=options, result_ttl_ms=max(job.result_ttl_ms, REMEMBER_MS))
+    return job, msgspec.json.encode(stored).decode()
+
+
+def _stored(each: Planned) -> _Job:
+    options = replace(each.job.options, queue=each.job.queue, lane_by=None)
+    return _Job(
+        options={name: value for name in _BESIDE if (value := getattr(options, name)) is not None},
+        envelope=msgspec.json.decode(each.payload, type=dict[str, msgspec.Raw]),
+        children=tuple(map(_stored, each.job.children)),
+        on_death=each.on_death,
+        shares=each.shares,
+    )
 
 
 def load_call(text: str) -> tuple[Send, bytes]:
     """Return the job and its payload, for sending now. Raises `InvalidInputError` unless all of the text is known."""
     try:
         stored = msgspec.json.decode(text, type=_Stored)
-        if unknown := stored.options.keys() - _BESIDE:
-            raise InvalidInputError(f"it has the option {min(unknown)!r}")
-        values = {name: msgspec.convert(value, _TYPES[name]) for name, value in stored.options.items()}
-        for name in stored.envelope.keys() & _IN_ENVELOPE:
-            values[name] = stored.envelope[name] if name == "meta" else msgspec.json.decode(stored.envelope[name])
-        options = _after(SendOptions(**values), max(0, wall_clock_ms() - stored.added_ms))
-        name = msgspec.json.decode(stored.envelope.get("job", b"null"), type=str)
-        queue, payload = options.queue or "", msgspec.json.encode(stored.envelope)
-        options.admit(queue, options.id or "", payload)  # what it refuses would stop a whole batch
-    except (msgspec.MsgspecError, InvalidInputError) as error:
+        top = _loaded(stored, max(0, wall_clock_ms() - stored.added_ms), stored.options.get("id", ""))
+    except (msgspec.MsgspecError, InvalidInputError, RecursionError) as error:
         raise InvalidInputError(f"this version of EchoMQ cannot read the stored call: {cut(str(error))}") from None
-    return Send(name, queue, options, REMEMBER_MS), payload
+    return top.job, top.payload
+
+
+def _loaded(stored: _Job, waited_ms: int, job_id: str) -> Planned:
+    if unknown := stored.options.keys() - _BESIDE:
+        raise InvalidInputError(f"it has the option {min(unknown)!r}")
+    members = {name: msgspec.json.decode(stored.envelope[name]) for name in stored.envelope.keys() & _IN_ENVELOPE}
+    options = stored_options(members | stored.options)
+    if not (stored.children or stored.shares):  # a parent's times count from the end of its children
+        options = _after(options, waited_ms)
+    name = msgspec.json.decode(stored.envelope.get("job", b"null"), type=str)
+    queue, payload = options.queue or "", msgspec.json.encode(stored.envelope)
+    options.admit(queue, job_id, payload)  # what it refuses would stop a whole batch
+    children = tuple(_loaded(each, waited_ms, job_id) for each in stored.children)
+    return Planned(Send(name, queue, options, REMEMBER_MS, children), payload, stored.on_death, stored.shares)
 
 
 def _after(options: SendOptions, waited_ms: int) -> SendOptions:

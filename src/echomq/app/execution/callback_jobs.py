@@ -5,27 +5,48 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import replace
-from typing import Any, Final
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from echomq.app.client.send_options import NO_OPTIONS
+from echomq.app.client.client import Client
+from echomq.app.client.planned import Send, new_send
+from echomq.app.client.send_options import NO_OPTIONS, SendOptions, stored_options
+from echomq.app.client.sending import asend
 from echomq.app.client.server_clock import QueueClock, host_clock
 from echomq.app.errors import EnvelopeError, JobDefinitionError
 from echomq.app.jobs.callback_arguments import Failure, Success
-from echomq.app.jobs.job_function import JobFunction, check_needs_no_lane
-from echomq.app.payload.encoding import Envelope, decode, decode_body, write_envelope
+from echomq.app.jobs.decorator_options import Callbacks
+from echomq.app.jobs.job_function import JobFunction
+from echomq.app.payload.encoding import Envelope, decode, decode_body, encode, name_in, write_envelope
 from echomq.app.payload.value_errors import reason_without_value
 from echomq.identity.minter import mint
-from echomq.protocol.errors import PayloadTooLargeError, last_attempt
+from echomq.protocol.errors import EchoMQError, InvalidInputError, PayloadTooLargeError, last_attempt
 from echomq.protocol.replies import Claimed
-from echomq.protocol.validation import payload_of
+from echomq.protocol.validation import MAX_PRIORITY, payload_of
 from echomq.protocol.verbs.callbacks import Callback, OwedCallback
 from echomq.runtime.error_text import one_line
-from echomq.runtime.outcomes import Bury, Done, Outcome, Retry
+from echomq.runtime.outcomes import DONE, Bury, Done, Later, Outcome, Retry
 
 log: Final = logging.getLogger("echomq.worker")
+
+_FORWARD_AGAIN_MS: Final = 1_000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AppCallback(Callback):
+    """A callback as the app has planned it, which eager mode needs."""
+
+    job: Send
+
+
+class _Chosen(NamedTuple):
+    """A callback's name, and the options that it was given with: objects from the code, or JSON from a send."""
+
+    name: str | None
+    options: Any = None
 
 
 class CallbackFactory:
@@ -34,16 +55,25 @@ class CallbackFactory:
     def __init__(self, jobs: Mapping[str, JobFunction[..., Any]], now_ms: QueueClock = host_clock) -> None:
         self._now_ms = now_ms
         self._jobs = jobs
+        self.forwards = True
+        """Whether a callback for another queue is first admitted to its job's, as it must be on a server."""
+        self.on_dead: str | None = None
+        """The app's own, which also hears of jobs that this worker does not know."""
+
+    @property
+    def _mq(self) -> Client:
+        """Any of our jobs leads to the app."""
+        return next(iter(self._jobs.values())).mq
 
     def attach(
         self, outcome: Outcome, job: JobFunction[..., Any], queue: str, claimed: Claimed, envelope: Envelope
     ) -> Outcome:
         """Return the outcome with its callbacks attached."""
         own = job.defaults.callbacks
-        on_success, on_failure = envelope.on_success or own.on_success, envelope.on_failure or own.on_failure
+        on_success, on_failure = _chosen("on_success", envelope, own), _chosen("on_failure", envelope, own)
         attempt = claimed.failures + 1
         if isinstance(outcome, Done):
-            if on_success is None:
+            if on_success.name is None:
                 return outcome
             result = job.returns.plain(payload_of(outcome.result))
             success = Success(claimed.id, job.name, queue, attempt, result, *_args_and_meta(job, envelope))
@@ -57,34 +87,53 @@ class CallbackFactory:
         failure = Failure(claimed.id, job.name, queue, attempt, error, True, None, *call)
         if isinstance(outcome, Retry):
             outcome = replace(outcome, then=self._job(on_failure, failure))
-        return replace(outcome, at_death=self._job(envelope.send_on_dead or own.on_dead, failure))
+        return replace(outcome, at_death=self._job(_chosen("on_dead", envelope, own), failure))
 
     def for_owed(self, queue: str, owed: OwedCallback) -> Callback | None:
-        """Return the `on_dead` callback of a job that died outside a worker, or None if its envelope names none."""
+        """Return the `on_dead` callback of a job that has died without one, or None if nothing names one."""
         try:
             envelope = decode(owed.payload)
         except EnvelopeError:
-            return None
-        if not isinstance(envelope.on_dead, str):
-            return None
+            if (name := name_in(owed.payload, len(owed.payload))) is None:
+                return None
+            envelope = Envelope(1, name)
         job = self._jobs.get(envelope.job)
+        own = Callbacks(on_dead=self.on_dead) if job is None else job.defaults.callbacks
+        chosen = _chosen("on_dead", envelope, own)
+        if isinstance(envelope.on_dead, str) and envelope.on_dead != chosen.name:
+            chosen = _Chosen(envelope.on_dead)  # what the sender's code said
+        if chosen.name is None or (job is None and chosen.name == envelope.job):
+            return None
         name, call = envelope.job if job is None else job.name, _args_and_meta(job, envelope)
         # An attempt that ended with a lapsed lease is not counted in `failures`.
         attempt = last_attempt(owed.error, failures=owed.failures, stalled=owed.stalled)
-        failure = Failure(owed.id, name, queue, attempt, _escaped(owed.error), True, None, *call)
-        return self._job(envelope.on_dead, failure)
+        return self._job(chosen, Failure(owed.id, name, queue, attempt, _escaped(owed.error), True, None, *call))
 
-    def _job(self, name: str | None, record: Success | Failure) -> Callback | None:
+    async def forward(self, claimed: Claimed, envelope: Envelope) -> Outcome:
+        """Send a callback on to its own queue, under the same id, so that a repeat adds nothing."""
+        members = msgspec.json.decode(claimed.payload, type=dict[str, msgspec.Raw])
+        del members["forward"]
+        try:
+            options = msgspec.structs.replace(stored_options({**envelope.forward}), id=claimed.id)
+            queue = self._mq.checked_queue(self._mq.full_queue_name(options.queue or ""))
+            await asend(self._mq, new_send(envelope.job, queue, options, 0), msgspec.json.encode(members))
+        except (msgspec.ValidationError, InvalidInputError, TypeError) as error:
+            return Bury(f"the options of this callback cannot be read: {error}")
+        except EchoMQError as error:
+            log.warning("%s: its queue does not take this callback now: %s", claimed.id, one_line(error))
+            return Later(_FORWARD_AGAIN_MS, yield_time=True)
+        return DONE
+
+    def _job(self, chosen: _Chosen, record: Success | Failure) -> Callback | None:
         """Build a callback that takes `record`. If that is too large, leave out the arguments and the result."""
-        if name is None:
+        if (name := chosen.name) is None:
             return None
         try:
             try:
-                return Callback(mint(), self._payload(name, record))
+                return self._callback(name, chosen.options, record)
             except PayloadTooLargeError:
                 omitted = {"args": None, "kwargs": None} | ({"result": None} if isinstance(record, Success) else {})
-                short = msgspec.structs.replace(record, **omitted)
-                return Callback(mint(), self._payload(name, short))
+                return self._callback(name, chosen.options, msgspec.structs.replace(record, **omitted))
         except JobDefinitionError as error:
             log.error("%s: %s", record.id, one_line(error))
             return None
@@ -94,20 +143,32 @@ class CallbackFactory:
             log.error("%s: %s cannot be enqueued as its callback: %s", record.id, one_line(name), why)
             return None
 
-    def _payload(self, name: str, record: Success | Failure) -> bytes:
-        job = self._jobs.get(name)
-        args = (msgspec.to_builtins(record),)
-        if job is not None:
-            options = job.defaults.sends
-            check_needs_no_lane("its callback", job.name, options)
-            if hooks := job.mq.send_hooks:
-                options = options.with_hook_meta(hooks, job.name, record.queue, (record,))
-            return options.with_expiry(job.encoded(args, {}, options), self._now_ms(job.queue))
-        # Another worker may know this job, as in a rolling deploy. Any of our jobs leads to the app.
-        mq = next(iter(self._jobs.values())).mq
-        meta = NO_OPTIONS.with_hook_meta(mq.send_hooks, name, record.queue, (record,)).meta
-        more = {} if meta is None else {"meta": msgspec.json.decode(meta)}
-        return write_envelope(name, args, {}, more, codec=mq.codecs.first, max_bytes=mq.max_payload)
+    def _callback(self, name: str, given: Any, record: Success | Failure) -> Callback:
+        mq, job = self._mq, self._jobs.get(name)  # another worker may know it, as in a rolling deploy
+        if given is None:
+            given = NO_OPTIONS if job is None else job.defaults.sends
+        options = given if isinstance(given, SendOptions) else stored_options(given)
+        name, queue = name if job is None else job.name, mq.full_queue_name(options.queue or record.queue)
+        options.check_callback("its callback", name)
+        if mq.send_hooks:
+            options = options.with_hook_meta(mq.send_hooks, name, queue, (record,))
+        # One step of the server cannot write to two queues.
+        forwards = self.forwards and options.queue is not None and queue != record.queue
+        more = {**options.envelope_fields, "forward": options.stored} if forwards else options.envelope_fields
+        write = partial(write_envelope, name) if job is None else partial(encode, job.arguments)
+        payload = write((msgspec.to_builtins(record),), {}, more, codec=mq.codecs.first, max_bytes=mq.max_payload)
+        if forwards:
+            return Callback(mint(), payload, {"priority": str(MAX_PRIORITY)})
+        payload = options.with_expiry(payload, self._now_ms(record.queue))
+        return AppCallback(mint(), payload, options.for_server, job=Send(name, queue, options, 0))
+
+
+def _chosen(keyword: str, envelope: Envelope, own: Callbacks) -> _Chosen:
+    """A send's callback counts over that of the job's code."""
+    if name := getattr(envelope, "send_on_dead" if keyword == "on_dead" else keyword):
+        given: Any = envelope.callbacks
+        return _Chosen(name, given.get(keyword) if isinstance(envelope.callbacks, dict) else None)
+    return _Chosen(getattr(own, keyword), dict(own.options).get(keyword) if own.options else None)
 
 
 def _args_and_meta(

@@ -63,7 +63,8 @@ class Dispatcher:
         in_job_process: bool = False,
         now_ms: QueueClock = host_clock,
     ) -> None:
-        self._now_ms = now_ms
+        self.start_ms = now_ms
+        """The time at which a job counts as starting, for its expiry."""
         self._jobs = jobs
         self._unknown_jobs = unknown_jobs
         self._lifespan = lifespan or Lifespan()
@@ -85,6 +86,8 @@ class Dispatcher:
         """Return the work to await or run in a thread, or an outcome if the job cannot run."""
         try:
             envelope = decode(claimed.payload)
+            if envelope.forward is not None:
+                return self.callback_factory.forward(claimed, envelope)
             job = self._jobs.get(envelope.job)
             if job is None:
                 return self._unknown(queue, claimed, envelope)
@@ -146,7 +149,7 @@ class Dispatcher:
         return work if isinstance(work, Outcome | InThread) else await work
 
     def _expired(self, queue: str, envelope: Envelope) -> Bury | None:
-        if envelope.expires_ms is None or self._in_job_process or self._now_ms(queue) <= envelope.expires_ms:
+        if envelope.expires_ms is None or self._in_job_process or self.start_ms(queue) <= envelope.expires_ms:
             return None
         return Bury(f"expired: it was not to start after {utc_text(envelope.expires_ms)}")
 

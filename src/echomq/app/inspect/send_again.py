@@ -10,16 +10,21 @@ import msgspec
 from echomq.app.inspect.overview import envelope_of
 from echomq.app.payload.encoding import Envelope
 from echomq.identity import mint
-from echomq.protocol.call import Plan
+from echomq.protocol.call import Call, Plan
 from echomq.protocol.errors import StateError
+from echomq.protocol.keys import keys
 from echomq.protocol.replies import State
 from echomq.protocol.verbs import admission
 from echomq.protocol.views.job_details import JobDetails, details
+from echomq.protocol.views.job_view import JobView
+from echomq.protocol.views.queue_view import text_or_none
 
 COPIED: Final = frozenset(
     ("v", "job", "args", "kwargs", "codec", "body", "max_attempts", "timeout_ms", "result_ttl_ms", "meta")
-) | {"on_success", "on_failure", "send_on_dead", "on_dead"}
+) | {"on_success", "on_failure", "send_on_dead", "on_dead", "callbacks"}
 """The call, and the envelope's options that `client/send_options.py` marks for a copy."""
+_SPENT: Final = ("in", "at", "expires_in")
+"""A copy is due at once."""
 
 
 def why_not(seen: JobDetails) -> str | None:
@@ -42,7 +47,7 @@ def can_send_again(queue: str, job_id: str) -> Plan[bool]:
 
 
 def send_again(queue: str, job_id: str, jobs: Mapping[str, Any]) -> Plan[str]:
-    """Return the new job's id, or raise `StateError`. The app's `jobs` know the limits that go with a lane.
+    """Return the new job's id, or raise `StateError`. The app's `jobs` know the limits of today's code.
 
     The stored arguments are passed on as they are, so this needs no codec, and shows them to nobody.
     """
@@ -53,10 +58,17 @@ def send_again(queue: str, job_id: str, jobs: Mapping[str, Any]) -> Plan[str]:
     assert isinstance(call, Envelope)
     stored = msgspec.json.decode(job.payload, type=dict[str, msgspec.Raw])
     payload = msgspec.json.encode({name: value for name, value in stored.items() if name in COPIED})
-    rule = jobs[call.job].defaults.sends.lane_rule if job.lane_id and call.job in jobs else None
+    options = {name: value for name, value in job.options.items() if name not in _SPENT}
+    if job.lane_id:
+        rule = jobs[call.job].defaults.sends.lane_rule if call.job in jobs else (yield from lane_rule_of(job))
+        options |= {"lane": job.lane_name or "", "lane_rule": rule or ""}
     copy = mint()
-    admit = admission.admit(
-        queue, copy, payload, group=job.lane_id, lane_text=job.lane_name or "", priority=job.priority
-    )
-    yield admit if rule is None else admission.with_lane_rule(admit, rule)
+    yield admission.admit_with(queue, copy, payload, options)
     return copy
+
+
+def lane_rule_of(job: JobView) -> Plan[str | None]:
+    """Return the limits for a copy of a job whose code is not known: its lane's present ones, or those it ran under."""
+    names = (keys(job.queue).lanes_rules,)
+    present = yield Call("lane rule", names, (job.lane_id or "",), text_or_none, command="HGET", subject=job.queue)
+    return present or job.options.get("lane_rule")

@@ -12,7 +12,7 @@ from echomq.identity.times import format_duration, instant, utc_text
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.lane_view import LaneView
-from echomq.protocol.views.queue_view import QueueSettings, QueueView
+from echomq.protocol.views.queue_view import QueueSettings, QueueView, number
 
 WORKERS_STUCK: Final = "every slot of its workers is held by a thread that has timed out and still runs"
 SERVER_FULL: Final = "the server is full (maxmemory), so it takes no new job and schedules cannot fire"
@@ -30,7 +30,9 @@ def why_job(
 ) -> str | None:
     """Return why a job is not running, or None if it is, or has ended."""
     if job.state is State.AWAITING_CHILDREN:
-        return _joined(["its children have not all ended"], server_full=server_full)
+        delay_ms = number(job.options.get("in", "").encode())
+        then = f", and it starts {format_duration(delay_ms)} after the last" if delay_ms else ""
+        return _joined([f"its children have not all ended{then}"], server_full=server_full)
     ahead = job.at_ms is not None and job.at_ms > seen.now_ms
     reasons: list[str] = []
     if job.state is State.ACTIVE and not ahead:

@@ -7,8 +7,10 @@ from typing import Any, Final, TypeVar
 
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
-from echomq.app.client.sending import BATCH_BYTES, Chunk, Send, Sent, asend_batches, batch_size, send_batches
-from echomq.app.jobs.job_function import Bound, call_text, handle_of, send_of
+from echomq.app.client.planned import Send
+from echomq.app.client.sending import BATCH_BYTES, Chunk, Sent, asend_batches, batch_size, send_batches
+from echomq.app.jobs.flow_tree import CallOrFlow, Flow, as_one
+from echomq.app.jobs.job_function import Bound, handle_of, send_of
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs.admission import Admitted
@@ -17,6 +19,7 @@ R = TypeVar("R")
 
 YIELD_EVERY: Final = 200
 """Jobs to prepare before yielding to the event loop."""
+_FLOWS_AT_ONCE: Final = 100
 
 
 class EnqueueManyError(EchoMQError):
@@ -37,14 +40,14 @@ class EnqueueManyError(EchoMQError):
         return [job for index, job in enumerate(self.jobs) if index not in self.errors]
 
 
-def send_all(mq: Client, bounds: Iterable[Bound[R]]) -> list[Job[R]]:
+def send_all(mq: Client, bounds: Iterable[CallOrFlow[R]]) -> list[Job[R]]:
     """See `EchoMQ.enqueue_many`."""
     bulk = BulkSend(mq, bounds)
     send_batches(mq, filter(None, bulk.chunks()), bulk.record)
     return bulk.result()
 
 
-async def asend_all(mq: Client, bounds: Iterable[Bound[R]]) -> list[Job[R]]:
+async def asend_all(mq: Client, bounds: Iterable[CallOrFlow[R]]) -> list[Job[R]]:
     """See `EchoMQ.aenqueue_many`."""
     bulk = BulkSend(mq, bounds)
     await asend_batches(mq, bulk.chunks(), bulk.record)
@@ -54,8 +57,8 @@ async def asend_all(mq: Client, bounds: Iterable[Bound[R]]) -> list[Job[R]]:
 class BulkSend:
     """Splits an iterable of calls into batches, and collects their handles and errors."""
 
-    def __init__(self, mq: Client, bounds: Iterable[Bound[Any]]) -> None:
-        if isinstance(bounds, Bound):
+    def __init__(self, mq: Client, bounds: Iterable[CallOrFlow[Any]]) -> None:
+        if isinstance(bounds, Bound | Flow):
             raise InvalidInputError("enqueue_many takes many calls: write enqueue_many([send.s(...), send.s(...)])")
         if not isinstance(bounds, Iterable):
             raise InvalidInputError(f"enqueue_many takes many calls, as in [send.s(...)], not {bounds!r:.200}")
@@ -72,16 +75,21 @@ class BulkSend:
         """
         sends: list[Send] = []
         payloads: list[bytes] = []
-        last: dict[object, Send] = {}  # by function; calls with the same options are checked once, and share it
+        last: dict[object, Send] = {}  # by function; calls with the same options share it
         most, size = batch_size(self._mq), 0
         try:
             for bound in self._bounds:
-                job = last.get(bound.job) if type(bound) is Bound and not bound.takes else None
-                if job is None or job.options is not bound.options:
-                    job = last[bound.job] = self._send_of(bound)
+                if type(bound) is Bound and not bound.takes and bound.job.mq is self._mq:
+                    job, payload = last.get(bound.job), bound.encoded
+                    if job is None or job.options is not bound.options:
+                        job = last[bound.job] = send_of(bound.job, bound.options, bound.queue)
+                else:
+                    each = as_one("enqueue_many", bound, self._mq)
+                    job, payload = each.job, each.payload
+                    size += BATCH_BYTES // _FLOWS_AT_ONCE
                 sends.append(job)
-                payloads.append(bound.encoded)
-                size += len(bound.encoded)
+                payloads.append(payload)
+                size += len(payload)
                 if len(sends) >= most or size >= BATCH_BYTES:
                     yield sends, payloads
                     sends, payloads, size = [], [], 0
@@ -116,18 +124,6 @@ class BulkSend:
         if self._errors:
             raise self._error(f"the first of the others failed with {next(iter(self._errors.values()))}")
         return self._jobs
-
-    def _send_of(self, bound: Bound[Any]) -> Send:
-        if not isinstance(bound, Bound):
-            raise InvalidInputError(
-                f"enqueue_many takes calls such as send.s(...), not {type(bound).__name__}: {bound!r:.200}"
-            )
-        if bound.job.mq is not self._mq:
-            raise InvalidInputError(
-                f"{call_text(bound)} belongs to another EchoMQ: send it with that one's enqueue_many"
-            )
-        bound.check_complete()
-        return send_of(bound.job, bound.options, bound.queue)
 
     def _error(self, why: str) -> EnqueueManyError:
         sent = len(self._jobs) - len(self._errors)

@@ -9,7 +9,7 @@ from typing import Any, Final, ParamSpec, TypeVar, cast, overload
 
 from echomq.app.client.client import Client
 from echomq.app.client.lane_options import check_lane_by, in_lane
-from echomq.app.client.send_options import JobOrName
+from echomq.app.client.send_options import JobOrName, callback_options
 from echomq.app.did_you_mean import check_keywords
 from echomq.app.errors import JobDefinitionError, SerializationError
 from echomq.app.jobs.decorator_options import (
@@ -131,7 +131,8 @@ def callbacks_of(name: str, on_success: JobOrName, on_failure: JobOrName, on_dea
     found = Callbacks(_name("on_success", on_success), _name("on_failure", on_failure), _name("on_dead", on_dead))
     if name in (found.on_success, found.on_failure, found.on_dead):
         raise JobDefinitionError(f"job {name!r} is its own callback: that would go on for ever")
-    return NO_CALLBACKS if found == NO_CALLBACKS else found
+    options = callback_options({"on_success": on_success, "on_failure": on_failure, "on_dead": on_dead})
+    return NO_CALLBACKS if found == NO_CALLBACKS else replace(found, options=options)
 
 
 def _name(option: str, given: JobOrName) -> str | None:

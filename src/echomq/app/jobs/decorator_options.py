@@ -11,7 +11,15 @@ from typing import Final, TypeAlias, TypedDict, cast
 
 from echomq.app.client.client import Client
 from echomq.app.client.lane_options import with_lane_options
-from echomq.app.client.send_options import BY_KEYWORD, NO_OPTIONS, JobOrName, SendOptions, SendOptionsDict, Use
+from echomq.app.client.send_options import (
+    BY_KEYWORD,
+    NO_OPTIONS,
+    CallbackOptions,
+    JobOrName,
+    SendOptions,
+    SendOptionsDict,
+    Use,
+)
 from echomq.app.errors import JobDefinitionError
 from echomq.app.jobs.retry_snooze_discard import Instruction, retry_in
 from echomq.app.schedules.declared import DeclaredSchedule, ScheduleOption, declared
@@ -43,11 +51,12 @@ def default_backoff(failures: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Callbacks:
-    """The names of a job's callbacks."""
+    """The names of a job's callbacks, and the options of those that were given with some."""
 
     on_success: str | None = None
     on_failure: str | None = None
     on_dead: str | None = None
+    options: CallbackOptions | None = None
 
 
 NO_CALLBACKS: Final = Callbacks()

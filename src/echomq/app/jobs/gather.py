@@ -11,9 +11,13 @@ import sys
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
+from msgspec.structs import replace
+
+from echomq.app.client.flow_sending import flow_plan
+from echomq.app.client.send_options import Use
 from echomq.app.client.sender_events import announce_added, is_observed
 from echomq.app.errors import ResultError
-from echomq.app.jobs.flow import CallOrFlow, Flow
+from echomq.app.jobs.flow_tree import CallOrFlow, Flow, planned
 from echomq.app.jobs.gather_pairing import fingerprint, paired
 from echomq.app.jobs.job_function import Bound, call_text
 from echomq.app.jobs.memo import Memo
@@ -29,7 +33,7 @@ from echomq.protocol.limits import MAX_GATHERED
 from echomq.protocol.replies import Admission, State
 from echomq.protocol.verbs import flows
 from echomq.protocol.verbs.admission import Admitted, admit_many
-from echomq.protocol.verbs.memo import OWN_PREFIX, of_child, read_in_steps
+from echomq.protocol.verbs.memo import OWN_PREFIX, link_to, of_child, read_in_steps
 from echomq.protocol.verbs.results import statuses
 from echomq.runtime.outcomes import Later
 
@@ -64,11 +68,13 @@ class Gather:
         if len(self._calls) == MAX_GATHERED:
             raise InvalidInputError(f"it has more than {MAX_GATHERED:,} calls: let each child do a share of the work")
         each = Flow(call, ()) if isinstance(call, Bound) else call
-        if not isinstance(each, Flow) or each.children:
-            raise InvalidInputError(f"it takes calls such as send.s(...), not {each!r:.200}")
+        if not isinstance(each, Flow):
+            raise InvalidInputError(
+                f"it takes calls such as send.s(...), and flows that end with one job; not {each!r:.200}"
+            )
         each.check(self._memo.mq)
-        if each.parent.options.packed() is None:
-            raise InvalidInputError(f"{call_text(each.parent)} has a key or an id, which no child can have")
+        if refusal := each.parent.options.refusal(Use.CHILD, "no child can have"):
+            raise InvalidInputError(f"{call_text(each.parent)} has {refusal}")
         return each
 
     def results(self) -> Plan[list[Any]]:
@@ -113,7 +119,7 @@ class Gather:
         return MemoValue(f"the calls of {words(self._entry)}", list[str], self._memo.mq.codecs, sys.maxsize)
 
     def _fingerprints(self) -> list[str]:
-        return [fingerprint(each.parent) for each in self._calls]
+        return [fingerprint(*(node.parent for node in each.nodes())) for each in self._calls]
 
     def _in_order_of_calls(self, ids: list[str], sent: list[str]) -> list[str]:
         """Return the id of each call's child, given the fingerprints of the calls that were sent under `ids`."""
@@ -152,10 +158,14 @@ class Gather:
         if expire and backend.test is None and backend.server_clock.is_stale:
             yield from backend.server_clock.read()
         try:
-            for queue, part in self._parts(children):
+            for queue, part in self._parts([child for child in children if not self._children[child].children]):
                 yield from memo.ask(self._sent)
                 memo.check_holds_job()
                 yield from self._send_part(queue, part)
+            for child in [child for child in children if self._children[child].children]:
+                yield from memo.ask(self._sent)
+                memo.check_holds_job()
+                yield from self._send_flow(child)
         except ServerFullError as error:
             _log.warning("%s: %s is put off for %d ms: %s", memo.id, words(self._entry), _FULL_AGAIN_MS, error)
             memo.end(Later(_FULL_AGAIN_MS))
@@ -172,6 +182,13 @@ class Gather:
                 if end == len(ids) or end - start == _PART or size >= _PART_BYTES:
                     yield queue, ids[start:end]
                     start, size = end, 0
+
+    def _send_flow(self, child: str) -> Plan[object]:
+        """The flow's last job is the child. Under its recorded id, the server takes the flow once."""
+        memo, top = self._memo, planned(self._children[child])
+        top = replace(top, job=replace(top.job, options=replace(top.job.options, id=child)))
+        link = link_to(memo.id, None if top.job.queue == memo.queue else memo.queue, top.on_death)
+        return flow_plan(memo.mq.backend, [top], child, link)
 
     def _send_part(self, queue: str, ids: list[str]) -> Plan[None]:
         memo, calls = self._memo, [self._children[child] for child in ids]

@@ -25,16 +25,24 @@ _LEVELS: Final = 32
 _encode: Final = msgspec.json.Encoder(order="sorted").encode
 
 
-def fingerprint(call: Bound[Any]) -> str:
-    """Digest the job and its arguments; then the queue, the lane and the caller's `meta`; then the order of lists."""
+def fingerprint(*calls: Bound[Any]) -> str:
+    """Digest the job and its arguments; then the queue, the lane and the caller's `meta`; then the order of lists.
+
+    A flow is all of its calls.
+    """
+    what, where, order = (b"\n".join(part) for part in zip(*map(_parts, calls), strict=True))
+    return _digest(what, _CALL) + _digest(where, _PART) + _digest(order, _PART)
+
+
+def _parts(call: Bound[Any]) -> tuple[bytes, bytes, bytes]:
     sent = decode(call.encoded)
     if sent.codec is not None and (codec := call.job.mq.codecs.get(sent.codec)) is not None:
         sent = decode_body(sent, codec)  # encryption gives other bytes each time
     arguments = [*sent.args, sent.kwargs]
     return (
-        _digest(b",".join([sent.job.encode(), *map(_unordered, arguments)]), _CALL)
-        + _digest(_encode([call.queue, call.options.lane, (call.options.before_hooks or call.options).meta]), _PART)
-        + _digest(_encode(arguments), _PART)
+        b",".join([sent.job.encode(), *map(_unordered, arguments)]),
+        _encode([call.queue, call.options.lane, (call.options.before_hooks or call.options).meta]),
+        _encode(arguments),
     )
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import fields
 from datetime import datetime
 from functools import cached_property, update_wrapper
-from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar, Unpack, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -16,8 +16,9 @@ from echomq.app import migration_hints
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
 from echomq.app.client.lane_options import in_lane
+from echomq.app.client.planned import Send, new_send
 from echomq.app.client.send_options import NO_OPTIONS, RunAt, SendOptions, SendOptionsDict
-from echomq.app.client.sending import Send, asend, new_send, send
+from echomq.app.client.sending import asend, send
 from echomq.app.errors import JobDefinitionError
 from echomq.app.jobs.callback_arguments import RECORDS
 from echomq.app.jobs.decorator_options import JobOptions
@@ -123,30 +124,21 @@ def callback_name(option: str, given: object) -> str:
     """Return the name of a callback. Raises `JobDefinitionError` unless it is a job of this program, or a name."""
     if isinstance(given, str):
         return name_of(option, given)
-    if not isinstance(given, JobFunction):
+    if not isinstance(given, TimedJob):
         raise JobDefinitionError(f"{option} must be a job or the name of one, not {given!r:.200}")
-    if given._runs_elsewhere:  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+    job = cast("TimedJob[..., Any]", given).job
+    if job._runs_elsewhere and given.send_options.queue is None:  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
         raise JobDefinitionError(
-            f"{option} is the remote job {given.name!r}, but a callback runs in the queue of the job that it follows: "
-            f"write {option}={given.name!r} if that queue's workers know it"
+            f"{option} is the remote job {job.name!r}, but a callback runs in the queue of the job that it follows: "
+            f"add .options(queue={job.defaults.queue!r}), or write {option}={job.name!r} if the first queue's "
+            "workers know it"
         )
-    check_needs_no_lane(option, given.name, given.defaults.sends)
-    return given.name
-
-
-def check_needs_no_lane(option: str, name: str, sends: SendOptions) -> None:
-    """Raise `JobDefinitionError` if a job has `lane_by` or limits, which it would not keep as a callback."""
-    if sends.lane_by or sends.lane_rule:
-        raise JobDefinitionError(
-            f"{option} names job {name!r}, which has lane_by, lane_limit or lane_rate, but a callback runs in "
-            "no lane: name a job without these, which sends that one"
-        )
+    return job.name
 
 
 def check_takes_record(callback: JobFunction[..., Any], option: str, name: str) -> None:
     """Raise `JobDefinitionError` if `callback` cannot be that option of the job `name`."""
     record = RECORDS[option]
-    check_needs_no_lane(option, callback.name, callback.defaults.sends)
     try:
         callback.arguments.encode_arguments((msgspec.to_builtins(record),), {})
     except Exception as error:
@@ -208,7 +200,7 @@ class TimedJob(Generic[P, R]):
         `result_ttl`: how long the result is kept, zero for not at all.
         `meta`: a mapping sent with the job.
         `own_id`: your own text for the job; `id`: one from `mint()`. A second send under either returns the first job.
-        `on_success`, `on_failure`, `on_dead`: a job or its name, in the place of the job's own callback.
+        `on_success`, `on_failure`, `on_dead`: a job, with any options, or its name. It replaces the job's own.
 
         Spans are seconds or timedeltas, and `math.inf` lifts a limit. Calls can be chained; later values win.
         """
@@ -218,12 +210,12 @@ class TimedJob(Generic[P, R]):
         given: Any = options
         for option in RECORDS.keys() & options.keys():
             if (callback := given[option]) is not None:
-                given[option] = callback_name(option, callback)
+                name = callback_name(option, callback)
                 if isinstance(callback, str):
-                    sends = self._job.mq._sends_of(callback)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
-                    check_needs_no_lane(option, callback, sends)
+                    sends = self._job.mq._sends_of(name)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+                    sends.check_callback(option, name)
                 else:
-                    check_takes_record(callback, option, self._job.name)
+                    check_takes_record(callback.job, option, self._job.name)
         merged = self._options.updated(options)
         return merged if merged.queue is None else replace(merged, queue=self._job.mq.queue_name(merged.queue))
 

@@ -193,4 +193,5 @@ def check_callbacks(callbacks: Callbacks, name: str, jobs: Mapping[str, JobFunct
                 f"{option} of job {name!r} names {callback!r}, which is no job of this app; "
                 f"there are: {nearest(callback, jobs)}"
             )
+        dict(callbacks.options or ()).get(option, job.defaults.sends).check_callback(option, job.name)
         check_takes_record(job, option, name)

@@ -52,6 +52,10 @@ class Envelope(msgspec.Struct, frozen=True):
     delay_ms: Any = None
     takes: Any = None
     """The arguments that are the results of children (`echomq.app.payload.placeholders`)."""
+    callbacks: Any = None
+    """The options of this send's callbacks, by keyword."""
+    forward: Any = None
+    """The options of a callback that is on its way to another queue."""
 
 
 class _Body(msgspec.Struct, frozen=True):

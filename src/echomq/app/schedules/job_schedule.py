@@ -19,7 +19,7 @@ from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import wall_clock_ms
 from echomq.protocol.call import Plan
 from echomq.protocol.limits import MAX_NAME, within
-from echomq.protocol.schedule_records import ScheduleDefinition
+from echomq.protocol.schedule_records import ScheduleDefinition, with_options
 from echomq.protocol.schedule_store import ScheduleStore
 from echomq.protocol.validation import name_of
 
@@ -132,7 +132,8 @@ def definition_for(
     options = in_lane(options, job.arguments, args, kwargs)
     template = job.encoded(args, kwargs, options)
     timing = read_calendars(timing, _now_ms(job))
-    return replace(timing.definition, template=template, owner=owner, **options.schedule_fields()), timing
+    definition = replace(timing.definition, template=template, owner=owner, expires_in_ms=options.expires_ms)
+    return with_options(definition, options.for_server), timing
 
 
 def check_options(timing: Timing, options: SendOptions) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Generator
+from collections.abc import Awaitable, Generator, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
@@ -13,8 +13,11 @@ from typing import Any, Final, NoReturn, Self, TypeVar, cast
 
 from echomq.app.app import App, remotes_of
 from echomq.app.client.loop_thread import LoopThread
-from echomq.app.client.send_options import NO_OPTIONS, SendOptions
+from echomq.app.client.planned import Planned
+from echomq.app.client.send_options import SendOptions
+from echomq.app.client.shared_key_warning import warn_of_sharer
 from echomq.app.errors import EagerError, failure_of
+from echomq.app.execution.callback_jobs import AppCallback
 from echomq.app.execution.dispatcher import Dispatcher
 from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.side_threads import ExecutorThreads
@@ -40,7 +43,8 @@ from echomq.protocol.replies import Admission, Claimed, State
 from echomq.protocol.validation import MAX_SPAN_MS, flag, payload_of
 from echomq.protocol.verbs.admin import Cancellation
 from echomq.protocol.verbs.admission import Admitted, Throttle
-from echomq.protocol.verbs.callbacks import Callback
+from echomq.protocol.verbs.callbacks import Callback, OwedCallback
+from echomq.protocol.verbs.flows import Node, OnDeath
 from echomq.protocol.verbs.lanes import lane_id
 from echomq.protocol.verbs.memo import FIELD_PREFIX
 from echomq.protocol.verbs.results import JobStatus
@@ -52,6 +56,7 @@ from echomq.wire.calls import run_plan_blocking
 T = TypeVar("T")
 
 _SNOOZED: Final = JobStatus(State.SCHEDULED)
+_WAITING: Final = JobStatus(State.AWAITING_CHILDREN)
 
 
 @dataclass(slots=True)
@@ -70,6 +75,22 @@ class _EagerJob:
     log: list[str] = field(default_factory=list[str])
     memo: dict[str, tuple[int, bytes]] = field(default_factory=dict[str, tuple[int, bytes]])
     """The time and the value of each entry, oldest first."""
+    result: bytes | None = None
+    """What it returned, even if that is not kept."""
+    children: Sequence[_EagerJob] = ()
+    may_fail: bool = False
+
+    def children_reply(self, call: Call[Any]) -> Reply:
+        """Reply to a scan of its children's results, or of the errors of those that have died."""
+        if call.verb == "flow processed":
+            found = [(each.id, each.result) for each in self.children if each.result is not None]
+        else:
+            found = [(each.id, each.ending.error.encode()) for each in self.children if each.result is None]
+        return [b"0", [word for child, value in found for word in (child.encode(), value)]]
+
+    def killer(self) -> _EagerJob | None:
+        """Return a dead child that it cannot do without."""
+        return next((each for each in self.children if each.ending.state is State.DEAD and not each.may_fail), None)
 
     def record(self, entry: str, value: bytes) -> None:
         self.memo.pop(entry, None)
@@ -110,7 +131,8 @@ class Eager(Trial):
     runs a plain function in a thread.
 
     Delays from `at`, `after` and retries are skipped, and so is a `sleep`, after which the function starts again. A job
-    that snoozes stays `SCHEDULED` forever. Callbacks run right after their job. Startup hooks, lifespans and
+    that snoozes stays `SCHEDULED` forever. Callbacks run right after their job, parents after their children.
+    Startup hooks, lifespans and
     worker-scoped dependencies start on entry: on the caller's loop with `async with`, otherwise on the private one. A
     lane's limits and its pauses with an end are ignored.
     """
@@ -124,6 +146,7 @@ class Eager(Trial):
         layers = [*mq.middleware_stack.around, Layer(None, None, self._record_error)]
         self._dispatcher = Dispatcher(mq.names, UnknownJobs(0), self._lifespan, layers)
         self._dispatcher.side_threads = ExecutorThreads()
+        self._dispatcher.callback_factory.forwards = False
         self._jobs: dict[str, _EagerJob] = {}
         self._sent: list[Enqueued] = []
         self._throttles: dict[tuple[str, str], tuple[str, float]] = {}
@@ -159,21 +182,38 @@ class Eager(Trial):
 
     def admit(self, queue: str, payload: bytes, options: SendOptions) -> Admitted:
         """Run a job and report it as admitted, whatever its outcome."""
-        if holder := self._held_id(queue, options) or self._throttled_by(queue, options):
+        if holder := self._holder(queue, payload, options):
             return Admitted(Admission.DUPLICATE, holder)
         job = self._add(queue, payload, options)
         with self._unblocked_loop() as loop:
             self._run(job, loop)
-        return Admitted(Admission.ADMITTED, job.id)
+        return self._admitted(job)
 
     async def aadmit(self, queue: str, payload: bytes, options: SendOptions) -> Admitted:
         """Async version of `admit`."""
-        if holder := self._held_id(queue, options) or self._throttled_by(queue, options):
+        if holder := self._holder(queue, payload, options):
             return Admitted(Admission.DUPLICATE, holder)
         job = self._add(queue, payload, options)
         # Use a task, so that context variables set by the job do not leak to the caller.
         await asyncio.create_task(self._arun(job))
-        return Admitted(Admission.ADMITTED, job.id)
+        return self._admitted(job)
+
+    def admit_flow(self, tops: Sequence[Planned], nodes: Sequence[Node]) -> Admitted:
+        """Run a flow's jobs one after another, children first."""
+        if holder := self._holder(nodes[0].queue, tops[0].payload, tops[0].job.options):
+            return Admitted(Admission.DUPLICATE, holder)
+        with self._unblocked_loop() as loop:
+            for job in self._flow(tops, nodes):
+                self._run(job, loop)
+        return self._admitted(*(self._jobs[node.id] for node in nodes))
+
+    async def aadmit_flow(self, tops: Sequence[Planned], nodes: Sequence[Node]) -> Admitted:
+        """Async version of `admit_flow`."""
+        if holder := self._holder(nodes[0].queue, tops[0].payload, tops[0].job.options):
+            return Admitted(Admission.DUPLICATE, holder)
+        for job in self._flow(tops, nodes):
+            await asyncio.create_task(self._arun(job))
+        return self._admitted(*(self._jobs[node.id] for node in nodes))
 
     def ending(self, job_id: str) -> JobStatus:
         """Return a job's status."""
@@ -240,22 +280,62 @@ class Eager(Trial):
                 return len(job.log)
             case "memo load" | "memo put" | "memo check" if job is not None:
                 return call.decode(job.memo_reply(call))
+            case "flow processed" | "flow unsuccessful" if job is not None:
+                return call.decode(job.children_reply(call))
+            case "flow expired":
+                return b"0", ()
+            case "memo fields":  # to find the children of its gathers, and it has none
+                return ()
             case "pause lane for":
                 return None
             case "cancel job":
                 if job is None or job.ending is not _SNOOZED:
                     return Cancellation.GONE
                 job.ending = JobStatus(State.DEAD, error=_text(call.args[1]), failures=job.failures)
+                for callback in self._added(self._owed(job)):
+                    with self._unblocked_loop() as loop:
+                        self._run(callback, loop)
                 return Cancellation.DEAD
             case _:
                 raise _no_server(f"the verb {call.verb!r}")
 
     # Running
 
-    def _held_id(self, queue: str, options: SendOptions) -> str | None:
-        """Return the job that has this send's id or own id."""
+    def _flow(self, tops: Sequence[Planned], nodes: Sequence[Node]) -> Iterator[_EagerJob]:
+        """Add a flow. Then yield each job when it can run, and the `on_dead` callbacks of those that never can."""
+        in_order: list[tuple[_EagerJob, Planned]] = []
+        shared: dict[int, Sequence[_EagerJob]] = {}
+
+        def add(each: Planned, node: Node) -> _EagerJob:
+            children = [add(*pair) for pair in zip(each.job.children, node.children, strict=True)]
+            job = self._add(node.queue, each.payload, each.job.options, node.id)
+            job.children = children or shared.get(each.shares, ())
+            if each.shares:
+                shared[each.shares] = job.children
+            job.ending, job.may_fail = _WAITING, each.on_death is OnDeath.IGNORE
+            in_order.append((job, each))
+            return job
+
+        for pair in zip(tops, nodes, strict=True):
+            add(*pair)
+        for job, each in in_order:
+            if killer := job.killer():
+                job.ending = JobStatus(State.DEAD, error=f"child {killer.id} failed: {killer.ending.error}")
+                yield from self._added(self._owed(job))
+            elif all(child.ending.is_final for child in job.children):
+                job.payload = each.job.options.with_expiry(job.payload, wall_clock_ms())
+                job.ending = JobStatus(State.ACTIVE)
+                yield job
+
+    def _holder(self, queue: str, payload: bytes, options: SendOptions) -> str | None:
+        """Return the job that has this send's id or own id, or whose throttle drops it."""
         own = None if options.own_id is None else self._own_ids.get(keys(queue).own_id(options.own_id))
-        return next(filter(None, map(self._if_known, (options.id, own))), None)
+        if holder := self._if_known(options.id):
+            return holder
+        if holder := self._if_known(own) or self._throttled_by(queue, options):
+            names = [read_payload(self.mq, each)[0] for each in (payload, self._jobs[holder].payload)]
+            warn_of_sharer(names[0], names[1], options.for_server)
+        return holder
 
     def _if_known(self, job_id: str | None) -> str | None:
         job = self._jobs.get(job_id or "")
@@ -307,9 +387,9 @@ class Eager(Trial):
                 if is_awaitable(routed):
                     routed = loop.run(_awaited(routed))
             again, callbacks = self._settle(job, routed)
-            for each in callbacks:
-                self._run(self._add_callback(job, each), loop)
-        self._raise_if_dead(job)
+            for each in self._added(*callbacks):
+                self._run(each, loop)
+                self._raise_if_dead(each)
 
     async def _arun(self, job: _EagerJob) -> None:
         again = True
@@ -320,15 +400,15 @@ class Eager(Trial):
                 if is_awaitable(routed):
                     routed = await routed
             again, callbacks = self._settle(job, routed)
-            for each in callbacks:
-                await asyncio.create_task(self._arun(self._add_callback(job, each)))
-        self._raise_if_dead(job)
+            for each in self._added(*callbacks):
+                await asyncio.create_task(self._arun(each))
+                self._raise_if_dead(each)
 
     async def _route(self, job: _EagerJob) -> object:
         routed = self._dispatcher.route(job.queue, job.claimed())
         return await routed if is_awaitable(routed) else routed
 
-    def _settle(self, job: _EagerJob, value: object) -> tuple[bool, list[Callback]]:
+    def _settle(self, job: _EagerJob, value: object) -> tuple[bool, list[Callback | None]]:
         """Record the outcome. Return whether to retry, and the callbacks to run."""
         outcome = value if isinstance(value, Outcome) else DONE
         raised = self._raised.get(job.id)
@@ -336,14 +416,15 @@ class Eager(Trial):
             raise raised  # such as a KeyboardInterrupt: meant for the test, and not for the job
         match outcome:
             case Done(result, ttl_ms, then):
-                job.ending = JobStatus(State.ABSENT, payload_of(result) if ttl_ms else None)
-                return False, _present(then)
+                job.result = payload_of(result)
+                job.ending = JobStatus(State.ABSENT, job.result if ttl_ms else None)
+                return False, [then]
             case Retry(error, _, max_attempts, then, at_death):
                 job.failures += 1
                 if max_attempts is not None and job.failures < max_attempts:
-                    return True, _present(then)
+                    return True, [then]
                 job.ending = JobStatus(State.DEAD, error=error, failures=job.failures)
-                return False, _present(then, at_death)
+                return False, [then, at_death]
             case Waiting(entry=entry):
                 kind = entry.partition(":")[0]
                 if kind != "sleep":
@@ -353,15 +434,31 @@ class Eager(Trial):
                 return True, []
             case Bury(error, at_death):
                 job.ending = JobStatus(State.DEAD, error=error, failures=job.failures)
-                return False, _present(at_death)
+                return False, [at_death or self._owed(job)]
             case _:
                 job.ending = _SNOOZED
                 return False, []
 
-    def _add_callback(self, job: _EagerJob, callback: Callback) -> _EagerJob:
-        return self._add(job.queue, payload_of(callback.payload), NO_OPTIONS, callback.id)
+    def _owed(self, job: _EagerJob) -> Callback | None:
+        """Return the `on_dead` callback of a job that has died outside a run."""
+        owed = OwedCallback(b"", job.id, job.claims, job.failures, 0, wall_clock_ms(), job.ending.error, job.payload)
+        return self._dispatcher.callback_factory.for_owed(job.queue, owed)
+
+    def _added(self, *callbacks: Callback | None) -> Iterator[_EagerJob]:
+        for each in callbacks:
+            if isinstance(each, AppCallback):
+                queue, payload, options = each.job.queue, payload_of(each.payload), each.job.options
+                if not self._holder(queue, payload, options):
+                    yield self._add(queue, payload, options, each.id)
+
+    def _admitted(self, *ended: _EagerJob) -> Admitted:
+        for job in ended:
+            self._raise_if_dead(job)
+        return Admitted(Admission.ADMITTED, ended[0].id)
 
     def _raise_if_dead(self, job: _EagerJob) -> None:
+        while killer := job.killer():
+            job = killer
         raised = self._raised.pop(job.id, None)
         if self._raise_errors and job.ending.state is State.DEAD:
             name = read_payload(self.mq, job.payload)[0]
@@ -425,10 +522,6 @@ def _no_server(what: str) -> EagerError:
 
 async def _awaited(work: Awaitable[object]) -> object:
     return await work
-
-
-def _present(*callbacks: Callback | None) -> list[Callback]:
-    return [each for each in callbacks if each is not None]
 
 
 def _record(mq: App, job: _EagerJob, options: SendOptions) -> Enqueued:

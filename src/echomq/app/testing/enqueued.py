@@ -97,12 +97,20 @@ def _enqueued(mq: App, seen: JobView, lane_names: Mapping[str, str]) -> Enqueued
         kwargs,
         seen.queue,
         lane=None if seen.lane_id is None else lane_names.get(seen.lane_id, seen.lane_id),
-        run_at=utc_datetime(seen.at_ms) if seen.state is State.SCHEDULED and seen.at_ms is not None else None,
+        run_at=None if (due_ms := _due_ms(seen)) is None else utc_datetime(due_ms),
         meta=meta,
         state=seen.state,
         failures=seen.failures,
         options=sent_options.of_stored_job(seen, sent),
     )
+
+
+def _due_ms(seen: JobView) -> int | None:
+    """For a waiting parent with a time, it is as if its children had ended when it was sent."""
+    if seen.state is not State.AWAITING_CHILDREN:
+        return seen.at_ms if seen.state is State.SCHEDULED else None
+    at, delay = seen.options.get("at"), seen.options.get("in")
+    return int(at) if at else unix_ms(seen.id) + int(delay) if delay else None
 
 
 def read_payload(mq: App, payload: bytes) -> tuple[str, tuple[Any, ...], dict[str, Any], dict[str, Any]]:

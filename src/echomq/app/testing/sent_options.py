@@ -41,7 +41,9 @@ def of_stored_job(job: JobView, sent: SendOptions | None) -> dict[str, Any]:
         }
     else:
         stored["dedup"] = Dedup(job.dedup, replace=envelope.at_ms is False) if job.dedup else None
-        if envelope.expires_ms is not None:
+        if "expires_in" in job.options:
+            stored["expires_ms"] = int(job.options["expires_in"])
+        elif envelope.expires_ms is not None:
             stored["expires_ms"] -= envelope.at_ms or unix_ms(job.id) + (envelope.delay_ms or 0)
     return by_name(SendOptions(**stored))
 

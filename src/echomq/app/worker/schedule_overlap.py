@@ -23,8 +23,8 @@ def left_behind(stored: StoredSchedule, queue: str) -> Plan[dict[str, str]]:
     """Return the fields that name a schedule's unfinished occurrence, for its successor in `queue`."""
     if queue == stored.place.queue:
         return {}
-    fields = {"former_id": "", "last_id": ""}
-    for job_id in map(stored.text, fields):
+    fields = {"former_id": "", "other_ids": "", "last_id": ""}
+    for job_id in " ".join(map(stored.text, fields)).split():
         if (yield from _may_run(stored.place.queue, job_id)):
             return fields | {"left_queue": stored.place.queue, "left_id": job_id} | _confirmed(stored)
     return fields

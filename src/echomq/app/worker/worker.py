@@ -10,7 +10,7 @@ from datetime import timedelta
 from functools import partial
 from typing import Any, Final, TypedDict
 
-from echomq.app.app import App, periodic_tasks_of
+from echomq.app.app import App, on_dead_of, periodic_tasks_of
 from echomq.app.execution import django_connections
 from echomq.app.execution.dispatcher import Dispatcher
 from echomq.app.execution.job_log import JobLog
@@ -42,7 +42,7 @@ from echomq.protocol.validation import flag, integer
 from echomq.protocol.verbs.jobs import LEASE_MS
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer import abandoned_tasks
-from echomq.runtime.consumer.consumer import Consumer, is_stuck, offer_cut_off_jobs
+from echomq.runtime.consumer.consumer import Consumer, is_stuck, offer_cut_off_jobs, start_ms
 from echomq.runtime.consumer.handler_runner import Router
 from echomq.runtime.consumer.held_jobs import HeldJobs
 from echomq.runtime.consumer.pool_slots import PoolSlots
@@ -161,6 +161,8 @@ class Worker:
         self._dispatcher = Dispatcher(
             mq.names, UnknownJobs(patience_s), self._lifespan, mq.middleware_stack.around, now_ms=self._server_ms
         )
+        self._dispatcher.start_ms = lambda queue: start_ms(self._consumer_of.get(queue, self._consumers[0]))
+        self._dispatcher.callback_factory.on_dead = on_dead_of(mq)
         self._max_jobs = None if max_jobs is None else integer("max_jobs", max_jobs, least=1)
         self._max_rss = None if max_rss is None else integer("max_rss", max_rss, least=1)
         pool_size = min(usable_cpus(), self._concurrency) if pool is None else pool

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from contextlib import redirect_stdout
 from datetime import UTC, datetime
+from json import loads
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
@@ -46,6 +47,19 @@ def send(
     ] = None,
     dedup: Annotated[
         str | None, typer.Option("--dedup", metavar="KEY", help="Add no job while one has this key.")
+    ] = None,
+    debounce: Annotated[
+        tuple[str, str] | None, typer.Option(metavar="KEY SPAN", help="Run once the sends under KEY pause this long.")
+    ] = None,
+    max_wait: Annotated[float | None, _span("The longest that --debounce puts the job off.", "--max-wait")] = None,
+    throttle: Annotated[
+        tuple[str, str] | None, typer.Option(metavar="KEY SPAN", help="Run at most once in this time for KEY.")
+    ] = None,
+    replace: Annotated[
+        bool, typer.Option("--replace", help="With --dedup or --throttle: the newest send counts.")
+    ] = False,
+    meta: Annotated[
+        list[str] | None, typer.Option(metavar="NAME=TEXT", help="Or a JSON object. Sent along. Repeatable.")
     ] = None,
     own_id: Annotated[str | None, typer.Option(metavar="TEXT", help="Your own id; add no second job under it.")] = None,
     id: Annotated[str | None, typer.Option(metavar="ID", help="The job's id. Default: a new one.")] = None,  # noqa: A002
@@ -103,11 +117,17 @@ def send(
       echomq send tasks:mq digest --cron "0 9 * * mon-fri" --name mornings
       echomq send tasks:mq poll --every 30s --name poll --overlap skip
     """
+    from echomq.app.client.send_options import Dedup
     from echomq.cli import output
     from echomq.cli.job_arguments import parse_arguments
 
     target, job_name, words = _split([each for each in (target, job_name, *(words or ())) if each is not None])
-    when = chosen_action({"--at": at, "--after": after, "--cron": cron or None, "--every": every})
+    keys = {"--debounce": debounce, "--throttle": throttle}
+    when = chosen_action({"--at": at, "--after": after, "--cron": cron or None, "--every": every, **keys})
+    if max_wait is not None and not debounce:
+        raise InvalidInputError("--max-wait needs --debounce: use that, or leave --max-wait out")
+    if replace and dedup is None and not throttle:
+        raise InvalidInputError("--replace needs --dedup or --throttle: use one, or leave --replace out")
     timing: dict[str, Any] = {
         "name": name,
         "start": start,
@@ -128,7 +148,8 @@ def send(
             queue=queue,
             lane=lane,
             priority=priority,
-            dedup=dedup,
+            dedup=Dedup(dedup, replace=True) if replace and dedup is not None else dedup,
+            meta=_meta(meta) if meta else None,
             own_id=own_id,
             id=id,
             max_attempts=max_attempts,
@@ -139,6 +160,7 @@ def send(
             on_failure=on_failure and _job_named(mq, on_failure),
             on_dead=on_dead and _job_named(mq, on_dead),
         )
+        held = "id" if id or own_id else "key"
         where = zone_of(cron, tz, mq.tz)
         now = utc_datetime(mq.server_ms()).astimezone(where)
         timing |= calendar_options(now, start=start, end=end, exclude=exclude)
@@ -151,13 +173,19 @@ def send(
             _register(job.every(every, **timing, **period), args, kwargs, now, json=json)
             if tz not in (None, "UTC") and every % 86_400 == 0:
                 output.warn("--every counts days of 24 hours: to keep a time of day when the clocks change, use --cron")
+        elif throttle:
+            sent = job.throttle(throttle[0], seconds(0)(throttle[1]), replace=replace).enqueue(*args, **kwargs)
+            _report_job(sent, sent.info().due or now, now, held="key", json=json, replaced=replace)
+        elif debounce:
+            sent = job.debounce(debounce[0], seconds(0)(debounce[1]), max_wait=max_wait).enqueue(*args, **kwargs)
+            _report_job(sent, sent.info().due or now, now, held="key", json=json, replaced=True)
         elif at is not None:
             due = parse_instant("--at", at, now)
-            _report_job(job.at(due).enqueue(*args, **kwargs), due, now, held="id" if id or own_id else "key", json=json)
+            _report_job(job.at(due).enqueue(*args, **kwargs), due, now, held=held, json=json, replaced=replace)
         else:
             sent = job.after(after or 0).enqueue(*args, **kwargs)
             due = utc_datetime(round((now.timestamp() + (after or 0)) * 1_000))
-            _report_job(sent, due, now, held="id" if id or own_id else "key", json=json)
+            _report_job(sent, due, now, held=held, json=json, replaced=replace)
 
 
 def _split(words: list[str]) -> tuple[str, str, list[str]]:
@@ -178,6 +206,17 @@ def _check_flags(when: str, timing: dict[str, Any], period: dict[str, Any]) -> N
                 raise InvalidInputError(f"{flag} needs {' or '.join(needed)}: use that, or leave {flag} out")
     if when in ("--cron", "--every") and timing["name"] is None:
         raise InvalidInputError(f"{when} creates a schedule, which needs a name to be changed or ended by: add --name")
+
+
+def _meta(words: list[str]) -> dict[str, object]:
+    found: dict[str, object] = {}
+    for word in words:
+        name, equals, text = word.partition("=")
+        try:
+            found |= {name: text} if name and equals and word[0] != "{" else dict(**loads(word))
+        except (ValueError, TypeError):
+            raise InvalidInputError(f"--meta is {word!r:.100}: write NAME=TEXT, or a JSON object") from None
+    return found
 
 
 def _catch_up(text: str | None) -> CatchUpOption | None:
@@ -215,7 +254,7 @@ def _job_named(mq: App, name: str) -> JobFunction[..., Any]:
     return names[fitting[0]]
 
 
-def _report_job(job: Job[Any], due: datetime, now: datetime, *, held: str, json: bool) -> None:
+def _report_job(job: Job[Any], due: datetime, now: datetime, *, held: str, json: bool, replaced: bool) -> None:
     from echomq.app.times import instant_ms
     from echomq.cli import output
     from echomq.cli.schedule_report import run_text
@@ -233,6 +272,8 @@ def _report_job(job: Job[Any], due: datetime, now: datetime, *, held: str, json:
                 "tz": str(where),
             }
         )
+    elif job.duplicate and replaced:
+        output.line(f"{job.id} of queue {job.queue} has that key, and now these arguments")
     elif job.duplicate:
         output.line(f"nothing was sent: {job.id} of queue {job.queue} has that {held}")
     else:

@@ -10,7 +10,7 @@ import typer
 from echomq.cli.shared import Fence, Json, Url, WireText, connected, known_queues, queue_name
 from echomq.identity.text import counted
 from echomq.identity.times import as_ms, format_duration
-from echomq.identity.version import shown_version
+from echomq.identity.version import OLDER_WORKERS, is_before_0_4, shown_version
 
 if TYPE_CHECKING:
     from echomq.app.inspect.workers import WorkerInfo
@@ -31,7 +31,7 @@ def workers(
 
     A worker counts as silent after 15 seconds without a heartbeat, and drops off the list after five minutes.
     Clients that send no heartbeats, such as your own claim loops, are not listed.
-    A last line says if the live workers have different versions of EchoMQ.
+    The last lines say what older workers leave out, and if the live workers have different versions of EchoMQ.
 
     Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue.
 
@@ -54,6 +54,8 @@ def workers(
     alive = sum(each.alive for each in found)
     where = f"queue {queue}" if queue else "all queues"
     output.line(f"{counted(alive, 'live worker')} for {where}, {len(found) - alive:,} silent")
+    if any(each.alive and is_before_0_4(each.version) for each in found):
+        output.line(OLDER_WORKERS)
     versions = Counter(shown_version(each.version) for each in found if each.alive and each.version)
     if len(versions) > 1:
         mixed = ", ".join(f"{version} ({counted(count, 'worker')})" for version, count in versions.most_common())

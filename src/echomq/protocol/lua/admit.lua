@@ -5,30 +5,17 @@
 --   `in` or `at`, in ms; `priority`; `group`, and `lane`, the text that it was named by, and `lane_rule` (lane_rules.lua);
 --   `dedup`, the deduplication key, with its span `dedup_ms` and its `dedup_way` (dedup_debounce_throttle.lua); or, in the place of a key, `own_id`
 -- returns 1; 2 if it was sent for now and its key makes it wait; 0 if the id has a row or a stored result; the id of
---   the job that holds the deduplication key or the own id; {one of those, the name in JSON} if another function's job held the key
---   of a debounce or throttle; ERR due, EMQKIND
--- @include now
+--   the job that holds the deduplication key or the own id; {one of those, the name in JSON} if another function's job
+--   held either; ERR due, EMQKIND
 -- @include check_job_id
 -- @include id_is_taken
 -- @include admit_job
-local options, due, refused = {}, nil, nil
+local options = {}
 for i = 3, #ARGV, 2 do options[ARGV[i]] = ARGV[i + 1] end
-local mode = options.at and 'at' or options['in'] and 'in'
-if mode then
-  -- @include parse_due
-  due, refused = parse_due('EMQ.SCHEDULE', mode, options[mode])
-end
+local due, refused = due_of(options)
 refused = refused or check_job_id(ARGV[1])
 if refused then return refused end
 if id_is_taken(ARGV[1]) then return 0 end
-if options.own_id then
-  -- @include own_id
-  local holder = own_id_holder(base .. 'id:' .. options.own_id)
-  if holder then return holder end
-  admit_job(ARGV[1], ARGV[2], options, due)
-  take_own_id(ARGV[1], options.own_id)
-  return 1
-end
 local added, scheduled, sharer = admit_job(ARGV[1], ARGV[2], options, due)
 local answer = scheduled and not due and 2 or added
 return sharer and { answer, sharer } or answer

@@ -11,8 +11,8 @@ if wrong or #ARGV > 3000 then return wrong or arity_error('admit_many') end
 -- @include check_job_id
 -- @include any_id_is_taken
 -- @include id_is_taken
--- @include parse_due
--- @include check_types
+-- @include now
+-- @include check_admission
 -- @include make_pending
 -- @include new_job
 -- @include lane_names
@@ -28,22 +28,17 @@ skip_absent_settings()
 local kinds, lanes, apply_rule = {}, {}, nil
 local function new_kind(text)
   local options = cjson.decode(text)
-  local group, mode = options.group, options.at and 'at' or options['in'] and 'in'
-  local due, refused = nil, nil
-  if mode then due, refused = parse_due('EMQ.SCHEDULE', mode, options[mode]) end
+  local group, due, refused = options.group, due_of(options)
   if refused then error(refused) end
-  if due or not group then check_types(due and 'schedule' or 'pending') end
+  local before = check_admission(options, due)
   if group and options.lane_rule and not apply_rule then
     -- Included here so that sends without a rule do not create these functions.
     -- @include lane_rules
-    check_rule_types()
     apply_rule = take_rule
   end
-  local lane = lanes[group or ''] or { group = group, name = options.lane, before = check_lane_types(group), count = 0 }
+  local lane = lanes[group or ''] or { group = group, name = options.lane, before = before, count = 0 }
   lanes[group or ''] = lane
-  local link = options.parent and { 'parent', options.parent, 'parent_policy', options.parent_policy }
-  if options.parent_queue then link[5], link[6] = 'parent_queue', options.parent_queue end
-  return { options = options, lane = lane, link = link, due = due and string.format('%.0f', due) }
+  return { options = options, fields = row_options(options), lane = lane, due = due and string.format('%.0f', due) }
 end
 local any_taken = any_id_is_taken(1, #ARGV, 3)
 local answers, seen, filled, timed, priorities = {}, {}, {}, {}, {}
@@ -59,8 +54,7 @@ for i = 1, #ARGV, 3 do
   elseif not (seen[id] or (any_taken and id_is_taken(id))) then
     local lane = kind.lane
     answer, seen[id], lane.count = kind.due and 2 or 1, true, lane.count + 1
-    new_row(id, ARGV[i + 1], kind.due and 'scheduled' or 'pending', kind.options)
-    if kind.link then redis.call('HSET', row_of(id), unpack(kind.link)) end
+    new_row(id, ARGV[i + 1], kind.due and 'scheduled' or 'pending', kind.fields)
     if apply_rule then lane.rule = kind.options.lane_rule or lane.rule end
     if kind.options.priority then priorities[id] = kind.options.priority end
     if kind.due then

@@ -104,8 +104,6 @@ while i <= #ARGV do
       waits = 0
     elseif waits < 1 then
       breach(id, 'held, and waits for no child')
-    elseif row[2] then
-      breach(id, 'held, and carries group ' .. row[2])
     end
     -- While a large flow is being built, its parents lack children.
     if state == 'awaiting_children' and waits > 0 and redis.call('EXISTS', base .. 'flow:adding') == 0 then

@@ -3,7 +3,8 @@
 -- KEYS[1] -> active   KEYS[2] -> row
 -- ARGV[1] -> id       ARGV[2] -> token   ARGV[3] -> base
 -- ARGV[4] -> result to keep, optional    ARGV[5] -> its ttl in ms, 0 keeps none
--- ARGV[6] -> id of the callback    ARGV[7] -> its payload; both optional, admitted if this one is completed
+-- ARGV[6] -> id of the callback    ARGV[7] -> its payload    ARGV[8] -> its options; optional, admitted if this one
+--   is completed
 -- returns 1; 0 gone; 2 completed with a parent notice in the outbox (only if a callback is given); EMQSTALE complete
 --   token mismatch; EMQSTATE complete not active; ERR ttl; EMQKIND for the callback
 -- @include parse_number
@@ -16,5 +17,5 @@ if refused then return refused end
 local answer = complete_jobs({ ARGV[1], ARGV[2], ARGV[4] or '', ttl }, 1)[1]
 if type(answer) == 'string' then return redis.error_reply(answer) end
 if not ARGV[6] then return math.min(answer, 1) end
-if answer > 0 then enqueue_callback(ARGV[6], ARGV[7]) end
+if answer > 0 then enqueue_callback(6) end
 return answer

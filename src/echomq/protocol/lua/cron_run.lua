@@ -12,19 +12,21 @@
 -- @include admit_job
 -- @include unfinished_run
 -- @include earlier_ids
+-- @include occurrence_options
 local id, record = ARGV[4], base .. ARGV[2] .. ':' .. ARGV[1]
 local refused = check_job_id(id)
 if refused then return refused end
 if stamp_of(ARGV[2], ARGV[1]) ~= ARGV[3] then return { 'changed', '' } end
 if id_is_taken(id) then return { 'duplicate', '' } end
 if not is_record(record) then return { 'changed', '' } end
--- The extra occurrence becomes the last one, but must not hide an earlier one that the next slot has to wait for.
-local former = ARGV[2] == 'plans' and redis.call('HMGET', record, 'former_id', 'last_id')
-former = former and (unfinished(former[1]) or unfinished(former[2]))
-local holder = admit_job(id, ARGV[5], ARGV[2] == 'repeat' and {} or (stamped_fields(record, '')))
+-- The extra occurrence becomes the last one, but must not hide earlier ones that the next slot has to mind.
+local fields = ARGV[2] == 'repeat' and {} or stamped_fields(record, '')
+local runs = (fields.overlap or fields.after_end) and unfinished_runs(fields, fields.last_id) or {}
+local holder = admit_job(id, ARGV[5], occurrence_options(fields))
 if holder ~= 1 then return { 'held', holder } end
 local earlier = earlier_ids(unpack(redis.call('HMGET', record, 'last_id', 'earlier_ids')))
 redis.call('HSET', record, 'last_id', id, 'earlier_ids', earlier, 'last_run_ms', string.format('%.0f', now))
-if former then redis.call('HSET', record, 'former_id', former) end
-redis.call('HDEL', record, 'last_late_ms')
+redis.call('HDEL', record, 'last_late_ms', 'other_ids')
+if runs[1] then redis.call('HSET', record, 'former_id', runs[1]) end
+if runs[2] then redis.call('HSET', record, 'other_ids', table.concat(runs, ' ', 2)) end
 return { 'admitted', '' }

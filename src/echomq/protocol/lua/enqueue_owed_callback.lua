@@ -2,11 +2,11 @@
 -- enqueue owed callback: remove an entry from `owed` and enqueue its on_dead callback, or do neither if another worker
 -- was first (protocol §5; docs/protocol.md).
 -- KEYS[1] -> owed   KEYS[2] -> pending
--- ARGV[1] -> the entry   ARGV[2] -> id of the callback   ARGV[3] -> its payload; both optional
+-- ARGV[1] -> the entry   ARGV[2] -> id of the callback   ARGV[3] -> its payload   ARGV[4] -> its options; these three optional
 -- returns 1; 0 when another worker was first; EMQKIND
 -- @include enqueue_callback
 local refused = check_callbacks(2, 2)
 if refused then return refused end
 if redis.call('LREM', KEYS[1], 1, ARGV[1]) == 0 then return 0 end
-enqueue_callback(ARGV[2], ARGV[3])
+enqueue_callback(2)
 return 1

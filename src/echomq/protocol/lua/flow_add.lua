@@ -5,9 +5,12 @@
 -- KEYS[1] -> pending; or flow:backup:<digest> with the root of a flow across queues, which accepts that copy
 -- ARGV -> five per node: id, payload, parent or '', link, children. link is fp or id, then the parent's queue when it is
 --   elsewhere; children is their number, 0 for a leaf. If any node has options: '', then id, name, value for each.
+--   They are those of admit.lua, and `also`; a parent's `expires_in`; and for the first node `once`, which makes its id
+--   count like a key. No other node has a key or an own id.
 -- returns per node, in order: 1 added, 0 already there; or, without writing, EMQSTATE flow add <id> followed by: not of
---   this flow, not a parent, has other children, has no copy
--- invariant: a waiting parent has no lane, and `:dependencies` counts its direct children. Each child either has a row
+--   this flow, not a parent, has other children, has no copy; or EMQSTATE flow held by <id>, and the name of its function
+--   in JSON if that is another
+-- invariant: `:dependencies` counts a parent's direct children. Each child either has a row
 --   that names the parent or has ended and is counted at once, so no parent waits forever.
 -- @include check_job_id
 -- @include flow_arguments

@@ -25,6 +25,6 @@ if room > 0 then
   if not served and taken == 0 then return caught_error(found) end
   if only_broken_lanes() then return caught_error(lane_error) end
   if taken == 0 then why = 'empty' end
-  spend_rate(taken)
+  spend_rate(taken, has_expired)
 end
 return claim_reply(why)

@@ -6,7 +6,7 @@
 --   starts, which move too
 -- returns how many moved in each set of jobs or schedules
 -- invariant: order is kept, and paused or ended schedules stay so. Of a record only `ended_ms` changes, and of a row
---   only `due` and `latest`, and the `due_ms` of a job that waits, even a dead one (protocol §15).
+--   only `due` and `latest`, a waiting parent's `at`, and the `due_ms` of a job that waits, even a dead one (protocol §15).
 -- @include key_prefix
 -- @include wake
 local span, moved = tonumber(ARGV[1]), {}
@@ -39,6 +39,9 @@ for _, set in ipairs({ 'schedule', 'dead' }) do
     local row = base .. 'job:' .. id
     if best_effort('HEXISTS', row, 'waits') == 1 then best_effort('HINCRBY', row, 'due_ms', '-' .. ARGV[1]) end
   end
+end
+for _, id in ipairs(best_effort('ZRANGE', base .. 'flow:parents', 0, -1) or {}) do
+  if best_effort('HEXISTS', base .. 'job:' .. id, 'at') == 1 then best_effort('HINCRBY', base .. 'job:' .. id, 'at', '-' .. ARGV[1]) end
 end
 local function move_starts(key)
   local starts = best_effort('LRANGE', key, 0, -1) or {}

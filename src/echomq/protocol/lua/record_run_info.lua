@@ -28,6 +28,8 @@ local function keep_info(id, group, ttl, started)
   redis.call('HDEL', info, 'state', 'lock', 'last_error', 'cancel')
   local lane = group and best_effort('HGET', base .. 'lanes', group)
   if lane then redis.call('HSET', info, 'lane', lane) end
+  local rule = group and best_effort('HGET', base .. 'lanes:rules', group) -- which goes with the lane's last job
+  if rule then redis.call('HSET', info, 'lane_rule', rule) end
 end
 local noted = 0
 for i = 2, #ARGV, 6 do

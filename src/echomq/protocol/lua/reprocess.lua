@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
--- reprocess: requeue a dead job, resetting failures and lapses but not the token (protocol §7). It takes its
--- deduplication key back, without a window unless the key still names it. If another live job holds the key, it gives
+-- reprocess: requeue a dead job, resetting failures and lapses but not the token (protocol §7). It no longer expires.
+-- It takes its deduplication key back, without a window unless the key still names it. If another live job holds the key, it gives
 -- the key up.
 -- KEYS[1] -> row   KEYS[2] -> dead   KEYS[3] -> pending
 -- ARGV[1] -> id
@@ -13,6 +13,7 @@
 -- @include tell_parent
 -- @include dedup_key_holder
 -- @include deleted_child
+-- @include drop_expiry
 local id = ARGV[1]
 local row = read_row(id, 'state', 'group', 'parent_queue', 'parent', 'parent_policy', 'last_error', 'dedup', 'deleted_child', 'also',
   'child_news', 'waits', 'due_ms')
@@ -38,6 +39,7 @@ if row[3] and row[4] then withdraw(row[3], row[4]) end
 for queue, parent in further_parents(row[9]) do withdraw(queue, parent) end
 redis.call('ZREM', base .. 'dead', id)
 redis.call('HDEL', row_of(id), 'last_error', 'stalled', 'failures', 'died_ms', 'cancel')
+drop_expiry(id)
 if taken and taken ~= id then
   redis.call('HDEL', row_of(id), 'dedup')
 elseif window then

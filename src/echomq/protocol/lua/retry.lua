@@ -3,8 +3,8 @@
 -- but was cancelled meanwhile becomes dead as cancelled.
 -- KEYS[1] -> active   KEYS[2] -> schedule   KEYS[3] -> dead   KEYS[4] -> row
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> delay ms   ARGV[4] -> max   ARGV[5] -> error   ARGV[6] -> base
--- ARGV[7] -> id of the on_failure callback   ARGV[8] -> its payload   ARGV[9], ARGV[10] -> the same for
---   on_dead; these four optional, an empty id for none
+-- ARGV[7] -> id of the on_failure callback   ARGV[8] -> its payload   ARGV[9] -> its options   ARGV[10...] -> the same
+--   for on_dead; these six optional, an empty id for none
 -- returns scheduled (attempts < max, not cancelled) or dead; EMQSTALE job gone; EMQSTALE retry token mismatch;
 --   EMQSTATE retry not active; ERR arity, ERR for a delay or max that is no integer; EMQKIND for a callback
 -- @include check_shape
@@ -17,14 +17,14 @@
 -- @include enqueue_callback
 -- @include dedup_follower
 -- @include record_failing
-local wrong = check_shape('retry', 4, #ARGV == 10 and 10 or 6)
+local wrong = check_shape('retry', 4, #ARGV == 12 and 12 or 6)
 if wrong then return wrong end
 local delay, max = parse_number(ARGV[3]), parse_number(ARGV[4])
 if not delay or now + delay > MAX_INTEGER then
   return redis.error_reply('ERR retry delay must be a non-negative integer')
 end
 if not max then return redis.error_reply('ERR retry max must be a non-negative integer') end
-local refused = check_callbacks(7, 9)
+local refused = check_callbacks(7, 10)
 if refused then return refused end
 local id = ARGV[1]
 local row, stale = check_token('retry', id, ARGV[2], 'group', 'failures', 'cancel', 'follower', 'waits')
@@ -55,10 +55,10 @@ else
   -- A job that expired between two attempts keeps the error that made it wait.
   local before = string.find(ARGV[5], '^expired: ') and redis.call('HGET', row_of(id), 'last_error')
   local reason = before and ARGV[5] .. '; before that it failed with ' .. before or ARGV[5]
-  move_to_dead(id, cancel_reason or reason, has_parent, (ARGV[9] or '') ~= '')
-  enqueue_callback(ARGV[9], ARGV[10])
+  move_to_dead(id, cancel_reason or reason, has_parent, (ARGV[10] or '') ~= '')
+  enqueue_callback(10)
 end
-enqueue_callback(ARGV[7], ARGV[8])
+enqueue_callback(7)
 if place == 'active' then wake_freed(1, opened) end
 if not again then return 'dead' end
 wake_if_first(base .. 'schedule', id)

@@ -7,7 +7,7 @@
 -- returns now ms; state; score on active or schedule or ''; TTL in ms of the lock, of the stored result, -2 for none;
 --   bytes of the result, result; children outstanding or nil; a list of field, bytes, value ... of the row; how many
 --   log lines; a list of the last; then for processed, failed and unsuccessful a list: how many, child, value ...;
---   the fields of its memo, whose values can be too much for one step
+--   the fields of its memo, whose values can be too much for one step; its kept options as a JSON object, or nil
 -- @include now
 -- @include describe_job
 -- @include values_key
@@ -15,9 +15,10 @@ local id, cap = ARGV[1], tonumber(ARGV[2])
 local row = read_row(id, 'state', 'group')
 local state, at = 'absent', ''
 if row then state, at = state_of(id, row[2], row[1]) end
-local names, memo = {}, {}
+local names, memo, options = {}, {}, nil
 if row or redis.call('EXISTS', KEYS[1] .. ':result') == 1 then
   local key = row and KEYS[1] or KEYS[1] .. ':info'
+  options = options_in(redis.call('HMGET', key, unpack(LISTED)))
   for _, field in ipairs(redis.call('HKEYS', key)) do
     if string.sub(field, 1, 2) == 'm:' then
       memo[#memo + 1] = field
@@ -43,5 +44,5 @@ for _, kind in ipairs({ 'processed', 'failed', 'unsuccessful' }) do
   end
   out[#out + 1] = each
 end
-out[#out + 1] = memo
+out[#out + 1], out[#out + 2] = memo, options or false
 return out

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
+from itertools import chain
+from types import MappingProxyType
+from typing import Any, Final, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -30,6 +32,10 @@ _VERDICTS: Final = (Admission.DUPLICATE, Admission.ADMITTED, Admission.SCHEDULED
 """By the answer of `admit_many` for one job."""
 _MAX_MINTS: Final = 100
 """Give up after this many fresh ids in a row are taken, which cannot be chance."""
+
+Options: TypeAlias = Mapping[str, str]
+"""What the server does with a job, by the names in `admit.lua`. Flows, callbacks and schedules pass these on unread."""
+NO_MAP: Final[Options] = MappingProxyType({})
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,22 +105,50 @@ def admit(
 
     While another job of the queue has `own_id`, and a row or a result, the reply is that job.
     """
-    has_time = at_ms is not None or delay_ms is not None
-    options: tuple[Arg, ...] = moment(at_ms, delay_ms) if has_time else ()
+    options = options_of(
+        at_ms=at_ms, delay_ms=delay_ms, group=group, lane_text=lane_text, dedup=dedup, own_id=own_id, priority=priority
+    )
+    return admit_with(queue, job_id, payload, options)
+
+
+def options_of(
+    *,
+    at_ms: int | None = None,
+    delay_ms: int | None = None,
+    group: str | None = None,
+    lane_text: str = "",
+    dedup: Dedup | Debounce | Throttle | None = None,
+    own_id: str | None = None,
+    priority: int = 0,
+    lane_rule: str | None = None,
+) -> dict[str, str]:
+    """Check the options of `admit`, and return them as the server takes them."""
+    options: dict[str, str] = {}
+    if at_ms is not None or delay_ms is not None:
+        mode, value = moment(at_ms, delay_ms)
+        options[mode] = str(value)
     if lane_text and group is None:
         raise InvalidInputError(f"lane_text {lane_text!r:.200} needs the group that it names")
     if priority != 0:
-        options += ("priority", priority_of("priority", priority))
+        options["priority"] = str(priority_of("priority", priority))
     if own_id is not None:
         if dedup is not None:
             raise InvalidInputError("a job has an own id or a deduplication key, not both: leave one out")
-        options += ("own_id", check_own_id("own_id", own_id))
+        options["own_id"] = check_own_id("own_id", own_id)
     if dedup is not None:
         key = new_name("deduplication key", dedup.key, MAX_KEY)
         span_ms, way = _span_and_way(dedup)
-        options += ("dedup", key, "dedup_ms", span_ms, "dedup_way", way)
+        options.update(dedup=key, dedup_ms=str(span_ms), dedup_way=way)
     if group is not None:
-        options += ("group", group_of(group), "lane", within("lane", lane_text, MAX_NAME))
+        options.update(group=group_of(group), lane=within("lane", lane_text, MAX_NAME))
+    if lane_rule:
+        options["lane_rule"] = lane_rule
+    return options
+
+
+def admit_with(queue: str, job_id: str, payload: bytes | str, options: Options) -> Call[Admitted]:
+    """Like `admit`, given its options as a map."""
+    has_time = "at" in options or "in" in options
 
     def decode(reply: Reply) -> Admitted:
         if isinstance(reply, list):
@@ -126,7 +160,8 @@ def admit(
         return Admitted(Admission.SCHEDULED if has_time or reply == _PUT_OFF else Admission.ADMITTED, job_id)
 
     names = (keys_for_adding(queue).job(check_job(job_id)),)
-    return Call("admit", names, (job_id, payload_of(payload), *options), decode, _ADMIT, subject=job_id)
+    args: tuple[Arg, ...] = (job_id, payload_of(payload), *chain.from_iterable(options.items()))
+    return Call("admit", names, args, decode, _ADMIT, subject=job_id)
 
 
 def with_lane_rule(call: Call[Admitted], rule: str) -> Call[Admitted]:
@@ -147,27 +182,9 @@ def holder_of(queue: str, own_id: str) -> Call[str | None]:
     return Call("own id", names, (), lambda reply: None if reply is None else as_text(reply), _FIND, subject=own_id)
 
 
-def packed_options(
-    *,
-    at_ms: int | None,
-    delay_ms: int | None,
-    group: str | None,
-    lane_text: str,
-    priority: int = 0,
-    lane_rule: str | None = None,
-) -> bytes:
-    """Check these options of `admit`, and return them as `admit_many` takes them."""
-    options: dict[str, str] = {}
-    if at_ms is not None or delay_ms is not None:
-        mode, value = moment(at_ms, delay_ms)
-        options[mode] = str(value)
-    if group is not None:
-        options.update(group=group_of(group), lane=within("lane", lane_text, MAX_NAME))
-    if lane_rule:
-        options["lane_rule"] = lane_rule
-    if priority != 0:
-        options["priority"] = str(priority_of("priority", priority))
-    return msgspec.json.encode(options)
+def packed_options(**options: Any) -> bytes:
+    """Return `options_of` as `admit_many` takes them."""
+    return msgspec.json.encode(options_of(**options))
 
 
 def admit_many(
@@ -193,7 +210,7 @@ def admit_many(
 
 
 def sharer_in(reply: Reply) -> str | None:
-    """The name of another function whose job held the debounce or throttle key, from the server's reply to `admit`."""
+    """The name of another function whose job held the key or the own id, from the server's reply to `admit`."""
     if not isinstance(reply, list):
         return None
     try:

@@ -151,7 +151,9 @@ def _forget_unused_in(k: Keys, key: str) -> Plan[None]:
     unused: dict[bytes, bytes] = {}
 
     def keep_those_with_jobs() -> Plan[None]:
-        return each_member(k, [b"schedule", b"dead"], "groups", lambda _, group: unused.pop(group, None))
+        return each_member(
+            k, [b"flow:parents", b"schedule", b"dead"], "groups", lambda _, group: unused.pop(group, None)
+        )
 
     cursor = None
     while cursor != b"0":

@@ -1,42 +1,50 @@
 """Callbacks: jobs that are enqueued in the same step that settles another job (docs/protocol.md).
 
 Workers pass them to `jobs.complete` and `jobs.retry`. A job can also die without a worker: from a lapsed lease, a
-cancellation or a failed child. If its envelope has `on_dead`, it then leaves an entry in `owed`. `owed_callbacks` reads
+cancellation or a failed child. An app's job then leaves an entry in `owed`. `owed_callbacks` reads
 these, and `admit_callback` atomically turns one into a job, so that none is lost or duplicated.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+
+import msgspec
 
 from echomq.protocol.call import Arg, Call
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import as_blobs, as_flag
+from echomq.protocol.replies import as_blobs, as_bytes, as_flag
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import check_job, integer, payload_of
+from echomq.protocol.verbs.admission import Options
 
 _ENQUEUE_OWED_CALLBACK = script("enqueue_owed_callback")
 
 
 @dataclass(frozen=True, slots=True)
 class Callback:
-    """A callback job: a fresh id and its payload."""
+    """A callback job: a fresh id, its payload and its options."""
 
     id: str
     payload: bytes | str
+    options: Options = field(default_factory=dict[str, str], hash=False)
 
-    def words(self) -> tuple[Arg, Arg]:
-        """Return its two validated script arguments."""
-        return check_job(self.id), payload_of(self.payload)
+    def words(self) -> tuple[Arg, Arg, Arg]:
+        """Return its three validated script arguments."""
+        return (
+            check_job(self.id),
+            payload_of(self.payload),
+            msgspec.json.encode(dict(self.options)) if self.options else b"",
+        )
 
 
 def callback_args(*callbacks: Callback | None) -> tuple[Arg, ...]:
-    """Return two arguments per callback, empty for None, or no arguments if all are None."""
+    """Return three arguments per callback, empty for None, or no arguments if all are None."""
     out: list[Arg] = []
     if any(callbacks):
         for each in callbacks:
-            out += ("", b"") if each is None else each.words()
+            out += ("", b"", b"") if each is None else each.words()
     return tuple(out)
 
 
@@ -79,6 +87,12 @@ def owed_callbacks(queue: str, *, limit: int = 100) -> Call[tuple[bytes, ...]]:
     return Call("owed", (keys(queue).owed,), args, as_blobs, command="LRANGE", subject=queue)
 
 
+def dead_payload(queue: str, owed: OwedCallback) -> Call[bytes]:
+    """Read the payload that an entry has left out. If the job is gone by now, the entry's own stands in."""
+    row = keys(queue).job(owed.id)
+    return Call("job payload", (row,), ("payload",), lambda reply: as_bytes(reply or owed.payload), command="HGET")
+
+
 def admit_callback(queue: str, entry: bytes, callback: Callback | None) -> Call[bool]:
     """Remove an entry from `owed` and enqueue its callback, if any. Return False if another worker was first.
 
@@ -87,6 +101,8 @@ def admit_callback(queue: str, entry: bytes, callback: Callback | None) -> Call[
     if not isinstance(entry, bytes):
         raise InvalidInputError(f"an owed callback must be bytes, not {type(entry).__name__}: {entry!r:.200}")
     k = keys(queue)
+    if callback is None:  # which a full server takes too
+        return Call("pay", (k.owed,), (1, entry), as_flag, command="LREM", subject=queue)
     return Call(
         "pay", (k.owed, k.pending), (entry, *callback_args(callback)), as_flag, _ENQUEUE_OWED_CALLBACK, subject=queue
     )

@@ -56,6 +56,7 @@ from echomq.protocol.replies import (
 from echomq.protocol.scanning import scan_pairs
 from echomq.protocol.scripts import Script, script
 from echomq.protocol.validation import check_job, integer, payload_of, priority_in, priority_of
+from echomq.protocol.verbs.admission import Options
 
 __all__ = [
     "MAX_LEVELS",
@@ -119,6 +120,8 @@ class Node:
     shares_child: bool = False
     """It has no children, and waits for the only child of the last sibling before it that has its own."""
     priority: int = 0
+    options: Options = field(default_factory=dict[str, str], hash=False)
+    """Those of `flow_add.lua`. A parent's times count from the end of its wait, and only a root has a key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,7 +168,15 @@ def _linked(siblings: Sequence[Node]) -> list[Node]:
         elif sharing:
             child, also = _checked(node.children[0]), "\0".join(f"{each.queue}\0{each.id}" for each in sharing[::-1])
             shared = _SharedChild(
-                child.queue, child.id, child.payload, child.children, child.on_death, priority=child.priority, also=also
+                child.queue,
+                child.id,
+                child.payload,
+                child.children,
+                child.on_death,
+                False,
+                child.priority,
+                child.options,
+                also,
             )
             linked += [*sharing, replace(node, children=(shared,))]
             sharing = []
@@ -187,7 +198,9 @@ def _levels(tops: Sequence[Node], seen: set[str]) -> list[list[_NodeAndParent]]:
     while level:
         if len(levels) == MAX_LEVELS:
             raise InvalidInputError(f"flow {root.id} is deeper than {MAX_LEVELS} levels, at {level[0][0].id}")
-        next_level: list[_NodeAndParent] = []
+        # A child comes after all its parents, however deep they are.
+        next_level = [placed for placed in level if placed[0].options and not seen.issuperset(_also(placed[0]))]
+        level = [placed for placed in level if not any(placed is late for late in next_level)] if next_level else level
         for node, parent in level:
             if node.id in seen:
                 raise _repeated_id_error(root, node, parent, levels)
@@ -198,6 +211,11 @@ def _levels(tops: Sequence[Node], seen: set[str]) -> list[list[_NodeAndParent]]:
     if not root.children:
         raise InvalidInputError(f"flow {root.id} has no child: a parent waits for at least one; use enqueue")
     return levels if len(tops) == 1 else [levels[0][:1], levels[0][1:], *levels[1:]]
+
+
+def _also(node: Node) -> list[str]:
+    """Return the ids of those of a node's further parents that are not its first parent's siblings."""
+    return node.options.get("also", "").split("\0")[1::2]
 
 
 def _repeated_id_error(
@@ -234,14 +252,17 @@ def _node_args(node: Node, parent: Node | None) -> NodeArgs:
     link = ""
     if parent:
         link = node.on_death.value + (parent.queue if parent.queue != node.queue else "")
-    options: tuple[tuple[str, str], ...] = (("also", node.also),) if isinstance(node, _SharedChild) else ()
+    options = dict(node.options)
+    if isinstance(node, _SharedChild):
+        options["also"] = "\0".join(filter(None, (node.also, options.get("also"))))
     if node.priority:
-        options += (("priority", str(node.priority)),)
-    return NodeArgs(node.id, payload_of(node.payload), parent.id if parent else "", link, _waits_for(node), options)
+        options["priority"] = str(node.priority)
+    parent_id = parent.id if parent else ""
+    return NodeArgs(node.id, payload_of(node.payload), parent_id, link, _waits_for(node), tuple(options.items()))
 
 
 def _waits_for(node: Node) -> int:
-    return 1 if node.shares_child else len(node.children)
+    return len(node.children) or int(node.shares_child or "shares" in node.options)
 
 
 def _add_call(how: Script, queue: str, nodes: Sequence[_NodeAndParent], copy: str = "") -> Call[tuple[Admission, ...]]:
@@ -397,7 +418,8 @@ def _add_across_queues(levels: Sequence[Sequence[_NodeAndParent]]) -> Plan[Mappi
     try:
         outcomes = {root.id: (yield from _accept(levels, digest, parts))}
     except REFUSALS as error:
-        if (yield flow_backups.abandon(root.queue, digest)) or not isinstance(error, ServerFullError):
+        may_be_own = isinstance(error, ServerFullError) or refusal_of(error) is Refusal.FLOW_HELD
+        if (yield flow_backups.abandon(root.queue, digest)) or not may_be_own:
             raise
         outcomes = {root.id: Admission.DUPLICATE}  # an earlier try was accepted
     try:
@@ -428,13 +450,15 @@ class _Packed(msgspec.Struct, array_like=True):
 
 def _packed(nodes: Iterable[_NodeAndParent]) -> bytes:
     # Older workers take exactly five values, and drop a copy that has more. So the last is left out where it is false,
-    # and a priority follows its node as an entry of its own, below a parent that they never look for.
+    # and a priority and options follow their node as entries of their own, below a parent that they never look for.
     entries: list[tuple[object, ...]] = []
     for node, parent in nodes:
         values = (node.queue, node.id, payload_of(node.payload), node.on_death, parent and parent.id)
         entries.append(values + (True,) * node.shares_child)
         if node.priority:
             entries.append(("", "", b"%d" % node.priority, node.on_death, f"priority {node.id}"))
+        if node.options:
+            entries.append(("", "", msgspec.json.encode(dict(node.options)), node.on_death, f"options {node.id}"))
     return msgspec.msgpack.encode(entries)
 
 
@@ -445,7 +469,9 @@ def _unpacked(parts: Sequence[bytes]) -> list[Node]:
             below = tuple(reversed(children.pop(each.id, [])))
             stated = children.pop(f"priority {each.id}", None)
             priority = priority_in(payload_of(stated[0].payload)) if stated else 0
-            node = Node(each.queue, each.id, each.payload, below, each.on_death, each.shares_child, priority)
+            stated = children.pop(f"options {each.id}", None)
+            options = msgspec.json.decode(stated[0].payload if stated else b"{}", type=dict[str, str])
+            node = Node(each.queue, each.id, each.payload, below, each.on_death, each.shares_child, priority, options)
             children.setdefault(each.parent, []).append(node)
     return children[None][::-1]
 
@@ -508,7 +534,9 @@ def _add_flows(flows: Sequence[list[list[_NodeAndParent]]]) -> Plan[tuple[Mappin
     spread: list[list[list[_NodeAndParent]]] = []
     for levels in flows:
         queues = {node.queue for node, _ in chain(*levels)}
-        if len(queues) == 1:
+        # A key decides whether a flow is added, so its root needs the first call, and one that can still be refused.
+        has_key = not levels[0][0][0].options.keys().isdisjoint(("dedup", "own_id", "once"))
+        if len(queues) == 1 and not (has_key and (len(flows) > 1 or len(list(_parts(chain(*levels)))) > 1)):
             whole.setdefault(queues.pop(), []).extend(chain(*levels))
         else:
             spread.append(levels)
@@ -539,7 +567,15 @@ def add_bulk(roots: Iterable[Node]) -> Plan[tuple[Mapping[str, Admission], ...]]
         if not (root.shares_child and tops):
             tops.append([])
         tops[-1].append(root)
-    flows = [_levels(each, seen) for each in tops]
+    return _add_checked([_levels(each, seen) for each in tops])
+
+
+def add_tops(tops: Sequence[Node]) -> Plan[Mapping[str, Admission]]:
+    """Like `add`, for one flow that ends in several jobs."""
+    return _only(_add_checked([_levels(tops, set())]))
+
+
+def _add_checked(flows: Sequence[list[list[_NodeAndParent]]]) -> Plan[tuple[Mapping[str, Admission], ...]]:
     for queue in {node.queue for levels in flows for node, _ in chain(*levels)}:
         keys_for_adding(queue)
     return _add_flows(flows)

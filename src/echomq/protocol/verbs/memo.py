@@ -148,10 +148,15 @@ def signal_again(queue: str, job_id: str, token: int, entry: str, timeout: str) 
     return Call("signal again", (row,), args, _standing, _SIGNAL_AGAIN, subject=job_id)
 
 
-def of_child(packed: bytes, parent: str, parent_queue: str | None, on_death: OnDeath) -> bytes:
-    """Add a parent to the `packed_options` of an admission. `parent_queue` is None if they share a queue."""
+def link_to(parent: str, parent_queue: str | None, on_death: OnDeath) -> dict[str, str]:
+    """Return the options that make a job a gathered child. `parent_queue` is None if they share a queue."""
     link = {"parent": parent, "parent_policy": on_death.value, "parent_queue": parent_queue}
-    return msgspec.json.encode(msgspec.json.decode(packed) | {name: text for name, text in link.items() if text})
+    return {name: text for name, text in link.items() if text}
+
+
+def of_child(packed: bytes, parent: str, parent_queue: str | None, on_death: OnDeath) -> bytes:
+    """Add `link_to` to the `packed_options` of an admission."""
+    return msgspec.json.encode(msgspec.json.decode(packed) | link_to(parent, parent_queue, on_death))
 
 
 def gathered_ids(queue: str, job_id: str) -> Plan[set[str]]:

@@ -128,11 +128,13 @@ def _attempts(tries: Reply) -> tuple[FailedAttempt, ...]:
 
 def _details(queue: str, job_id: str, reply: Reply) -> JobDetails:
     now_ms, place, at, lock, kept, size, result, outstanding, items, log_lines, logs, *more = as_list(reply)
-    processed, failed, ignored, memo_fields = more
+    processed, failed, ignored, memo_fields, options = more
     state, row = State(text_of(place)), _row(as_list(items))
     if state is State.ABSENT and _ttl(kept) is not None:
         state = State.COMPLETED
     values = {name.encode(): field.value for name, field in row.items()}
+    if options is not None:
+        values[b"options"] = as_bytes(options)
     payload_bytes = row["payload"].size if "payload" in row else 0
     return JobDetails(
         job=from_row(queue, job_id, state, as_int(now_ms), at, payload_bytes, values),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, cast
@@ -13,6 +14,7 @@ from echomq.protocol.keys import keys
 from echomq.protocol.replies import State, as_int, as_list, text_of
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import MAX_PAYLOAD, priority_in
+from echomq.protocol.verbs.admission import NO_MAP, Options
 from echomq.protocol.views.handle_view import progress_value
 from echomq.protocol.views.queue_view import minted_ms, number, score_ms, text_or_none
 
@@ -70,6 +72,8 @@ class JobView(Record, frozen=True):
     """With `result`: only in the list of completed jobs."""
     waits: str | None = None
     """The entry of its memo that it waits for, such as `signal:paid`. None once that wait is over."""
+    options: Options = NO_MAP
+    """The options that its row keeps, by the names of `admit`."""
 
     @property
     def due_ms(self) -> int | None:
@@ -123,6 +127,7 @@ def from_row(
     has_run = completed or state in (State.ACTIVE, State.DEAD)
     started_ms, worker = run_of(text_or_none(field(b"started")), attempts) if has_run else (None, None)
     progress = text_of(row[b"progress"]) if b"progress" in row else None
+    options: Options = json.loads(text_of(row[b"options"])) if b"options" in row else NO_MAP
     at_ms = score_ms(at)
     is_ahead = state is State.SCHEDULED and (at_ms or 0) > now_ms
     return JobView(
@@ -148,12 +153,13 @@ def from_row(
         behind=text_or_none(field(b"behind")),
         started_ms=started_ms,
         worker=worker,
-        priority=priority_in(field(b"priority")),
+        priority=priority_in(options.get("priority", "").encode()),
         finished_ms=number(field(b"finished_ms")) if completed else None,
         lane_name=text_or_none(field(b"lane")) if completed else None,
         result=field(b"result", b"") if completed else b"",
         result_bytes=(number(field(b"result_bytes")) or 0) if completed else 0,
         waits=text_or_none(field(b"waits")) if is_ahead else None,
+        options=options,
     )
 
 

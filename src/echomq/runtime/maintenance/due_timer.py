@@ -31,7 +31,7 @@ class DueTimer:
     Values named `at` are seconds on the event loop's clock.
     """
 
-    __slots__ = ("_ahead_ms", "_learnt_at", "next_ms", "on_duty", "stuck_ms", "yields")
+    __slots__ = ("_ahead_ms", "_learnt_at", "claimed_ms", "next_ms", "on_duty", "stuck_ms", "yields")
 
     def __init__(self) -> None:
         self.on_duty = True
@@ -41,13 +41,15 @@ class DueTimer:
         """The earliest due time that a claim has reported, on the server's clock."""
         self.stuck_ms: int | None = None
         """A due time that stays overdue, such as that of an unreadable record. Only beats retry it."""
+        self.claimed_ms = 0
+        """The server's time at the last claim."""
         self._ahead_ms = -math.inf
         self._learnt_at = 0.0
 
     def learn(self, claims: Claims, sent_at: float, received_at: float) -> None:
         """Update the clock and the next due time from a claim's reply."""
         self.set_clock(claims.now_ms, sent_at, received_at)
-        self.next_ms = claims.next_at_ms
+        self.next_ms, self.claimed_ms = claims.next_at_ms, claims.now_ms
         if self.next_ms != self.stuck_ms:
             self.stuck_ms = None
 

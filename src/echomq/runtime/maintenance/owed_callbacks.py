@@ -6,6 +6,7 @@ An entry is removed atomically with enqueuing its callback, so workers can do th
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Final
 
 from echomq.identity.errors import EchoMQError, InvalidInputError
@@ -27,7 +28,7 @@ async def admit_owed(queue: str, make_callback: CallbackMaker, conn: AsyncConnec
     admitted = 0
     while True:
         entries = await conn.run(callbacks.owed_callbacks(queue, limit=batch))
-        made = [_callback_for(queue, entry, make_callback) for entry in entries]
+        made = [await _callback_for(queue, entry, make_callback, conn) for entry in entries]
         answers = await conn.run_many(
             [callbacks.admit_callback(queue, *pair) for pair in zip(entries, made, strict=True)]
         )
@@ -39,9 +40,15 @@ async def admit_owed(queue: str, make_callback: CallbackMaker, conn: AsyncConnec
             return admitted
 
 
-def _callback_for(queue: str, entry: bytes, make_callback: CallbackMaker) -> Callback | None:
+async def _callback_for(
+    queue: str, entry: bytes, make_callback: CallbackMaker, conn: AsyncConnector
+) -> Callback | None:
     try:
-        return make_callback(OwedCallback.of(entry))
+        owed = OwedCallback.of(entry)
+        callback = make_callback(owed)
+        if callback is not None and b'"on_dead":' not in owed.payload:  # the entry has only the job's name
+            return make_callback(replace(owed, payload=await conn.run(callbacks.dead_payload(queue, owed))))
+        return callback
     except InvalidInputError as error:
         log.error("queue %s: a callback is dropped, %s", queue, one_line(error))
         return None

@@ -2,6 +2,7 @@
 -- Ids without a row and misplaced ids are dropped; unrunnable and cancelled jobs become dead. Neither counts as a
 -- claim. If such a job's parent cannot be notified, the job is `stuck`: up to 1,000 are skipped and then put back.
 -- `jobs` collects the reply: three entries that claim_reply.lua fills, then six per job.
+-- @include now
 -- @include parse_number
 -- @include new_list
 -- @include misplaced
@@ -86,6 +87,11 @@ local function activate_job(id, served)
     if not served then pcall(rare_paths().update_ring, group) end
   end
   return true
+end
+-- Whether the claim's nth job has expired. Its worker will not start it, so it spends no rate (protocol §6).
+local function has_expired(n)
+  -- @include expiry
+  return (tonumber(expiry_of(jobs[6 * n - 1]) or nil) or now) < now
 end
 -- Return the error of a broken lane if the claim met one, took nothing and wrote nothing.
 local function only_broken_lanes() return taken == 0 and not touched and lane_error end

@@ -1,10 +1,8 @@
 -- add_flow_nodes adds nodes as flow_arguments gives them, with the replies of flow_add.lua (protocol §8). With
 -- `accepted` they are one part of a large flow, which can no longer be refused: leaves wait in `flow:held`, and a node
--- whose id another job has taken since the check counts as dead.
+-- whose id another job has taken since the check counts as dead. A leaf with a lane or a time is never held.
 -- @include id_is_taken
--- @include make_pending
--- @include new_job
--- @include check_types
+-- @include admit_job
 -- @include tell_parent
 -- @include flow_conflict
 local function node_exists(id)
@@ -37,6 +35,9 @@ local function count_at_once(id, parent, queue)
     tell_parent_dead(id, row[2] or '')
   end
 end
+local function held_by(holder, sharer)
+  return redis.error_reply('EMQSTATE flow held by ' .. holder .. (sharer and ' ' .. sharer or ''))
+end
 local LEFT, THERE, NEW, TAKEN = 1, 2, 3, 4
 local function add_flow_nodes(args, options, accepted)
   local waiting_parents, plan, fresh = {}, {}, {}
@@ -46,12 +47,18 @@ local function add_flow_nodes(args, options, accepted)
     if parent ~= '' and queue == '' and not waiting_parents[parent] and settled(parent, id) then
       plan[i] = LEFT
     elseif node_exists(id) then
+      if options[id] and options[id].once then return held_by(id) end
       local why = flow_conflict(id, parent, queue, children)
       if why and not accepted then return redis.error_reply('EMQSTATE flow add ' .. id .. ' ' .. why) end
       plan[i] = why and TAKEN or THERE
       if parent ~= '' then check_count_types(id, parent, queue) end
     else
       plan[i] = NEW
+      if options[id] then
+        local due, refused = due_of(options[id])
+        if refused and not accepted then return refused end
+        check_admission(options[id], due)
+      end
       fresh[parent] = (fresh[parent] or 0) + 1
       if children > 0 then
         waiting_parents[id] = true
@@ -79,19 +86,21 @@ local function add_flow_nodes(args, options, accepted)
         tell_parent_dead(parent, redis.call('HGET', row_of(parent), 'last_error'))
       end
     elseif plan[i] == NEW then
-      if parent ~= '' then
-        redis.call('HSET', row, 'parent', parent, 'parent_policy', policy)
-        if queue ~= '' then redis.call('HSET', row, 'parent_queue', queue) end
-        if options[id] and options[id].also then redis.call('HSET', row, 'also', options[id].also) end
-      end
+      local own = options[id] or {}
+      local due = options[id] and due_of(own)
+      if parent ~= '' then own.parent, own.parent_policy, own.parent_queue = parent, policy, queue ~= '' and queue end
       if children > 0 then
+        -- Only the first node has a key, so nothing has been written if another job holds it.
+        local holder, _, sharer = admit_job(id, payload, own, due, true)
+        if holder ~= 1 then return held_by(holder, sharer) end
         redis.call('UNLINK', row .. ':processed', row .. ':failed', row .. ':unsuccessful')
-        new_row(id, payload, 'awaiting_children', options[id])
         redis.call('SET', row .. ':dependencies', children)
         best_effort('ZADD', base .. 'flow:parents', 0, id)
+      elseif due or own.group then
+        admit_job(id, payload, own, due)
       else
-        new_row(id, payload, 'pending', options[id])
-        leaves[#leaves + 1], priorities[id] = id, options[id] and options[id].priority
+        new_row(id, payload, 'pending', row_options(own))
+        leaves[#leaves + 1], priorities[id] = id, own.priority
       end
     end
   end

@@ -30,7 +30,7 @@ local function claim_jobs()
     if not served and taken == 0 then return caught_error(failure) end
     if only_broken_lanes() then return caught_error(lane_error) end
     if taken < want then why = 'empty' end
-    spend_rate(taken)
+    if spend_rate(taken, has_expired) and why == 'rate' then why = '' end
   end
   return claim_reply(why)
 end

@@ -13,8 +13,7 @@ end
 -- `expires` counts from the due time, so it moves with a job that a throttle puts off.
 local function expiring_later(payload, by)
   local digits = expiry_of(payload)
-  if not digits or by <= 0 then return payload end
-  return string.sub(payload, 1, -#digits - 2) .. ms_text(math.min(digits + by, 2 ^ 53 - 1)) .. '}'
+  return digits and expiring_at(payload, digits + by) or payload
 end
 -- Give a waiting job the new payload and the earlier time. A debounce sets the new time; a throttled job keeps its own.
 local function update_waiting(id, payload, due, max_wait, throttled)
@@ -23,6 +22,7 @@ local function update_waiting(id, payload, due, max_wait, throttled)
   check_lane_types(group)
   local was = tonumber(row[4] or redis.call('ZSCORE', base .. 'schedule', id) or nil) or now
   replace_payload(id, throttled and expiring_later(payload, was - due) or payload)
+  if row[4] then hold_expiry(id, payload, due) end
   -- A worker whose lease lapsed could still complete the job, having run the old payload. Make its token stale.
   if pending and row[3] ~= '0' then best_effort('HINCRBY', row_of(id), 'attempts', 1) end
   due = throttled and was or max_wait and debounced(id, due, max_wait) or math.min(due, was)

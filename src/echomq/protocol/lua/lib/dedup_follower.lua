@@ -3,6 +3,12 @@
 -- free_dedup_key releases it. Older clients do not, so its score is a time to look again.
 -- @include read_row
 -- @include dedup_follower_time
+-- @include restart_expiry
+-- Note how long after `due` a follower's payload expires, since that counts from its release.
+local function hold_expiry(id, payload, due)
+  local expiry = expiry_of(payload)
+  if expiry then redis.call('HSET', row_of(id), 'expires_in', string.format('%.0f', expiry - due)) end
+end
 -- Give a waiting job new arguments, which get their own attempts and their own longest wait.
 local function replace_payload(id, payload)
   redis.call('HSET', row_of(id), 'payload', payload)
@@ -10,7 +16,7 @@ local function replace_payload(id, payload)
 end
 -- Keep a follower waiting and return true, unless the job before it has ended. If that job waits for a retry, it gets
 -- the newer arguments and the earlier time, so that old arguments that keep failing do not hold up the new ones.
--- One that has begun (protocol §15) keeps its own.
+-- One that has begun (protocol §15), and a flow's parent, keep their own.
 local function hold_follower(id)
   local own = read_row(id, 'behind', 'due')
   if not own or not own[1] then return false end
@@ -18,12 +24,14 @@ local function hold_follower(id)
   local row = read_row(before, 'state', 'dedup', 'reached')
   if not row or row[1] == 'dead' then
     redis.call('HDEL', row_of(id), 'behind', 'due', 'passed')
+    restart_expiry(id, math.max(due, now))
     return false
   end
-  local payload = row[1] == 'scheduled' and not row[3] and redis.call('HGET', row_of(id), 'payload')
+  local takes_over = row[1] == 'scheduled' and not row[3] and redis.call('EXISTS', row_of(before) .. ':dependencies') == 0
   -- Once for each send, and for equal arguments too: they may name something that has changed.
-  if payload and redis.call('HSETNX', row_of(id), 'passed', '1') == 1 then
-    replace_payload(before, payload)
+  if takes_over and redis.call('HEXISTS', row_of(id), 'payload') == 1 and redis.call('HSETNX', row_of(id), 'passed', '1') == 1 then
+    restart_expiry(id, math.max(due, now))
+    replace_payload(before, redis.call('HGET', row_of(id), 'payload'))
     redis.call('ZADD', base .. 'schedule', 'XX', 'LT', math.max(due, now), before)
     wake_if_first(base .. 'schedule', before)
   end
@@ -32,7 +40,8 @@ local function hold_follower(id)
   return true
 end
 -- Make a scheduled job follow the running job `before`.
-local function follow(id, before, key, due)
+local function follow(id, before, key, payload, due)
+  hold_expiry(id, payload, due)
   redis.call('HSET', row_of(id), 'behind', before, 'due', string.format('%.0f', due))
   redis.call('HSET', row_of(before), 'follower', id, 'dedup', key)
   hold_follower(id)

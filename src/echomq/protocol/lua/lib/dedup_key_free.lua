@@ -25,6 +25,9 @@ local function free_dedup_key(id, key)
   local waiting = follower and read_row(follower, 'behind', 'due')
   if waiting and waiting[1] == id then
     redis.call('HDEL', row_of(follower), 'behind', 'due', 'passed')
-    set_follower_time(follower, key, math.max(tonumber(waiting[2] or nil) or 0, now))
+    local due = math.max(tonumber(waiting[2] or nil) or 0, now)
+    set_follower_time(follower, key, due)
+    -- @include restart_expiry
+    restart_expiry(follower, due)
   end
 end

@@ -1,22 +1,21 @@
 -- Find the job that holds a deduplication key (protocol §7).
 -- @include read_row
 -- @include now
--- Return the digits of an envelope's `expires_ms`, which is written last (protocol §13), or nil.
-local function expiry_of(payload) return string.match(string.sub(payload or '', -40), '"expires_ms": ?(%d+)}$') end
+-- @include expiry
 -- Return the state of a job that runs or may still run, with 'cancelling' for an active job that was asked to stop.
--- One that has begun (protocol §15) counts as active.
+-- One that has begun (protocol §15) counts as active, and so does a flow's parent: neither takes new arguments.
 -- Otherwise return nil, whether it expired without having run, and the job that it was to follow.
 local function live_state(id)
-  local row = read_row(id, 'state', 'cancel', 'payload', 'failures', 'last_error', 'behind', 'due', 'reached')
+  local row = read_row(id, 'state', 'cancel', 'payload', 'failures', 'last_error', 'behind', 'due', 'reached', 'expires_in')
   if not row then return nil end
   if row[1] == 'active' then return row[2] and 'cancelling' or 'active' end
   if row[1] == 'dead' then return nil, not row[4] and string.find(row[5] or '', '^expired: ') end
   if row[2] then return nil end
-  if row[8] then return 'active' end
-  local expiry = tonumber(expiry_of(row[3]) or nil)
+  if row[8] or row[1] == 'awaiting_children' then return 'active' end
+  local expiry = not (row[6] and row[9]) and tonumber(expiry_of(row[3]) or nil) -- a follower's has yet to begin
   local due = expiry and tonumber(row[7] or redis.call('ZSCORE', base .. 'schedule', id) or nil)
   if expiry and expiry < math.max(now, due or 0) then return nil, not row[4], row[6] end
-  return row[1] or 'pending'
+  return redis.call('EXISTS', row_of(id) .. ':dependencies') == 1 and 'active' or row[1] or 'pending'
 end
 -- Return the holder's id and live state, or nil if the key is free. A throttle key, `<id>:<window ms>`, outlasts its
 -- job: it gives the window as well, and no state once the job has ended. With the prefix `last:`, find the newest

@@ -1,5 +1,6 @@
 -- Read the fields of a job that a listing shows (protocol §7).
 -- @include job_place
+-- @include kept_options
 local function state_of(id, group, stored)
   local at = redis.call('ZSCORE', base .. 'active', id)
   if at then return 'active', at end
@@ -11,23 +12,38 @@ local function state_of(id, group, stored)
 end
 local LISTED = {
   'state', 'group', 'payload', 'last_error', 'attempts', 'failures', 'stalled', 'died_ms', 'cancel', 'parent',
-  'parent_queue', 'dedup', 'progress', 'progress_number', 'behind', 'started', 'own_id', 'priority', 'waits',
-  'finished_ms', 'lane',
+  'parent_queue', 'dedup', 'progress', 'progress_number', 'behind', 'started', 'own_id', 'waits', 'finished_ms', 'lane',
 }
+local FIRST_OPTION = #LISTED + 1
+for _, name in ipairs({ 'lane_rule', 'in', 'at', 'expires_in', unpack(KEPT) }) do LISTED[#LISTED + 1] = name end
+-- Return the options that a row or an `:info` keeps, as one JSON object; or nil. `row` has the values of LISTED.
+local function options_in(row)
+  local options
+  for n = FIRST_OPTION, #LISTED do
+    if row[n] then
+      options = options or {}
+      options[LISTED[n]] = row[n]
+    end
+  end
+  return options and cjson.encode(options)
+end
 -- Return id, state, score on active or schedule or '', bytes of the payload, then field, value ... of the listed fields
--- that the row has. The error is cut at `error_cap` bytes, and other values at `cap`. The second result is its weight in bytes.
+-- that the row has, and of `options`. The error is cut at `error_cap` bytes, and other values at `cap`. The second
+-- result is its weight in bytes.
 -- A `completed` job is read from its `:info`, and also has `result` and `result_bytes`. Without a result it is absent.
 local function describe_job(id, cap, error_cap, completed)
-  local row = read_row(completed and id .. ':info' or id, unpack(LISTED, 1, completed and #LISTED or #LISTED - 2))
+  local row = read_row(completed and id .. ':info' or id, unpack(LISTED))
   local result = completed and row_of(id) .. ':result'
   local size = row and result and redis.call('STRLEN', result)
   if not row or (size == 0 and redis.call('EXISTS', result) == 0) then return { id, 'absent', '', 0 }, 0 end
   local state, at = 'completed', ''
   if not completed then state, at = state_of(id, row[2], row[1]) end
   local job = { id, state, at, #(row[3] or '') }
-  for n = 2, #LISTED do
+  for n = 2, FIRST_OPTION - 1 do
     if row[n] then job[#job + 1], job[#job + 2] = LISTED[n], string.sub(row[n], 1, n == 4 and error_cap or cap) end
   end
+  local options = options_in(row)
+  if options then job[#job + 1], job[#job + 2] = 'options', options end
   if completed and size > 0 then
     job[#job + 1], job[#job + 2] = 'result', redis.call('GETRANGE', result, 0, cap - 1)
     job[#job + 1], job[#job + 2] = 'result_bytes', tostring(size)

@@ -1,22 +1,23 @@
--- Callbacks are enqueued, without a lane, in the step that settles their job (docs/protocol.md). One whose id is taken
--- is skipped, and an empty id means no callback.
--- Call check_callbacks before the first write: it returns a refusal if an id, payload pair in ARGV has a bad id.
+-- Callbacks are admitted in the step that settles their job (protocol §5). Each is an id, a payload, and the options of
+-- admit.lua as a JSON object or ''. One whose id is taken is skipped, and an empty id means no callback.
+-- Call check_callbacks before the first write: it returns a refusal if one in ARGV has a bad id or time.
 -- @include check_job_id
 -- @include id_is_taken
--- @include check_types
--- @include wake
+local admit_callback = {}
 local function check_callbacks(first, last)
-  for i = first, last, 2 do
+  for i = first, last, 3 do
     if ARGV[i] and ARGV[i] ~= '' then
-      local refused = check_job_id(ARGV[i])
+      -- Included here so that a job without a callback does not create these functions.
+      -- @include admit_job
+      local options = (ARGV[i + 2] or '') == '' and {} or cjson.decode(ARGV[i + 2])
+      local due, refused = due_of(options)
+      refused = refused or check_job_id(ARGV[i])
       if refused then return refused end
-      check_types('pending')
+      check_admission(options, due)
+      admit_callback[i] = function() admit_job(ARGV[i], ARGV[i + 1], options, due) end
     end
   end
 end
-local function enqueue_callback(id, payload)
-  if not id or id == '' or id_is_taken(id) then return end
-  -- @include new_job
-  new_job(id, payload)
-  wake(1)
+local function enqueue_callback(i)
+  if admit_callback[i] and not id_is_taken(ARGV[i]) then admit_callback[i]() end
 end

@@ -23,7 +23,7 @@ local function wait_for(id, name, record, age)
 end
 -- An occurrence that a move left in another queue counts for as long as workers confirm it.
 local function former(record, last)
-  return unfinished(record.former_id) or unfinished(last) or ((tonumber(record.left_until_ms) or 0) > now and record.left_id)
+  return unfinished_runs(record, last)[1] or ((tonumber(record.left_until_ms) or 0) > now and record.left_id)
 end
 -- A paused lane collects one occurrence, unless every missed slot is wanted.
 local function is_held_in_lane(record, last)
@@ -33,7 +33,16 @@ local function is_held_in_lane(record, last)
     or best_effort('HEXISTS', base .. 'lanes:rules', record.group .. ':pause') == 1
 end
 local function admit(id, payload, record)
-  if record.group or record.dedup then return admit_job(id, payload, record) == 1 end
+  if record.expires_in_ms and (record.waits_for or record.ended_ms) then
+    -- It has waited for the run before it, so its expiry counts from the end of that.
+    -- @include expiry
+    payload = expiring_at(payload, (tonumber(record.ended_ms) or now) + (tonumber(record.expires_in_ms) or 0))
+  end
+  if record.options then
+    -- @include occurrence_options
+    occurrence_options(record)
+  end
+  if record.group or record.dedup or record.options then return admit_job(id, payload, record) == 1 end
   new_job(id, payload, record)
   owed_wakes = owed_wakes + 1
   return true
@@ -57,7 +66,7 @@ local function fire_schedule(kind, score, from, to, ids, unsorted)
     -- Included here so that other schedules do not create these functions.
     -- @include cancel_or_request
     check_lane_types(record.group ~= '' and record.group)
-    for _, id in ipairs({ last, record.former_id }) do cancel_or_request(id, 'cancelled: its schedule is due again') end
+    for _, id in ipairs(unfinished_runs(record, last)) do cancel_or_request(id, 'cancelled: its schedule is due again') end
   end
   if kind == 'plans' and (record.after_end or (first_id and record.overlap and record.overlap ~= 'skip')) then
     local running = former(record, last)

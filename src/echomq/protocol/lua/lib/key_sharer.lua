@@ -1,15 +1,10 @@
--- Find another function that uses a debounce's or throttle's key, so that the sender can be warned (protocol §7).
--- Names are JSON strings. A throttle's key outlasts its job, so `by:<key>` keeps the name for as long.
+-- Find another function that uses a deduplication key (protocol §7).
 -- @include dedup_key_holder
-local function job_name(payload) return string.match(payload or '', '^{"v":1,"job":(".-"),"') end
--- Return the name of the job that holds the key, if this payload has another.
+-- @include other_function
 local function key_sharer(key, payload)
-  local name = job_name(payload)
-  local holder = name and (dedup_key_holder(key) or dedup_key_holder(key, 'last:'))
-  if not holder then return nil end
-  local row = read_row(holder, 'payload')
-  local other = row and job_name(row[1]) or best_effort('GET', base .. 'by:' .. key)
-  return other ~= name and other
+  if redis.call('EXISTS', base .. 'de:' .. key, base .. 'last:' .. key) == 0 then return nil end
+  local holder = dedup_key_holder(key) or dedup_key_holder(key, 'last:')
+  return holder and other_function(holder, payload, key)
 end
 local function note_throttler(key, payload)
   local name, ttl = job_name(payload), redis.call('PTTL', base .. 'de:' .. key)

@@ -1,5 +1,5 @@
 -- A lane's name stays in `lanes` while the lane has a job, in any state, or a setting (protocol §6).
--- `lanes:jobs` counts the jobs of named lanes, because scheduled and dead ones cannot be found by lane. Older versions
+-- `lanes:jobs` counts the jobs of named lanes, because scheduled and dead ones and waiting parents cannot be found by lane. Older versions
 -- don't count, so a name that they stored, or whose jobs they deleted, may stay until `audit` mends the queue.
 -- @include lane_counts
 -- `is_listed` spares the look at `glimit`.
@@ -11,6 +11,10 @@ end
 -- Whether a lane has neither pending nor active jobs.
 local function lane_idle(group)
   return redis.call('EXISTS', lane_of(group)) == 0 and best_effort('HEXISTS', base .. 'gactive', group) == 0
+end
+-- Whether the queue has no job at all outside its lanes and `active`, whatever the counts say.
+local function no_job_elsewhere()
+  return redis.call('EXISTS', base .. 'schedule', base .. 'dead', base .. 'flow:parents') == 0
 end
 -- Store a name, unless it is nil or ''. Returns whether it is new.
 local function name_lane(group, name)
@@ -37,10 +41,7 @@ local function forget_lane(group)
 end
 local function forget_lane_if_unused(group)
   if not lane_idle(group) then return end
-  if best_effort('HEXISTS', base .. 'lanes:jobs', group) == 0
-    or redis.call('EXISTS', base .. 'schedule', base .. 'dead') == 0 then
-    forget_lane(group)
-  end
+  if best_effort('HEXISTS', base .. 'lanes:jobs', group) == 0 or no_job_elsewhere() then forget_lane(group) end
 end
 -- Call when a row with a group is deleted or gets another, after it has left its set; or once for n of them.
 -- `is_open` spares the look at a lane that is known to have pending jobs.
@@ -48,5 +49,5 @@ local function uncount_lane_job(group, n, is_open)
   local left = best_effort('HINCRBY', base .. 'lanes:jobs', group, (n or 1) == 1 and '-1' or -n) or -1
   if left <= 0 then best_effort('HDEL', base .. 'lanes:jobs', group) end
   if is_open or not lane_idle(group) then return end
-  if left == 0 or redis.call('EXISTS', base .. 'schedule', base .. 'dead') == 0 then forget_lane(group) end
+  if left == 0 or no_job_elsewhere() then forget_lane(group) end
 end

@@ -35,7 +35,7 @@ local function from_lane(group, claimable, share, rate)
     if taken - before >= share then break end
     if not activate_job(redis.call('ZPOPMIN', lane_of(group))[1], group) then
       no_flat = false
-    elseif rate then
+    elseif rate and not has_expired(taken) then
       rated.count_start(rate)
     end
     claimable = claimable > 1 and claimable - 1 or lane_claimable(group)

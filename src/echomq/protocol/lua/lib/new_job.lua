@@ -1,15 +1,23 @@
--- The one place that creates a job's row (protocol §3, §5). `options` has values by name, or is nil. The row keeps those
--- that row_options returns. The caller has checked the id, and pushes the wakes.
+-- The one place that creates a job's row (protocol §3, §5). `options` has values by name, or is nil. The caller has
+-- checked the id, and pushes the wakes.
 -- @include read_row
-local function row_options(options)
-  if not options then return end
-  local group, priority = options.group, options.priority
-  if group and priority then return 'group', group, 'priority', priority end
-  if group or priority then return group and 'group' or 'priority', group or priority end
+-- Return field, value ... of the options that the row keeps. A child keeps its link, and a parent its times.
+local function row_options(options, is_parent)
+  -- @include kept_options
+  local fields = {}
+  local function keep(names)
+    for _, name in ipairs(names) do
+      if options[name] then fields[#fields + 1], fields[#fields + 2] = name, options[name] end
+    end
+  end
+  keep(KEPT)
+  if options.parent then keep({ 'parent', 'parent_policy', 'parent_queue', 'also' }) end
+  if is_parent then keep({ 'in', 'at', 'expires_in' }) end
+  return fields
 end
--- For a job that is in no set, or that the caller adds to one.
-local function new_row(id, payload, state, options)
-  redis.call('HSET', row_of(id), 'state', state, 'attempts', '0', 'payload', payload, row_options(options))
+-- For a job that is in no set, or that the caller adds to one. `fields` is from row_options, or nil.
+local function new_row(id, payload, state, fields)
+  redis.call('HSET', row_of(id), 'state', state, 'attempts', '0', 'payload', payload, unpack(fields or {}))
 end
 -- A pending job, or one scheduled for `due`. Returns how many jobs became claimable. The set comes first, so that one
 -- of the wrong type leaves no row. For `before`, see add_pending.
@@ -22,6 +30,6 @@ local function new_job(id, payload, options, due, before)
     -- @include make_pending
     claimable = add_pending(id, options and options.group, options and options.priority, before)
   end
-  new_row(id, payload, due and 'scheduled' or 'pending', options)
+  new_row(id, payload, due and 'scheduled' or 'pending', options and row_options(options))
   return claimable
 end

@@ -1,6 +1,6 @@
 -- A job's own id (protocol §7). `id:<text>` names the job, and counts only while that has a row or a result.
 -- @include id_is_taken
--- @include best_effort
+-- @include other_function
 local function own_id_holder(key)
   local id = redis.call('GET', key)
   return id and id_is_taken(id) and id
@@ -12,6 +12,9 @@ local function take_own_id(id, text)
 end
 -- Let the key last as long as the job's result; a `ttl` of '0' deletes it. Call before deleting the row.
 local function release_own_id(id, ttl)
-  local text = redis.call('HGET', row_of(id), 'own_id')
-  if text and best_effort('GET', base .. 'id:' .. text) == id then redis.call('PEXPIRE', base .. 'id:' .. text, ttl) end
+  local text, payload = unpack(redis.call('HMGET', row_of(id), 'own_id', 'payload'))
+  if not text or best_effort('GET', base .. 'id:' .. text) ~= id then return end
+  redis.call('PEXPIRE', base .. 'id:' .. text, ttl)
+  local name = ttl ~= '0' and job_name(payload)
+  if name then redis.call('SET', base .. 'by:' .. id, name, 'PX', ttl) end
 end

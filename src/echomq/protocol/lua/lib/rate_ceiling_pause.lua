@@ -1,5 +1,6 @@
 -- allowed_claims returns how many jobs may be claimed now and, if fewer than wanted, why: paused, ceiling or rate
--- (protocol §7). spend_rate counts n jobs against the rate limit; a window starts with its first job.
+-- (protocol §7). spend_rate counts a claim's jobs against the rate limit, and returns whether some had expired and did
+-- not count. A window starts with its first job.
 -- @include now
 -- @include ceiling
 local most, period
@@ -22,14 +23,18 @@ local function allowed_claims(want)
   end
   return want, why
 end
-local function spend_rate(n)
-  if not most or n < 1 then return end
+local function spend_rate(claimed, has_expired)
+  if not most then return false end
+  local n = 0
+  for i = 1, claimed do n = n + (has_expired(i) and 0 or 1) end
+  if n == 0 then return claimed > 0 end
   local spent = best_effort('INCRBY', base .. 'limiter', n)
   if not spent then
     redis.call('SET', base .. 'limiter', n, 'PX', period)
   elseif spent == n then
     redis.call('PEXPIRE', base .. 'limiter', period)
   end
+  return n < claimed
 end
 -- Count claimable jobs, up to 64, to decide how many wakes to push. Returns 0 if a claim would fail, and all that the
 -- limits allow if a key of the wrong type prevents counting.

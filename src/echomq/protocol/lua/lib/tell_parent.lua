@@ -22,7 +22,8 @@ local function mark_dead(id, reason, has_callback)
 end
 -- Return a parent's state, or nil if it is gone. A row without `:dependencies` is not a parent.
 local function parent_state(parent)
-  local row = read_row(parent, 'state')
+  local row = read_row(parent, 'state', 'group', 'in', 'at', 'behind')
+  if row and (row[2] or row[3] or row[4] or row[5]) then check_types('schedule') end
   if row and redis.call('EXISTS', row_of(parent) .. ':dependencies') == 1 then return row[1] or '' end
   return nil
 end
@@ -42,17 +43,10 @@ local function count_down(parent)
   if left <= 0 then tell_gatherer(parent) end
   if left < 0 then return end
   redis.call('SET', row .. ':dependencies', string.format('%.0f', left), 'KEEPTTL')
-  local stored = left == 0 and redis.call('HMGET', row, 'state', 'priority')
-  if stored and stored[1] == 'awaiting_children' then
-    redis.call('HSET', row, 'state', 'pending', 'due_ms', string.format('%.0f', now))
-    add_pending(parent, nil, stored[2])
-    wake(1)
-    -- Older versions leave their parents in `flow:parents`, so each release checks two others.
-    local parents = base .. 'flow:parents'
-    best_effort('ZREM', parents, parent)
-    for _, other in ipairs(best_effort('ZRANDMEMBER', parents, 2) or {}) do
-      if best_effort('HGET', row_of(other), 'state') ~= 'awaiting_children' then redis.call('ZREM', parents, other) end
-    end
+  if left == 0 then
+    -- Included here so that only the last child creates the function.
+    -- @include release_parent
+    release_parent(parent)
   end
 end
 -- Whether this child has already lowered the parent's count. A death that fails the parent does not lower it, so a

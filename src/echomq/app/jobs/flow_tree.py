@@ -1,0 +1,165 @@
+"""`Flow`: a job and the jobs that it waits for, as a value (protocol §8). The functions of `flow.py` build one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, Generic, TypeAlias, TypeVar
+
+from echomq.app.client.client import Client
+from echomq.app.client.flow_sending import FlowSent, asend_flow, send_flow
+from echomq.app.client.job_handle import Job
+from echomq.app.client.planned import Planned, Send
+from echomq.app.jobs.job_function import Bound, argument_text, call_text, handle_of, send_of
+from echomq.app.payload.placeholders import source_text
+from echomq.app.times import Seconds
+from echomq.identity.errors import InvalidInputError
+from echomq.protocol.replies import Admission
+from echomq.protocol.verbs.flows import Node, OnDeath
+
+R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
+
+
+@dataclass(frozen=True, slots=True)
+class FlowJobs(Generic[R_co]):
+    """The jobs of a flow that the server has accepted, as a tree."""
+
+    job: Job[R_co]
+    """The parent job. The flow ends when it ends."""
+    children: tuple[FlowJobs[Any], ...]
+    """The parent's children, in the order they were given."""
+
+    def __iter__(self) -> Iterator[Job[Any]]:
+        """Every job of the flow, a parent before its children."""
+        yield self.job
+        for child in self.children:
+            yield from child
+
+    async def result(self, timeout: Seconds | None = None) -> R_co:  # noqa: ASYNC109  (as `Job.result`)
+        """Wait for the result of the flow's last job. See `Job.result`."""
+        return await self.job.result(timeout)
+
+    def get(self, timeout: Seconds | None = None) -> R_co:
+        """Blocking version of `result`. See `Job.get`."""
+        return self.job.get(timeout)
+
+
+@dataclass(frozen=True, slots=True)
+class Flow(Generic[R_co]):
+    """A job and the children it waits for. `R_co` is the job's return type. Flows nest up to 100 levels deep."""
+
+    parent: Bound[R_co]
+    children: tuple[Flow[Any], ...]
+    on_death: OnDeath = OnDeath.FAIL_PARENT
+    """What happens to this job's own parent if this job dies."""
+    _shares_child: int = 0
+    """See `Planned.shares`."""
+    _is_empty: bool = False
+    """It was given no children, so its `results()` are an empty list."""
+
+    def __repr__(self) -> str:
+        return f"<flow of {self.parent.job.name} and {len(list(self.nodes())) - 1} jobs before it>"
+
+    def enqueue(self) -> FlowJobs[R_co]:
+        """Enqueue the jobs, all or none, and return their handles.
+
+        Raises like a job's `enqueue`. An interrupted flow is resent, which is safe. If that fails too, a
+        note on the error gives the parent's id. If another job holds the parent's key or id, nothing is added.
+        """
+        self.mq.warn_on_a_loop("enqueue")
+        tops = checked_tops((self,))
+        if not self.children and not self._shares_child:
+            return FlowJobs(self.parent.enqueue(), ())
+        return handles_of(self.mq, tops, send_flow(self.mq, tops))[0]
+
+    async def aenqueue(self) -> FlowJobs[R_co]:
+        """Async version of `enqueue`."""
+        tops = checked_tops((self,))
+        if not self.children and not self._shares_child:
+            return FlowJobs(await self.parent.aenqueue(), ())
+        return handles_of(self.mq, tops, await asend_flow(self.mq, tops))[0]
+
+    @property
+    def mq(self) -> Client:
+        """The app that the jobs belong to."""
+        return self.parent.job.mq
+
+    def nodes(self) -> Iterator[Flow[Any]]:
+        """Yield this flow and all its descendants, parents first."""
+        yield self
+        for child in self.children:
+            yield from child.nodes()
+
+    def check(self, mq: Client) -> None:
+        """Raise `InvalidInputError` if a job belongs to another app, or has a placeholder but no children."""
+        for each in self.nodes():
+            if each.mq is not mq:
+                raise InvalidInputError(
+                    f"{call_text(each.parent)} belongs to another EchoMQ than the others: jobs that are sent "
+                    "together are of one; send it by itself"
+                )
+            if each.parent.takes and not (each.children or shared_by(each)):
+                place, takes = each.parent.takes[0]
+                raise InvalidInputError(
+                    f"{argument_text(each.parent, place)} is {source_text(takes)}, and no job is before it: give it "
+                    "children by flow(...), a step before it by chain(...), or a value"
+                )
+
+
+CallOrFlow: TypeAlias = Bound[R] | Flow[R]
+
+
+def shared_by(each: Flow[Any]) -> int:
+    """Return the number of the job that this one waits for together with others, or 0."""
+    return each._shares_child  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+
+
+def planned(each: Flow[Any]) -> Planned:
+    """Return a flow as every way to send takes it."""
+    call = each.parent
+    job = send_of(call.job, call.options, call.queue)
+    if each.children:
+        job = Send(job.name, job.queue, job.options, job.result_ttl_ms, tuple(map(planned, each.children)))
+    return Planned(job, call.encoded, each.on_death, shared_by(each))
+
+
+def as_one(what: str, given: object, mq: Client) -> Planned:
+    """Check what stands for one job with one result: a call, or a flow with its last job. `what` takes it."""
+    if not isinstance(given, Bound | Flow):
+        raise InvalidInputError(
+            f"{what} takes calls such as send.s(...), and flows that end with one job; not {type(given).__name__}: "
+            f"{given!r:.200}"
+        )
+    each: Flow[Any] = given if isinstance(given, Flow) else Flow(given, ())  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
+    if each.mq is not mq:
+        raise InvalidInputError(f"{call_text(each.parent)} belongs to another EchoMQ: give it to that one's {what}")
+    if not each.children:
+        each.parent.check_complete()
+    each.check(mq)
+    return planned(each)
+
+
+def checked_tops(tops: Sequence[Flow[Any]]) -> list[Planned]:
+    """Check one flow, given as its last job or as the members of the group that it ends with."""
+    for top in tops:
+        top.check(tops[0].mq)
+    return [planned(top) for top in tops]
+
+
+def handles_of(mq: Client, tops: Sequence[Planned], sent: FlowSent) -> list[FlowJobs[Any]]:
+    """If another job holds the flow's key or id, nothing was added, so that one has no children here."""
+    nodes, admitted = sent
+    if admitted.verdict is Admission.DUPLICATE:
+        return [FlowJobs(handle_of(mq, tops[0].job, admitted), ())]
+    return list(_handles(mq, tops, nodes))
+
+
+def _handles(mq: Client, siblings: Sequence[Planned], nodes: Sequence[Node]) -> tuple[FlowJobs[Any], ...]:
+    return tuple(
+        FlowJobs(
+            Job(node.id, each.job.name, node.queue, False, mq, each.job.result_ttl_ms > 0),
+            _handles(mq, each.job.children, node.children) if node.children else (),
+        )
+        for each, node in zip(siblings, nodes, strict=True)
+    )

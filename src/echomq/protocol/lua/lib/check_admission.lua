@@ -1,0 +1,24 @@
+-- What comes before the first write of an admission (protocol §5). The options are those of admit.lua.
+-- @include check_types
+-- Return the job's run-at time or nil; or nil and a refusal.
+local function due_of(options)
+  local mode = options.at and 'at' or options['in'] and 'in'
+  if not mode then return end
+  -- @include parse_due
+  return parse_due('EMQ.SCHEDULE', mode, options[mode])
+end
+-- Read the keys that admitting it will write, so that one of the wrong type fails the call. Returns its lane's
+-- lane_claimable.
+local function check_admission(options, due)
+  if options.dedup then
+    check_types('pending', 'schedule')
+    redis.call('STRLEN', base .. 'de:' .. options.dedup)
+  elseif due or not options.group then
+    check_types(due and 'schedule' or 'pending')
+  end
+  if options.group and options.lane_rule then
+    redis.call('HLEN', base .. 'lanes:rules')
+    check_types('resting')
+  end
+  return check_lane_types(options.group)
+end

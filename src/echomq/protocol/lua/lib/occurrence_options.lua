@@ -1,0 +1,9 @@
+-- Return the options of a schedule's occurrences for admit_job (protocol §9). The first ones are fields of its record, and
+-- any others are in its field `options`, as a JSON object.
+local function occurrence_options(record)
+  local readable, more = pcall(cjson.decode, record.options or '{}')
+  for name, value in pairs(readable and type(more) == 'table' and more or {}) do
+    if type(value) == 'string' then record[name] = record[name] or value end
+  end
+  return record
+end
