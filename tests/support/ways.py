@@ -18,7 +18,6 @@ from typing import Any
 
 from echomq import Dedup, Discard, EchoMQ, Every, JobContext, chain, chord, current_job, flow, group
 from echomq.app.client.send_options import BY_KEYWORD
-from echomq.cli import program
 from echomq.protocol.verbs import flows
 
 METHODS = ("after", "at", "debounce", "throttle")
@@ -57,7 +56,7 @@ def step(tag: str, *, fails: bool = False) -> None:
 
 @dataclass
 class Cell:
-    """One way with one option. `job` is the job under test, whose argument is a tag, or a record if it is a callback."""
+    """One way with one option. `job` is under test; its argument is a tag, or a record if it is a callback."""
 
     way: Way
     stage: Any
@@ -256,6 +255,11 @@ def parent(it: Any, x: Any) -> Any:
     return flow(it, [x])
 
 
+def heavy(x: Any) -> Any:
+    """A call whose flow has to be uploaded in parts."""
+    return x.job.s("x" * flows._STEP_BYTES)
+
+
 def callback(option: str) -> Callable[[Cell, str], Any]:
     def send(cell: Cell, tag: str) -> None:
         followed = cell.stage.step.options(max_attempts=1, **{option: cell.with_options()})
@@ -311,6 +315,8 @@ def flags(word: str, value: Any) -> list[str]:
 
 
 def command(cell: Cell, tag: str) -> None:
+    from echomq.cli import program  # which job processes need not load
+
     TERMINAL.mq = cell.mq
     words = [each for word, value in cell.sent.items() for each in flags(word, value)]
     try:
@@ -353,8 +359,8 @@ WAYS = (
     Way("flow child", within(child), (AWAITED,)),
     Way("flow parent", within(parent), (LAST,)),
     Way("flow parent, awaited", within(parent, aenqueue), (LAST,)),
-    Way("large flow child", within(lambda it, x: flow(x, [*[x] * flows._STEP, it])), (AWAITED,)),
-    Way("large flow parent", within(lambda it, x: flow(it, [x] * (flows._STEP + 1))), (LAST,)),
+    Way("large flow child", within(lambda it, x: flow(x, [heavy(x), it])), (AWAITED,)),
+    Way("large flow parent", within(lambda it, x: flow(it, [heavy(x), x])), (LAST,)),
     Way("child across queues", across(child), (AWAITED,)),
     Way("parent across queues", across(parent), (LAST,)),
     Way("child later in a chain", within(lambda it, x: chain(x, child(it, x))), (AWAITED,)),
