@@ -88,7 +88,7 @@ def files_with(pattern: str) -> set[str]:
 
 def test_one_piece_creates_rows() -> None:
     assert files_with(r"'attempts', '?0\b") == {"lib/new_job.lua", "enqueue.lua"}
-    replace_a_payload = {"lib/dedup_follower.lua", "lib/note_reached.lua", "update_data.lua"}
+    replace_a_payload = {"lib/dedup_follower.lua", "lib/drop_expiry.lua", "lib/restart_expiry.lua", "update_data.lua"}
     assert files_with(r"'HSET(NX)?'.*'payload'") - replace_a_payload == {"lib/new_job.lua", "enqueue.lua"}
 
 

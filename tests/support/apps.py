@@ -6,7 +6,11 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from echomq import EchoMQ, Job, JobContext, State, Worker, metrics
+from echomq import EchoMQ, Flow, Job, JobContext, State, Worker, metrics, mint
+from echomq.app.client.flow_sending import _Numbering
+from echomq.app.jobs.flow_tree import checked_tops
+from echomq.flows import Node
+from echomq.identity.minter import wall_clock_ms
 from support.consumer_scene import until
 
 Rows = Callable[[], list[dict[str, bytes]]]
@@ -50,3 +54,8 @@ def ahead(mq: EchoMQ, queue: str) -> tuple[int, int]:
     """How many jobs of a queue are pending, and how many are scheduled."""
     now = mq.run(metrics.counts(queue))
     return now.pending, now.schedule
+
+
+def nodes_of(*tops: Flow[Any]) -> tuple[Node, ...]:
+    """Return a flow as its sender would give it to the server."""
+    return _Numbering(checked_tops(tops), mint(), wall_clock_ms()).nodes

@@ -19,10 +19,7 @@ from echomq import (
     InvalidInputError,
     Snooze,
     State,
-    chain,
     current_job,
-    flow,
-    group,
     jobs,
 )
 from echomq.app.client.sending import send
@@ -208,32 +205,25 @@ def test_a_lane_that_is_paused_for_a_while_collects_one_occurrence(mq: EchoMQ, s
         assert mq.lane("acme").depth() == 1
 
 
-def test_flows_refuse_such_jobs(mq: EchoMQ, sync) -> None:
-    plain = mq.job(name="plain")(lambda: None)
-    fixed = mq.job(name="fixed", lane="a", lane_rate="1/s")(lambda: None)
-    for call, words in ((sync.s(), "leave out lane_by="), (fixed.s(), "leave out lane, lane_limit and lane_rate")):
-        for make in (lambda c: chain(plain.s(), c), lambda c: flow(c, [plain.s()]), lambda c: group([c]).enqueue()):
-            with pytest.raises(InvalidInputError, match=words):
-                make(call)
-
-
-def test_callbacks_refuse_such_jobs(mq: EchoMQ, server: Server, caplog: pytest.LogCaptureFixture) -> None:
-    @mq.job(name="alert", lane="pager", lane_rate="1/1m")
-    def alert(failure: Failure) -> None: ...
+def test_a_callback_cannot_have_lane_by(mq: EchoMQ, server: Server, caplog: pytest.LogCaptureFixture) -> None:
+    @mq.job(name="alert", lane_by="team", lane_rate="1/1m")
+    def alert(failure: Failure, team: str = "ops") -> None: ...
 
     @mq.job(name="fails", max_attempts=1)
     def fails() -> None:
         raise OSError
 
-    refusal = "names job 'alert', which has lane_by, lane_limit or lane_rate, but a callback runs in no lane"
+    refusal = "names job 'alert', which has lane_by, but a callback's only argument is its record"
     with pytest.raises(JobDefinitionError, match=refusal):
         mq.job(name="direct", on_dead=alert)(lambda: None)
+    with pytest.raises(JobDefinitionError, match=refusal):
+        Every(hours=1, on_dead=alert)
     for given in (alert, "alert"):
         with pytest.raises(JobDefinitionError, match=refusal):
             fails.options(on_dead=given)
     with EchoMQ(server.url, default_queue=mq.default_queue) as sender:
         sender.remote("fails").options(on_dead="alert").enqueue()
-        sender.remote("alert", lane="pager", lane_rate="1/1m")
+        sender.remote("alert", lane_by="team", lane_rate="1/1m")
         with pytest.raises(JobDefinitionError, match=refusal):
             sender.remote("fails").options(on_dead="alert")
     burst(mq)

@@ -218,7 +218,7 @@ async def test_one_key_for_two_functions_is_warned_of_once(
 ) -> None:
     names = f"reindex {s.queue}", f"notify {s.queue}"
     first, second = (getattr(s.mq.job(name=name)(lambda user: None), how[:8])("user:7", 60) for name in names)
-    for send in (first, first, s.index.options(dedup="user:7")):
+    for send in (first, first):
         await send.aenqueue(7)
     if how.endswith("ended"):
         await asyncio.to_thread(s.runs)

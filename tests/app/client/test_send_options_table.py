@@ -22,13 +22,13 @@ def test_keywords_fields_and_flags_agree_with_the_table() -> None:
     assert SendOptionsDict.__annotations__.keys() == BY_KEYWORD.keys()
     assert names(SendOptions) - {"before_hooks"} == {each.name for each in OPTIONS}
     on_jobs = {keyword for keyword, each in BY_KEYWORD.items() if each.uses & (Use.JOB | Use.CODE)}
-    assert JobOptionsDict.__annotations__.keys() & BY_KEYWORD.keys() == on_jobs | names(Callbacks)
+    assert JobOptionsDict.__annotations__.keys() & BY_KEYWORD.keys() == on_jobs | names(Callbacks) - {"options"}
     assert {each.name for each in OPTIONS if Use.CODE in each.uses} <= names(JobOptions)
     in_payload = {each.name for each in OPTIONS if each.place in (Place.ENVELOPE, Place.ENVELOPE_END)}
     assert in_payload <= set(Envelope.__struct_fields__)
     command: Any = typer.main.get_command(program.build())
     flags = {each.name: each.opts for each in command.commands["send"].params}
-    for keyword in BY_KEYWORD.keys() - {"meta"}:  # a mapping has no flag
+    for keyword in BY_KEYWORD:
         assert f"--{keyword.replace('_', '-')}" in flags[keyword]
 
 

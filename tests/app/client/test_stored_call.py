@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
 
-from echomq import EchoMQ, InvalidInputError, Job, State, metrics, mint
+from echomq import Dedup, EchoMQ, InvalidInputError, Job, State, metrics, mint
 from echomq.app.client.send_options import BY_KEYWORD
 from echomq.app.client.sending import send
 from echomq.app.client.stored_call import load_call, store_call
@@ -51,8 +51,6 @@ def test_every_option_survives_or_is_refused(mq: EchoMQ, queue: str, mail) -> No
         "on_failure": "note",
         "on_dead": "mourn",
     }
-    refused = {"dedup": "k", "own_id": "order-17"}
-    assert {*kept, *refused, "id"} == BY_KEYWORD.keys(), "give a new option a value here"
     call = mail.options(**kept).at(datetime(2090, 1, 1, tzinfo=UTC)).s(TEXT, big=2**70)
     job, _ = load_call(json.dumps(stored(call), separators=(",", ":")))
     assert {name: getattr(job.options, each.name) for name, each in BY_KEYWORD.items() if name in kept} == {
@@ -62,9 +60,15 @@ def test_every_option_survives_or_is_refused(mq: EchoMQ, queue: str, mail) -> No
     rows = [mq.run(metrics.row(each.queue, each.id)) | {"payload": envelope(mq, each)} for each in (later, at_once)]
     assert rows[0] == rows[1]
     assert later.info().due == at_once.info().due
-    keyed = [mail.options(**{name: value}) for name, value in refused.items()]
-    for each in (*keyed, mail.debounce("k", 1), mail.throttle("k", 1)):
-        with pytest.raises(InvalidInputError, match="which the outbox does not take: leave out"):
+    for each in (mail.options(dedup=Dedup("k", timedelta(hours=1))), mail.options(own_id="17"), mail.throttle("k", 1)):
+        assert load_call(json.dumps(stored(each.s())))[0].options.for_server == each.send_options.for_server
+        assert stored(each.s())["options"].keys() & {"dedup", "own_id"}, "which makes 0.3 leave the row alone"
+    for each in (
+        mail.debounce("k", 1),
+        mail.throttle("k", 1, replace=True),
+        mail.options(dedup=Dedup("k", replace=True)),
+    ):
+        with pytest.raises(InvalidInputError, match="which the outbox does not take, because"):
             stored(each.s())
 
 

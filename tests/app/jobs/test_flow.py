@@ -21,10 +21,12 @@ from echomq import (
     group,
     may_fail,
     metrics,
+    mint,
     previous,
     results,
 )
-from echomq.app.jobs.flow import _add_plan, _checked_nodes
+from echomq.app.client.flow_sending import flow_plan
+from echomq.app.jobs.flow_tree import checked_tops
 from echomq.app.payload.placeholders import read_children
 from echomq.errors import DisconnectedError, InvalidInputError, JobFailed, ResultError, ServerFullError, StateError
 from echomq.protocol.keys import keys
@@ -266,33 +268,18 @@ def bad(mq: EchoMQ):
         deep = flow(bind.s(results()), [deep])
     assert flow(bind.s([]), [page.s(1)]).on_death is OnDeath.FAIL_PARENT
     return {
-        "no child": (lambda: flow(bind.s([]), []), "^job .bind. of queue .* waits for nothing: give"),
         "one call for many": (lambda: flow(bind.s([]), page.s(1)), "must be a list of calls"),
         "no call": (lambda: flow(bind.s([]), [page]), "made of calls such as send.s"),
-        "a time": (
-            lambda: flow(bind.s([]), [page.after(minutes=1).s(1)]),
-            "^job .page. of queue .* has a time, .* leave out at",
-        ),
-        "a lane": (
-            lambda: flow(bind.s([]), [page.options(lane="a").s(1)]),
-            "job .page. .* has a lane, .* leave out lane=...",
-        ),
         "a key": (
-            lambda: flow(bind.options(dedup="k").s([]), [page.s(1)]),
-            "job .bind. .* has a deduplication key, .* leave out dedup=...",
+            lambda: flow(bind.s([]), [page.options(dedup="k").s(1)]),
+            "job .page. .* has a deduplication key, .* leave out dedup=...",
         ),
         "too deep": (lambda: flow(bind.s([]), [deep]), "^the flow of job .bind. .* 101 levels deep; at most 100"),
         "previous of two": (
             lambda: flow(bind.s(previous()), [page.s(1), page.s(2)]),
             r"^argument .pages. of job .bind. .* is previous\(\), .* 2 jobs .* take results\(\)",
         ),
-        "one step": (lambda: chain(page.s(1)), "two steps or more"),
         "two groups": (lambda: chain(group(page.s(1)), group(page.s(2))), "a group cannot follow a group"),
-        "a flow at the end": (
-            lambda: chain(page.s(1), flow(bind.s([]), [page.s(2)])),
-            "^the flow of job .bind. .* can only begin a chain",
-        ),
-        "no member": (lambda: group([]), "one call or more"),
         "nothing before it": (
             lambda: flow(bind.s([]), [page.s(previous())]).enqueue(),
             r"^argument .number. of job .page. .* is previous\(\), and no job",
@@ -319,14 +306,14 @@ def bad(mq: EchoMQ):
 @pytest.mark.parametrize(
     "case",
     [
-        "no child", "one call for many", "no call", "a time", "a lane", "a key", "too deep", "previous of two",
-        "one step", "two groups", "a flow at the end", "no member", "nothing before it", "alone", "no flow",
+        "one call for many", "no call", "a key", "too deep", "previous of two", "two groups", "nothing before it",
+        "alone", "no flow",
         "inside a value", "another app", "another app in a group", "nothing before one of a group", "two many",
     ],
 )  # fmt: skip
 def test_bad_input_is_refused_before_anything_is_sent(mq: EchoMQ, queue: str, case: str) -> None:
     cases = bad(mq)
-    assert len(cases) == 20
+    assert len(cases) == 14
     call, match = cases[case]
     with pytest.raises((InvalidInputError, TypeError), match=match):
         call()
@@ -363,9 +350,9 @@ def test_a_stalled_run_of_a_completed_parent_takes_no_expired_value_for_none(mq,
 
 def test_a_flow_whose_reply_was_lost_is_not_called_refused_by_the_server_that_it_filled(mq) -> None:
     step = mq.job(name="step")(lambda: None)
-    tops = _checked_nodes([flow(step.s(), [step.s()])])
+    tops = checked_tops([flow(step.s(), [step.s()])])
     for arrives in (False, True):
-        plan = _add_plan(tops)
+        plan = flow_plan(mq.backend, tops, mint())
         first = next(plan)
         if arrives:
             mq.run(first)

@@ -9,12 +9,24 @@ from typing import Any
 
 import pytest
 
-from echomq import EchoMQ, InvalidInputError, State, admin, chain, chord, flows, group, may_fail, previous, results
-from echomq.app.jobs import flow as app_flows
+from echomq import (
+    EchoMQ,
+    InvalidInputError,
+    State,
+    admin,
+    chain,
+    chord,
+    flow,
+    flows,
+    group,
+    may_fail,
+    previous,
+    results,
+)
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs.audit import audit
 from echomq.protocol.verbs.flows import finish_interrupted
-from support.apps import burst
+from support.apps import burst, nodes_of
 from support.servers import Server
 
 
@@ -117,7 +129,7 @@ def test_a_wide_group_and_a_long_chain(mq: EchoMQ, shop: Any) -> None:
 def test_a_worker_adds_what_a_dead_sender_left_out(mq: EchoMQ, queue: str, server: Server, calls: int) -> None:
     step = mq.job(name="step")(lambda number: number + 1)
     far = step.options(queue=f"{queue}-other")
-    nodes = app_flows._checked_nodes(chain(far.s(1), group(step.s(previous()), far.s(previous()))).members)
+    nodes = nodes_of(*chain(far.s(1), group(step.s(previous()), far.s(previous()))).members)
     plan, answer = flows.add_bulk(nodes), None
     while mq.handle(nodes[0].id, queue=queue).state() is State.ABSENT or (calls := calls - 1) >= 0:
         answer = mq.run(plan.send(answer))
@@ -135,7 +147,7 @@ def test_what_cannot_work_is_refused_where_it_is_written(mq: EchoMQ) -> None:
         chain(step.s(), group([step.s()] * 1_001))
     with pytest.raises(InvalidInputError, match="is 101 levels deep; at most 100"):
         chain(*[step.s()] * 101)
-    with pytest.raises(InvalidInputError, match="can only begin a chain"):
-        chain(step.s(), group(step.s(), chain(step.s(), step.s())))
+    with pytest.raises(InvalidInputError, match="a group cannot follow a group"):
+        chain(group(step.s(), step.s()), flow(step.s(), [step.s(), step.s()]))
     with pytest.raises(InvalidInputError, match="2 jobs are before it"):
         chain(step.s(), group(step.s(), step.s()), step.s(previous()))

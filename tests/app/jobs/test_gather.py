@@ -14,13 +14,11 @@ from echomq import (
     audit,
     chain,
     current_job,
-    flow,
     may_fail,
     metrics,
     previous,
 )
 from echomq.app.jobs import gather
-from echomq.errors import InvalidInputError
 from echomq.protocol.limits import MAX_GATHERED
 from echomq.telemetry import Added, hub
 from support.apps import burst
@@ -133,10 +131,10 @@ def test_another_number_of_calls_is_dead(mq: EchoMQ) -> None:
     ("calls", "why"),
     [
         (lambda page: page.s(1), "takes a list of calls"),
-        (lambda page: [page.s(1), page], "takes calls such as send.s(...), not <job page"),
-        (lambda page: [chain(page.s(1), page.s(2))], "takes calls such as send.s(...), not <flow"),
-        (lambda page: [page.options(dedup="k").s(1)], "has a key or an id"),
-        (lambda page: [page.options(own_id="k").s(1)], "has a key or an id"),
+        (lambda page: [page.s(1), page], "flows that end with one job; not <job page"),
+        (lambda page: [chain(page.s(1), page.options(dedup="k").s(2))], "has a deduplication key, which no child"),
+        (lambda page: [page.options(dedup="k").s(1)], "has a deduplication key, which no child"),
+        (lambda page: [page.options(own_id="k").s(1)], "has an own id, which no child"),
         (lambda page: [page.s(previous())], "no job is before it"),
         (lambda page: [page.s(1)] * (MAX_GATHERED + 1), "more than 10,000 calls"),
     ],
@@ -148,12 +146,6 @@ def test_calls_that_no_gather_takes_are_dead_before_any_is_sent(mq: EchoMQ, call
     burst(mq)
     assert why in death(job)
     assert (ran, entries(job)) == ([], set())
-
-
-def test_a_flow_still_refuses_a_lane_under_may_fail(mq: EchoMQ) -> None:
-    page = pages(mq, [])
-    with pytest.raises(InvalidInputError, match="has a lane"):
-        flow(page.s(1), [may_fail(page.options(lane="acme").s(2))])
 
 
 @pytest.mark.parametrize("far", [False, True])

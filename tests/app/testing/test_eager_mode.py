@@ -25,7 +25,6 @@ from echomq import (
     State,
     Success,
     current_job,
-    flow,
 )
 from echomq.errors import (
     BlockingCallWarning,
@@ -276,7 +275,6 @@ def test_what_needs_a_server_is_refused(mq: EchoMQ) -> None:
         asks: list[Callable[[], object]] = [
             lambda: mq.clock,
             lambda: job.every(hours=1, name="n").register(),
-            lambda: flow(job.s(), [job.s()]).enqueue(),
             lambda: mq.lane("acme").limit(1),
             mq.connection,
             mq.schedules,

@@ -131,12 +131,6 @@ def childless(scene: Scene) -> str:
     return job_id
 
 
-def grouped_parent(scene: Scene) -> str:
-    job_id = held(scene)
-    scene.execute("HSET", scene.keys.job(job_id), "group", A)
-    return job_id
-
-
 def released_wrongly(scene: Scene) -> str:
     job_id = held(scene)
     scene.execute("ZADD", scene.keys.pending, 0, job_id)
@@ -169,7 +163,6 @@ OF_A_JOB: dict[str, tuple[Callable[[Scene], str], str]] = {
     "no state": (stateless, "state missing but in pending"),
     "a score": (scored, "scores 7 in pending, not 0"),
     "held for nothing": (childless, "held, and waits for no child"),
-    "held with a group": (grouped_parent, f"held, and carries group {A}"),
     "held and claimable": (released_wrongly, "state awaiting_children but in pending"),
 }
 

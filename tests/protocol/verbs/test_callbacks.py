@@ -113,7 +113,7 @@ def test_its_callback_must_be_a_job_and_is_refused_before_anything_is_written(sc
     before = scene.snapshot()
     complete = jobs.complete(scene.queue, job_id, 1, then=then)
     retry = jobs.retry(scene.queue, job_id, 1, delay_ms=0, max_attempts=1, error="e", then=then, at_death=then)
-    for call in (with_args(complete, {5: "USR00000000001"}), with_args(retry, {6: "x"}), with_args(retry, {8: "x"})):
+    for call in (with_args(complete, {5: "USR00000000001"}), with_args(retry, {6: "x"}), with_args(retry, {9: "x"})):
         with pytest.raises(KindError):
             scene.run(call)
     assert scene.snapshot() == before
@@ -154,8 +154,14 @@ def test_a_death_is_noted_when_the_envelope_asks_for_it(scene: Scene, death: str
 
 
 @pytest.mark.parametrize("death", DEATHS)
-def test_a_death_that_nobody_asks_about_is_not_noted(scene: Scene, death: str) -> None:
+def test_a_death_that_no_sender_asks_about_is_noted_by_the_name_alone(scene: Scene, death: str) -> None:
     DEATHS[death](scene, make_active(scene, TELLS))
+    assert [each.payload for each in notes(scene)] == [b'{"v":1,"job":"send"}']
+
+
+@pytest.mark.parametrize("death", DEATHS)
+def test_the_death_of_a_job_of_no_app_is_not_noted(scene: Scene, death: str) -> None:
+    DEATHS[death](scene, make_active(scene, b'say "job": "send"'))
     assert notes(scene) == []
 
 

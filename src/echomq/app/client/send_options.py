@@ -254,9 +254,11 @@ _NOT_ALLOWED: Final = {use: [each for each in OPTIONS if use not in each.uses] f
 _IN_ENVELOPE: Final = tuple(each.name for each in OPTIONS if each.place is Place.ENVELOPE)
 _IN_ROW: Final = tuple(each.name for each in OPTIONS if each.place is Place.ROW and each.name != "when")
 _row_options: Final = attrgetter(*_IN_ROW)
-_AS_TEXT: Final = tuple(each for each in _IN_ROW if each not in ("debounce_or_throttle", "dedup", "lane_by", "lane"))
-"""The options that the server takes under their own names, as text."""
-_for_map: Final = attrgetter("when.at_ms", "when.delay_ms", "lane", *_AS_TEXT)
+_AS_TEXT: Final = tuple(
+    each for each in _IN_ROW if each not in ("debounce_or_throttle", "dedup", "lane_by", "lane", "priority")
+)
+"""The options that `options_of` need not know: the server takes them under their own names, as text."""
+_for_map: Final = attrgetter("when.at_ms", "when.delay_ms", "lane", "priority", *_AS_TEXT)
 _EXPIRY: Final = re.compile(rb',"expires_ms":\d+}$')
 
 
@@ -474,9 +476,9 @@ class SendOptions(Record, frozen=True, dict=True):
 
 @lru_cache(maxsize=4_096)
 def _map_and_json(values: tuple[Any, ...]) -> tuple[Options, bytes]:
-    at_ms, delay_ms, lane, *others = values
+    at_ms, delay_ms, lane, priority, *others = values
     group = None if lane is None else _lane_id(lane)
-    options = options_of(at_ms=at_ms, delay_ms=delay_ms, group=group, lane_text=lane or "")
+    options = options_of(at_ms=at_ms, delay_ms=delay_ms, group=group, lane_text=lane or "", priority=priority or 0)
     options |= {name: str(value) for name, value in zip(_AS_TEXT, others, strict=True) if value}
     return options, msgspec.json.encode(options)
 

@@ -187,11 +187,13 @@ def check_callbacks(callbacks: Callbacks, name: str, jobs: Mapping[str, JobFunct
         callback = getattr(callbacks, option)
         if callback is None:
             continue
-        job = jobs.get(callback)
+        job, given = jobs.get(callback), dict(callbacks.options or ()).get(option)
+        if job is None and given is not None:
+            continue  # a remote job, with its queue
         if job is None:
             raise JobDefinitionError(
                 f"{option} of job {name!r} names {callback!r}, which is no job of this app; "
                 f"there are: {nearest(callback, jobs)}"
             )
-        dict(callbacks.options or ()).get(option, job.defaults.sends).check_callback(option, job.name)
+        (given or job.defaults.sends).check_callback(option, job.name)
         check_takes_record(job, option, name)

@@ -105,6 +105,8 @@ def admit(
 
     While another job of the queue has `own_id`, and a row or a result, the reply is that job.
     """
+    if lane_text and group is None:
+        raise InvalidInputError(f"lane_text {lane_text!r:.200} needs the group that it names")
     options = options_of(
         at_ms=at_ms, delay_ms=delay_ms, group=group, lane_text=lane_text, dedup=dedup, own_id=own_id, priority=priority
     )
@@ -127,8 +129,6 @@ def options_of(
     if at_ms is not None or delay_ms is not None:
         mode, value = moment(at_ms, delay_ms)
         options[mode] = str(value)
-    if lane_text and group is None:
-        raise InvalidInputError(f"lane_text {lane_text!r:.200} needs the group that it names")
     if priority != 0:
         options["priority"] = str(priority_of("priority", priority))
     if own_id is not None:

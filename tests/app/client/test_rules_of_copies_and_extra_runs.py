@@ -1,0 +1,59 @@
+"""Whatever makes a job keeps its rules: a copy its lane's limits, and an extra run its schedule's `overlap`."""
+
+from __future__ import annotations
+
+import pytest
+
+from echomq import EchoMQ, Snooze, State, chain, mint
+from support.apps import burst
+from support.servers import Server
+
+
+def snooze() -> None:
+    raise Snooze(days=1)
+
+
+def test_a_copy_keeps_its_lanes_limit_without_the_code(mq: EchoMQ, server: Server, queue: str) -> None:
+    job = mq.job(name="sync", lane="crm", lane_limit=1, keep_info=True)(lambda: None).enqueue()
+    burst(mq)
+    with EchoMQ(server.url, default_queue=queue) as tool:
+        assert tool.inspect.lanes(queue) == []
+        tool.handle(job.id, queue=queue).send_again()
+        assert [lane.limit for lane in tool.inspect.lanes(queue)] == [1]
+        tool.remote("newer", lane="crm", lane_limit=5).enqueue()
+        tool.handle(job.id, queue=queue).send_again()
+        assert [lane.limit for lane in tool.inspect.lanes(queue)] == [5]
+
+
+@pytest.mark.parametrize("overlap", ["skip", "wait", "cancel"])
+@pytest.mark.parametrize("unfinished", range(3))
+def test_extra_runs_hide_no_unfinished_one(mq: EchoMQ, server: Server, overlap: str, unfinished: int) -> None:
+    with mq.testing(server.url):
+        schedule = mq.job(name="backup")(snooze).every(hours=1, name="backup", overlap=overlap)
+        schedule.register()
+        runs = [schedule.run_now() for _ in range(4)]
+        left = runs.pop(unfinished)
+        assert all(each.remove() for each in runs)
+        mq.clock.advance(hours=1)
+        mq.drain_blocking()
+        waiting = [each.id for each in mq.enqueued()]
+        if overlap == "cancel":
+            assert (left.state(), len(waiting)) == (State.DEAD, 1)
+        else:
+            assert waiting == [left.id]
+
+
+@pytest.mark.parametrize("key", ["own_id", "dedup"])
+@pytest.mark.parametrize("how", ["waiting", "in a flow", "completed", "eager"])
+def test_two_functions_under_one_key_are_warned_of(mq: EchoMQ, caplog, key: str, how: str) -> None:
+    receipt, ship = (mq.job(name=f"{name} {mint()}")(lambda: None) for name in ("receipt", "ship"))
+    with mq.eager() if how == "eager" else mq:
+        receipt.options(**{key: "order-17"}).enqueue()
+        receipt.options(**{key: "order-17"}).enqueue()
+        if how == "completed":
+            burst(mq)
+        call = ship.options(**{key: "order-17"}).s()
+        job = chain(ship.s(), call).enqueue().job if how == "in a flow" else call.enqueue()
+    warnings = [each for each in caplog.messages if "share the" in each]
+    assert job.duplicate == (key == "own_id" or how in ("waiting", "in a flow"))
+    assert [receipt.name in each and ship.name in each for each in warnings] == [True] * job.duplicate

@@ -1,0 +1,92 @@
+"""A callback is a job with options, and every death reaches `on_dead`."""
+
+from __future__ import annotations
+
+import pytest
+
+from echomq import EchoMQ, Every, Failure, State, Success, chain, current_job, jobs
+from support.apps import burst, envelope
+from support.servers import Server, wait_until
+
+
+@pytest.fixture
+def heard() -> list[tuple[str, str, Success | Failure]]:
+    return []
+
+
+@pytest.fixture
+def note(mq: EchoMQ, heard):
+    @mq.job(name="note")
+    def note(record: Success | Failure) -> None:
+        heard.append((current_job().id, current_job().queue, record))
+
+    return note
+
+
+def test_a_declared_schedules_callback_keeps_its_limits(mq: EchoMQ, queue: str) -> None:
+    upload = mq.job(name="upload", lane="s3", lane_limit=1)(lambda success: None)
+    mq.job(name="report", schedule=Every(hours=1, on_success=upload.after(hours=1)))(lambda: None)
+    burst(mq)
+    mq.schedule("report").run_now()
+    burst(mq)
+    assert {(job.name, job.lane) for job in mq.inspect.jobs(queue, state="scheduled")} == {("upload", "s3")}
+    assert [lane.limit for lane in mq.inspect.lanes(queue)] == [1]
+
+
+def test_a_throttled_on_dead_pages_once_however_the_jobs_die(mq: EchoMQ, note, heard) -> None:
+    work = mq.job(name="work", max_attempts=1, on_dead=note.throttle("pager", hours=1))(lambda: 1 / 0)
+    work.enqueue()
+    work.after(hours=1).enqueue().cancel()
+    work.enqueue()
+    burst(mq)
+    assert len(heard) == 1
+
+
+def test_a_callback_goes_to_another_queue_once_and_under_one_id(mq: EchoMQ, queue: str, note, heard) -> None:
+    other = f"{queue}-other"
+    work = mq.job(name="work", on_success=note.options(queue=other, lane="acme", expires=3_600))(lambda: 7)
+    work.enqueue()
+    wait_until(lambda: burst(mq, queues=[queue]) or mq.inspect.jobs(other).count())
+    (waiting,) = mq.inspect.jobs(other)
+    sent = envelope(mq, mq.handle(waiting.id, queue=other))
+    assert (waiting.lane, "expires_ms" in sent, "forward" in sent) == ("acme", True, False)
+    # As if the worker that sent it on had died before it completed the first.
+    again = b'{"v":1,"job":"note","args":[{}],"forward":{"queue":"%b"}}' % other.encode()
+    mq.run(jobs.enqueue(queue, waiting.id, again))
+    burst(mq, queues=[queue])
+    burst(mq)
+    assert [(job_id, where, record.result) for job_id, where, record in heard] == [(waiting.id, other, 7)]
+
+
+def test_a_remote_job_is_a_callback_in_its_queue(mq: EchoMQ, queue: str) -> None:
+    far = mq.remote("far", queue=f"{queue}-far", lane="api", lane_limit=1)
+    mq.job(name="work", on_success=far.options(queue=f"{queue}-far"))(lambda: None).enqueue()
+    burst(mq)
+    assert [(job.name, job.lane) for job in mq.inspect.jobs(f"{queue}-far")] == [("far", "api")]
+
+
+@pytest.mark.parametrize("death", ["cancelled", "expired", "child", "unknown"])
+def test_on_dead_hears_of_jobs_whose_sender_did_not_know_it(server: Server, queue: str, death: str) -> None:
+    heard = list[Failure]()
+    with EchoMQ(server.url, default_queue=queue) as web, EchoMQ(server.url, default_queue=queue, on_dead="alert") as mq:
+
+        @mq.job(name="alert")
+        def alert(failure: Failure) -> None:
+            heard.append(failure)
+
+        mq.job(name="work")(lambda number: None)
+        work = web.remote("gone" if death == "unknown" else "work")
+        if death == "child":
+            sent = chain(work.s(1), work.s(17)).enqueue()
+            job = sent.job
+            sent.children[0].job.remove()
+        else:
+            job = work.options(expires=0.001 if death == "expired" else None).enqueue(17)
+        if death == "cancelled":
+            job.cancel()
+        with server.client() as client:
+            sent_ms = client.now_ms()
+            wait_until(lambda: client.now_ms() > sent_ms + 2)
+        burst(mq, unknown_patience=0)
+        assert [(each.id, each.args, each.dead) for each in heard] == [(job.id, [17], True)]
+        assert job.state() is State.DEAD
