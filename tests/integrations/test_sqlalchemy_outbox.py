@@ -15,7 +15,7 @@ import sqlalchemy as sa
 from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
-from echomq import EchoMQ, InvalidInputError, Job, State, Worker, chain, mint, previous
+from echomq import EchoMQ, InvalidInputError, Job, State, Worker, chain, group, mint, previous
 from echomq.app.worker import periodic_tasks
 from echomq.errors import WireError
 from echomq.integrations.outbox_relay import BATCH_SIZE
@@ -214,14 +214,32 @@ def test_an_id_that_is_added_twice_makes_one_job(shop: Shop, queue: str) -> None
     assert (ahead(shop.mq, queue), shop.rows()) == ((1, 0), set())
 
 
+def test_a_flow_is_added_once_however_often_its_row_is_sent(lite: Shop) -> None:
+    then = lite.mail.s(previous())
+    whole = chain(lite.mail.s("a"), group(then, chain(then, then)), lite.mail.options(result_ttl=0).s("last"))
+    (job,) = lite.leave_behind(whole)
+    lite.sql("create table backup as select * from echomq_outbox")
+    for runs in (False, True, True):
+        lite.sql("insert or ignore into echomq_outbox select * from backup")
+        assert lite.outbox.flush() == 1
+        if runs:
+            burst(lite.mq)
+    assert (job.get(10), lite.ran) == ("last", ["a"] * 4 + ["last"])
+
+
+def test_a_send_that_a_key_absorbs_stays_absent(lite: Shop) -> None:
+    first, second = lite.commit(*[lite.mail.options(dedup="k").s("a")] * 2)
+    assert (first.state(), second.state(), lite.rows()) == ("pending", "absent", set())
+
+
 def test_what_cannot_be_added_is_refused_at_once(lite: Shop) -> None:
     other = EchoMQ("valkey://127.0.0.1").job(name="other")(lambda: None)
     wrong = {
-        "and no flow": chain(lite.mail.s("a"), lite.mail.s("b")),
-        "one call such as": lite.mail,
+        "flows that end with one job; not Group": chain(lite.mail.s("a"), group(lite.mail.s("b"), lite.mail.s("c"))),
+        "calls such as": lite.mail,
         "another EchoMQ": other.s(),
         "only the jobs before it": lite.mail.s(previous()),
-        "deduplication key": lite.mail.options(dedup="k").s("a"),
+        "sent in any order": lite.mail.debounce("k", 1).s("a"),
     }
     with Session(lite.engine) as session, session.begin():
         for text, call in wrong.items():

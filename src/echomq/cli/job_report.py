@@ -54,7 +54,7 @@ def _state(details: JobDetails) -> str:
     return str(details.job.state.value).replace("_", " ")
 
 
-def _envelope_fields(envelope: Envelope | str | None) -> list[tuple[str, str]]:
+def _envelope_fields(envelope: Envelope | str | None, job: JobView) -> list[tuple[str, str]]:
     if envelope is None:
         return []
     if isinstance(envelope, str):
@@ -64,7 +64,7 @@ def _envelope_fields(envelope: Envelope | str | None) -> list[tuple[str, str]]:
     takes += [f"arguments encoded by the codec {printable(envelope.codec)!r}"] if envelope.codec is not None else []
     fields = [("takes", " and ".join(takes) or "no arguments")]
     fields += [
-        (option.keyword.replace("_", " "), _option_text(option, value))
+        (option.keyword.replace("_", " "), _option_text(option, value, job))
         for option in _SHOWN_OPTIONS
         if option.name not in _SHOWN and (value := getattr(envelope, option.name)) is not None
     ]
@@ -84,8 +84,11 @@ def _kept_options(job: JobView) -> list[tuple[str, str]]:
     return fields
 
 
-def _option_text(option: Option, value: Any) -> str:
+def _option_text(option: Option, value: Any, job: JobView) -> str:
     if option.place is Place.ENVELOPE_END:
+        is_held = job.state is State.AWAITING_CHILDREN or job.behind
+        if is_held and (span_ms := number(job.options.get("expires_in", "").encode())):
+            return f"{format_duration(span_ms)} after it is due"
         return local_and_utc(value)
     if option.is_span:
         return format_duration(value)
@@ -112,7 +115,7 @@ def show_details(info: JobInfo, details: JobDetails, steps: Sequence[Recorded], 
     elif holder:
         fields.append(("claimed by", holder))
     fields += [(name.replace("_", " "), row[name].text) for name in _SHOWN if name in row and row[name].text]
-    fields += _envelope_fields(_envelope(details))
+    fields += _envelope_fields(_envelope(details), job)
     fields += _flow(details, payload=payload)
     fields += [
         (name, field.text)

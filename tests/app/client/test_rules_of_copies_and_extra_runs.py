@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from echomq import EchoMQ, Snooze, State, chain, mint
+from echomq.protocol.keys import keys
+from echomq.protocol.schedule_records import ScheduleDefinition, definition_of, with_options
 from support.apps import burst
 from support.servers import Server
 
@@ -41,6 +43,23 @@ def test_extra_runs_hide_no_unfinished_one(mq: EchoMQ, server: Server, overlap: 
             assert (left.state(), len(waiting)) == (State.DEAD, 1)
         else:
             assert waiting == [left.id]
+
+
+def test_a_schedule_passes_on_options_that_have_no_field_in_its_record(mq: EchoMQ, server: Server) -> None:
+    definition = with_options(ScheduleDefinition(b"p", every_ms=1), {"priority": "3", "colour": "red"})
+    assert (definition.priority, definition.options) == (3, '{"colour": "red"}')
+    stored = {
+        name.encode(): text if isinstance(text, bytes) else text.encode() for name, text in definition.fields().items()
+    }
+    assert definition_of(stored) == definition
+    with mq.testing(server.url), server.client() as raw:
+        schedule = mq.job(name="backup")(snooze).every(hours=1, name="backup", jitter=0.001)
+        schedule.register()
+        raw.execute("HSET", keys(mq.default_queue).cron + ":backup", "options", '{"priority": "7"}')
+        schedule.run_now()
+        mq.clock.advance(minutes=61)
+        mq.drain_blocking()
+        assert [each.options["priority"] for each in mq.enqueued()] == [7, 7]
 
 
 @pytest.mark.parametrize("key", ["own_id", "dedup"])

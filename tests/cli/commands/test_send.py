@@ -58,6 +58,16 @@ def test_a_job_for_later(send: Any, shop: Any) -> None:
     assert "it runs at once" in send("mail", "a", "--at", "2020-01-01").err
 
 
+def test_keys_and_meta(send: Any, shop: Any) -> None:
+    debounced = ("--debounce", "page:7", "1h", "--max-wait", "2h")
+    job_id = send("mail", "a", *debounced, "--json").json["id"]
+    assert "and now these arguments" in send("mail", "b", *debounced, "--meta", "a=b=c", "--meta", '{"n": 1}').out
+    payload = json.loads(shop.row(job_id)["payload"])
+    assert (payload["args"], payload["meta"], "latest" in shop.row(job_id)) == (["b"], {"a": "b=c", "n": 1}, True)
+    assert "sent tasks.mail" in send("mail", "a", "--throttle", "pager", "1h").out
+    assert "nothing was sent" in send("mail", "a", "--throttle", "pager", "1h").out
+
+
 def test_a_schedule_is_made_shown_and_changed(send: Any, run_cli: Any, shop: Any) -> None:
     named = ("mail", "a", "--name", "n", "--start", "2070-01-01", "--exclude", "2070-01-02")
     assert "is registered" in send(*named, "--cron", "0 9 * * *").out
@@ -85,6 +95,13 @@ def test_a_schedule_is_made_shown_and_changed(send: Any, run_cli: Any, shop: Any
         ("mail a --jitter 0", "--jitter needs --cron or --every"),
         ("mail a --cron @daily --name n --after-end", "--after-end needs --every"),
         ("mail a --cron @daily --name n --catch-up all", "the most runs"),
+        ("mail a --debounce k soon", "a span such as 30s"),
+        ("mail a --debounce k 5s --after 5", "cannot be combined"),
+        ("mail a --throttle k 5s --dedup k", "each give a key"),
+        ("mail a --max-wait 5s", "--max-wait needs --debounce"),
+        ("mail a --replace", "--replace needs --dedup or --throttle"),
+        ("mail a --meta tenant", "write NAME=TEXT, or a JSON object"),
+        ("mail a --meta [1]", "write NAME=TEXT, or a JSON object"),
         ("mail a --tz Berlin", "Europe/Berlin"),
     ],
 )

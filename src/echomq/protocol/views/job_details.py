@@ -133,8 +133,7 @@ def _details(queue: str, job_id: str, reply: Reply) -> JobDetails:
     if state is State.ABSENT and _ttl(kept) is not None:
         state = State.COMPLETED
     values = {name.encode(): field.value for name, field in row.items()}
-    if options is not None:
-        values[b"options"] = as_bytes(options)
+    values[b"options"] = as_bytes(options or b"{}")
     payload_bytes = row["payload"].size if "payload" in row else 0
     return JobDetails(
         job=from_row(queue, job_id, state, as_int(now_ms), at, payload_bytes, values),
