@@ -7,6 +7,7 @@ from typing import Final
 
 from echomq.app.client.backend import Backend, Connected
 from echomq.app.client.planned import Planned
+from echomq.app.client.send_options import NO_OPTIONS
 from echomq.app.client.shared_key_warning import warn_of_sharer
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import mint, minter
@@ -43,10 +44,10 @@ async def asend_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
 
 def flow_plan(backend: Backend, tops: Sequence[Planned], minted: str, link: Options = NO_MAP) -> Plan[FlowSent]:
     """Add a flow. Its last job gets the id `minted` unless it has one, and the `link` to a job that gathers it."""
-    clock = backend.server_clock
-    if backend.test is None and clock.is_stale and any(each.job.options.expires_ms for each in _all_of(tops)):
+    clock, expires = backend.server_clock, any(each.job.options.expires_ms is not None for each in _all_of(tops))
+    if expires and backend.test is None and clock.is_stale:
         yield from clock.read()
-    nodes = _Numbering(tops, minted, clock.now_ms(), link).nodes
+    nodes = _Numbering(tops, minted, clock.now_ms() if expires else 0, link).nodes
     return nodes, (yield from _add(tops[0], nodes))
 
 
@@ -78,7 +79,10 @@ class _Numbering:
         for each, job_id in [(each, next(self._ids)) for each in siblings]:
             job, sent = each.job, each.job.options
             children: tuple[Node, ...] = ()
-            options, payload = dict(sent.for_server), sent.with_expiry(each.payload, self._now_ms)
+            options, payload = (
+                {} if sent is NO_OPTIONS else dict(sent.for_server),
+                sent.with_expiry(each.payload, self._now_ms),
+            )
             shares_child = bool(each.shares) and not job.children and each.shares == beside
             if job.children:
                 children, their_options = self._siblings(job.children)

@@ -29,6 +29,9 @@ class Planned(msgspec.Struct, frozen=True, eq=False, gc=False):
     """Jobs with the same number wait for the same job. The first has it as its child, and the others have none."""
 
 
-def new_send(name: str, queue: str, options: SendOptions, default_ttl_ms: int) -> Send:
+def new_send(
+    name: str, queue: str, options: SendOptions, default_ttl_ms: int, children: tuple[Planned, ...] = ()
+) -> Send:
     """`default_ttl_ms` is the `result_ttl` of the job's function, which counts unless the send has its own."""
-    return Send(name, queue, options, default_ttl_ms if options.result_ttl_ms is None else options.result_ttl_ms)
+    ttl_ms = options.result_ttl_ms
+    return Send(name, queue, options, default_ttl_ms if ttl_ms is None else ttl_ms, children)

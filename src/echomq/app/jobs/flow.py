@@ -152,7 +152,8 @@ def chain(first: Link, /, *steps: Link) -> Flow[Any] | Group[Any]:
     for earlier, step in pairwise((first, *steps)):
         if isinstance(earlier, Group) and isinstance(step, Group):
             raise InvalidInputError("a group cannot follow a group in a chain: put a job between the two")
-        before = tuple(map(_within_depth, _following(before, _members(step))))
+        after = (_above(Flow(step, ()), before),) if isinstance(step, Bound) else _following(before, _members(step))
+        before = tuple(map(_within_depth, after))
     return Group(before) if isinstance((first, *steps)[-1], Group) else before[0]
 
 

@@ -9,8 +9,8 @@ from typing import Any, Generic, TypeAlias, TypeVar
 from echomq.app.client.client import Client
 from echomq.app.client.flow_sending import FlowSent, asend_flow, send_flow
 from echomq.app.client.job_handle import Job
-from echomq.app.client.planned import Planned, Send
-from echomq.app.jobs.job_function import Bound, argument_text, call_text, handle_of, send_of
+from echomq.app.client.planned import Planned, new_send
+from echomq.app.jobs.job_function import Bound, argument_text, call_text, handle_of
 from echomq.app.payload.placeholders import source_text
 from echomq.app.times import Seconds
 from echomq.identity.errors import InvalidInputError
@@ -118,9 +118,8 @@ def shared_by(each: Flow[Any]) -> int:
 def planned(each: Flow[Any]) -> Planned:
     """Return a flow as every way to send takes it."""
     call = each.parent
-    job = send_of(call.job, call.options, call.queue)
-    if each.children:
-        job = Send(job.name, job.queue, job.options, job.result_ttl_ms, tuple(map(planned, each.children)))
+    children = tuple(map(planned, each.children)) if each.children else ()
+    job = new_send(call.job.name, call.queue, call.options, call.job.defaults.result_ttl_ms, children)
     return Planned(job, call.encoded, each.on_death, shared_by(each))
 
 

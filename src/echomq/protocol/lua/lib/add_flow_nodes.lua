@@ -2,7 +2,9 @@
 -- `accepted` they are one part of a large flow, which can no longer be refused: leaves wait in `flow:held`, and a node
 -- whose id another job has taken since the check counts as dead. A leaf with a lane or a time is never held.
 -- @include id_is_taken
--- @include admit_job
+-- @include make_pending
+-- @include new_job
+-- @include check_types
 -- @include tell_parent
 -- @include flow_conflict
 local function node_exists(id)
@@ -40,7 +42,17 @@ local function held_by(holder, sharer)
 end
 local LEFT, THERE, NEW, TAKEN = 1, 2, 3, 4
 local function add_flow_nodes(args, options, accepted)
-  local waiting_parents, plan, fresh = {}, {}, {}
+  local waiting_parents, plan, fresh, check, admit = {}, {}, {}, nil, nil
+  if next(options) then
+    -- Included here so that a flow without options does not create these functions.
+    -- @include admit_job
+    function check(own)
+      local due, refused = due_of(own)
+      check_admission(own, due)
+      return refused
+    end
+    function admit(id, payload, own, is_parent) return admit_job(id, payload, own, (due_of(own)), is_parent) end
+  end
   for i = 1, #args, 5 do
     local id, parent, children = args[i], args[i + 2], tonumber(args[i + 4])
     local queue = string.sub(args[i + 3], 3)
@@ -54,11 +66,8 @@ local function add_flow_nodes(args, options, accepted)
       if parent ~= '' then check_count_types(id, parent, queue) end
     else
       plan[i] = NEW
-      if options[id] then
-        local due, refused = due_of(options[id])
-        if refused and not accepted then return refused end
-        check_admission(options[id], due)
-      end
+      local refused = options[id] and check(options[id])
+      if refused and not accepted then return refused end
       fresh[parent] = (fresh[parent] or 0) + 1
       if children > 0 then
         waiting_parents[id] = true
@@ -86,21 +95,24 @@ local function add_flow_nodes(args, options, accepted)
         tell_parent_dead(parent, redis.call('HGET', row_of(parent), 'last_error'))
       end
     elseif plan[i] == NEW then
-      local own = options[id] or {}
-      local due = options[id] and due_of(own)
-      if parent ~= '' then own.parent, own.parent_policy, own.parent_queue = parent, policy, queue ~= '' and queue end
-      if children > 0 then
+      local own, fields = options[id], parent ~= '' and { 'parent', parent, 'parent_policy', policy }
+      if own and fields then
+        own.parent, own.parent_policy, own.parent_queue = parent, policy, queue ~= '' and queue
+      elseif queue ~= '' then
+        fields[5], fields[6] = 'parent_queue', queue
+      end
+      if own and (children > 0 or own.group or own['in'] or own.at) then
         -- Only the first node has a key, so nothing has been written if another job holds it.
-        local holder, _, sharer = admit_job(id, payload, own, due, true)
+        local holder, _, sharer = admit(id, payload, own, children > 0)
         if holder ~= 1 then return held_by(holder, sharer) end
+      else
+        new_row(id, payload, children > 0 and 'awaiting_children' or 'pending', own and row_options(own) or fields)
+        if children == 0 then leaves[#leaves + 1], priorities[id] = id, own and own.priority end
+      end
+      if children > 0 then
         redis.call('UNLINK', row .. ':processed', row .. ':failed', row .. ':unsuccessful')
         redis.call('SET', row .. ':dependencies', children)
         best_effort('ZADD', base .. 'flow:parents', 0, id)
-      elseif due or own.group then
-        admit_job(id, payload, own, due)
-      else
-        new_row(id, payload, 'pending', row_options(own))
-        leaves[#leaves + 1], priorities[id] = id, own.priority
       end
     end
   end

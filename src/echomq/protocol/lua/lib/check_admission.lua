@@ -9,6 +9,7 @@ local function due_of(options)
 end
 -- Read the keys that admitting it will write, so that one of the wrong type fails the call. Returns its lane's
 -- lane_claimable.
+local rules_checked
 local function check_admission(options, due)
   if options.dedup then
     check_types('pending', 'schedule')
@@ -16,9 +17,8 @@ local function check_admission(options, due)
   elseif due or not options.group then
     check_types(due and 'schedule' or 'pending')
   end
-  if options.group and options.lane_rule then
-    redis.call('HLEN', base .. 'lanes:rules')
-    check_types('resting')
+  if options.group and options.lane_rule and not rules_checked then
+    rules_checked = redis.call('HLEN', base .. 'lanes:rules') + redis.call('ZCARD', base .. 'resting')
   end
   return check_lane_types(options.group)
 end

@@ -4,20 +4,19 @@
 -- Return field, value ... of the options that the row keeps. A child keeps its link, and a parent its times.
 local function row_options(options, is_parent)
   -- @include kept_options
+  if options.parent then KEPT = { 'parent', 'parent_policy', 'parent_queue', 'also', unpack(KEPT) } end
+  if is_parent then KEPT = { 'in', 'at', 'expires_in', unpack(KEPT) } end
   local fields = {}
-  local function keep(names)
-    for _, name in ipairs(names) do
-      if options[name] then fields[#fields + 1], fields[#fields + 2] = name, options[name] end
-    end
+  for i = 1, #KEPT do
+    local value = options[KEPT[i]]
+    if value then fields[#fields + 1], fields[#fields + 2] = KEPT[i], value end
   end
-  keep(KEPT)
-  if options.parent then keep({ 'parent', 'parent_policy', 'parent_queue', 'also' }) end
-  if is_parent then keep({ 'in', 'at', 'expires_in' }) end
   return fields
 end
 -- For a job that is in no set, or that the caller adds to one. `fields` is from row_options, or nil.
 local function new_row(id, payload, state, fields)
-  redis.call('HSET', row_of(id), 'state', state, 'attempts', '0', 'payload', payload, unpack(fields or {}))
+  if fields then return redis.call('HSET', row_of(id), 'state', state, 'attempts', '0', 'payload', payload, unpack(fields)) end
+  redis.call('HSET', row_of(id), 'state', state, 'attempts', '0', 'payload', payload)
 end
 -- A pending job, or one scheduled for `due`. Returns how many jobs became claimable. The set comes first, so that one
 -- of the wrong type leaves no row. For `before`, see add_pending.
