@@ -165,7 +165,7 @@ def test_a_changed_copy_keeps_its_limits(mq: EchoMQ, server: Server, own: Any, k
         if knows == "remote":
             other.remote("echo", **words)
         question = show(mq if knows == "job" else other, f"job?id={job.id}").press("Run a changed copy")
-        assert ("follows that argument" if knows else "lacks the job's code") in question.text
+        assert ("follows that argument" if knows else "stays as it is.Arguments") in question.text
         if knows and not own:
             assert "names its lane" in question.press("Run the copy", call=['{"kwargs": {"text": ""}}']).text
         question.press("Run the copy", call=['{"kwargs": {"text": "zeta"}}'])

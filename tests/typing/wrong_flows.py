@@ -23,7 +23,7 @@ flow(total.s(results()), [fetch])  # wrong
 flow(total.s(results()), ["a"])  # wrong
 flow(total.s(results()), [fetch.s(1)])  # wrong
 flow(total.s(results(), 2), [fetch.s("a")])  # wrong
-chain(fetch.s("a"))  # wrong
+chain(fetch)  # wrong
 chain(fetch.s("a"), [total.s(results())])  # wrong
 chord([fetch.s("a")])  # wrong
 may_fail(fetch)  # wrong

@@ -142,7 +142,7 @@ def test_a_job_gets_its_lane_and_its_limits(send: Any) -> None:
         ("sync", "which names its lane, is None"),
         ("sync --every 1h --name never", "which names its lane, is None"),
         ("far 17", "give it as a keyword"),
-        ("mail a --on-success sync", "a callback runs in no lane"),
+        ("mail a --on-success sync", "which has lane_by"),
     ):
         result = send(*words.split())
         assert (result.code, why in result.err) == (2, True), result.err

@@ -215,6 +215,7 @@ class TimedJob(Generic[P, R]):
                     sends = self._job.mq._sends_of(name)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
                     sends.check_callback(option, name)
                 else:
+                    callback.send_options.check_callback(option, name)
                     check_takes_record(callback.job, option, self._job.name)
         merged = self._options.updated(options)
         return merged if merged.queue is None else replace(merged, queue=self._job.mq.queue_name(merged.queue))
