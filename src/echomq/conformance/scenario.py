@@ -34,6 +34,7 @@ FAMILIES: Final = (
     "removal",
     "limits",
     "dedup",
+    "options",
     "memos",
     "repeat",
     "cron",

@@ -39,7 +39,7 @@ def fail_for_good(scene: ScenarioQueue, child: str, error: str = "fatal") -> Non
     scene.run(jobs.retry(scene.queue, child, job.token, delay_ms=0, max_attempts=job.attempts, error=error))
 
 
-@scenario("flow_add", "A new parent waits in no set and has no group, while its children can be claimed.")
+@scenario("flow_add", "A new parent waits in no set, while its children can be claimed.")
 def _flow_add(scene: ScenarioQueue) -> None:
     parent, (a, b) = add_family(scene, 2)
     scene.expect("the parent", scene.row(parent), {"state": b"awaiting_children", "attempts": b"0", "payload": b"p"})
