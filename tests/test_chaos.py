@@ -46,6 +46,10 @@ SOUND = [
     event("woke", "order", due=10),
     event("rows", "load", rows=list(range(count.ROWS))),
     *[event("started", "part", child="b/1")] * 2,
+    event("started", "caller", send="c", then=["c/done", "c/failed"]),
+    *[event("failed", "caller", 9), event("done", "caller", 11), event("done", "caller", 20)],
+    *[event("started", "sorry", send="c/failed", after=["c"], end="failed", delay=1), event("done", "sorry")],
+    *[event("started", "thanks", 12, send="c/done", after=["c"], delay=1), event("done", "thanks", 12)],
     event("healed"),
 ]
 
@@ -56,11 +60,16 @@ SOUND = [
         (None, [], {}),
         ("lost", [event("confirmed", ids=["x"])], {}),
         ("lost", [event("confirmed", ids=["x"]), event("started", "x")], {}),
+        ("lost", [event("started", "x", then=["x/done"]), event("started", "y", send="x/done")], {}),
         ("early", [event("started", "x", due=10.01)], {}),
+        ("early", [event("started", "x", 11.99, after=["a/1", "c"], delay=1)], {}),
+        ("early", [event("started", "x", after=["a/1", "never done"])], {}),
         ("early", [event("failed", "x"), event("started", "x", 10.5, attempt=2)], {}),
         ("fired twice", [event("started", "x", period=2, due=4)], {}),
         ("never fired", [event("started", "x", period=2, due=8)], {}),
         ("harmless but dead", [event("confirmed", ids=["x"])], {"x": "stalled"}),
+        (None, [event("confirmed", ids=["x"])], {"x": "child doomed failed: no attempt works"}),
+        ("harmless but dead", [], {"x": "child twice failed: stalled"}),
         ("two jobs of one send", [event("started", "x", send="a/1")], {}),
         ("ran though not sent", [event("refused", send="a", sent=False)], {}),
         ("over a lane's limit", [lease(199, 300)], {}),
@@ -117,5 +126,6 @@ def test_a_short_run_finds_nothing(tmp_path: Path) -> None:
     (folder,) = tmp_path.iterdir()
     started = {each["job"] for each in Journal(folder).read() if each["what"] == "started"}
     resuming = {"order", "pay", "part", "load"}
-    assert started == {"plain", "threaded", "retried", "doomed", "limited", "parent", "tick"} | resuming
+    composed = {"stage", "gatherer", "caller", "callback"}
+    assert started == {"plain", "threaded", "retried", "doomed", "limited", "parent", "tick"} | resuming | composed
     assert list(folder.glob("server-*/appendonlydir/*.aof"))

@@ -68,6 +68,8 @@ def _settle(servers: Deployment, processes: Sequence[AppProcess], journal: Journ
         if behind:
             behind -= {event.get("period") for event in journal.read() if event.get("due", 0) > healed}
         left = [f"the schedule of every {period} s" for period in behind] + unfinished(servers)
+        # A callback may have been made after the keys were listed.
+        left = left or count.missing_callbacks(journal.read())
         if not left or time.monotonic() > end:
             break
         time.sleep(0.3)  # polling

@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
-from collections.abc import Iterator
-from contextlib import contextmanager
+import random
+import time
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 
-from echomq import EchoMQ, current_job
+from echomq import EchoMQ, Fixed, current_job
+from support.chaos.count import BACKOFF_S, LANE_LIMIT, LANE_PERIOD_MS, LANE_STARTS
 from support.chaos.journal import Journal
 from support.chaos.processes import QUEUES, WORKERS
+from support.claim_times import ClaimTimes
 
 FOLDER = Path(os.environ["CHAOS_FOLDER"])
+BACKOFF = Fixed(round(BACKOFF_S * 1000))
+LIMITS = {"lane_limit": LANE_LIMIT, "lane_rate": f"{LANE_STARTS}/{LANE_PERIOD_MS}ms"}
 
+claim_times = ClaimTimes()
 journal = Journal(FOLDER)
 mq = EchoMQ(os.environ["CHAOS_URL"], queues=[*QUEUES, *WORKERS], imports=["support.chaos.workload"])
 
@@ -27,3 +35,16 @@ def run(job: str, **facts: object) -> Iterator[None]:
         journal.write("failed", **this)
         raise
     journal.write("done", **this)
+
+
+@asynccontextmanager
+async def limited_run(job: str, shop: str | None, **facts: object) -> AsyncIterator[None]:
+    """A run that counts against the `LIMITS` of the shop's lane, if it has a shop."""
+    claim = shop and {"shop": f"{shop} in {current_job().queue}", "claimed_ms": claim_times.of_current_job_ms()}
+    with run(job, **claim or {}, **facts):
+        if claim:
+            await asyncio.sleep(random.uniform(0, 0.2))  # its work
+            # Its lease has surely lasted until now, or for the shortest lease of any worker.
+            until_ms = min(time.time_ns() // 1_000_000, claim["claimed_ms"] + 1_000 * min(WORKERS.values()))
+            journal.write("leased", id=current_job().id, **claim, until_ms=until_ms)
+        yield

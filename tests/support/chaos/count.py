@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
@@ -35,14 +36,33 @@ def _shared(pairs: Iterable[tuple[object, str]]) -> list[str]:
     return [f"{key}: {' '.join(sorted(found))}" for key, found in ids.items() if len(found) > 1]
 
 
+def _first_ends(events: Sequence[Event]) -> dict[tuple[str, str], float]:
+    """When each send was first `done`, and when it first `failed`. The server learns of it later."""
+    sends = {event["id"]: event["send"] for event in _of(events, "started") if "send" in event}
+    ends = sorted(_of(events, "done") + _of(events, "failed"), key=itemgetter("at"), reverse=True)
+    return {(sends[event["id"]], event["what"]): event["at"] for event in ends if event["id"] in sends}
+
+
+def missing_callbacks(events: Sequence[Event]) -> list[str]:
+    """Name each callback that is not done, though the job that it must follow has started."""
+    ends = _first_ends(events)
+    expected = {send for event in _of(events, "started") for send in event.get("then", ())}
+    return [f"the callback {send}" for send in sorted(expected) if (send, "done") not in ends]
+
+
 def _early(events: Sequence[Event]) -> list[str]:
     retry_at: dict[tuple[str, int], float] = {}
     for event in _of(events, "failed"):
         retry_at.setdefault((event["id"], event["attempt"] + 1), event["at"] + BACKOFF_S)
-    ahead = [
-        (event["id"], max(event.get("due", 0), retry_at.get((event["id"], event["attempt"]), 0)) - event["at"])
-        for event in _of(events, "started")
-    ]
+    ends = _first_ends(events)
+
+    def due(event: Event) -> float:
+        """A parent's or a callback's `delay` counts from the end of the last send that it comes `after`."""
+        before = [ends.get((send, event.get("end", "done")), math.inf) for send in event.get("after", ())]
+        released = max(before, default=0) + event.get("delay", 0)
+        return max(event.get("due", 0), released, retry_at.get((event["id"], event["attempt"]), 0))
+
+    ahead = [(event["id"], due(event) - event["at"]) for event in _of(events, "started")]
     return [f"{job_id} by {seconds:.3f} s" for job_id, seconds in ahead if seconds > _ROUNDING_S]
 
 
@@ -110,18 +130,23 @@ def _of_resuming_jobs(events: Sequence[Event]) -> dict[str, list[str]]:
     }
 
 
+def _fatal_child(error: str) -> str:
+    return error.removeprefix("child ").partition(" failed: ")[0]
+
+
 def faults(events: Sequence[Event], dead: Mapping[str, str]) -> dict[str, list[str]]:
     """Every fault by its kind. `dead` has the error of each dead job."""
     started = _of(events, "started")
     ended = {event["id"] for event in _of(events, "done")} | dead.keys()
     confirmed = [job_id for event in _of(events, "confirmed") for job_id in event["ids"]]
     doomed = {event["id"] for event in started if event["job"] == "doomed"}
+    doomed |= {job_id for job_id, error in dead.items() if _fatal_child(error) in doomed}
     not_sent = {event["send"] for event in _of(events, "refused") if event["sent"] is False}
     slots = [((event["period"], event["due"]), event["id"]) for event in started if "period" in event]
     sends = {(event["send"], event["id"]) for event in started if "send" in event}
     healed = max((event["at"] for event in _of(events, "healed")), default=0)
     return {
-        "lost": [job_id for job_id in confirmed if job_id not in ended],
+        "lost": [job_id for job_id in confirmed if job_id not in ended] + missing_callbacks(events),
         "early": _early(events),
         "fired twice": _shared(slots),
         "never fired": _missed((slot for slot, _ in slots), healed),
@@ -139,12 +164,17 @@ def summary(events: Sequence[Event]) -> str:
     done = Counter(event["id"] for event in _of(events, "done"))
     steps = Counter((event["id"], event["name"]) for event in _of(events, "step ran"))
     received = {event["id"]: event["value"] for event in _of(events, "received")}
+    runs = {event["id"]: event for event in _of(events, "started") if event.get("after")}.values()
+    waited = Counter((event["job"], fact) for event in runs for fact in ("after", "shop", "delay") if event.get(fact))
     injected = Counter(event["name"] for event in _of(events, "nemesis"))
     return (
         f"{sum(len(event['ids']) for event in _of(events, 'confirmed')):,} jobs confirmed, {len(done):,} done, "
         f"{sum(times > 1 for times in done.values()):,} of them more than once; {len(_of(events, 'refused')):,} sends "
         f"failed\n{len(_at_once(events, LANE_LIMIT)):,} claims reached their lane's limit, and "
         f"{len(_in_one_period(events, LANE_STARTS)):,} its rate\n"
+        f"of {waited['stage', 'after']:,} parents with options, {waited['stage', 'shop']:,} had limits and "
+        f"{waited['stage', 'delay']:,} a delay; of {waited['callback', 'after']:,} callbacks, "
+        f"{waited['callback', 'shop']:,} and {waited['callback', 'delay']:,}\n"
         f"{len(received):,} jobs resumed, {sum(value is None for value in received.values()):,} of them before their "
         f"signal came; of {len(steps):,} steps, {sum(times > 1 for times in steps.values()):,} were interrupted\n"
         f"{len(_of(events, 'rows')):,} jobs wrote {sum(len(each['rows']) for each in _of(events, 'rows')):,} rows in "

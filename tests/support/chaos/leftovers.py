@@ -30,9 +30,10 @@ def dead_jobs(servers: Deployment) -> dict[str, str]:
 
 
 def unfinished(servers: Deployment) -> list[str]:
-    """The jobs that are not dead, and the outboxes that are not empty."""
-    outboxes = [key.decode() for primary in servers.primaries for key in primary.execute("KEYS", "emq:*:flow:outbox")]
-    return [f"{key} is {state}" for key, state, _ in _rows(servers) if state != "dead"] + outboxes
+    """The jobs that are not dead, and the outboxes and lists of owed callbacks that are not empty."""
+    patterns = ("emq:*:flow:outbox", "emq:*:owed")
+    lists = [key.decode() for node in servers.primaries for each in patterns for key in node.execute("KEYS", each)]
+    return [f"{key} is {state}" for key, state, _ in _rows(servers) if state != "dead"] + lists
 
 
 def audit_findings(servers: Deployment) -> list[str]:

@@ -13,24 +13,20 @@ from contextlib import suppress
 from datetime import timedelta
 from typing import Any
 
-from echomq import CatchUp, Cron, Every, Fixed, Job, Worker, chain, current_job, flow, group, results
+from echomq import CatchUp, Cron, Every, Job, Worker, chain, current_job, flow, group, results
 from echomq.errors import DisconnectedError, EchoMQError, EnqueueManyError
-from support.chaos import resuming, transactions
-from support.chaos.app import FOLDER, journal, mq, run
-from support.chaos.count import BACKOFF_S, LANE_LIMIT, LANE_PERIOD_MS, LANE_STARTS
+from support.chaos import composed, resuming, transactions
+from support.chaos.app import BACKOFF, FOLDER, LIMITS, journal, limited_run, mq, run
 from support.chaos.processes import QUEUES, WORKERS
-from support.claim_times import ClaimTimes
 
 _KINDS = {"plain": 30, "threaded": 5, "delayed": 15, "retried": 10, "doomed": 1, "laned": 20, "flow": 8, "bulk": 2}
 _KINDS |= {"fan": 5, "own id": 5, "priority": 10, "limited": 4, "resuming": 5, "load": 2}
+_KINDS |= {"staged": 5, "gathered": 1, "called back": 4}
 _SENDERS = 5
 """Threads or tasks of a producer."""
 _RATE = 12
 """Sends a second of each."""
-_BACKOFF = Fixed(round(BACKOFF_S * 1000))
 _ALL = CatchUp.all(1000)
-
-claim_times = ClaimTimes()
 
 
 @mq.job(queue="main")
@@ -46,34 +42,23 @@ def threaded(send: str) -> None:
         time.sleep(random.uniform(0, 1))  # its work
 
 
-@mq.job(queue="main", max_attempts=3, backoff=_BACKOFF)
+@mq.job(queue="main", max_attempts=3, backoff=BACKOFF)
 async def retried(send: str) -> None:
     with run("retried", send=send):
         if current_job().attempt < 3:
             raise RuntimeError("only the last attempt works")
 
 
-@mq.job(queue="main", max_attempts=2, backoff=_BACKOFF)
+@mq.job(queue="main", max_attempts=2, backoff=BACKOFF)
 async def doomed(send: str) -> None:
     with run("doomed", send=send):
         raise RuntimeError("no attempt works")
 
 
-@mq.job(
-    queue="lanes",
-    lane_by="shop",
-    lane_limit=LANE_LIMIT,
-    lane_rate=f"{LANE_STARTS}/{LANE_PERIOD_MS}ms",
-    max_attempts=2,
-    backoff=_BACKOFF,
-)
+@mq.job(queue="lanes", lane_by="shop", **LIMITS, max_attempts=2, backoff=BACKOFF)
 async def limited(send: str, shop: str, *, refused: bool) -> None:
-    job, claim = current_job(), {"shop": shop, "claimed_ms": claim_times.of_current_job_ms()}
-    with run("limited", send=send, **claim):
-        await asyncio.sleep(random.uniform(0, 0.2))  # its work
-        # Its lease has surely lasted until now, or for the shortest lease of any worker.
-        until_ms = min(time.time_ns() // 1_000_000, claim["claimed_ms"] + 1_000 * min(WORKERS.values()))
-        journal.write("leased", id=job.id, **claim, until_ms=until_ms)
+    job = current_job()
+    async with limited_run("limited", shop, send=send):
         if refused and job.attempt == 1:
             with suppress(EchoMQError):
                 await job.apause_lane(0.2)
@@ -136,6 +121,12 @@ def _call(kind: str, send: str, dice: random.Random) -> Any:
             return resuming.order(send, dice)
         case "load":
             return transactions.load(send, dice)
+        case "staged":
+            return composed.staged(send, dice)
+        case "gathered":
+            return composed.gatherer.s(send, time.time())
+        case "called back":
+            return composed.called_back(send, dice)
         case "own id":
             return [plain.options(own_id=send).s(send)] * 2
         case "bulk":
