@@ -139,6 +139,29 @@ def _flow(scene: Scene, on_death: OnDeath = OnDeath.FAIL_PARENT) -> tuple[str, s
     return root.id, root.children[0].id
 
 
+def _options(*, timed: bool, **more: Any) -> Any:
+    """A lane with its rule and a priority, as a flow's node or a callback has them."""
+    delay_ms = HOUR if timed else None
+    return admission.options_of(delay_ms=delay_ms, group=A, lane_text="a", lane_rule=RULE, priority=5, **more)
+
+
+def _callback(scene: Scene, *, timed: bool, **more: Any) -> callbacks.Callback:
+    return callbacks.Callback(scene.mint(), b"p", options=_options(timed=timed, **more))
+
+
+def _flow_with_options(scene: Scene, **of_the_root: Any) -> Node:
+    leaves = tuple(Node(scene.queue, scene.mint(), b"c", options=_options(timed=timed)) for timed in (False, True))
+    return Node(scene.queue, scene.mint(), b"p", leaves, options=_options(timed=True, **of_the_root))
+
+
+def _last_child(scene: Scene) -> str:
+    """The active child of a parent that has a lane and a delay."""
+    child = Node(scene.queue, scene.mint(), b"c")
+    scene.finish(flows.add(Node(scene.queue, scene.mint(), b"p", (child,), options=_options(timed=True))))
+    scene.run(jobs.claim(scene.queue))
+    return child.id
+
+
 def _fire(scene: Scene) -> Call[Any]:
     (due,) = scene.run(repeat.due(scene.queue, now_ms=9, limit=1)) if _registered(scene) else ()
     return repeat.fire(scene.queue, "n", score=due.score, job_id=scene.mint())
@@ -220,7 +243,7 @@ FLAT: dict[str, Verb] = {
         s.minter.mint_many(3),
         [b"p"] * 3,
         [
-            admission.packed_options(at_ms=at_ms, delay_ms=None, group=group, lane_text="a")
+            admission.packed_options(at_ms=at_ms, delay_ms=None, group=group, lane_text="a" if group else "")
             for at_ms, group in ((None, A), (5, A), (None, None))
         ],
     ),
@@ -245,6 +268,22 @@ FLAT: dict[str, Verb] = {
     ),
     "complete and follow": lambda s: jobs.complete(
         s.queue, _active_jobs(s)[0], 1, then=callbacks.Callback(s.mint(), b"p")
+    ),
+    "complete and follow in a lane": lambda s: jobs.complete(
+        s.queue, _active_jobs(s)[0], 1, then=_callback(s, timed=False)
+    ),
+    "complete and follow later": lambda s: jobs.complete(
+        s.queue, _active_jobs(s)[0], 1, then=_callback(s, timed=True, dedup=admission.Dedup("k"))
+    ),
+    "bury and follow": lambda s: jobs.retry(
+        s.queue,
+        _active_jobs(s)[0],
+        1,
+        delay_ms=5,
+        max_attempts=1,
+        error="e",
+        then=_callback(s, timed=True),
+        at_death=_callback(s, timed=False),
     ),
     "retry": lambda s: jobs.retry(s.queue, _active_jobs(s)[0], 1, delay_ms=5, max_attempts=9, error="e"),
     "bury": lambda s: jobs.retry(s.queue, _active_jobs(s)[0], 1, delay_ms=5, max_attempts=1, error="e"),
@@ -339,6 +378,9 @@ QUEUES: dict[str, Verb] = {
         s.execute("RPUSH", s.keys.owed, "x"),
         lambda: callbacks.admit_callback(s.queue, b"x", callbacks.Callback(s.mint(), b"p")),
     ),
+    "pay in a lane": lambda s: _then(
+        s.execute("RPUSH", s.keys.owed, "x"), lambda: callbacks.admit_callback(s.queue, b"x", _callback(s, timed=False))
+    ),
     "reject": lambda s: _then(s.execute("RPUSH", s.keys.outbox, "x"), lambda: flows.reject(s.queue, b"x")),
 }
 
@@ -408,8 +450,15 @@ MEMOS: dict[str, Verb] = {
     "reprocess of a wait": lambda s: admin.reprocess_job(s.queue, _dead_in_a_wait(s)),
 }
 
-ALONE: dict[str, Verb] = {**FLAT, **LANES, **QUEUES, **SCHEDULES, **MEMOS}
-"""Calls whose jobs have no parent."""
+NODES: dict[str, Verb] = {
+    "flow add with options": lambda s: next(flows.add(_flow_with_options(s))),
+    "flow add with a key": lambda s: next(flows.add(_flow_with_options(s, dedup=admission.Dedup("k")))),
+    "flow add with an own id": lambda s: next(flows.add(_flow_with_options(s, own_id="o"))),
+    "release of a parent with options": lambda s: jobs.complete(s.queue, _last_child(s), 1, result=b"r"),
+}
+
+ALONE: dict[str, Verb] = {**FLAT, **LANES, **QUEUES, **SCHEDULES, **MEMOS, **NODES}
+"""Calls whose jobs have no parent, and those of flows that write beyond a plain flow's keys."""
 
 
 def _overdue_backup(scene: Scene) -> str:
@@ -457,7 +506,7 @@ def every_key(scene: Scene, call: Call[Any]) -> Iterator[str]:
     """The names, without base, of all keys that a call could write: those of the queue, and those of its jobs."""
     yield from ("pending", "active", "schedule", "dead", "ring", "paused", "glimit", "gactive", "gweight", "lanes")
     yield from ("wake", "meta", "limiter", "turn", "metrics:completed", "metrics:failed", "de:k", "owed", "flow:backup")
-    yield "id:o"
+    yield from ("id:o", "lanes:rules", "lanes:jobs", "resting")
     yield from (f"g:{A}:pending", f"g:{B}:pending", "flow:outbox", "flow:rejected", "workers", "workers:info")
     yield from ("repeat", "repeat:n", "cron", "cron:n", "plans", "plans:n", "history", "history:n")
     rows = {key.decode() for key in scene.execute("KEYS", scene.keys.job("JOB*"))}

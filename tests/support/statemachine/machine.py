@@ -7,7 +7,8 @@ queue that is at hand, and `turn_to` takes up the other one.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from dataclasses import asdict
 from typing import Any, ClassVar
 
 from hypothesis import strategies as st
@@ -19,10 +20,11 @@ from echomq.protocol.call import Call
 from echomq.protocol.errors import ServerError
 from echomq.protocol.keys import Keys, keys
 from echomq.protocol.replies import Claimed, Claims, Idle
+from echomq.protocol.verbs.admission import options_of
 from support.call_runner import PAST, Runner
 from support.invariants import snapshot_of
 from support.queue_contents import differences, shelf
-from support.statemachine.model import LAST, Span
+from support.statemachine.model import LAST, Options, Span
 from support.statemachine.model_admin import AdminModel
 
 HOUR = 3_600_000
@@ -48,6 +50,17 @@ small = st.integers(1, 4)
 payloads = st.sampled_from([b"", b"p", b"\0\xff"])
 # What a completion leaves: a result for the parent, and for how long the job's own is kept.
 legacies = st.tuples(payloads, st.sampled_from([0, 0, 0, 0, HOUR]))
+_placing = {"group": st.sampled_from([None, *GROUPS]), "priority": st.sampled_from([0, 0, -100, 3])}
+job_options = st.one_of(
+    st.just(Options()),
+    st.builds(Options, **_placing),
+    st.builds(Options, **_placing, delay_ms=delays),
+    st.builds(Options, **_placing, at_ms=instants),
+)
+
+
+def as_sent(options: Options) -> Mapping[str, str]:
+    return options_of(**asdict(options))
 
 
 def now_ms() -> int:

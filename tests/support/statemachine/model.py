@@ -37,6 +37,22 @@ class Span:
         return isinstance(instant, (int, float)) and self.low <= instant <= self.high
 
 
+@dataclass(frozen=True, slots=True)
+class Options:
+    """The lane, the priority and the time of a flow's node or a callback."""
+
+    group: str | None = None
+    priority: int = 0
+    delay_ms: int | None = None
+    at_ms: int | None = None
+
+    def due(self, now: Span) -> Span | None:
+        """When a job that is admitted now is due, if it has a time."""
+        if self.at_ms is not None:
+            return Span.at(self.at_ms)
+        return None if self.delay_ms is None else now + self.delay_ms
+
+
 @dataclass(slots=True)
 class Row:
     """A job as the row knows it."""
@@ -56,6 +72,9 @@ class Row:
     cancel: bytes | None = None
     deleted_child: str | None = None
     priority: int | None = None
+    delay_ms: int | None = None
+    at_ms: int | None = None
+    """Only a parent keeps its delay or its time."""
 
     def fields(self) -> dict[str, bytes]:
         """The row's fields, but for the instant of a death."""
@@ -74,6 +93,8 @@ class Row:
             "cancel": self.cancel,
             "deleted_child": self.deleted_child,
             "priority": self.priority,
+            "in": self.delay_ms,
+            "at": self.at_ms,
         }
         return {
             name: value if isinstance(value, bytes) else str(value).encode()
@@ -111,6 +132,10 @@ class Model:
     opened: int = 0
     freed: int = 0
     first: str | None = None
+    timed: list[tuple[str, set[str]]] = field(default_factory=list)
+    """The nodes and callbacks that it has scheduled, each with what was on the schedule then."""
+    released: int = 0
+    """How many parents it has released onto the schedule."""
     swept: bool = False
     pushed: int | None = None
 
@@ -194,6 +219,16 @@ class Model:
         self.schedule[job_id] = at
         self.first = job_id
 
+    def add(self, job_id: str, row: Row, options: Options) -> None:
+        """A leaf or a callback, onto the schedule or to its place."""
+        self.rows[job_id] = row
+        row.group, row.priority = options.group, options.priority or None
+        if (due := options.due(self.now)) is None:
+            self.to_place(job_id)
+        else:
+            row.state, self.schedule[job_id] = "scheduled", due
+            self.timed.append((job_id, set(self.schedule)))
+
     def make_dead(self, job_id: str, reason: bytes) -> None:
         """Make it dead."""
         row = self.rows[job_id]
@@ -206,7 +241,8 @@ class Model:
     def begin(self, now: Span) -> None:
         """A step begins: it owes no tokens yet."""
         self.now = now
-        self.opened = self.freed = 0
+        self.opened = self.freed = self.released = 0
+        self.timed = []
         self.first, self.swept, self.pushed = None, False, None
 
     def owed(self, before: int) -> Span:
@@ -215,9 +251,8 @@ class Model:
             return Span.at(0)
         if self.pushed is not None:
             return Span.at(self.pushed)
-        head = 0
-        if self.first is not None and self.first in self.schedule:
-            head = self.first == min(self.schedule, key=lambda i: (self.schedule[i].low, i))
+        timed = [*self.timed, (self.first, set(self.schedule))] if self.first in self.schedule else self.timed
+        head = self.released + sum(each == min(ids, key=lambda i: (self.schedule[i].low, i)) for each, ids in timed)
         if self.ceiling <= 0 and not self.paused:
             return Span.at(self.opened + head)
         return Span(max(self.claimable() - before, 0) + head, self.opened + self.freed + head)

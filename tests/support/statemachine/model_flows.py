@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from echomq.protocol.replies import Completion
 from echomq.protocol.verbs.jobs import Finished
-from support.statemachine.model import Model, Row
+from support.statemachine.model import Model, Options, Row, Span
 from support.statemachine.model_lanes import LaneModel
 
 
@@ -36,6 +36,7 @@ class Placed:
     policy: str
     parent_queue: str
     children: int
+    options: Options
 
 
 @dataclass
@@ -110,6 +111,11 @@ class FlowModel(LaneModel):
     def complete_many(self, jobs: Sequence[Finished]) -> tuple[Completion | str, ...]:
         return tuple(self.retire(jobs))
 
+    def call_back(self, job_id: str, options: Options) -> None:
+        """A callback is skipped if its id is taken."""
+        if not self.known(job_id):
+            self.add(job_id, Row(b"t"), options)
+
     # -- signals ------------------------------------------------------------------------------------------------
 
     def parent_of(self, job_id: str) -> ParentKeys | None:
@@ -122,9 +128,18 @@ class FlowModel(LaneModel):
             return
         books.left -= 1
         if books.left == 0 and self.rows[parent].state == "awaiting_children":
-            self.rows[parent].state = "pending"
-            with self.moving():
-                self.pending.add(parent)
+            self.release_parent(parent)
+
+    def release_parent(self, parent: str) -> None:
+        """Its delay counts from now. It reaches a lane through the schedule."""
+        row = self.rows[parent]
+        due = self.now + (row.delay_ms or 0)
+        due = Span(max(due.low, row.at_ms or 0), max(due.high, row.at_ms or 0))
+        if row.group or due != self.now:
+            row.state, self.schedule[parent] = "scheduled", due
+            self.released += 1
+        else:
+            self.to_place(parent)
 
     def child_done(self, parent: str, child: str, result: bytes) -> None:
         """A child counts once; one that had failed its parent and now succeeds counts now."""
@@ -268,15 +283,16 @@ class FlowModel(LaneModel):
         return [int(what == "new") for what in plan]
 
     def plant(self, node: Placed) -> None:
-        """A node that is new: held, or claimable."""
+        """A node that is new: held, claimable or scheduled."""
         row = self.rows[node.id] = Row(node.payload, parent=node.parent or None)
         row.parent_policy = node.policy or None
         row.parent_queue = node.parent_queue or None
         if node.children:
-            row.state = "awaiting_children"
+            row.state, row.group, row.priority = "awaiting_children", node.options.group, node.options.priority or None
+            row.delay_ms, row.at_ms = node.options.delay_ms, node.options.at_ms
             self.books[node.id] = ParentKeys(node.children)
         else:
-            self.to_place(node.id)
+            self.add(node.id, row, node.options)
 
     def count_at_once(self, node: Placed) -> None:
         """The end that a child had before its parent was held."""

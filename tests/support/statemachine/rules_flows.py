@@ -17,14 +17,22 @@ from echomq.protocol.keys import keys
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs import admin, flows
 from echomq.protocol.verbs.flows import Node, OnDeath
-from support.statemachine.machine import MINTER, QUEUES, ModelMachine, picks
+from support.statemachine.machine import MINTER, QUEUES, ModelMachine, as_sent, job_options, picks
+from support.statemachine.model import Options
 from support.statemachine.model_admin import AdminModel
 from support.statemachine.model_flows import Placed
 
-# Nodes of a tree: who, what its death means, whether it lies in the other queue, which of those before is its parent.
-NodeSpec = tuple[int, OnDeath, bool, int]
+# Nodes of a tree: who, what its death means, whether it lies in the other queue, which of those before is its parent,
+# and its options.
+NodeSpec = tuple[int, OnDeath, bool, int, Options]
 trees = st.lists(
-    st.tuples(picks, st.sampled_from(OnDeath), st.sampled_from([False, False, True]), st.sampled_from([0, 0, 1, 2])),
+    st.tuples(
+        picks,
+        st.sampled_from(OnDeath),
+        st.sampled_from([False, False, True]),
+        st.sampled_from([0, 0, 1, 2]),
+        job_options,
+    ),
     min_size=2,
     max_size=6,
     unique_by=lambda node_spec: node_spec[0],
@@ -41,9 +49,13 @@ def queue_of(call: Call[Any]) -> str:
 def placed(args: tuple[Any, ...]) -> list[Placed]:
     """The nodes as a call names them."""
     out: list[Placed] = []
-    for i in range(0, len(args), 5):
+    end = next((i for i in range(0, len(args), 5) if args[i] == ""), len(args))
+    said = {args[i : i + 2]: args[i + 2] for i in range(end + 1, len(args), 3)}
+    for i in range(0, end, 5):
         job_id, payload, parent, link, children = args[i : i + 5]
-        out.append(Placed(job_id, payload, parent, link[:2], link[2:], children))
+        group, priority, *times = (said.get((job_id, name)) for name in ("group", "priority", "in", "at"))
+        options = Options(group, int(priority or 0), *(each and int(each) for each in times))
+        out.append(Placed(job_id, payload, parent, link[:2], link[2:], children, options))
     return out
 
 
@@ -60,13 +72,14 @@ class FlowRules(ModelMachine):
         """The flow that the sprouts stand for, its root in the queue at hand."""
         other = QUEUES[self.queue == QUEUES[0]]
         children: dict[int, list[int]] = {}
-        for i, (_, _, _, above) in enumerate(node_specs[1:], 1):
+        for i, (_, _, _, above, _) in enumerate(node_specs[1:], 1):
             children.setdefault(above % i, []).append(i)
 
         def node(i: int) -> Node:
-            pick, on_death, elsewhere, _ = node_specs[i]
+            pick, on_death, elsewhere, _, options = node_specs[i]
             queue = other if elsewhere and spread and i else self.queue
-            return Node(queue, self.ids[pick], b"f", tuple(node(child) for child in children.get(i, ())), on_death)
+            below = tuple(node(child) for child in children.get(i, ()))
+            return Node(queue, self.ids[pick], b"f", below, on_death, options=as_sent(options))
 
         return node(0)
 

@@ -5,10 +5,23 @@ from __future__ import annotations
 from hypothesis import strategies as st
 from hypothesis.stateful import rule
 
+from echomq.protocol.replies import Completion, RetryReply
 from echomq.protocol.verbs import admin, jobs
+from echomq.protocol.verbs.callbacks import Callback
 from echomq.protocol.verbs.jobs import Finished
-from support.statemachine.machine import HOUR, QUEUES, ModelMachine, legacies, picks
-from support.statemachine.model import Span
+from support.statemachine.machine import (
+    HOUR,
+    MINTER,
+    QUEUES,
+    Holder,
+    ModelMachine,
+    as_sent,
+    holders,
+    job_options,
+    legacies,
+    picks,
+)
+from support.statemachine.model import Options, Span
 
 # How a job that was claimed ends: cancelled, it is made dead by whatever would let it run another time, or by a claim.
 ends = st.one_of(
@@ -18,6 +31,9 @@ ends = st.one_of(
 )
 Fate = tuple[str, tuple[bytes, int]]
 fates_ = st.lists(st.tuples(ends, legacies), min_size=2, max_size=6)
+# A callback: under which id, None for a new one, and with which options.
+Then = tuple[int | None, Options]
+thens = st.tuples(st.none() | picks, job_options)
 
 
 class WorkRules(ModelMachine):
@@ -54,6 +70,8 @@ class WorkRules(ModelMachine):
         model, queue = self.model, self.queue
         if model.paused:
             self.step(admin.resume_queue(queue), model.resume_queue)
+        if model.past(model.schedule, 1):  # a parent reaches its lane only so
+            self.step(jobs.promote(queue, 9), lambda: model.promote(9))
         call = jobs.claim_many(queue, len(fates), lease_ms=HOUR)
         claims = self.step(call, lambda: model.claim(len(fates), HOUR), self.same_claims)
         self.claimed(claims)
@@ -97,6 +115,37 @@ class WorkRules(ModelMachine):
             self.step(jobs.sweep(queue, max_stalled=most), lambda: model.sweep(most, 100))
             if fate == "late":
                 self.end(job_id, token, "done", leaves)
+
+    def callback(self, then: Then) -> Callback:
+        pick, options = then
+        return Callback(MINTER.mint() if pick is None else self.ids[pick], b"t", options=as_sent(options))
+
+    @rule(who=holders, then=thens)
+    def complete_with_a_callback(self, who: Holder, then: Then) -> None:
+        done, callback = Finished(*self.holder(who)), self.callback(then)
+
+        def foresee() -> Completion | str:
+            (answer,) = self.model.complete_many([done])
+            if answer in (Completion.RETIRED, Completion.SIGNALLED):
+                self.model.call_back(callback.id, then[1])
+            return answer
+
+        self.step(jobs.complete(self.queue, done.id, done.token, then=callback), foresee)
+
+    @rule(who=holders, lives=st.integers(0, 1), then=thens, at_death=thens)
+    def retry_with_callbacks(self, who: Holder, lives: int, then: Then, at_death: Then) -> None:
+        (job_id, token), failed, died = self.holder(who), self.callback(then), self.callback(at_death)
+
+        def foresee() -> RetryReply | str:
+            answer = self.model.retry(job_id, token, 0, token + lives, b"e")
+            if answer is RetryReply.DEAD:
+                self.model.call_back(died.id, at_death[1])
+            if isinstance(answer, RetryReply):
+                self.model.call_back(failed.id, then[1])
+            return answer
+
+        ending = {"delay_ms": 0, "max_attempts": token + lives, "error": "e"}
+        self.step(jobs.retry(self.queue, job_id, token, **ending, then=failed, at_death=died), foresee)
 
     @rule(pick=picks, payload=st.just(b"p"))
     def bring(self, pick: int, payload: bytes) -> None:
