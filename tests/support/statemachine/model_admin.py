@@ -88,9 +88,9 @@ class AdminModel(FlowModel):
         if why is Idle.RATE:
             end = self.window if self.spent and self.window else Span.at(now_ms)
             end = Span(max(end.low, now_ms) - 2, max(end.high, now_ms) + 2)
-        if end is None or (nearest is not None and nearest < end.low):
-            return None if nearest is None else Span.at(nearest)
-        return end if nearest is None else Span(end.low, min(end.high, nearest))
+        if end is None or nearest is None:
+            return end or nearest
+        return Span(min(end.low, nearest.low), min(end.high, nearest.high))
 
     def ceiling_gate(self) -> str | None:
         full = 0 < self.ceiling <= len(self.active)

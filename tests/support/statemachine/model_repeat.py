@@ -38,10 +38,10 @@ class RepeatModel(JobModel):
             owed += first == self.first_name
         return owed
 
-    def next_at(self) -> int | None:
-        """The earliest of schedule and schedules."""
-        instants = [span.low for span in self.schedule.values()] + [r.at.low for r in self.repeats.values()]
-        return min(instants, default=None)
+    def next_at(self) -> Span | None:
+        """The earliest of schedule and schedules. A parent that this step has released has no exact time yet."""
+        spans = [*self.schedule.values(), *(each.at for each in self.repeats.values())]
+        return Span(min(span.low for span in spans), min(span.high for span in spans)) if spans else None
 
     def register(self, name: str, every_ms: int, template: bytes, first_ms: int) -> bool:
         if name in self.repeats:
