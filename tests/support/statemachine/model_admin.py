@@ -238,13 +238,13 @@ class AdminModel(FlowModel):
 
     def drain(self, budget: int, *, scheduled: bool) -> int:
         drained = 0
-        if scheduled:
-            order = sorted(self.schedule, key=lambda job_id: (self.schedule[job_id].low, job_id))[:budget]
+        while scheduled and self.schedule and drained < budget:  # a child's end may put its parent there
+            order = sorted(self.schedule, key=lambda job_id: (self.schedule[job_id].low, job_id))[: budget - drained]
             for job_id in order:
                 del self.schedule[job_id]
             for job_id in order:
                 self.forget(job_id, b"drained")
-            drained = len(order)
+            drained += len(order)
         while self.pending and drained < budget:
             order = sorted(self.pending, key=self.rank)[: budget - drained]
             self.pending -= set(order)
