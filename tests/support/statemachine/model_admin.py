@@ -88,9 +88,9 @@ class AdminModel(FlowModel):
         if why is Idle.RATE:
             end = self.window if self.spent and self.window else Span.at(now_ms)
             end = Span(max(end.low, now_ms) - 2, max(end.high, now_ms) + 2)
-        if end is None or (nearest is not None and nearest < end.low):
-            return None if nearest is None else Span.at(nearest)
-        return end if nearest is None else Span(end.low, min(end.high, nearest))
+        if end is None or nearest is None:
+            return end or nearest
+        return Span(min(end.low, nearest.low), min(end.high, nearest.high))
 
     def ceiling_gate(self) -> str | None:
         full = 0 < self.ceiling <= len(self.active)
@@ -238,13 +238,13 @@ class AdminModel(FlowModel):
 
     def drain(self, budget: int, *, scheduled: bool) -> int:
         drained = 0
-        if scheduled:
-            order = sorted(self.schedule, key=lambda job_id: (self.schedule[job_id].low, job_id))[:budget]
+        while scheduled and self.schedule and drained < budget:  # a child's end may put its parent there
+            order = sorted(self.schedule, key=lambda job_id: (self.schedule[job_id].low, job_id))[: budget - drained]
             for job_id in order:
                 del self.schedule[job_id]
             for job_id in order:
                 self.forget(job_id, b"drained")
-            drained = len(order)
+            drained += len(order)
         while self.pending and drained < budget:
             order = sorted(self.pending, key=self.rank)[: budget - drained]
             self.pending -= set(order)
