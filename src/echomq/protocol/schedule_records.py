@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any, Final
@@ -24,9 +24,7 @@ MAX_CATCH_UP: Final = 1_000
 _NUMBERS: Final = {"every_ms": 1, "anchor_ms": 0, "start_ms": 0, "end_ms": 0, "max_runs": 1, "expires_in_ms": 0}
 """The optional numbers of a definition, each with its least value."""
 _TEXTS: Final = ("line", "tz", "group", "lane", "lane_rule", "dedup", "owner", "exclude", "options")
-_OWN_FIELDS: Final[dict[str, Callable[[str], object]]] = {"dedup_ms": int, "priority": int} | dict.fromkeys(
-    ("group", "lane", "lane_rule", "dedup", "dedup_way"), str
-)
+_OWN_FIELDS: Final = ("group", "lane", "lane_rule", "dedup", "dedup_ms", "dedup_way", "priority")
 
 
 class ScheduleKind(StrEnum):
@@ -125,7 +123,8 @@ class ScheduleDefinition:
 def with_options(definition: ScheduleDefinition, options: Mapping[str, str]) -> ScheduleDefinition:
     """Give its occurrences the options of `admit`. Those that older versions know have a field each."""
     others = dict(options)
-    own: dict[str, Any] = {name: kind(others.pop(name)) for name, kind in _OWN_FIELDS.items() if name in others}
+    own: dict[str, Any] = {name: others.pop(name) for name in _OWN_FIELDS if name in others}
+    own |= {name: int(own[name]) for name in ("dedup_ms", "priority") if name in own}
     return replace(definition, **own, options=json.dumps(others, sort_keys=True) if others else "")
 
 

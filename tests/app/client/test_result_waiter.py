@@ -136,6 +136,15 @@ async def test_a_result_comes_though_the_connection_is_killed_while_it_is_waited
         assert await waiting == 1
 
 
+def test_a_programs_first_wait_outlasts_an_outage_too(start_server: Any) -> None:
+    own = start_server()
+    with EchoMQ(own.url, patience=0) as mq:
+        job = mq.job(name="work")(lambda: None).enqueue()
+        own.kill9()
+        with pytest.raises(ResultTimeoutError):
+            job.get(0.5)
+
+
 async def test_a_wait_that_begins_during_an_outage_outlasts_it(
     start_server: Any, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from datetime import UTC, datetime, timedelta
+from functools import partial
 
 import pytest
 
@@ -11,6 +12,7 @@ from echomq import (
     EchoMQ,
     Failure,
     State,
+    admin,
     audit,
     chain,
     chord,
@@ -23,8 +25,11 @@ from echomq import (
     previous,
     results,
 )
-from echomq.errors import InvalidInputError
+from echomq.app.client.flow_sending import flow_plan
+from echomq.app.jobs.flow_tree import checked_tops
+from echomq.errors import DisconnectedError, InvalidInputError, StateError
 from echomq.protocol.keys import keys
+from echomq.protocol.replies import Admission
 from echomq.protocol.verbs.flows import finish_interrupted
 from support.apps import burst, envelope, nodes_of
 from support.resuming import row
@@ -172,6 +177,34 @@ def test_a_worker_that_finishes_adding_a_flow_keeps_its_options(mq: EchoMQ, queu
     last = mq.handle(root.id, queue=queue)
     wait_until(lambda: burst(mq) or last.state() is State.COMPLETED)
     assert last.get(10) == "e(b(a),d(c(a)))"
+
+
+def test_a_drain_of_scheduled_jobs_takes_the_parents_that_it_releases(mq: EchoMQ, queue: str, say) -> None:
+    last = flow(say.after(hours=1).s("b"), [may_fail(say.s("a"))]).enqueue().job
+    assert (mq.run(admin.drain(queue, scheduled=True)), last.state()) == (2, State.ABSENT)
+
+
+def test_a_keyed_flow_whose_reply_was_lost_is_finished_by_its_repeat(mq: EchoMQ, queue: str, say, ran) -> None:
+    whole = chain(say.options(queue=f"{queue}-other").s("a"), say.options(id=mint()).s("b"))
+    plan, answer = flow_plan(mq.backend, checked_tops([whole]), mint()), None
+    last = mq.handle(whole.parent.options.id, queue=queue)
+    while last.state() is State.ABSENT:
+        answer = mq.run(plan.send(answer))
+
+    def rest():
+        step = partial(plan.throw, DisconnectedError("flow add: no reply", sent=True))
+        try:
+            while True:
+                try:
+                    step = partial(plan.send, (yield step()))
+                except StateError as error:
+                    step = partial(plan.throw, error)
+        except StopIteration as end:
+            return end.value
+
+    assert mq.run(rest())[1].verdict is Admission.ADMITTED
+    wait_until(lambda: burst(mq) or last.state() is State.COMPLETED)
+    assert ran == ["a", "b"]
 
 
 def test_empty_shapes(mq: EchoMQ, say) -> None:

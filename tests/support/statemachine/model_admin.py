@@ -251,6 +251,8 @@ class AdminModel(FlowModel):
             for job_id in order:
                 self.forget(job_id, b"drained")
             drained += len(order)
+        if scheduled and self.schedule and drained < budget:
+            drained += self.drain(budget - drained, scheduled=True)
         return drained
 
     def drain_lane(self, group: str, budget: int) -> int:

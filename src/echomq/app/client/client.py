@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-import sys
+import asyncio
+import time
 import warnings
 from collections.abc import Coroutine, Iterable
 from dataclasses import replace
@@ -10,7 +11,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from echomq.app.client.backend import Backend
-from echomq.app.client.blocking_wait import ending
+from echomq.app.client.blocking_wait import ending, time_left
 from echomq.app.client.connections import Connections
 from echomq.app.client.planned import new_send
 from echomq.app.client.send_hooks import SendHook
@@ -23,8 +24,9 @@ from echomq.app.inspect.queue_names import queue_of
 from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.user_codecs import Codec, Codecs
 from echomq.protocol.call import Call, Plan
-from echomq.protocol.errors import QueueNameError
+from echomq.protocol.errors import DisconnectedError, QueueNameError
 from echomq.protocol.keys import check_queue
+from echomq.protocol.replies import State
 from echomq.protocol.validation import MAX_PAYLOAD, check_job, flag, integer
 from echomq.protocol.verbs import admin
 from echomq.protocol.verbs.admin import Cancellation
@@ -277,7 +279,16 @@ class Client:
             return self._backend.eager.ending(job_id)
         if timeout_s == 0:
             return (await self.arun(statuses(queue, (job_id,))))[0]
-        return await (await self._backend.connections.result_waiter()).wait(queue, job_id, timeout_s)
+        began = time.monotonic()
+        while True:
+            try:
+                waiter = await self._backend.connections.result_waiter()
+            except DisconnectedError:  # the server went away before this loop's first wait
+                if time_left(timeout_s, began) == 0:
+                    return JobStatus(State.UNKNOWN)
+                await asyncio.sleep(0.1)
+            else:
+                return await waiter.wait(queue, job_id, time_left(timeout_s, began))
 
     def wait_for(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the app's background event loop and block until it finishes."""
@@ -285,8 +296,7 @@ class Client:
 
     def warn_on_a_loop(self, method: str, awaited: str = "") -> None:
         """Warn once about a blocking call on an event loop. Call this directly from the public blocking method."""
-        asyncio = sys.modules.get("asyncio")
-        if self._warned_of_blocking or asyncio is None:
+        if self._warned_of_blocking:
             return
         if asyncio._get_running_loop() is None:  # noqa: SLF001  (its public twin raises, and this is on every send)
             return

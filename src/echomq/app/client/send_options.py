@@ -369,7 +369,7 @@ class SendOptions(Record, frozen=True, dict=True):
         return msgspec.Raw(msgspec.json.encode({k: v for k, v in values.items() if v != getattr(NO_OPTIONS, k)}))
 
     def _stored_callbacks(self) -> dict[str, msgspec.Raw] | None:
-        return (self.callbacks and {keyword: options.stored for keyword, options in self.callbacks}) or None
+        return {keyword: options.stored for keyword, options in self.callbacks or ()} or None
 
     def with_on_dead(self, on_dead: str | None) -> SendOptions:
         return self if on_dead is None else replace(self, on_dead=on_dead)

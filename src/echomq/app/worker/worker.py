@@ -161,7 +161,7 @@ class Worker:
         self._dispatcher = Dispatcher(
             mq.names, UnknownJobs(patience_s), self._lifespan, mq.middleware_stack.around, now_ms=self._server_ms
         )
-        self._dispatcher.start_ms = lambda queue: start_ms(self._consumer_of.get(queue, self._consumers[0]))
+        self._dispatcher.start_ms = self._start_ms
         self._dispatcher.callback_factory.on_dead = on_dead_of(mq)
         self._max_jobs = None if max_jobs is None else integer("max_jobs", max_jobs, least=1)
         self._max_rss = None if max_rss is None else integer("max_rss", max_rss, least=1)
@@ -420,6 +420,9 @@ class Worker:
 
     def _server_ms(self, queue: str) -> int:
         return self._consumer_of.get(queue, self._consumers[0]).server_ms()
+
+    def _start_ms(self, queue: str) -> int:
+        return start_ms(self._consumer_of.get(queue, self._consumers[0]))
 
     def _consumer(
         self,

@@ -10,5 +10,10 @@
 collect_garbage(12)
 check_types('pending', 'schedule', 'dead')
 local left = tonumber(ARGV[1])
-local drained = KEYS[3] and delete_waiting(base .. 'schedule', left) or 0
-return drained + delete_waiting(base .. 'pending', left - drained)
+local drained = 0
+repeat
+  drained = drained + (KEYS[3] and delete_waiting(base .. 'schedule', left - drained) or 0)
+  local pending = delete_waiting(base .. 'pending', left - drained)
+  drained = drained + pending
+until pending == 0 or not KEYS[3] -- a pending job may have released its parent into `schedule`
+return drained

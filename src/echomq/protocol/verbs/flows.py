@@ -199,8 +199,9 @@ def _levels(tops: Sequence[Node], seen: set[str]) -> list[list[_NodeAndParent]]:
         if len(levels) == MAX_LEVELS:
             raise InvalidInputError(f"flow {root.id} is deeper than {MAX_LEVELS} levels, at {level[0][0].id}")
         # A child comes after all its parents, however deep they are.
-        next_level = [placed for placed in level if placed[0].options and not seen.issuperset(_also(placed[0]))]
-        level = [placed for placed in level if not any(placed is late for late in next_level)] if next_level else level
+        late = {node.id for node, _ in level if "also" in node.options and not seen.issuperset(_also(node))}
+        next_level: list[_NodeAndParent] = [placed for placed in level if placed[0].id in late]
+        level = [placed for placed in level if placed[0].id not in late]
         for node, parent in level:
             if node.id in seen:
                 raise _repeated_id_error(root, node, parent, levels)
@@ -215,7 +216,7 @@ def _levels(tops: Sequence[Node], seen: set[str]) -> list[list[_NodeAndParent]]:
 
 def _also(node: Node) -> list[str]:
     """Return the ids of those of a node's further parents that are not its first parent's siblings."""
-    return node.options.get("also", "").split("\0")[1::2]
+    return node.options["also"].split("\0")[1::2]
 
 
 def _repeated_id_error(

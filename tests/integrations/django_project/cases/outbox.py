@@ -12,7 +12,7 @@ from django.utils import timezone
 from shop import tasks
 
 from cases.base import Committing, InTransaction, refreshed
-from echomq import InvalidInputError, Worker, mint
+from echomq import InvalidInputError, Worker, chain, mint, previous
 from echomq.django import drain, mq, outbox
 from echomq.django.models import OnceKey, OutboxRow
 
@@ -38,6 +38,16 @@ def dying_after_the_commit():
 
 
 class WithCommits(Committing):
+    def test_a_flow_keeps_its_options_and_is_sent_with_the_commit(self):
+        whole = chain(note.options(lane="acme").s("first"), note.options(dedup="k").s(previous()))
+        with rolled_back():
+            outbox.add(connection, whole)
+        with transaction.atomic():
+            job, absorbed = outbox.add(connection, whole), outbox.add(connection, whole)
+        assert [each.lane for each in mq.enqueued(note)] == [None, "acme"]
+        drain()
+        assert (job.get(10), absorbed.state(), tasks.ran) == ("first", "absent", ["first", "first"])
+
     def test_only_what_commits_is_sent_and_not_before(self):
         heard = self.heard()
         with rolled_back():
