@@ -57,7 +57,7 @@ def form(visit: Visit) -> Html:
         '<span>Arguments, as JSON</span><textarea name="call" rows="12" spellcheck="false" autofocus>{}</textarea>'
         "</label>",
         lane,
-        bool(seen.memo_fields) and " The copy starts afresh: the steps that this job has recorded run again.",
+        " The copy starts afresh: the steps that this job has recorded run again." if seen.memo_fields else None,
         _as_json(visit, call),
     )
 

@@ -30,7 +30,7 @@ def send_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
     """Enqueue one flow, given as its last job or as the members of the group that it ends with."""
     if (eager := mq.backend.eager) is not None:
         nodes = _Numbering(tops, mint(), 0).nodes
-        return nodes, eager.admit_flow(tops, nodes)
+        return nodes, eager._admit_flow(tops, nodes)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
     return mq.run(flow_plan(mq.backend, tops, mint()))
 
 
@@ -38,7 +38,7 @@ async def asend_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
     """Async version of `send_flow`."""
     if (eager := mq.backend.eager) is not None:
         nodes = _Numbering(tops, mint(), 0).nodes
-        return nodes, await eager.aadmit_flow(tops, nodes)
+        return nodes, await eager._aadmit_flow(tops, nodes)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
     return await mq.arun(flow_plan(mq.backend, tops, mint()))
 
 
