@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from echomq import EchoMQ, Every, Failure, State, Success, chain, current_job, jobs
+from echomq.errors import JobDefinitionError
 from support.apps import burst, envelope
 from support.servers import Server, wait_until
 
@@ -31,6 +32,13 @@ def test_a_declared_schedules_callback_keeps_its_limits(mq: EchoMQ, queue: str) 
     burst(mq)
     assert {(job.name, job.lane) for job in mq.inspect.jobs(queue, state="scheduled")} == {("upload", "s3")}
     assert [lane.limit for lane in mq.inspect.lanes(queue)] == [1]
+
+
+def test_a_worker_does_not_start_if_a_schedule_would_lose_its_callback_each_time(mq: EchoMQ) -> None:
+    mq.job(name="report", schedule=Every(hours=1, on_dead="upload"))(lambda: None)
+    mq.job(name="upload", lane_by="shop")(lambda failure, shop="a": None)
+    with pytest.raises(JobDefinitionError, match="on_dead names job 'upload', which has lane_by"):
+        burst(mq)
 
 
 def test_a_throttled_on_dead_pages_once_however_the_jobs_die(mq: EchoMQ, note, heard) -> None:

@@ -9,6 +9,7 @@ from types import MappingProxyType
 from typing import Any
 from weakref import WeakSet
 
+from echomq.app.client.send_options import BY_KEYWORD
 from echomq.app.did_you_mean import nearest
 from echomq.app.errors import JobDefinitionError
 from echomq.app.jobs.callback_arguments import RECORDS
@@ -197,3 +198,11 @@ def check_callbacks(callbacks: Callbacks, name: str, jobs: Mapping[str, JobFunct
             )
         (given or job.defaults.sends).check_callback(option, job.name)
         check_takes_record(job, option, name)
+
+
+def check_callbacks_of_schedules(job: JobFunction[..., Any], jobs: Mapping[str, JobFunction[..., Any]]) -> None:
+    """Raise `JobDefinitionError` if a declared schedule names a job of the app that cannot be a callback."""
+    for sends in (each.sends for each in job.defaults.schedules):
+        for option in RECORDS.keys() - dict(sends.callbacks or ()):
+            if callback := jobs.get(getattr(sends, BY_KEYWORD[option].name) or ""):
+                callback.defaults.sends.check_callback(option, callback.name)

@@ -131,10 +131,9 @@ class Eager(Trial):
     runs a plain function in a thread.
 
     Delays from `at`, `after` and retries are skipped, and so is a `sleep`, after which the function starts again. A job
-    that snoozes stays `SCHEDULED` forever. Callbacks run right after their job, parents after their children.
-    Startup hooks, lifespans and
-    worker-scoped dependencies start on entry: on the caller's loop with `async with`, otherwise on the private one. A
-    lane's limits and its pauses with an end are ignored.
+    that snoozes stays `SCHEDULED` forever. Callbacks run right after their job, and parents after their children.
+    Startup hooks, lifespans and worker-scoped dependencies start on entry: on the caller's loop with `async with`,
+    otherwise on the private one. A lane's limits and its pauses with an end are ignored.
     """
 
     def __init__(self, mq: App, *, raise_errors: bool = False) -> None:

@@ -19,7 +19,7 @@ from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S, Lifespan
 from echomq.app.execution.retry_decision import hint_at_short_backoff
 from echomq.app.execution.run_recorder import RunRecorder
 from echomq.app.execution.unknown_jobs import PATIENCE_S, UnknownJobs
-from echomq.app.jobs.registry import check_callbacks
+from echomq.app.jobs.registry import check_callbacks, check_callbacks_of_schedules
 from echomq.app.processes.app_loader import Address, address_of, load_imports
 from echomq.app.processes.process_pool import JobProcess, ProcessPool
 from echomq.app.times import Seconds, first_ms, span_ms
@@ -263,6 +263,7 @@ class Worker:
             if job.queue in self._weights and (address is None or not job.defaults.process):
                 self._lifespan.require(needs.values())
             check_callbacks(job.defaults.callbacks, job.name, self._mq.names)
+            check_callbacks_of_schedules(job, self._mq.names)
             hint_at_short_backoff(job)
         self._stopping, self._at_once = asyncio.Event(), asyncio.Event()
         self._loop, self.worn, self._cut_short = asyncio.get_running_loop(), None, False
