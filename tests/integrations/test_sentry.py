@@ -114,7 +114,7 @@ async def slow_awaited(): await asyncio.Event().wait()
 def slow_plain():
     while not current_job().cancelled: time.sleep(0.01)
     fail()
-@job(timeout=0.05, max_attempts=1)
+@job(timeout=3, max_attempts=1)  # it must have begun by then, and hooks count towards the timeout
 async def stubborn():
     while not current_job().cancelled:
         with contextlib.suppress(asyncio.CancelledError): await asyncio.sleep(0.01)
@@ -157,7 +157,7 @@ DECIDED_BY_THE_WORKER = {
     "repeats_a_name": "discarded: step 'page' is used twice",
     "slow_plain": "TimeoutError: not done after 50 ms; its function still runs",
     "slow_in_process": "TimeoutError: not done after 50 ms; its process was killed",
-    "stubborn": "TimeoutError: not done after 50 ms; its coroutine was cancelled and still runs",
+    "stubborn": "TimeoutError: not done after 3000 ms; its coroutine was cancelled and still runs",
     "expires": "expired: ",
 }
 
