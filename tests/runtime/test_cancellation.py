@@ -342,13 +342,13 @@ async def test_a_cancel_request_that_overtakes_the_claim_it_is_about_is_kept_unt
         scene.raw.execute("HDEL", scene.key("meta"), "paused")
         scene.server.freeze()
         beat = asyncio.ensure_future(consumer.beat())
-        await until(lambda: consumer._fetcher.claiming)
+        await until(lambda: consumer._slots.asked)
         consumer._on_event(event.encode())
         scene.server.thaw()
         await beat
         await until(lambda: consumer.tally.claimed == 1 and consumer.in_hand == 0)
         assert consumer.tally.buried == 1
-        assert consumer._cancel_requests == {}
+        assert consumer._claim_check.cancel_requests == {}
     assert scene.seen == []
     assert buried(scene, job_id) == "cancelled: early"
 

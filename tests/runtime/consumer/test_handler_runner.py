@@ -114,5 +114,5 @@ async def test_what_comes_of_a_function_that_was_given_up_is_not_awaited(scene: 
         await until(lambda: consumer.tally.retried == 1)
         go.set()
         await asyncio.to_thread(lambda: None)
-        await until(lambda: not consumer._late)
+        await until(lambda: not consumer.late)
     assert awaited == []

@@ -112,7 +112,7 @@ async def test_who_comes_late_is_served_beside_a_long_backlog(
         await until(lambda: tracker.running[0] == slots)
         for each in scenes[1 : late + 1]:
             each.enqueue(count=3)
-        await until(lambda: all(each._fetcher.wants for each in consumers[1:]), "the late ones are in line")
+        await until(lambda: all(each._slots.wants for each in consumers[1:]), "the late ones are in line")
         tracker.go.set()
         await until(lambda: all(each.tally.completed == 3 for each in consumers[1:]))
         assert consumers[0].tally.completed < 150, "the late ones waited for the backlog"
@@ -162,7 +162,7 @@ async def test_one_that_finds_all_slots_taken_listens_all_the_same(scenes: list[
         (busy,) = await serve(stack, scenes[:1], tracker, budget)
         (late,) = await serve(stack, scenes[1:2], tracker, budget, 1)
         tracker.go.set()
-        await until(lambda: late._fetcher.needs_wake)
+        await until(lambda: late._slots.needs_wake)
         assert late._fetcher.last is not None
         scenes[1].enqueue()
         await until(lambda: late.tally.completed == 1)

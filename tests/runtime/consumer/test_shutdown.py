@@ -180,7 +180,7 @@ async def test_a_claim_that_nobody_waits_for_is_handed_back(scene: ConsumerScene
         (job_id,) = scene.enqueue(token=False)
         scene.server.freeze()
         beat = asyncio.ensure_future(consumer.beat())
-        await until(lambda: consumer._fetcher.claiming)
+        await until(lambda: consumer._slots.asked)
         stop = asyncio.ensure_future(consumer.stop(MINUTE))
         await asyncio.sleep(0)
         scene.server.thaw()

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from echomq.runtime.consumer.fetcher import RoundTrip
+from echomq.runtime.consumer.round_trip import RoundTrip
 from echomq.runtime.consumer.silence_watch import CHECK_S, SilenceWatch
 
 

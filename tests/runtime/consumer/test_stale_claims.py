@@ -27,7 +27,7 @@ async def test_a_claim_that_comes_back_after_its_lease_is_not_begun(scene: Consu
         scene.raw.execute("CLIENT", "PAUSE", 30_000, "WRITE")
         try:
             beat = asyncio.ensure_future(consumer.beat())
-            await until(lambda: consumer._fetcher.claiming)
+            await until(lambda: consumer._slots.asked)
             await asyncio.sleep(0.25)  # longer than the lease
         finally:
             scene.raw.execute("CLIENT", "UNPAUSE")

@@ -87,7 +87,7 @@ async def test_jobs_are_claimed_beside_a_promotion_but_no_second_one_leaves(
         trip = send(fetcher, *args, **options)
         if fetcher.timer.next_ms is not None:
             under_way.add((len(fetcher.under_way), sum(each.promotes_ms is not None for each in fetcher.under_way)))
-        assert fetcher.used <= 16
+        assert fetcher._slots.used <= 16
         return trip
 
     monkeypatch.setattr(Fetcher, "send", noting)

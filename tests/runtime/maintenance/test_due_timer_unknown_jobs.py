@@ -22,7 +22,7 @@ async def test_a_job_that_a_worker_hands_on_is_claimed_by_another_next_time(scen
     async with scene.consuming(unknown, beat_ms=MINUTE) as one:
         await one.parked.reach(1)
         scene.enqueue()
-        await until(lambda: len(old) == 1 and one._wake_passed_on)  # it has met the job, and found no taker
+        await until(lambda: len(old) == 1 and one._fetcher.timer._has_passed_wake_on)  # it has found no taker
         async with scene.consuming(beat_ms=MINUTE) as two:
             await until(lambda: two.tally.completed == 1)
             for number in range(2, JOBS + 1):

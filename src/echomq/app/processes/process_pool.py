@@ -277,6 +277,11 @@ class ProcessPool:
         self._reused_limit = asyncio.Semaphore(size)
         self._fresh_limit = asyncio.Semaphore(size)
 
+    @property
+    def is_full(self) -> bool:
+        """Whether every reusable process has a job."""
+        return self._reused_limit.locked()
+
     async def run(
         self,
         queue: str,

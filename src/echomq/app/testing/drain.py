@@ -194,7 +194,7 @@ class _DrainWorker(Worker):
         schedules: bool,
         elsewhere: Container[str],
     ) -> None:
-        super().__init__(mq, burst=True, concurrency=concurrency, unknown_patience=timedelta(0))
+        super().__init__(mq, burst=True, concurrency=concurrency, unknown_patience=timedelta(0), claim_ahead=False)
         self._weights = dict.fromkeys(queues, 1)  # also those that the app does not declare
         self._queues = tuple(self._weights)
         self._job_log = job_log

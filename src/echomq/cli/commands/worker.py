@@ -41,6 +41,10 @@ def worker(
     strict: Annotated[
         bool, typer.Option("--strict", help="Serve a --queue only while those before it have nothing to claim.")
     ] = False,
+    no_claim_ahead: Annotated[
+        bool,
+        typer.Option("--no-claim-ahead", help="Claim only for free slots, even if they then wait for the server."),
+    ] = False,
     processes: Annotated[
         int,
         typer.Option(
@@ -156,6 +160,7 @@ def worker(
             queues=shares,
             order="strict" if strict else "shares",
             concurrency=concurrency,
+            claim_ahead=not no_claim_ahead,
             burst=burst,
             grace=_seconds(grace),
             max_jobs=max_jobs,

@@ -10,7 +10,7 @@ from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.keys import keys
 from echomq.protocol.limits import MAX_NAME, within
 from echomq.protocol.long_calls import fitted
-from echomq.protocol.replies import as_bytes, as_int, as_list, as_pairs, as_text, as_texts, text_of
+from echomq.protocol.replies import as_bytes, as_flag, as_int, as_list, as_pairs, as_text, as_texts, text_of
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import check_job, integer, name_of, payload_of, span, token_of
 from echomq.protocol.verbs.jobs import LEASE_MS, Token
@@ -119,3 +119,13 @@ Kept = KeptLeases
 Seen = LiveWorker
 keep = keep_leases
 farewell = unregister
+
+
+def limit_checks(queue: str) -> list[Call[bool]]:
+    """Return calls that are all false unless the queue has a ceiling or a rate, or a lane has a limit or a rate."""
+    k = keys(queue)
+    return [
+        Call("has ceiling", (k.meta,), ("concurrency",), as_flag, command="HEXISTS", subject=queue),
+        Call("has rate", (k.meta,), ("max",), as_flag, command="HEXISTS", subject=queue),
+        Call("has lane limits", (k.glimit,), (), as_flag, command="EXISTS", subject=queue),
+    ]

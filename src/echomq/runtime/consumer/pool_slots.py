@@ -61,6 +61,9 @@ class PoolSlots(SharedConcurrency):
         room = super().room(member)
         return room and min(room, self.worker.room(self._candidates[member]))
 
+    def share_ahead(self, member: Sharer) -> float:
+        return min(super().share_ahead(member), self.worker.share_ahead(self._candidates[member]))
+
     def asked(self, member: Sharer, jobs: int) -> None:
         super().asked(member, jobs)
         self.worker.asked(self._candidates[member], jobs)

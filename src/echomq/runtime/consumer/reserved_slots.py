@@ -89,7 +89,6 @@ class LongJobs:
         self._asked = self._granted = 0
         self._quick_needed = 1
         self._review_at = 0.0
-        self.handed_back = 0
 
     def limit(self, promised: int = 0) -> int | None:
         """Return how many jobs the queue may claim, or None if they are expected to be quick."""
@@ -121,7 +120,6 @@ class LongJobs:
         self._count()
         if surplus := long[room:]:
             self._quick_needed = QUICK_RUNS
-            self.handed_back += len(surplus)
         return surplus
 
     def review(self, finished: Collection[ActiveJob]) -> None:

@@ -24,7 +24,7 @@ from echomq.runtime.error_text import LINE, one_line, shortened
 from echomq.runtime.events.observers import Cancelled, Completed, Dead, Delayed, Failed, Telemetry, hub
 from echomq.runtime.events.observers import Retried as RetriedStep
 from echomq.runtime.maintenance.parent_deaths import ParentDeaths, read_fields
-from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Outcome, Released, Retry, Waiting
+from echomq.runtime.outcomes import RELEASED, Bury, Done, Lapsed, Later, Outcome, Released, Retry, Waiting
 from echomq.runtime.periodic_loop import log
 from echomq.wire import AsyncConnector
 
@@ -118,7 +118,18 @@ class Settler:
         """A lease was ended, and a sweep should count it."""
         self.yielded = False
         """A job was delayed with `yield_time`."""
+        self.handed_back = 0
+        """How many jobs `hand_back` was given."""
+        self._handed_back_waiting = 0
         self._temporary_error: EchoMQError | None = None
+
+    def hand_back(self, unstarted: list[ActiveJob]) -> None:
+        """Release jobs that have not started. They all go with the next round trip, whatever its limit."""
+        for active in unstarted:
+            active.outcome = RELEASED
+        self.waiting[:0] = unstarted
+        self.handed_back += len(unstarted)
+        self._handed_back_waiting += len(unstarted)
 
     def keep_results(self, least_ms: int) -> None:
         """Store the waiting jobs' results, which keep their ids taken, for at least this long."""
@@ -131,6 +142,7 @@ class Settler:
 
         If the batch has `done` jobs, the first call is theirs.
         """
+        limit, self._handed_back_waiting = limit + self._handed_back_waiting, 0
         taken, self.waiting = self.waiting[:limit], self.waiting[limit:]
         # Completions without a callback share one call. Inlined because this is the hot path.
         done = [active for active in taken if type(active.outcome) is Done and active.outcome.then is None]

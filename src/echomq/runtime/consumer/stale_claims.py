@@ -35,12 +35,18 @@ class ClaimCheck:
         self._lease_s = lease_ms / 1_000
         self._older: set[str] = set()
         self._index_at = 0.0
+        self.cancel_requests: dict[str, str] = {}
+        """By job id, the reasons of cancel requests that may have overtaken a claim under way."""
 
     def sort(self, claimed: list[ActiveJob], now: float) -> tuple[list[ActiveJob], list[ActiveJob]]:
         """Split one claim's jobs into those to start and those to settle at once, which get their outcome here.
 
         A job that is running already is in neither list: it goes on under the new token.
         """
+        if self.cancel_requests:
+            for active in claimed:
+                if (reason := self.cancel_requests.pop(active.job.id, None)) is not None:
+                    active.cancel(reason)
         if now >= self._index_at:
             self._index(now)
         came_back = self._older and not self._older.isdisjoint([active.job.id for active in claimed])

@@ -31,8 +31,6 @@ class DueTimer:
     Values named `at` are seconds on the event loop's clock.
     """
 
-    __slots__ = ("_ahead_ms", "_learnt_at", "claimed_ms", "next_ms", "on_duty", "stuck_ms", "yields")
-
     def __init__(self) -> None:
         self.on_duty = True
         self.yields = False
@@ -45,6 +43,10 @@ class DueTimer:
         """The server's time at the last claim."""
         self._ahead_ms = -math.inf
         self._learnt_at = 0.0
+        self._retried_ms: int | None = None
+        self._has_worked = self._has_offered_duty = self._has_passed_wake_on = False
+
+    # The clock and the next due time
 
     def learn(self, claims: Claims, sent_at: float, received_at: float) -> None:
         """Update the clock and the next due time from a claim's reply."""
@@ -91,6 +93,59 @@ class DueTimer:
         if not self.on_duty or not self.waiting or self.next_ms is None:
             return None
         return (self.next_ms - self._ahead_ms) / 1_000
+
+    # Who is on duty. The methods that return True ask for another consumer to be woken.
+
+    def take_duty(self) -> None:
+        self.on_duty = True
+
+    def begin_beat(self, *, yields: bool) -> None:
+        self.stuck_ms, self.yields = None, yields
+
+    def end_beat(self, at: float) -> None:
+        self.on_duty |= self.due(at)  # overdue at a beat, so the one on duty is gone
+
+    def note_work(self, *, is_full: bool) -> bool:
+        """Jobs were claimed. If they leave no slot free, this consumer may be too busy to be on time."""
+        offers = is_full and self.on_duty and self.waiting and not self._has_offered_duty
+        self._has_worked = True
+        self._has_offered_duty |= offers
+        return offers
+
+    def note_parking(self) -> None:
+        """The consumer parks with a free slot."""
+        self.on_duty |= self._has_worked
+        self._has_worked = self._has_offered_duty = False
+
+    def begin_yielding(self) -> bool:
+        """A job has asked for due times to be left to the other consumers."""
+        if self.yields:
+            return False
+        self.yields, self._has_passed_wake_on = True, False
+        return True
+
+    def passes_wake_on(self) -> bool:
+        """A wake may be meant for one that runs the timer. Only once, or two that yield would bounce it for ever."""
+        passes = self.yields and not self._has_passed_wake_on
+        self._has_passed_wake_on |= passes
+        return passes
+
+    def note_promotion(self, for_ms: int | None, *, moved: bool, claimed: bool) -> None:
+        """A promotion for the due time `for_ms` has returned, and a claim behind it has or has not brought jobs."""
+        if moved:
+            self.on_duty = True
+        elif self.next_ms != for_ms:
+            self.on_duty = claimed  # another consumer promoted first
+
+    def note_fires(self, *, moved: bool) -> None:
+        """The schedules that were due have been fired. If none has moved twice, that due time is stuck."""
+        if moved:
+            self.on_duty, self.next_ms = True, None
+        elif self.next_ms == self._retried_ms:
+            self.stuck_ms = self.next_ms
+        else:
+            # The promotion may have run just before the due time and the claim just after it, so try again.
+            self._retried_ms = self.next_ms
 
 
 def next_due_calls(queue: str) -> list[Call[int | None]]:

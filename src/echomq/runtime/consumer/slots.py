@@ -1,0 +1,144 @@
+"""Counts a consumer's slots: how many jobs it may claim, and which of those it has claimed may start.
+
+A slot is *used* by a running job or a timed-out function, or *reserved* for a job that is claimed or being claimed.
+Usually a claim reserves a slot for each job that it asks for. With an `allowance` it may ask for more, and those jobs
+start as slots become free: see `ClaimAhead`.
+
+On a cluster, a queue whose primary does not answer is *silent*. It leaves its slots to the other queues, and claims
+again only after an answer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.consumer.pool_slots import whole
+from echomq.runtime.consumer.reserved_slots import LongJobs
+from echomq.runtime.consumer.settlement import Settler
+from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
+
+
+class Slots:
+    """Up to `concurrency` slots, as far as the limit that is `shared` with other queues allows."""
+
+    def __init__(
+        self,
+        concurrency: int,
+        shared: SharedConcurrency | None,
+        active: Collection[ActiveJob],
+        settler: Settler,
+        wake: Callable[[], None],
+    ) -> None:
+        self.concurrency = concurrency
+        self.shared = shared
+        self._active = active
+        self._settler = settler
+        self.wake = wake
+        """Called when a shared slot may have become free."""
+        kept_free = None if shared is None else whole(shared).reserved
+        self.long_jobs = None if kept_free is None else LongJobs(kept_free, active)
+        self.late = set[ActiveJob]()
+        """Jobs that have timed out, but whose function is still running in a thread."""
+        self.unstarted: list[ActiveJob] = []
+        """Claimed jobs that have yet to start, in the order of their claims."""
+        self.asked = 0
+        """How many jobs the claims under way ask for."""
+        self._reserved = 0
+        self.allowance = 0
+        """How many jobs may be claimed without a slot."""
+        self.may_find_jobs = True
+        """The last claim was filled, or a wake has arrived since."""
+        self._is_suspended = False
+        self.is_silent = False
+
+    @property
+    def used(self) -> int:
+        """The slots that are used or reserved. A finished job has none, so one round trip can settle and replace it."""
+        finished = len(self._settler.waiting) + self._settler.settling
+        return len(self._active) - finished - len(self.unstarted) + len(self.late) + self._reserved
+
+    @property
+    def ahead(self) -> int:
+        """How many jobs are claimed or being claimed without a slot."""
+        return len(self.unstarted) + self.asked - self._reserved
+
+    @property
+    def wants(self) -> bool:
+        """Whether the consumer would take a slot if the shared limit allowed it."""
+        has_jobs = self.may_find_jobs or len(self.unstarted) > self._reserved
+        return has_jobs and not self._is_suspended and not self.is_silent and self.used < self.concurrency
+
+    @property
+    def needs_wake(self) -> bool:
+        """Whether the consumer is below its own limit and knows of nothing to claim."""
+        return not self.may_find_jobs and self.used < self.concurrency
+
+    def free(self) -> int:
+        """Return how many slots can be reserved now."""
+        free = self.concurrency - self.used
+        return free if self.shared is None else min(free, self.shared.room(self))
+
+    def claimable(self) -> int:
+        """Return how many jobs the next claim may ask for."""
+        return 0 if self.is_silent else self.free() + self.allowance - self.ahead
+
+    def share_ahead(self) -> float:
+        """Return this queue's part of what a worker may claim ahead. It has none while its jobs may be long."""
+        if self.long_jobs is not None and self.long_jobs.limit() is not None:
+            return 0.0
+        return 1.0 if self.shared is None else self.shared.share_ahead(self)
+
+    def changed(self) -> None:
+        """Tell the other queues that `used` or `wants` may have changed."""
+        if self.shared is not None:
+            self.shared.changed(self)
+
+    def suspend(self, suspended: bool) -> None:
+        """Stop or resume competing for shared slots, while the consumer backs off or shuts down."""
+        self._is_suspended = suspended
+        self.changed()
+
+    # Claims
+
+    def ask(self, jobs: int) -> int:
+        """Record a claim for `jobs` jobs. Return how many slots for long jobs are set aside for it."""
+        self._reserved += max(min(self.free(), jobs), 0) if self.allowance else jobs
+        self.asked += jobs
+        if self.shared is not None:
+            self.shared.asked(self, jobs)
+        return 0 if self.long_jobs is None else self.long_jobs.ask(jobs)
+
+    def claim_returned(self, asked: int, jobs: int, set_aside: int) -> None:
+        """Record that a claim has brought `jobs` jobs. Add them to `unstarted`, then call `free_spare`."""
+        self.asked -= asked
+        if self.shared is not None:
+            self.shared.claim_returned(self, asked, jobs)
+        if self.long_jobs is not None:
+            self.long_jobs.claim_returned(set_aside)
+
+    def free_spare(self) -> None:
+        """Free the reserved slots that no job is coming for, or is expected from a silent primary."""
+        self._reserved = min(self._reserved, len(self.unstarted) + (0 if self.is_silent else self.asked))
+        self.changed()
+
+    # Starts
+
+    def take_startable(self) -> list[ActiveJob]:
+        """Remove and return the unstarted jobs for which there is a slot."""
+        count = self._reserve_for_unstarted()
+        startable, self.unstarted = self.unstarted[:count], self.unstarted[count:]
+        self._reserved -= count
+        return startable
+
+    def take_surplus(self) -> list[ActiveJob]:
+        """Remove and return the unstarted jobs for which there is none."""
+        count = self._reserve_for_unstarted()
+        self.unstarted, surplus = self.unstarted[:count], self.unstarted[count:]
+        return surplus
+
+    def _reserve_for_unstarted(self) -> int:
+        if (missing := len(self.unstarted) - self._reserved) > 0:
+            self._reserved += max(min(self.free(), missing), 0)
+            self.changed()
+        return min(len(self.unstarted), self._reserved)
