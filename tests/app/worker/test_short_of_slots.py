@@ -1,0 +1,70 @@
+"""A worker says once that it is short of slots, and only if more of them would help."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+import pytest
+
+from echomq import EchoMQ, admin
+from echomq.app.worker import short_of_slots
+from support.consumer_scene import until
+
+pytestmark = pytest.mark.filterwarnings("ignore::echomq.errors.BlockingCallWarning")
+
+
+@pytest.fixture
+def rounds(monkeypatch: pytest.MonkeyPatch) -> list[object]:
+    """Grows whenever the watch begins anew. The processor counts as idle."""
+    begun: list[object] = []
+    stay_full = short_of_slots._stay_full
+    monkeypatch.setattr(short_of_slots, "PATIENCE_S", 0.06)
+    monkeypatch.setattr(short_of_slots, "_processor_s", lambda: 0.0)
+    monkeypatch.setattr(short_of_slots, "_stay_full", lambda full: begun.append(0) or stay_full(full))
+    return begun
+
+
+def send(mq: EchoMQ, count: int) -> list[int]:
+    begun: list[int] = []
+
+    @mq.job(name="waits")
+    async def waits() -> None:
+        begun.append(0)
+        await asyncio.Event().wait()
+
+    mq.enqueue_many(waits.s() for _ in range(count))
+    return begun
+
+
+def hints(caplog: pytest.LogCaptureFixture) -> list[str]:
+    return [each for each in caplog.messages if "--concurrency" in each]
+
+
+@pytest.mark.parametrize("other_queues", [0, 1])
+async def test_it_names_the_flag_and_a_number_once(
+    mq: EchoMQ, queue: str, working, rounds, caplog: pytest.LogCaptureFixture, other_queues: int
+) -> None:
+    send(mq, 5)
+    async with working(concurrency=4, grace=0, queues=[queue, f"{queue}-other"][: 1 + other_queues]):
+        await until(lambda: hints(caplog))
+        assert "_watch" not in [task.get_coro().__qualname__ for task in asyncio.all_tasks()]
+    [hint] = hints(caplog)
+    assert hint.startswith(f"jobs of {queue} have waited")
+    assert "try --concurrency 20 instead of 4" in hint
+
+
+@pytest.mark.parametrize("why", ["nothing waits", "a ceiling holds them", "the processor is busy"])
+async def test_it_is_silent_if_more_slots_would_not_help(
+    mq: EchoMQ, queue: str, working, rounds, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, why: str
+) -> None:
+    begun = send(mq, 4 if why == "nothing waits" else 9)
+    if why == "a ceiling holds them":
+        mq.run(admin.set_ceiling(queue, 4))
+    if why == "the processor is busy":
+        monkeypatch.setattr(short_of_slots, "_processor_s", time.monotonic)
+    async with working(concurrency=4, grace=0, queues=[queue]):
+        await until(lambda: len(begun) == 4)
+        rounds.clear()
+        await until(lambda: len(rounds) >= 3 or hints(caplog))
+    assert not hints(caplog)

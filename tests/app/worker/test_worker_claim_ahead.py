@@ -1,0 +1,263 @@
+"""Where claiming ahead meets the rest of a worker. Here it claims all that it may, and jobs wait without a limit."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections import Counter
+from contextvars import ContextVar
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from echomq import EchoMQ, Worker, admin, current_job, lanes, metrics
+from echomq.protocol.keys import keys
+from echomq.protocol.verbs.lanes import rate as set_lane_rate
+from echomq.runtime.consumer import claim_ahead, reserved_slots
+from echomq.runtime.consumer.claim_ahead import MAX_AHEAD
+from echomq.runtime.consumer.slots import Slots
+from support.consumer_scene import until
+from support.deployments.cluster import ClusterServers
+from support.servers import Server, wait_until
+from support.subprocesses import NOTING, noted, starting
+
+pytestmark = pytest.mark.filterwarnings("ignore::echomq.errors.BlockingCallWarning")
+
+GREEDY = {"WAIT_S": 600, "_SLACK_S": 600, "_MEMORY_S": 1, "_CHECK_S": 600}
+
+
+@pytest.fixture(autouse=True)
+def greedy(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in GREEDY.items():
+        monkeypatch.setattr(claim_ahead, name, value)
+    monkeypatch.setattr(claim_ahead, "exp", lambda _: 1.0)  # it forgets no finished job
+    monkeypatch.setattr(reserved_slots, "LONG_S", 600)
+
+
+@pytest.fixture
+def ahead(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """How many jobs had no slot, after each claim that was sent."""
+    seen: list[int] = []
+    ask = Slots.ask
+
+    def noting(slots: Slots, jobs: int) -> int:
+        set_aside = ask(slots, jobs)
+        seen.append(slots.ahead)
+        return set_aside
+
+    monkeypatch.setattr(Slots, "ask", noting)
+    return seen
+
+
+class Jam:
+    """A backlog whose first hundred jobs end at once. The others wait for `go`."""
+
+    def __init__(self, mq: EchoMQ, count: int = 500) -> None:
+        self.mq, self.count = mq, count
+        self.ran: list[int] = []
+        self.attempts: set[int] = set()
+        self.go = asyncio.Event()
+
+        @mq.job(name="jam")
+        async def jam(number: int) -> None:
+            self.ran.append(number)
+            self.attempts.add(current_job().attempt)
+            if len(self.ran) > 100:
+                await self.go.wait()
+
+        self.jobs = mq.enqueue_many(jam.s(number) for number in range(count))
+
+    def active(self) -> int:
+        return self.mq.run(metrics.counts(self.jobs[0].queue)).active
+
+    async def is_full(self, worker: Worker) -> None:
+        await until(lambda: sum(len(each._slots.unstarted) for each in worker.consumers) == MAX_AHEAD)
+        await until(lambda: self.active() == 10 + MAX_AHEAD)
+
+    async def finish(self) -> None:
+        self.go.set()
+        await until(lambda: len(self.ran) >= self.count and not self.active())
+
+
+async def test_the_concurrency_bounds_what_runs_and_the_order_holds(mq: EchoMQ, working) -> None:
+    jam = Jam(mq)
+    async with working() as worker:
+        await jam.is_full(worker)
+        assert len(jam.ran) == 110
+        beat = worker.consumers[0]._heartbeat.beat()
+        assert b'"in_hand": 10,' in b"".join(each for each in beat.args if isinstance(each, bytes))
+        await jam.finish()
+    assert jam.ran == list(range(500))
+
+
+async def test_one_busy_queue_among_idle_ones_claims_ahead_on_a_cluster(cluster: ClusterServers, queue: str) -> None:
+    async with EchoMQ(cluster.url, default_queue=queue, queues=[f"{queue}-{n}" for n in range(12)]) as mq:
+        jam, worker = Jam(mq), Worker(mq)
+        serving = asyncio.ensure_future(worker.serve())
+        try:
+            await until(lambda: jam.active() > 100)
+            await jam.finish()
+        finally:
+            jam.go.set()
+            worker.stop()
+            await serving
+    assert jam.ran == list(range(500))
+
+
+async def test_a_stop_hands_back_what_waits_before_the_running_jobs_end(mq: EchoMQ, queue: str, working) -> None:
+    jam = Jam(mq)
+    async with working(queues=[queue], grace=600) as worker:
+        await jam.is_full(worker)
+        worker.stop()
+        await until(lambda: jam.active() == 10)
+        jam.go.set()
+    assert (len(jam.ran), jam.active()) == (110, 0)
+    async with working():
+        await jam.finish()
+    assert (jam.ran, jam.attempts) == (list(range(500)), {1})
+
+
+async def test_a_pause_hands_back_what_waits_at_the_next_claim(mq: EchoMQ, queue: str, working) -> None:
+    jam = Jam(mq)
+    async with working(queues=[queue]) as worker:
+        await jam.is_full(worker)
+        mq.run(admin.pause_queue(queue))
+        await jam.jobs[105].acancel()  # this frees one slot
+        await until(lambda: jam.active() == 10)
+        jam.go.set()
+        await until(lambda: not jam.active())
+    assert len(jam.ran) == 111
+
+
+async def test_a_waiting_job_that_is_cancelled_never_starts(mq: EchoMQ, queue: str, working) -> None:
+    jam = Jam(mq)
+    async with working(queues=[queue]) as worker:
+        await jam.is_full(worker)
+        await jam.jobs[150].acancel()
+        await until(lambda: any(each.reason for each in worker.consumers[0]._slots.unstarted))
+        jam.count -= 1
+        await jam.finish()
+    assert (150 in jam.ran, jam.jobs[150].state()) == (False, "dead")
+
+
+async def test_a_stalled_job_never_starts_while_others_wait_in_the_worker(
+    mq: EchoMQ, server: Server, queue: str, working
+) -> None:
+    seen: list[tuple[int, int]] = []
+
+    @mq.job(name="note")
+    async def note(number: int) -> None:
+        seen.append((number, worker.consumers[0]._slots.ahead))
+
+    jobs = mq.enqueue_many(note.s(number) for number in range(700))
+    with server.client() as raw:
+        raw.execute("HSET", keys(queue).job(jobs[500].id), "stalled", "1")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(claim_ahead, "COOL_DOWN_S", 600)
+        async with working(queues=[queue]) as worker:
+            await until(lambda: len(seen) == 700)
+    assert max(ahead for _, ahead in seen) > 0
+    assert dict(seen)[500] == 0
+
+
+async def test_a_job_does_not_inherit_the_context_of_the_one_whose_slot_it_takes(mq: EchoMQ, working, ahead) -> None:
+    variable, seen = ContextVar("variable", default=-1), []
+
+    @mq.job(name="note")
+    async def note(number: int) -> None:
+        seen.append(variable.get())
+        variable.set(number)
+        await asyncio.sleep(0)
+
+    mq.enqueue_many(note.s(number) for number in range(400))
+    async with working():
+        await until(lambda: len(seen) == 400)
+    assert max(ahead) > 0
+    assert set(seen) == {-1}
+
+
+LIMITS = {
+    "rate": lambda queue: admin.set_rate(queue, 1_000_000, period_ms=1_000),
+    "ceiling": lambda queue: admin.set_ceiling(queue, 1_000),
+    "lane limit": lambda queue: lanes.limit(queue, lanes.lane_id("acme"), 1_000),
+    "lane rate": lambda queue: set_lane_rate(queue, lanes.lane_id("acme"), "1000/1s"),
+}
+
+
+@pytest.mark.parametrize("limit", LIMITS)
+async def test_nothing_is_claimed_ahead_under_a_limit_that_is_not_reached(
+    mq: EchoMQ, queue: str, working, ahead, limit: str
+) -> None:
+    jam = Jam(mq, 300)
+    mq.run(LIMITS[limit](queue))
+    async with working():
+        await jam.finish()
+    assert set(ahead) == {0}
+
+
+@pytest.mark.parametrize("options", [{"claim_ahead": False}, {"concurrency": 1}, {"order": "strict"}])
+async def test_nor_for_those_who_ask_for_exact_order(
+    mq: EchoMQ, queue: str, working, ahead, options: dict[str, Any]
+) -> None:
+    jam = Jam(mq, 150)
+    async with working(queues=[queue, f"{queue}-other"], **options):
+        await jam.finish()
+    assert set(ahead) == {0}
+
+
+def test_nor_in_the_drain_of_a_test(ahead) -> None:
+    mq = EchoMQ()
+    with mq.testing():
+        jam = Jam(mq, 100)
+        mq.drain_blocking(concurrency=10)
+    assert (len(jam.ran), set(ahead)) == (100, {0})
+
+
+async def test_max_jobs_is_exact(mq: EchoMQ, ahead) -> None:
+    jam = Jam(mq, 1_000)
+    jam.go.set()
+    await Worker(mq, max_jobs=800).serve()
+    assert max(ahead) > 0
+    assert (len(jam.ran), jam.active()) == (800, 0)
+
+
+async def test_busy_queues_keep_their_weights(mq: EchoMQ, queue: str, working, ahead) -> None:
+    ran: list[str] = []
+
+    @mq.job(name="note")
+    async def note() -> None:
+        ran.append(current_job().queue)
+
+    weights = {queue: 3, f"{queue}-other": 1}
+    mq.enqueue_many(note.options(queue=name).s() for name in weights for _ in range(3_000))
+    async with working(queues=weights):
+        await until(lambda: len(ran) >= 3_500)
+    assert 64 < max(ahead) <= MAX_AHEAD
+    assert Counter(ran[500:3_500])[queue] / 3_000 == pytest.approx(0.75, abs=0.07)
+
+
+TASKS = f"""{NOTING}
+from echomq.runtime.consumer import claim_ahead
+
+vars(claim_ahead).update({GREEDY}, exp=lambda _: 1.0)
+
+@mq.job(name="jam", process=True)
+def jam(number):
+    note("begun", number)
+    while number >= 20 and not (here / "go").exists():
+        time.sleep(0.01)
+"""
+
+
+@pytest.mark.parametrize(("flags", "active"), [((), 2 + MAX_AHEAD), (("--no-claim-ahead",), 2)])
+def test_job_processes_get_it_unless_the_flag_says_no(
+    mq: EchoMQ, server: Server, queue: str, tmp_path: Path, flags: tuple[str, ...], active: int
+) -> None:
+    mq.enqueue_many(mq.remote("jam").s(number) for number in range(200))
+    with starting(tmp_path, TASKS, server, queue, signal.SIGINT) as start:
+        worker = start("--pool", "2", "--burst", *flags)
+        wait_until(lambda: len(noted(tmp_path / "begun")) == 22 and mq.run(metrics.counts(queue)).active == active)
+        (tmp_path / "go").touch()
+        assert worker.wait() == 0
+    assert len(noted(tmp_path / "begun")) == 200

@@ -1,0 +1,66 @@
+"""Claiming ahead by the real clock: what has waited for too long goes back, and slow jobs earn nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+from echomq.runtime import Claimed
+from echomq.runtime.consumer import claim_ahead
+from support.consumer_scene import ConsumerScene, until
+
+
+async def feed_until(scene: ConsumerScene, happened: list[object]) -> None:
+    """Keep a backlog, for as long as a busy machine needs to get jobs claimed ahead."""
+    await until(lambda: happened or (scene.size("pending") < 200 and not scene.enqueue(count=200)))
+
+
+async def test_when_jobs_turn_long_those_that_wait_go_back_without_a_failure(scene: ConsumerScene) -> None:
+    waiting: list[str] = []
+    go = asyncio.Event()
+
+    async def handler(_: Claimed) -> None:
+        if not waiting and len(unstarted := consumer._slots.unstarted) > 2:
+            waiting.extend(each.job.id for each in unstarted[2:])
+        if waiting:
+            await go.wait()
+
+    async with scene.consuming(handler, concurrency=2, claim_ahead=True) as consumer:
+        await feed_until(scene, waiting)
+        await until(lambda: scene.size("active") == consumer.in_hand == 2)
+        rows = [scene.row(each) for each in waiting]
+        assert {(row["state"], row.get("failures", "0"), row.get("stalled", "0")) for row in rows} == {
+            ("pending", "0", "0")
+        }
+        assert not consumer.released_at_stop
+        go.set()
+        await until(lambda: not scene.size("pending") and not scene.size("active"))
+
+
+async def test_after_a_blocked_loop_the_waiting_jobs_go_back_and_it_cools_down_for_longer(scene: ConsumerScene) -> None:
+    waiting: list[str] = []
+    blocked_until: list[float] = []
+
+    async def handler(_: Claimed) -> None:
+        if not waiting and len(unstarted := consumer._slots.unstarted) > 2:
+            waiting.extend(each.job.id for each in unstarted[2:])
+            time.sleep(0.3)  # noqa: ASYNC251
+            blocked_until.append(time.monotonic())
+
+    async with scene.consuming(handler, concurrency=2, claim_ahead=True) as consumer:
+        await feed_until(scene, waiting)
+        await until(lambda: consumer.tally.released >= len(waiting))
+        assert consumer._claim_ahead._cools_until > blocked_until[0] + 2
+
+
+async def test_jobs_that_take_longer_than_the_wait_are_never_claimed_ahead(scene: ConsumerScene) -> None:
+    ahead: set[int] = set()
+
+    async def handler(_: Claimed) -> None:
+        ahead.add(consumer._slots.ahead)
+        await asyncio.sleep(2 * claim_ahead.WAIT_S)
+
+    async with scene.consuming(handler, concurrency=50, claim_ahead=True) as consumer:
+        scene.enqueue(count=300)
+        await until(lambda: consumer.tally.completed == 300)
+    assert (ahead, consumer.tally.released) == ({0}, 0)
