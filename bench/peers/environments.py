@@ -1,14 +1,23 @@
-"""Virtual environments below build/bench: one for each library, for this tree, and for an earlier commit of it."""
+"""Virtual environments below build/bench: one for each library, for this tree, and for an earlier commit of it.
+
+The server and the relay are there too.
+"""
 
 from __future__ import annotations
 
+import os
+import re
+import shlex
 import shutil
 import subprocess
 from collections.abc import Sequence
+from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 BUILD = ROOT / "build" / "bench"
+OLDEST_REDIS = (8, 6)
+"""ChasquiMQ needs it, and all get the same server."""
 
 
 class MissingError(Exception):
@@ -75,9 +84,37 @@ def versions(python: Path) -> dict[str, str]:
     return dict(row.split("==", 1) for row in rows if "==" in row)
 
 
+@cache
+def relay() -> Path:
+    """The program of `relay.c`, compiled anew."""
+    program, part = BUILD / "relay", BUILD / f"relay.{os.getpid()}"
+    compiler = shlex.split(os.environ.get("CC") or "cc")
+    if not shutil.which(compiler[0]):
+        raise MissingError(f"the relay needs a C compiler, and there is no {compiler[0]}")
+    BUILD.mkdir(parents=True, exist_ok=True)
+    run(*compiler, "-O2", Path(__file__).with_name("relay.c"), "-o", part)
+    return part.replace(program)  # in one step, because another run may be starting it
+
+
+def redis_version(program: str) -> tuple[int, ...]:
+    """Empty for a program that is no Redis."""
+    found = re.match(r"Redis server v=(\d+)\.(\d+)\.(\d+)", run(program, "--version"))
+    return tuple(map(int, found.groups())) if found else ()
+
+
 def redis_server() -> str:
-    """A Redis 7.0: the one on PATH, or Debian's, unpacked below build/."""
+    """A Redis that is new enough: the one on PATH, or conda-forge's, installed below build/bench."""
+    folder, oldest = BUILD / "redis", ".".join(map(str, OLDEST_REDIS))
+    installed = str(folder / "bin" / "redis-server")
+    for program in (shutil.which("redis-server"), shutil.which(installed)):
+        if program and redis_version(program) >= OLDEST_REDIS:
+            return program
+    wanted = f"it needs Redis {oldest} or newer: put such a redis-server on PATH"
+    if not shutil.which("micromamba"):
+        raise MissingError(f"{wanted}, or micromamba, which then installs one")
+    print("redis: installing redis-server", flush=True)
     try:
-        return run("sh", ".ci/redis")
+        run("micromamba", "create", "-qy", "--prefix", folder, "--channel", "conda-forge", f"redis-server>={oldest}")
     except MissingError as error:
-        raise MissingError(f"no redis-server: install one, 7.0 by choice ({error})") from None
+        raise MissingError(f"{wanted}. micromamba could not install one:\n{error}") from None
+    return installed

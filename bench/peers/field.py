@@ -7,7 +7,18 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from contestant import Contestant
-from environments import BUILD, ROOT, MissingError, environment, module, of_commit, of_tree, pythons, redis_server
+from environments import (
+    BUILD,
+    ROOT,
+    MissingError,
+    environment,
+    module,
+    of_commit,
+    of_tree,
+    pythons,
+    redis_server,
+    redis_version,
+)
 from rows import LIBRARIES
 
 OLDEST = (3, 12)
@@ -26,6 +37,11 @@ class Field:
     contestants: dict[str, Contestant] = field(default_factory=dict)
     missing: dict[str, str] = field(default_factory=dict)
 
+    @property
+    def version(self) -> str:
+        """The server's."""
+        return ".".join(map(str, redis_version(self.redis)))
+
     def add(self, key: str, python: Path, module: Path | None = None) -> None:
         adapter = LIBRARIES[key.partition("@")[0]].adapter
         log = BUILD / "logs" / f"{key}.log"
@@ -36,10 +52,10 @@ class Field:
 
 def gathered(keys: Sequence[str], alone: bool, against: str | None) -> Field:
     """These libraries: EchoMQ as this tree and perhaps a commit has it, and the others unless it is `alone`."""
-    found = pythons()
+    redis, found = redis_server(), pythons()
     ours = [key for key in keys if not LIBRARIES[key].packages]
     python, interpreters, missing = on_newest(found, [] if alone else [key for key in keys if key not in ours])
-    field = Field(redis_server(), python, missing=missing)
+    field = Field(redis, python, missing=missing)
     add_tree(field, found, ours, ROOT, "")
     if against:
         tree = of_commit(against)

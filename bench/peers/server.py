@@ -26,7 +26,7 @@ class Server:
     def __enter__(self) -> Server:
         self._folder = tempfile.mkdtemp(prefix="emqb-")
         for _ in range(5):  # another program may take the port first
-            self._port = free_port()
+            self.port = free_port()
             if self._start():
                 return self
         shutil.rmtree(self._folder)
@@ -39,10 +39,6 @@ class Server:
         self._process.kill()
         self._process.wait()
         shutil.rmtree(self._folder)
-
-    @property
-    def url(self) -> str:
-        return f"redis://127.0.0.1:{self._port}/0"
 
     @property
     def pid(self) -> int:
@@ -59,11 +55,11 @@ class Server:
 
     def _start(self) -> bool:
         """Whether our own process answers on the port."""
-        words = ["--port", str(self._port), "--bind", "127.0.0.1", "--dir", self._folder, "--save", "", *self._options]
+        words = ["--port", str(self.port), "--bind", "127.0.0.1", "--dir", self._folder, "--save", "", *self._options]
         self._process = subprocess.Popen([self._program, *words], stdout=subprocess.DEVNULL)
         while self._process.poll() is None:
             try:
-                self._connection = socket.create_connection(("127.0.0.1", self._port), timeout=10)
+                self._connection = socket.create_connection(("127.0.0.1", self.port), timeout=10)
             except ConnectionRefusedError:
                 time.sleep(0.01)
                 continue
