@@ -7,7 +7,7 @@ SEQUENCES ?= 10000
 COMMANDS ?= 1000000
 SECONDS ?= 60
 ONLY ?=
-ROUNDS ?= 3
+ROUNDS ?=
 SCALE ?= 1
 MINUTES ?= 10
 ON ?= server
@@ -53,7 +53,7 @@ check:
 # ONLY=drain,bulk  AGAINST=COMMIT  ALONE=1 (without the other libraries)  ROUNDS=9  SCALE=0.1 (of the numbers of jobs)
 bench:
 	@PYTHON="$(PYTHON)" sh .ci/venv build/venv test
-	@build/venv/bin/python bench/peers --rounds $(ROUNDS) --scale $(SCALE) $(if $(ONLY),--only $(ONLY)) \
+	@build/venv/bin/python bench/peers --scale $(SCALE) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ONLY),--only $(ONLY)) \
 		$(if $(AGAINST),--against $(AGAINST)) $(if $(ALONE),--alone)
 
 chaos:

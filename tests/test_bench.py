@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import platform
+import shutil
+import socket
+import subprocess
 import sys
 import xml.etree.ElementTree as ET
-from functools import partial
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
@@ -12,6 +16,7 @@ import pytest
 from support.servers import chosen, find_binary
 
 PEERS = Path(__file__).parent.parent / "bench" / "peers"
+needs_cc = pytest.mark.skipif(not shutil.which("cc"), reason="the relay needs a C compiler")
 
 
 @pytest.fixture(autouse=True)
@@ -41,12 +46,55 @@ def test_the_everyday_job_runs_under_the_command_and_keeps_its_results(tmp_path:
     assert drained["results"] > 200  # the last ones may still be on their way
 
 
-def test_the_chart_draws_all_bars_on_one_scale_and_names_stay_text() -> None:
+@needs_cc
+def test_a_worker_at_a_distance_runs_jobs_that_wait(tmp_path: Path) -> None:
+    import measures
+    from contestant import Contestant
+
+    log = tmp_path / "log"
+    ours = Contestant("ours", "ours", Path(sys.executable), str(find_binary(chosen())), log)
+    drained = measures.everyday(ours, 100, concurrency=2, wait_ms=5, round_trip_ms=1)
+    assert (drained["lost"], drained["repeated"]) == (0, 0), log.read_text()
+    assert drained["ping_ms"] >= 1
+    assert drained["rate"] < 600  # two slots of 5 ms make 400 a second, and timers tell only milliseconds
+
+
+@needs_cc
+def test_the_relay_passes_bytes_on_and_ends_with_its_parent() -> None:
+    program = "import sys, relay\nwith relay.relayed(int(sys.argv[1]), 1) as port: print(port, flush=True); input()"
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        words = [sys.executable, "-c", program, str(server.getsockname()[1])]
+        with subprocess.Popen(words, cwd=PEERS, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as parent:
+            assert parent.stdout
+            with socket.create_connection(("127.0.0.1", int(parent.stdout.readline()))) as near:
+                far, _ = server.accept()
+                with far:
+                    near.sendall(b"x")
+                    assert far.recv(1) == b"x"
+                    parent.kill()
+                    assert far.recv(1) == b""
+
+
+def test_without_a_new_redis_the_message_says_what_to_install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    import environments
+
+    old = tmp_path / "redis-server"
+    old.write_text("#!/bin/sh\necho Redis server v=7.0.15 sha=0\n")
+    old.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(environments, "BUILD", tmp_path)
+    with pytest.raises(environments.MissingError, match=r"Redis 8\.6 or newer.*micromamba"):
+        environments.redis_server()
+    old.write_text("#!/bin/sh\necho Redis server v=8.10.0 sha=0\n")
+    assert environments.redis_server() == str(old)
+
+
+def test_the_chart_gives_each_group_its_scale_and_names_stay_text() -> None:
     from chart import BARS, bars
 
-    picture = ET.fromstring(bars({"a <b>": {"we": 400.0, "R&D": 100.0}, "c": {"we": 200.0}}))
+    picture = ET.fromstring(bars({"a <b>": {"we": 403.0, "R&D": 100.0}, "c": {"we": 200.0}}))
     _background, *drawn = picture.iterfind("{*}rect")
-    assert [int(bar.attrib["width"]) for bar in drawn] == [BARS, BARS // 4, BARS // 2]
+    assert [int(bar.attrib["width"]) for bar in drawn] == [BARS, BARS // 4, BARS]
     assert {"a <b>", "R&D", "400/s"} <= {each.text for each in picture.iterfind("{*}text")}
 
 
@@ -57,11 +105,59 @@ def test_lost_and_repeated_jobs_show() -> None:
     assert faults(ran, range(4)) == {"lost": 1, "repeated": 1}
 
 
-def test_the_ratio_says_how_many_times_as_good_the_first_is() -> None:
-    from report import ratio
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [(25_856, "26,000"), (698, "700"), (9.96, "10"), (3, "3.0"), (0.564, "0.56"), (0, "0"), (-0.25, "-0.25")],
+)
+def test_figures_have_two_digits(value: float, text: str) -> None:
+    from report import written
+
+    assert written(value) == text
+
+
+@pytest.mark.parametrize(
+    ("first", "other", "more", "text"),
+    [
+        ([8, 4, 2], [2, 1, 1], True, "4.0 (2.0 to 4.0)"),
+        ([8, 4, 2], [2, 1, 1], False, "0.25 (0.25 to 0.50)"),
+        ([60, 62, 30], [20, 14, 10], True, "4.3 (3.0 to 4.4)"),  # the median of the rounds' ratios is 3.0
+        ([10_400] * 3, [1_060] * 3, True, "9.1 (9.1 to 9.8)"),  # written as 10,000 and 1,100
+        ([10_400], [1_060], True, "9.1"),
+        ([1, 1], [0, 0], True, ""),
+    ],
+)
+def test_the_advantage_agrees_with_the_figures_as_they_are_written(
+    first: list[float], other: list[float], more: bool, text: str
+) -> None:
+    from report import advantage
     from rows import Line
 
-    fast, slow = [{"it": 8.0}, {"it": 4.0}, {"it": 2.0}], [{"it": 2.0}, {"it": 1.0}, {"it": 1.0}]
-    compared = partial(ratio, first=fast, other=slow)
-    assert compared(Line("a rate", "it", "{}")) == 4
-    assert compared(Line("a wait", "it", "{}", more=False)) == 0.25
+    ours, theirs = ([{"it": each} for each in seen] for seen in (first, other))
+    assert advantage(Line("", "it", more=more), ours, theirs) == text
+
+
+@pytest.mark.skipif(platform.machine() != "x86_64", reason="the method names the processor, as Linux does on x86")
+def test_a_whole_run_is_written_into_the_pages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    import field
+    import pages
+    from contestant import Contestant
+    from rows import LIBRARIES, ROWS
+
+    (tmp_path / "docs" / "pictures").mkdir(parents=True)
+    (tmp_path / "bench").mkdir()
+    for page in ("README.md", "bench/README.md", "docs/performance.md"):
+        shutil.copy(pages.ROOT / page, tmp_path / page)
+    monkeypatch.setattr(pages, "ROOT", tmp_path)
+    monkeypatch.setattr(pages, "versions", lambda _: defaultdict(lambda: "1.0"))
+    monkeypatch.setattr(field, "redis_version", lambda _: (8, 8, 0))
+    everybody = {key: Contestant(key, "", Path(), "", Path()) for key in LIBRARIES}
+    figures = defaultdict[str, float](lambda: 1.234)
+    rounds = {name: {key: [figures] * row.rounds for key in row.jobs} for name, row in ROWS.items()}
+    pages.write(field.Field("", "3.13", everybody), rounds)
+
+    table = (tmp_path / "README.md").read_text(encoding="utf-8").partition(pages.BEGIN)[2].partition(pages.END)[0]
+    _head, _rule, *rows = table.strip().splitlines()
+    assert [row.startswith("| 1 ms away") for row in rows] == [True] * 3 + [False] * 3
+    told = " ".join((tmp_path / "docs" / "performance.md").read_text(encoding="utf-8").split())
+    assert "Redis 8.8.0" in told
+    assert "through the relay took 1.23 ms" in told

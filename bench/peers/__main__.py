@@ -12,11 +12,11 @@ from collections.abc import Iterator, Sequence
 
 import pages
 import report
-from environments import ROOT, MissingError
+from environments import ROOT, MissingError, relay
 from field import Field, gathered
 from measures import Figures
 from processes import adopt, busy, worked_in_all
-from rows import FEATURES, LIBRARIES, ROWS
+from rows import DISTANT, FEATURES, LIBRARIES, ROWS
 
 LOUD = 0.15
 """Cores that others may use before a figure is worth little."""
@@ -30,7 +30,7 @@ def options() -> argparse.Namespace:
     parser.add_argument("--only", metavar="ROWS", help=f"some of {','.join(NAMES)}")
     parser.add_argument("--against", metavar="COMMIT", help="measure this commit of EchoMQ as well")
     parser.add_argument("--alone", action="store_true", help="leave the other libraries out")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, help="of each row, instead of its own number")
     parser.add_argument("--scale", type=float, default=1, help="of the numbers of jobs")
     given = parser.parse_args()
     asked = given.only.split(",") if given.only else list(ROWS)
@@ -42,10 +42,11 @@ def options() -> argparse.Namespace:
     return given
 
 
-def turns(field: Field, rows: Sequence[str], rounds: int) -> Iterator[tuple[str, str]]:
+def turns(field: Field, rows: Sequence[str], rounds: int | None) -> Iterator[tuple[str, str]]:
     """Row and contestant, in the order of the run: those of a row follow each other, every second round backwards."""
-    for number in range(rounds):
-        for row in rows:
+    counts = {row: rounds or ROWS[row].rounds for row in rows}
+    for number in range(max(counts.values())):
+        for row in (row for row in rows if number < counts[row]):
             keys = [each for key in ROWS[row].jobs for each in field.contestants if each.partition("@")[0] == key]
             yield from ((row, key) for key in (reversed(keys) if number % 2 else keys))
 
@@ -82,25 +83,27 @@ def compare(given: argparse.Namespace) -> None:
     wanted = {key for row in given.rows for key in ROWS[row].jobs}
     try:
         field = gathered([key for key in LIBRARIES if key in wanted], given.alone, given.against)
+        if DISTANT.keys() & given.rows:
+            relay()
     except MissingError as error:
         raise SystemExit(f"make bench: {error}") from None
     for key, why in field.missing.items():
         print(f"WITHOUT {key}: {why}")
-    print(f"Python {field.python}, {given.rounds} rounds, load {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
+    print(f"Python {field.python}, Redis {field.version}, load {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
     taken: dict[tuple[str, str], list[Figures]] = {turn: [] for turn in turns(field, given.rows, 1)}
     for row, key in turns(field, given.rows, given.rounds):
         if figures := measured(field, row, key, given.scale):
             taken[row, key].append(figures)
     rounds = {row: {key: taken[of, key] for of, key in taken if of == row and taken[of, key]} for row in given.rows}
     print()
-    for title, entries in report.lines(rounds, given.rows):
+    for title, entries in report.lines(rounds, given.rows, finer=1):
         for entry in entries:
-            print(f"{title:60} {entry.key:20} {entry.figure:>12} {f'{entry.times:.2f}' if entry.times else '':>8}")
+            print(f"{title:60} {entry.key:20} {entry.figure:>12}  {entry.times}")
     for fault in report.faults(rounds):
         print(f"FAULT {fault}")
     whole = all(rounds.get(row, {}).keys() >= ROWS[row].jobs.keys() for row in ROWS)
-    if whole and given.scale == 1 and given.rounds >= 3:
-        pages.write(field, {row: {key: rounds[row][key] for key in ROWS[row].jobs} for row in ROWS}, given.rounds)
+    if whole and given.scale == 1 and (given.rounds is None or given.rounds >= 3):
+        pages.write(field, {row: {key: rounds[row][key] for key in ROWS[row].jobs} for row in ROWS})
         print("written to docs/performance.md, bench/README.md and README.md")
 
 

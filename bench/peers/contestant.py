@@ -37,24 +37,24 @@ class Contestant:
     def send(self, server: Server, way: str, count: int, first: int = 0, *times: float) -> dict[str, Any]:
         """What a program that sends so has to say; `way` is a function of `role.py`."""
         numbers = [str(each) for each in (count, first, *times)]
+        words, variables = self._words(way, *numbers), self._variables(server.port)
         with self.log.open("ab") as log:
-            done = subprocess.run(
-                self._words(way, *numbers), env=self._variables(server), stdout=subprocess.PIPE, stderr=log, check=False
-            )
+            done = subprocess.run(words, env=variables, stdout=subprocess.PIPE, stderr=log, check=False)
         if done.returncode:
             raise RuntimeError(f"{self.key} could not send: {self.log} says why")
         answer: dict[str, Any] = json.loads(done.stdout.splitlines()[-1])
         return answer
 
-    def worker(self, server: Server, concurrency: int) -> Worker:
-        return Worker(self._words("work", str(concurrency)), self._variables(server), self.log)
+    def worker(self, port: int, concurrency: int) -> Worker:
+        """A worker for the server on this port of the loopback."""
+        return Worker(self._words("work", str(concurrency)), self._variables(port), self.log)
 
     def _words(self, role: str, *rest: str) -> list[str]:
         return [str(self.python), str(HERE / "role.py"), role, self.adapter, *rest]
 
-    def _variables(self, server: Server) -> dict[str, str]:
+    def _variables(self, port: int) -> dict[str, str]:
         """Not ours: a program may be started with variables that steer a library."""
         kept = {name: os.environ[name] for name in ("PATH", "HOME", "LANG", "TMPDIR") if name in os.environ}
         wire = "6" if self.module else "4"
-        told = {"BENCH_URL": server.url, "BENCH_WIRE": wire, "BENCH_VARIANT": self.variant}
+        told = {"BENCH_URL": f"redis://127.0.0.1:{port}/0", "BENCH_WIRE": wire, "BENCH_VARIANT": self.variant}
         return {**kept, "PYTHONPATH": str(HERE), **told}

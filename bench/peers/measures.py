@@ -6,12 +6,14 @@ import json
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 
 from adapters.steps import STEPS
 from contestant import Contestant
 from environments import ROOT
 from processes import resident, worked
+from relay import ping_ms, relayed
 from server import Server
 from worker import Worker, faults
 
@@ -38,15 +40,22 @@ def sends(contestant: Contestant, count: int, way: str) -> Figures:
         }
 
 
-def drain(contestant: Contestant, count: int, concurrency: int) -> Figures:
+def drain(contestant: Contestant, count: int, concurrency: int, round_trip_ms: float = 0) -> Figures:
     """Jobs a second that one worker runs, from the start of the first function to that of the last.
 
-    Its processor time and growth are those after the first twentieth.
+    Its processor time and growth are those after the first twentieth. With `round_trip_ms`, the worker reaches the
+    server through a relay that adds this time.
     """
-    with contestant.server() as server:
-        contestant.send(server, "fill", count)
-        figures = {}
-        with contestant.worker(server, concurrency) as worker:
+    with (
+        contestant.server() as server,
+        relayed(server.port, round_trip_ms) if round_trip_ms else nullcontext(server.port) as port,
+    ):
+        its = worked(server.pid)
+        sent = contestant.send(server, "fill", count)
+        figures = {"fill_us": sent["worked"] / count * 1e6, "fill_server_us": (worked(server.pid) - its) / count * 1e6}
+        if round_trip_ms:
+            figures["ping_ms"] = ping_ms(port)
+        with contestant.worker(port, concurrency) as worker:
             worker.reach(1 + count // 20)
             size = resident(worker.pid)
             theirs, its, began = worked(worker.pid), worked(server.pid), worker.count()
@@ -61,10 +70,20 @@ def drain(contestant: Contestant, count: int, concurrency: int) -> Figures:
     return {"rate": (len(times) - 1) / (times[-1] - times[0]), **figures, **faults(runs, range(count))}
 
 
-def everyday(contestant: Contestant, count: int, kind: str, concurrency: int = 0) -> Figures:
-    """A drain of everyday jobs, `plain` or `async`: as shipped, or with this concurrency and every job logged."""
-    variant = f"{kind} {'alike' if concurrency else 'shipped'}"
-    figures = drain(replace(contestant, adapter=f"everyday.{contestant.adapter}", variant=variant), count, concurrency)
+def everyday(
+    contestant: Contestant,
+    count: int,
+    kind: str = "async",
+    *,
+    concurrency: int = 0,
+    logged: bool = False,
+    wait_ms: float = 0,
+    round_trip_ms: float = 0,
+) -> Figures:
+    """A drain of everyday jobs, `plain` or `async`. The defaults are empty jobs on the loopback, as shipped."""
+    variant = f"{kind} {'logged' if logged else 'shipped'} wait_ms={wait_ms}"
+    contestant = replace(contestant, adapter=f"everyday.{contestant.adapter}", variant=variant)
+    figures = drain(contestant, count, concurrency, round_trip_ms)
     return figures | {"without a result": max(0, count - figures["results"])}
 
 
@@ -79,7 +98,7 @@ def steps(contestant: Contestant, count: int, kind: str) -> Figures:
     synced = ("--appendonly", "yes", "--appendfsync", "always")
     with contestant.server(*synced) as server, Postgres(settings=()) as postgres:
         contestant = replace(contestant, variant=f"{kind} {postgres.create_database().url}")
-        with contestant.worker(server, 10) as worker:
+        with contestant.worker(server.port, 10) as worker:
 
             def after(jobs: int) -> tuple[float, ...]:
                 if not worker.reach(jobs):
@@ -95,14 +114,12 @@ def steps(contestant: Contestant, count: int, kind: str) -> Figures:
 
 def feature(contestant: Contestant, count: int, name: str, concurrency: int) -> Figures:
     """What EchoMQ's tuned job costs with one feature more: to send it in bulk, and to run it."""
-    contestant = replace(contestant, adapter="features", variant=name)
-    sent = sends(contestant, count, "bulk")
-    return drain(contestant, count, concurrency) | {"fill_us": sent["sender_us"], "fill_server_us": sent["server_us"]}
+    return drain(replace(contestant, adapter="features", variant=name), count, concurrency)
 
 
 def start(contestant: Contestant, count: int, step: float = 0.02) -> Figures:
     """Milliseconds from just before a send to the start of the function, on a worker with nothing else to do."""
-    with contestant.server() as server, contestant.worker(server, 100) as worker:
+    with contestant.server() as server, contestant.worker(server.port, 100) as worker:
         warm_up(contestant, server, worker)
         sent = contestant.send(server, "paced", count, 0, time.time() + 2, step)["sent"]
         worker.reach(count + 1)
@@ -113,7 +130,7 @@ def start(contestant: Contestant, count: int, step: float = 0.02) -> Figures:
 
 def due(contestant: Contestant, count: int, step: float = 0.0) -> Figures:
     """How late jobs start whose time has come, in milliseconds: all at one instant, or one every `step` seconds."""
-    with contestant.server() as server, contestant.worker(server, 100) as worker:
+    with contestant.server() as server, contestant.worker(server.port, 100) as worker:
         warm_up(contestant, server, worker)
         instant = float(int(time.time() + 6))
         way, times = ("spread", (instant, step)) if step else ("due", (instant,))
@@ -162,7 +179,7 @@ def backlog(contestant: Contestant, count: int) -> Figures:
         least = contestant.send(server, "one_by_one", more, few)["seconds"]
         contestant.send(server, "fill", count - few - more, few + more)
         most = contestant.send(server, "one_by_one", more, count)["seconds"]
-        with contestant.worker(server, 100) as worker:
+        with contestant.worker(server.port, 100) as worker:
             worker.reach(1_000)
             before = resident(worker.pid)
             worker.reach(count + more)

@@ -11,22 +11,22 @@ import time
 from pathlib import Path
 
 from chart import bars
-from environments import ROOT, run, versions
+from environments import ROOT, versions
 from field import Field
 from report import Rounds, lines, median
-from rows import EVERYDAY, FEATURES, IN_DJANGO, LIBRARIES, RESUMING, ROWS, TUNED
+from rows import DISTANT, EVERYDAY, FEATURES, IN_DJANGO, LIBRARIES, RESUMING, ROWS, TUNED
 
 BEGIN = "<!-- `make bench` writes what follows -->\n"
 END = "<!-- `make bench` wrote what precedes -->\n"
-HEADLINES = (*EVERYDAY, *IN_DJANGO, "step", "drain", "callers", "start")
+HEADLINES = (*DISTANT, "everyday", "plain", *IN_DJANGO)
 """The rows whose figures README has."""
 
 
-def write(field: Field, rounds: Rounds, count: int) -> None:
+def write(field: Field, rounds: Rounds) -> None:
     figures = (
-        table(rounds, (*EVERYDAY, *IN_DJANGO, *RESUMING, *TUNED)),
+        table(rounds, (*DISTANT, *EVERYDAY, *IN_DJANGO, *RESUMING, *TUNED)),
         features(rounds),
-        method(field, rounds, count),
+        method(field, rounds),
     )
     replace(ROOT / "docs" / "performance.md", "\n".join(figures))
     (ROOT / "docs" / "pictures" / "speed.svg").write_text(chart(rounds), encoding="utf-8")
@@ -42,20 +42,20 @@ def replace(page: Path, text: str) -> None:
 
 def table(rounds: Rounds, rows: tuple[str, ...]) -> str:
     """A line a figure: EchoMQ's, the others', and how many times as good EchoMQ's is."""
-    written = ["| | EchoMQ | others | advantage (times) |", "|---|---|---|---|"]
+    written = ["| | EchoMQ | others | advantage: times (range) |", "|---|---|---|---|"]
     for title, (ours, *others) in lines(rounds, rows):
-        beside = ", ".join(f"{LIBRARIES[each.key].name} {each.figure}" for each in others)
-        times = ", ".join(f"{each.times:.1f}" for each in others if each.times)
+        beside = "<br>".join(f"{LIBRARIES[each.key].name} {each.figure}" for each in others)
+        times = "<br>".join(each.times for each in others)
         written.append(f"| {title} | {ours.figure} | {beside} | {times} |")
     return "\n".join(written) + "\n"
 
 
 def chart(rounds: Rounds) -> str:
-    """The rates of the everyday job."""
+    """The rates at a distance."""
     return bars(
         {
             row.lines[0].title: {LIBRARIES[key].name: median(seen, "rate") for key, seen in rounds[name].items()}
-            for name, row in EVERYDAY.items()
+            for name, row in DISTANT.items()
         }
     )
 
@@ -77,7 +77,7 @@ def features(rounds: Rounds) -> str:
 def costs(rounds: Rounds) -> str:
     """What EchoMQ's own processes and the server work for a job."""
     written = ["| | worker | sender | server |", "|---|---|---|---|"]
-    for row in EVERYDAY | IN_DJANGO | TUNED:
+    for row in DISTANT | EVERYDAY | IN_DJANGO | TUNED:
         seen = rounds[row][next(iter(ROWS[row].jobs))]
         if "server_us" in seen[0]:
             found = [
@@ -88,18 +88,25 @@ def costs(rounds: Rounds) -> str:
     return "\n".join(written) + "\n"
 
 
-def method(field: Field, rounds: Rounds, count: int) -> str:
+def method(field: Field, rounds: Rounds) -> str:
     """The machine, the date and what took part."""
     processor = next(line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name"))
-    redis = run(next(iter(field.contestants.values())).redis, "--version").split("v=")[1].split()[0]
     peers = {key: LIBRARIES[key].packages[0].partition("[")[0] for key in field.contestants if LIBRARIES[key].packages}
     late = median(rounds["spread"]["ours6"], "sleeper_p99")
+    ping = median([each for row in DISTANT for seen in rounds[row].values() for each in seen], "ping_ms")
     peers["ours_django"] = "Django"
     found = {name: versions(field.contestants[key].python)[name] for key, name in peers.items()}
     named = ", ".join(f"{name} {version}" for name, version in found.items())
     told = (
-        f"Medians of {count} interleaved rounds on {time.strftime('%Y-%m-%d')}: {processor.partition(':')[2].strip()},"
-        f" {os.cpu_count()} cores, Linux {platform.release().partition('-')[0]}, Python {field.python}, Redis {redis};"
-        f" {named}. A program that only slept until an instant woke {late:.1f} ms after it at the 99th percentile."
+        f"Medians of interleaved rounds on {time.strftime('%Y-%m-%d')}: {counts(rounds)}."
+        f" {processor.partition(':')[2].strip()}, {os.cpu_count()} cores, Linux {platform.release().partition('-')[0]},"
+        f" Python {field.python}, Redis {field.version}; {named}. A PING through the relay took {ping:.2f} ms."
+        f" A program that only slept until an instant woke {late:.1f} ms after it at the 99th percentile."
     )
     return textwrap.fill(told, 120, break_on_hyphens=False) + "\n"
+
+
+def counts(rounds: Rounds) -> str:
+    """How many rounds the rows had."""
+    first, long, rest = (len(next(iter(rounds[row].values()))) for row in ("far", "backlog", "drain"))
+    return f"{first} for the first five rows, {long} for bytes and the million jobs, {rest} for the rest"

@@ -81,7 +81,7 @@ async def bulk(library: ModuleType, arguments: Sequence[str]) -> Answer:
 
 
 async def fill(library: ModuleType, arguments: Sequence[str]) -> Answer:
-    """The fastest way that the library has: nobody looks at the time."""
+    """The fastest way that the library has."""
     if hasattr(library, "enqueue_many"):
         return await bulk(library, arguments)
     if inspect.iscoroutinefunction(library.enqueue):

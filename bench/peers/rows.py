@@ -35,6 +35,7 @@ LIBRARIES = {
     "ours_steps": Library("EchoMQ", "steps.ours"),
     "dbos": Library("DBOS", "steps.dbos", ("dbos",)),
     "blitzq": Library("blitzq", "blitzq", ("blitzq", "uvloop", "hiredis")),
+    "chasquimq": Library("ChasquiMQ", "chasquimq", ("chasquimq", "uvloop")),
     "ardiq": Library("ardiq", "ardiq", ("ardiq", "uvloop")),
     "tarsk": Library("tarsk", "tarsk", ("tarsk-redis",)),
     "dramatiq": Library("Dramatiq", "dramatiq", ("dramatiq[redis]", "hiredis")),
@@ -46,68 +47,91 @@ LIBRARIES = {
 
 @dataclass(frozen=True)
 class Line:
-    """One figure of a row, and how it is written. `more` is better, or less is."""
+    """One figure of a row, written with so many significant `digits` and its `unit`. `more` is better, or less is."""
 
     title: str
     figure: str
-    form: str
+    unit: str = ""
     more: bool = True
+    digits: int = 2
 
 
 @dataclass(frozen=True)
 class Row:
-    """`jobs` says who takes part, and with how many jobs: enough for a second or more."""
+    """`jobs` says who takes part, and with how many jobs: enough for a second or more. `rounds` is the default."""
 
     measure: Callable[[Contestant, int], measures.Figures]
     jobs: Mapping[str, int]
     lines: tuple[Line, ...]
+    rounds: int = 3
 
 
 def rate(title: str) -> tuple[Line, ...]:
-    return (Line(title, "rate", "{:,.0f}/s"),)
+    return (Line(title, "rate", "/s"),)
 
 
 def feature(name: str, title: str, jobs: int = 20_000, key: str = "ours6", concurrency: int = 100) -> tuple[str, Row]:
     measure = partial(measures.feature, name=name, concurrency=concurrency)
-    return f"with-{name}", Row(measure, {key: jobs}, (Line(title, "worker_us", "{:.0f} µs", more=False),))
+    return f"with-{name}", Row(measure, {key: jobs}, (Line(title, "worker_us", " µs", more=False),))
 
+
+MANY = 7
+"""Rounds for the rows that are looked at first."""
+
+DISTANT = {
+    "far": Row(
+        partial(measures.everyday, round_trip_ms=1),
+        {"ours": 25_000, "blitzq": 8_000, "chasquimq": 15_000},
+        rate("1 ms away: empty async job, as shipped"),
+        MANY,
+    ),
+    "far-ten": Row(
+        partial(measures.everyday, round_trip_ms=1, wait_ms=5, concurrency=10),
+        {"ours": 1_800, "blitzq": 1_000, "chasquimq": 1_500},
+        rate("1 ms away: async job of 5 ms, ten at once each"),
+        MANY,
+    ),
+    "far-wait": Row(
+        partial(measures.everyday, round_trip_ms=1, wait_ms=5),
+        {"ours": 1_800, "blitzq": 6_000, "chasquimq": 10_000},
+        rate("1 ms away: async job of 5 ms, as shipped"),
+        MANY,
+    ),
+}
 
 EVERYDAY = {
     "everyday": Row(
-        partial(measures.everyday, kind="async"),
-        {"ours": 20_000, "blitzq": 15_000, "taskiq": 2_500},
-        rate("everyday job, async, as shipped"),
+        measures.everyday,
+        {"ours": 35_000, "blitzq": 12_000, "chasquimq": 15_000, "taskiq": 2_000},
+        rate("loopback: empty async job, as shipped"),
+        MANY,
     ),
     "plain": Row(
         partial(measures.everyday, kind="plain"),
-        {"ours": 15_000, "blitzq": 8_000, "dramatiq": 2_500, "celery": 1_200},
-        rate("everyday job, plain function, as shipped"),
+        {"ours": 15_000, "blitzq": 5_000, "dramatiq": 2_000, "celery": 1_000},
+        rate("loopback: empty plain function, as shipped"),
+        MANY,
     ),
     "alike": Row(
-        partial(measures.everyday, kind="async", concurrency=100),
-        {"ours": 30_000, "blitzq": 12_000, "taskiq": 2_500},
-        rate("everyday job, async, like settings"),
-    ),
-    "plain-alike": Row(
-        partial(measures.everyday, kind="plain", concurrency=10),
-        {"ours": 15_000, "blitzq": 5_000, "dramatiq": 2_500, "celery": 1_200},
-        rate("everyday job, plain function, like settings"),
+        partial(measures.everyday, concurrency=100, logged=True),
+        {"ours": 35_000, "blitzq": 10_000},
+        rate("loopback: empty async job, 100 at once and a log line each"),
     ),
 }
 
 IN_DJANGO = {
     "django": Row(
         measures.in_django,
-        {"ours_django": 8_000, "celery_django": 1_500, "database": 800},
-        rate("Django task, as shipped"),
+        {"ours_django": 6_000, "celery_django": 1_000, "database": 400},
+        rate("loopback: empty Django task, as shipped"),
     ),
 }
 
 RESUMING = {
     name: Row(
         partial(measures.steps, kind=kind),
-        {"ours_steps": 1_000, "dbos": 150},
-        (Line(f"processor time a recorded step, {title}, synced", "both_us", "{:,.0f} µs", more=False),),
+        {"ours_steps": 600, "dbos": 80},
+        (Line(f"processor time a recorded step, {title}, synced", "both_us", " µs", more=False),),
     )
     for name, kind, title in (("step", "plain", "plain function"), ("astep", "async", "async"))
 }
@@ -156,7 +180,7 @@ TUNED = {
     ),
     "threads": Row(
         partial(measures.drain, concurrency=16),
-        {"ours_sync": 20_000, "dramatiq": 4_000, "huey": 5_000},
+        {"ours_sync": 20_000, "dramatiq": 4_000, "huey": 3_000},
         rate("one worker, plain functions in 16 threads"),
     ),
     "callers": Row(
@@ -175,38 +199,40 @@ TUNED = {
     "start": Row(
         measures.start,
         {"ours6": 200, "tarsk": 200},
-        (Line("from send to start, idle worker, median", "median", "{:.2f} ms", more=False),),
+        (Line("from send to start, idle worker, median", "median", " ms", more=False),),
     ),
     "due": Row(
         measures.due,
         {"ours6": 20_000, "blitzq": 20_000},
-        (Line("20,000 jobs due at one instant, 99th percentile late", "p99", "{:,.0f} ms", more=False),),
+        (Line("20,000 jobs due at one instant, 99th percentile late", "p99", " ms", more=False),),
     ),
     "spread": Row(
         partial(measures.due, step=0.01),
         {"ours6": 500},
         (
-            Line("a job due every 10 ms, 99th percentile late", "p99", "{:.1f} ms", more=False),
-            Line("of these, started before their time", "early", "{:.0f}", more=False),
+            Line("a job due every 10 ms, 99th percentile late", "p99", " ms", more=False),
+            Line("of these, started before their time", "early", more=False, digits=3),
         ),
     ),
     "memory": Row(
         measures.memory,
         {"ours6": 5_000, "blitzq": 5_000},
         (
-            Line("bytes a pending job with 100 bytes of arguments", "bytes_embedded", "{:.0f}", more=False),
-            Line("the same with the server's defaults", "bytes", "{:.0f}", more=False),
+            Line("bytes a pending job with 100 bytes of arguments", "bytes_embedded", more=False, digits=3),
+            Line("the same with the server's defaults", "bytes", more=False, digits=3),
         ),
+        rounds=1,
     ),
     "backlog": Row(
         measures.backlog,
         {"ours6": 1_000_000},
         (
-            Line("sender's rate at 1,000,000 waiting against 10,000", "sends", "{:.2f}"),
-            Line("worker's rate at 1,000,000 waiting against 10,000", "drain", "{:.2f}"),
-            Line("what a worker has grown by after these million jobs", "grown_mb", "{:.1f} MB", more=False),
+            Line("sender's rate at 1,000,000 waiting against 10,000", "sends"),
+            Line("worker's rate at 1,000,000 waiting against 10,000", "drain"),
+            Line("what a worker has grown by after these million jobs", "grown_mb", " MB", more=False),
         ),
+        rounds=1,
     ),
 }
 
-ROWS = EVERYDAY | IN_DJANGO | RESUMING | TUNED | FEATURES
+ROWS = DISTANT | EVERYDAY | IN_DJANGO | RESUMING | TUNED | FEATURES

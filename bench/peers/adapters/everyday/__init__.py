@@ -1,21 +1,24 @@
 """The everyday job in each library, run by that library's own worker command.
 
 It takes a dataclass, has a timeout and one middleware, is acknowledged after it ran, and keeps its result for an hour.
-`work(0)` leaves concurrency and log as the library ships them. Another number is the concurrency, with a log
-line for each job.
+`work(0)` leaves the concurrency as the library ships it.
 """
 
 from __future__ import annotations
 
+import asyncio
 import os
 from dataclasses import dataclass
 
 from handler import note
 
-PLAIN = os.environ["BENCH_VARIANT"].startswith("plain")
+_variant = os.environ["BENCH_VARIANT"]
+PLAIN = _variant.startswith("plain")
 """Whether the job is a plain function, not a coroutine function."""
-ALIKE = os.environ["BENCH_VARIANT"].endswith("alike")
+LOGGED = "logged" in _variant
 """Whether a library that logs no jobs by itself is made to."""
+WAIT = float(_variant.partition("wait_ms=")[2] or 0) / 1_000
+"""Seconds that an async job waits, as if for another service."""
 
 
 @dataclass
@@ -36,4 +39,7 @@ def total(order: Order) -> dict[str, int]:
 
 
 async def atotal(order: Order) -> dict[str, int]:
-    return total(order)
+    result = total(order)
+    if WAIT:
+        await asyncio.sleep(WAIT)
+    return result

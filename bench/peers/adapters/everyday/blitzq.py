@@ -12,24 +12,31 @@ import uvloop
 from blitzq import Queue
 from handler import URL, become
 
-from adapters.everyday import ALIKE, PLAIN, Order, order, total
+from adapters.everyday import LOGGED, PLAIN, Order, atotal, order, total
 
 asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
 queue = Queue("default", redis_url=URL, mode="reliable", result_ttl=3600)
 log = logging.getLogger("blitzq.jobs")
 
 
+def after(fields: dict[str, Any], began: float) -> None:
+    took = time.monotonic() - began
+    if LOGGED:
+        log.info("job %s task done, %.1f ms", fields["number"], took * 1e3)
+
+
 def timed(fields: dict[str, Any]) -> dict[str, int]:
     began = time.monotonic()
     result = total(Order(**fields))
-    took = time.monotonic() - began
-    if ALIKE:
-        log.info("job %s task done, %.1f ms", fields["number"], took * 1e3)
+    after(fields, began)
     return result
 
 
 async def atimed(fields: dict[str, Any]) -> dict[str, int]:
-    return timed(fields)
+    began = time.monotonic()
+    result = await atotal(Order(**fields))
+    after(fields, began)
+    return result
 
 
 task = queue.task(name="task", timeout=30, retries=12)(timed if PLAIN else atimed)

@@ -12,12 +12,10 @@ from typing import Any
 from celery import Celery, signals
 from handler import URL, become
 
-from adapters.everyday import ALIKE, Order, order, total
+from adapters.everyday import Order, order, total
 
 app = Celery("everyday", broker=URL, backend=URL)
 app.conf.update(task_acks_late=True, result_expires=3600)
-if ALIKE:
-    app.conf.update(worker_prefetch_multiplier=64)
 began: dict[str, float] = {}
 
 
@@ -40,5 +38,5 @@ def enqueue(argument: str) -> None:
     task.delay(asdict(order(argument)))
 
 
-def work(concurrency: int) -> None:
-    become(f"celery -A {__name__} worker --without-gossip --without-mingle", "--loglevel INFO" if concurrency else "")
+def work(_concurrency: int) -> None:
+    become(f"celery -A {__name__} worker --without-gossip --without-mingle")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import time
 from dataclasses import asdict
 from typing import Any
@@ -13,10 +12,10 @@ from dramatiq.results import Results
 from dramatiq.results.backends import RedisBackend
 from handler import URL, become
 
-from adapters.everyday import ALIKE, Order, order, total
+from adapters.everyday import Order, order, total
 
 began: dict[str, float] = {}
-log = logging.getLogger("jobs")
+took: dict[str, float] = {}
 
 
 class Stopwatch(dramatiq.Middleware):
@@ -24,9 +23,7 @@ class Stopwatch(dramatiq.Middleware):
         began[message.message_id] = time.monotonic()
 
     def after_process_message(self, _broker: object, message: Any, **_: object) -> None:
-        took = time.monotonic() - began.pop(message.message_id)
-        if ALIKE:
-            log.info("job %s task done, %.1f ms", message.message_id, took * 1e3)
+        took[message.actor_name] = time.monotonic() - began.pop(message.message_id)
 
 
 broker = RedisBroker(url=URL)
