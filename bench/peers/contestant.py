@@ -37,7 +37,8 @@ class Contestant:
     def send(self, server: Server, way: str, count: int, first: int = 0, *times: float) -> dict[str, Any]:
         """What a program that sends so has to say; `way` is a function of `role.py`."""
         numbers = [str(each) for each in (count, first, *times)]
-        words, variables = self._words(way, *numbers), self._variables(server.port)
+        words = self._words(way, *numbers)
+        variables = self._variables(server.port) | {"BENCH_SERVER_PID": str(server.pid)}
         with self.log.open("ab") as log:
             done = subprocess.run(words, env=variables, stdout=subprocess.PIPE, stderr=log, check=False)
         if done.returncode:

@@ -30,13 +30,11 @@ Figures = dict[str, float]
 def sends(contestant: Contestant, count: int, way: str) -> Figures:
     """Jobs a second that one program sends."""
     with contestant.server() as server:
-        contestant.send(server, "one_by_one", 1, WARM)  # the server compiles its scripts
-        its_start = worked(server.pid)
         answer = contestant.send(server, way, count + 1)
         return {
             "rate": count / answer["seconds"],
             "sender_us": answer["worked"] / count * 1e6,
-            "server_us": (worked(server.pid) - its_start) / count * 1e6,
+            "server_us": answer["server"] / count * 1e6,
         }
 
 
@@ -50,9 +48,8 @@ def drain(contestant: Contestant, count: int, concurrency: int, round_trip_ms: f
         contestant.server() as server,
         relayed(server.port, round_trip_ms) if round_trip_ms else nullcontext(server.port) as port,
     ):
-        its = worked(server.pid)
         sent = contestant.send(server, "fill", count)
-        figures = {"fill_us": sent["worked"] / count * 1e6, "fill_server_us": (worked(server.pid) - its) / count * 1e6}
+        figures = {"fill_us": sent["worked"] / count * 1e6, "fill_server_us": sent["server"] / count * 1e6}
         if round_trip_ms:
             figures["ping_ms"] = ping_ms(port)
         with contestant.worker(port, concurrency) as worker:

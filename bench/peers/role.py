@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
+import os
 import sys
 import time
 from collections.abc import Callable, Coroutine, Iterator, Sequence
@@ -20,6 +21,7 @@ from types import ModuleType
 from typing import Any
 
 from handler import argument
+from processes import worked
 
 AT_ONCE = 100
 """Callers that await a send at the same time."""
@@ -39,13 +41,16 @@ async def result(answer: Any) -> Any:
 
 
 class Watch:
-    """The clock on the wall and this process's processor time, from here on."""
+    """The clock on the wall, and the processor time of this process and of the server, from here on."""
 
     def __init__(self) -> None:
+        self._server = int(os.environ["BENCH_SERVER_PID"])
+        self._its = worked(self._server)
         self._wall, self._worked = time.perf_counter(), time.process_time()
 
     def answer(self) -> Answer:
-        return {"seconds": time.perf_counter() - self._wall, "worked": time.process_time() - self._worked}
+        own = {"seconds": time.perf_counter() - self._wall, "worked": time.process_time() - self._worked}
+        return own | {"server": worked(self._server) - self._its}
 
 
 async def one_by_one(library: ModuleType, arguments: Sequence[str]) -> Answer:
