@@ -73,12 +73,11 @@ def everyday(
     kind: str = "async",
     *,
     concurrency: int = 0,
-    logged: bool = False,
     wait_ms: float = 0,
     round_trip_ms: float = 0,
 ) -> Figures:
     """A drain of everyday jobs, `plain` or `async`. The defaults are empty jobs on the loopback, as shipped."""
-    variant = f"{kind} {'logged' if logged else 'shipped'} wait_ms={wait_ms}"
+    variant = f"{kind} wait_ms={wait_ms}"
     contestant = replace(contestant, adapter=f"everyday.{contestant.adapter}", variant=variant)
     figures = drain(contestant, count, concurrency, round_trip_ms)
     return figures | {"without a result": max(0, count - figures["results"])}

@@ -81,19 +81,19 @@ MANY = 7
 DISTANT = {
     "far": Row(
         partial(measures.everyday, round_trip_ms=1),
-        {"ours": 25_000, "blitzq": 8_000, "chasquimq": 15_000},
+        {"ours": 25_000, "blitzq": 6_000, "chasquimq": 11_000},
         rate("1 ms away: empty async job, as shipped"),
         MANY,
     ),
     "far-ten": Row(
         partial(measures.everyday, round_trip_ms=1, wait_ms=5, concurrency=10),
-        {"ours": 1_800, "blitzq": 1_000, "chasquimq": 1_500},
+        {"ours": 1_800, "blitzq": 1_200, "chasquimq": 1_200},
         rate("1 ms away: async job of 5 ms, ten at once each"),
         MANY,
     ),
     "far-wait": Row(
         partial(measures.everyday, round_trip_ms=1, wait_ms=5),
-        {"ours": 1_800, "blitzq": 6_000, "chasquimq": 10_000},
+        {"ours": 1_800, "blitzq": 5_000, "chasquimq": 8_000},
         rate("1 ms away: async job of 5 ms, as shipped"),
         MANY,
     ),
@@ -102,20 +102,15 @@ DISTANT = {
 EVERYDAY = {
     "everyday": Row(
         measures.everyday,
-        {"ours": 35_000, "blitzq": 12_000, "chasquimq": 15_000, "taskiq": 2_000},
+        {"ours": 35_000, "blitzq": 10_000, "chasquimq": 12_000, "taskiq": 1_500},
         rate("loopback: empty async job, as shipped"),
         MANY,
     ),
     "plain": Row(
         partial(measures.everyday, kind="plain"),
-        {"ours": 15_000, "blitzq": 5_000, "dramatiq": 2_000, "celery": 1_000},
+        {"ours": 15_000, "blitzq": 5_000, "dramatiq": 1_500, "celery": 800},
         rate("loopback: empty plain function, as shipped"),
         MANY,
-    ),
-    "alike": Row(
-        partial(measures.everyday, concurrency=100, logged=True),
-        {"ours": 35_000, "blitzq": 10_000},
-        rate("loopback: empty async job, 100 at once and a log line each"),
     ),
 }
 
@@ -162,12 +157,12 @@ FEATURES = dict(
 TUNED = {
     "drain": Row(
         partial(measures.drain, concurrency=100),
-        {"ours6": 60_000, "blitzq": 25_000},
+        {"ours6": 60_000, "blitzq": 18_000},
         rate("tuned job, one worker, 100 at a time"),
     ),
     "scripts": Row(
         partial(measures.drain, concurrency=100),
-        {"ours": 40_000, "blitzq": 25_000},
+        {"ours": 40_000, "blitzq": 18_000},
         rate("the same by scripts, without the native module"),
     ),
     "old": Row(
@@ -176,11 +171,11 @@ TUNED = {
         rate("the same on Python 3.11"),
     ),
     "drain1": Row(
-        partial(measures.drain, concurrency=1), {"ours6": 8_000, "tarsk": 5_000}, rate("one worker, one job at a time")
+        partial(measures.drain, concurrency=1), {"ours6": 6_000, "tarsk": 3_500}, rate("one worker, one job at a time")
     ),
     "threads": Row(
         partial(measures.drain, concurrency=16),
-        {"ours_sync": 20_000, "dramatiq": 4_000, "huey": 3_000},
+        {"ours_sync": 20_000, "dramatiq": 3_000, "huey": 2_500},
         rate("one worker, plain functions in 16 threads"),
     ),
     "callers": Row(

@@ -15,8 +15,6 @@ from handler import note
 _variant = os.environ["BENCH_VARIANT"]
 PLAIN = _variant.startswith("plain")
 """Whether the job is a plain function, not a coroutine function."""
-LOGGED = "logged" in _variant
-"""Whether a library that logs no jobs by itself is made to."""
 WAIT = float(_variant.partition("wait_ms=")[2] or 0) / 1_000
 """Seconds that an async job waits, as if for another service."""
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import time
 from collections.abc import Sequence
 from typing import Any
@@ -12,30 +11,24 @@ import uvloop
 from blitzq import Queue
 from handler import URL, become
 
-from adapters.everyday import LOGGED, PLAIN, Order, atotal, order, total
+from adapters.everyday import PLAIN, Order, atotal, order, total
 
 asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
 queue = Queue("default", redis_url=URL, mode="reliable", result_ttl=3600)
-log = logging.getLogger("blitzq.jobs")
-
-
-def after(fields: dict[str, Any], began: float) -> None:
-    took = time.monotonic() - began
-    if LOGGED:
-        log.info("job %s task done, %.1f ms", fields["number"], took * 1e3)
+took: dict[str, float] = {}
 
 
 def timed(fields: dict[str, Any]) -> dict[str, int]:
     began = time.monotonic()
     result = total(Order(**fields))
-    after(fields, began)
+    took["task"] = time.monotonic() - began
     return result
 
 
 async def atimed(fields: dict[str, Any]) -> dict[str, int]:
     began = time.monotonic()
     result = await atotal(Order(**fields))
-    after(fields, began)
+    took["task"] = time.monotonic() - began
     return result
 
 
