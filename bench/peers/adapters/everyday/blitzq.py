@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import time
 from collections.abc import Sequence
 from typing import Any
@@ -12,24 +11,25 @@ import uvloop
 from blitzq import Queue
 from handler import URL, become
 
-from adapters.everyday import ALIKE, PLAIN, Order, order, total
+from adapters.everyday import PLAIN, Order, atotal, order, total
 
 asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
 queue = Queue("default", redis_url=URL, mode="reliable", result_ttl=3600)
-log = logging.getLogger("blitzq.jobs")
+took: dict[str, float] = {}
 
 
 def timed(fields: dict[str, Any]) -> dict[str, int]:
     began = time.monotonic()
     result = total(Order(**fields))
-    took = time.monotonic() - began
-    if ALIKE:
-        log.info("job %s task done, %.1f ms", fields["number"], took * 1e3)
+    took["task"] = time.monotonic() - began
     return result
 
 
 async def atimed(fields: dict[str, Any]) -> dict[str, int]:
-    return timed(fields)
+    began = time.monotonic()
+    result = await atotal(Order(**fields))
+    took["task"] = time.monotonic() - began
+    return result
 
 
 task = queue.task(name="task", timeout=30, retries=12)(timed if PLAIN else atimed)
