@@ -2,7 +2,7 @@
 
 After every step: the reply is the one foreseen, every row, place and further key is the model's, the wake tokens are as
 many as are owed, the invariants of protocol §12.1 hold, and no key outside the two queues was touched. In CI the
-sequences are the same each time. For a long run, with new sequences every time:
+sequences are seeded, though the server's clock changes a few. For a long run, with new sequences every time:
 
     ECHOMQ_THOROUGH=3000 python -m pytest -s tests/protocol/every_verb/test_state_machine.py
 """

@@ -44,7 +44,7 @@ async def test_after_a_blocked_loop_the_waiting_jobs_go_back_and_it_cools_down_f
     async def handler(_: Claimed) -> None:
         if not waiting and len(unstarted := consumer._slots.unstarted) > 2:
             waiting.extend(each.job.id for each in unstarted[2:])
-            time.sleep(0.3)  # noqa: ASYNC251
+            time.sleep(0.3)
             blocked_until.append(time.monotonic())
 
     async with scene.consuming(handler, concurrency=2, claim_ahead=True) as consumer:
