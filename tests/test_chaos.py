@@ -90,6 +90,11 @@ def test_the_count_notices(kind: str | None, more: list[Event], dead: dict[str, 
     assert count.report(found, tmp_path / "faults.json") == (1 if kind else 0)
 
 
+def test_only_a_run_of_a_minute_must_have_claimed_ahead() -> None:
+    runs = [(SOUND, 59), (SOUND, 60), ([*SOUND, event("claimed ahead", jobs=1)], 60)]
+    assert [any(count.untried(*run).values()) for run in runs] == [False, True, False]
+
+
 def test_stuck_dead_and_damaged_jobs_are_found_on_the_server() -> None:
     waiting, dead = mint(), mint()
     with Deployment() as servers, echomq.connect(servers.url, timeout=30) as conn:
@@ -127,5 +132,6 @@ def test_a_short_run_finds_nothing(tmp_path: Path) -> None:
     started = {each["job"] for each in Journal(folder).read() if each["what"] == "started"}
     resuming = {"order", "pay", "part", "load"}
     composed = {"stage", "gatherer", "caller", "callback"}
-    assert started == {"plain", "threaded", "retried", "doomed", "limited", "parent", "tick"} | resuming | composed
+    simple = {"plain", "quick", "threaded", "retried", "doomed", "limited", "parent", "tick"}
+    assert started == simple | resuming | composed
     assert list(folder.glob("server-*/appendonlydir/*.aof"))

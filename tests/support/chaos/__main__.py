@@ -100,7 +100,7 @@ def _run(servers: Deployment, network: Network, folder: Path, seed: int, seconds
         journal.write("rows", id=job_id, rows=rows_of(folder, job_id))
     events = journal.read()
     print(count.summary(events))
-    return count.faults(events, dead_jobs(servers))
+    return count.faults(events, dead_jobs(servers)) | count.untried(events, seconds)
 
 
 def main() -> int:

@@ -159,6 +159,12 @@ def faults(events: Sequence[Event], dead: Mapping[str, str]) -> dict[str, list[s
     } | {kind: [event["text"] for event in _of(events, kind)] for kind in ("wrong result", "crashed", "stuck", "audit")}
 
 
+def untried(events: Sequence[Event], seconds: float) -> dict[str, list[str]]:
+    """What a run of this length should have put to the test, and did not. A short one may miss it by chance."""
+    missed = seconds >= 60 and not _of(events, "claimed ahead")
+    return {"never claimed ahead": ["no worker claimed a job before it had a slot"] if missed else []}
+
+
 def summary(events: Sequence[Event]) -> str:
     """How much happened. None of it is a fault."""
     done = Counter(event["id"] for event in _of(events, "done"))
@@ -179,6 +185,8 @@ def summary(events: Sequence[Event]) -> str:
         f"signal came; of {len(steps):,} steps, {sum(times > 1 for times in steps.values()):,} were interrupted\n"
         f"{len(_of(events, 'rows')):,} jobs wrote {sum(len(each['rows']) for each in _of(events, 'rows')):,} rows in "
         f"transactions; {len(_of(events, 'rolled back')):,} times one rolled back after its save\n"
+        f"{sum(event['jobs'] for event in _of(events, 'claimed ahead')):,} jobs were claimed ahead, and "
+        f"{len(_of(events, 'nemesis aimed')):,} faults began right after such a claim\n"
         f"injected: {', '.join(f'{times} {name}' for name, times in sorted(injected.items()))}"
     )
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 import signal
 import threading
+import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
@@ -40,6 +41,16 @@ class Nemesis:
     def _recover(self) -> None:
         pass
 
+    def _aim(self, *workers: str) -> None:
+        """Ask for a burst, and wait a little for one of these workers to claim ahead. Few faults would meet that."""
+        self._journal.burst_wanted.touch()
+        end = time.monotonic() + 3
+        if self._journal.wait_for(
+            lambda event: event["what"] == "claimed ahead" and event["worker"] in workers,
+            give_up=lambda: self._over.is_set() or time.monotonic() > end,
+        ):
+            self._journal.write("nemesis aimed")
+
     def _lasts(self, victim: object, *seconds: float) -> None:
         """Let a fault last for one of these times."""
         chosen = self._dice.choice(seconds)
@@ -54,14 +65,20 @@ class ProcessNemesis(Nemesis):
         self._producers = [each for each in processes if each.name not in WORKERS]
         self.faults = [self.kill_worker, self.stop_worker, self.freeze_worker, self.kill_producer, self.freeze_producer]
 
-    def _restart(self, among: Sequence[AppProcess], number: int) -> None:
+    def _victim(self, among: Sequence[AppProcess]) -> AppProcess:
         victim = self._dice.choice(among)
+        if victim.name in WORKERS:
+            self._aim(victim.name)
+        return victim
+
+    def _restart(self, among: Sequence[AppProcess], number: int) -> None:
+        victim = self._victim(among)
         victim.end(number)
         self._lasts(victim, 0, 2)
         victim.start()
 
     def _freeze(self, among: Sequence[AppProcess]) -> None:
-        victim = self._dice.choice(among)
+        victim = self._victim(among)
         victim.send_signal(signal.SIGSTOP)
         self._lasts(victim, 1, 6, 15)
         victim.send_signal(signal.SIGCONT)
@@ -106,7 +123,9 @@ class ServerNemesis(Nemesis):
         self._journal.write("nemesis sees health", primaries=self._servers.primaries)
 
     def _primary(self) -> Node:
-        return self._dice.choice(self._servers.primaries)
+        primary = self._dice.choice(self._servers.primaries)
+        self._aim(*WORKERS)
+        return primary
 
     def _kill(self, victim: Node) -> None:
         victim.kill9()

@@ -15,13 +15,13 @@ from typing import Any
 
 from echomq import CatchUp, Cron, Every, Job, Worker, chain, current_job, flow, group, results
 from echomq.errors import DisconnectedError, EchoMQError, EnqueueManyError
-from support.chaos import composed, resuming, transactions
+from support.chaos import bursts, composed, resuming, transactions
 from support.chaos.app import BACKOFF, FOLDER, LIMITS, journal, limited_run, mq, run
 from support.chaos.processes import QUEUES, WORKERS
 
 _KINDS = {"plain": 30, "threaded": 5, "delayed": 15, "retried": 10, "doomed": 1, "laned": 20, "flow": 8, "bulk": 2}
 _KINDS |= {"fan": 5, "own id": 5, "priority": 10, "limited": 4, "resuming": 5, "load": 2}
-_KINDS |= {"staged": 5, "gathered": 1, "called back": 4}
+_KINDS |= {"staged": 5, "gathered": 1, "called back": 4, "burst": 0.3}
 _SENDERS = 5
 """Threads or tasks of a producer."""
 _RATE = 12
@@ -127,6 +127,8 @@ def _call(kind: str, send: str, dice: random.Random) -> Any:
             return composed.gatherer.s(send, time.time())
         case "called back":
             return composed.called_back(send, dice)
+        case "burst":
+            return bursts.burst(send, 2 if _healed() else dice.randint(300, 700), dice)
         case "own id":
             return [plain.options(own_id=send).s(send)] * 2
         case "bulk":
@@ -162,8 +164,14 @@ class Sender:
         """Yield what to enqueue, and the pause after it."""
         for number in itertools.takewhile(lambda _: self._last, itertools.count()):
             self._send, self._is_last = f"{self._name}.{number}", _healed()
-            self._kind = self._last[-1] if self._is_last else self._dice.choices([*_KINDS], [*_KINDS.values()])[0]
+            self._kind = self._last[-1] if self._is_last else self._choose()
             yield _call(self._kind, self._send, self._dice), 0.01 if self._is_last else self._dice.expovariate(_RATE)
+
+    def _choose(self) -> str:
+        with suppress(FileNotFoundError):
+            journal.burst_wanted.unlink()
+            return "burst"
+        return self._dice.choices([*_KINDS], [*_KINDS.values()])[0]
 
     def confirmed(self, sent: Any) -> bool:
         """Write down the ids, and return whether to wait for the result."""
@@ -223,6 +231,9 @@ def main(name: str) -> None:
     """Be the worker or producer of that name."""
     logging.basicConfig(level=logging.WARNING, format="%(asctime)s %(process)d %(levelname)s %(message)s")
     if name in WORKERS:
+        if name != "worker-1":  # one stays as shipped
+            bursts.be_patient()
+        bursts.note_claims_ahead(name)
         Worker(mq, queues=[*QUEUES, name], concurrency=20, lease=timedelta(seconds=WORKERS[name])).run()
     else:
         asyncio.run(_produce(blocking=name == "blocking"))
