@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from echomq import EchoMQ, admin
+from echomq import EchoMQ, Worker, admin
 from echomq.app.worker import short_of_slots
 from support.consumer_scene import until
 
@@ -15,13 +15,13 @@ pytestmark = pytest.mark.filterwarnings("ignore::echomq.errors.BlockingCallWarni
 
 
 @pytest.fixture
-def rounds(monkeypatch: pytest.MonkeyPatch) -> list[object]:
-    """Grows whenever the watch begins anew. The processor counts as idle."""
+def looks(monkeypatch: pytest.MonkeyPatch) -> list[object]:
+    """Grows with each look at the slots. The processor counts as idle."""
     begun: list[object] = []
-    stay_full = short_of_slots._stay_full
+    look = Worker._short_of_slots
     monkeypatch.setattr(short_of_slots, "PATIENCE_S", 0.06)
     monkeypatch.setattr(short_of_slots, "_processor_s", lambda: 0.0)
-    monkeypatch.setattr(short_of_slots, "_stay_full", lambda full: begun.append(0) or stay_full(full))
+    monkeypatch.setattr(Worker, "_short_of_slots", lambda worker: begun.append(0) or look(worker))
     return begun
 
 
@@ -43,7 +43,7 @@ def hints(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 @pytest.mark.parametrize("other_queues", [0, 1])
 async def test_it_names_the_flag_and_a_number_once(
-    mq: EchoMQ, queue: str, working, rounds, caplog: pytest.LogCaptureFixture, other_queues: int
+    mq: EchoMQ, queue: str, working, looks, caplog: pytest.LogCaptureFixture, other_queues: int
 ) -> None:
     send(mq, 5)
     async with working(concurrency=4, grace=0, queues=[queue, f"{queue}-other"][: 1 + other_queues]):
@@ -54,9 +54,19 @@ async def test_it_names_the_flag_and_a_number_once(
     assert "try --concurrency 20 instead of 4" in hint
 
 
+async def test_it_says_so_for_short_jobs_too(mq: EchoMQ, working, looks, caplog: pytest.LogCaptureFixture) -> None:
+    @mq.job(name="naps")
+    async def naps() -> None:
+        await asyncio.sleep(0.005)
+
+    mq.enqueue_many(naps.s() for _ in range(3_000))
+    async with working(concurrency=2):
+        await until(lambda: hints(caplog))
+
+
 @pytest.mark.parametrize("why", ["nothing waits", "a ceiling holds them", "the processor is busy"])
 async def test_it_is_silent_if_more_slots_would_not_help(
-    mq: EchoMQ, queue: str, working, rounds, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, why: str
+    mq: EchoMQ, queue: str, working, looks, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, why: str
 ) -> None:
     begun = send(mq, 4 if why == "nothing waits" else 9)
     if why == "a ceiling holds them":
@@ -65,6 +75,6 @@ async def test_it_is_silent_if_more_slots_would_not_help(
         monkeypatch.setattr(short_of_slots, "_processor_s", time.monotonic)
     async with working(concurrency=4, grace=0, queues=[queue]):
         await until(lambda: len(begun) == 4)
-        rounds.clear()
-        await until(lambda: len(rounds) >= 3 or hints(caplog))
+        looks.clear()
+        await until(lambda: len(looks) >= 40 or hints(caplog))
     assert not hints(caplog)

@@ -8,6 +8,7 @@ import os
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager, suppress
 from itertools import islice
+from pathlib import Path
 from time import monotonic
 from typing import Final, TypeAlias
 
@@ -42,8 +43,12 @@ async def watching_slots(full: Callable[[], Consumers], concurrency: int) -> Asy
 
 async def _watch(full: Callable[[], Consumers], concurrency: int) -> None:
     while True:
+        await asyncio.sleep(PATIENCE_S / _LOOKS)
+        if not full():
+            continue
         began, worked = monotonic(), _processor_s()
-        consumers = await _stay_full(full)
+        if not (consumers := await _stay_full(full)):
+            continue
         load = (_processor_s() - worked) / (monotonic() - began)
         if load < _MOSTLY_IDLE and (queue := await _queue_that_waits(consumers)) is not None:
             times = min(int(2 * _MOSTLY_IDLE / max(load, 0.01)), _MAX_TIMES)
@@ -76,5 +81,9 @@ async def _queue_that_waits(consumers: Consumers) -> str | None:
 
 
 def _processor_s() -> float:
-    """The processor time of this process, and of the programs that its jobs have run."""
-    return sum(os.times()[:4])
+    """Return how long this process and the programs that it ran have had a processor, or on Linux waited for one."""
+    waited_ns = 0
+    for path in Path("/proc/self/task").glob("*/schedstat"):
+        with suppress(OSError):  # the thread has ended
+            waited_ns += int(path.read_text().split()[1])
+    return sum(os.times()[:4]) + waited_ns / 1e9
