@@ -226,7 +226,6 @@ TUNED = {
             Line("worker's rate at 1,000,000 waiting against 10,000", "drain"),
             Line("what a worker has grown by after these million jobs", "grown_mb", " MB", more=False),
         ),
-        rounds=1,
     ),
 }
 

@@ -43,7 +43,7 @@ class Slots:
         self.unstarted: list[ActiveJob] = []
         """Claimed jobs that have yet to start, in the order of their claims."""
         self.asked = 0
-        """How many jobs the claims under way ask for."""
+        """How many jobs the claims under way ask for. `Fetcher` takes off those of each that has returned."""
         self._reserved = 0
         self.allowance = 0
         """How many jobs may be claimed without a slot."""
@@ -111,7 +111,6 @@ class Slots:
 
     def claim_returned(self, asked: int, jobs: int, set_aside: int) -> None:
         """Record that a claim has brought `jobs` jobs. Add them to `unstarted`, then call `free_spare`."""
-        self.asked -= asked
         if self.shared is not None:
             self.shared.claim_returned(self, asked, jobs)
         if self.long_jobs is not None:
