@@ -108,5 +108,5 @@ def method(field: Field, rounds: Rounds) -> str:
 
 def counts(rounds: Rounds) -> str:
     """How many rounds the rows had."""
-    first, long, rest = (len(next(iter(rounds[row].values()))) for row in ("far", "backlog", "drain"))
-    return f"{first} for the first five rows, {long} for bytes and the million jobs, {rest} for the rest"
+    first, few, rest = (len(next(iter(rounds[row].values()))) for row in ("far", "memory", "drain"))
+    return f"{first} for the first five rows, {few} for bytes, {rest} for the rest"
