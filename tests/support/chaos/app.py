@@ -7,7 +7,7 @@ import os
 import random
 import time
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 
 from echomq import EchoMQ, Fixed, current_job
@@ -40,7 +40,10 @@ def run(job: str, **facts: object) -> Iterator[None]:
 @asynccontextmanager
 async def limited_run(job: str, shop: str | None, **facts: object) -> AsyncIterator[None]:
     """A run that counts against the `LIMITS` of the shop's lane, if it has a shop."""
-    claim = shop and {"shop": f"{shop} in {current_job().queue}", "claimed_ms": claim_times.of_current_job_ms()}
+    claim = None
+    if shop:
+        with suppress(KeyError):  # a job that has stalled twice runs in a fresh process, which has seen no claim
+            claim = {"shop": f"{shop} in {current_job().queue}", "claimed_ms": claim_times.of_current_job_ms()}
     with run(job, **claim or {}, **facts):
         if claim:
             await asyncio.sleep(random.uniform(0, 0.2))  # its work
