@@ -1,7 +1,7 @@
 # EchoMQ for Python. Needs only make and Python 3.11 or newer; everything else goes into build/.
 # Another Python than the first that is found: make PYTHON=/path/to/python3 test
 
-.PHONY: help demo dash test test-all check pins bench chaos native native-check differential storm fuzz dist clean
+.PHONY: help demo dash docs test test-all check pins bench chaos native native-check differential storm fuzz dist clean
 
 SEQUENCES ?= 10000
 COMMANDS ?= 1000000
@@ -15,8 +15,9 @@ ON ?= server
 help:
 	@echo "make demo    run the demo: a server, a worker and a job for every file of the standard library"
 	@echo "make dash    open the dashboard on a made-up shop, with a server and a worker of its own"
+	@echo "make docs    build the manual as a site, in build/site"
 	@echo "make test    the checks and the suite, on one Python and the embedded server; needs a C compiler"
-	@echo "make test-all   that, then kills, another Python, other servers, a browser, TLS and the wheel"
+	@echo "make test-all   that, then kills, another Python, other servers, a browser, TLS, the wheel and the site"
 	@echo "make check   only the checks: ruff, mypy, basedpyright, import-linter"
 	@echo "make pins    renew pins.txt, the versions of the tools and libraries that make installs"
 	@echo "make bench   the speed of this tree beside other job queues; bench/README.md has its options"
@@ -35,6 +36,10 @@ demo:
 dash:
 	@PYTHON="$(PYTHON)" sh .ci/venv build/venv runtime
 	@PYTHONPATH=tests build/venv/bin/python -m support.shop
+
+docs:
+	@PYTHON="$(PYTHON)" sh .ci/venv build/venv docs
+	@build/venv/bin/python -m docsite
 
 test:
 	@PYTHON="$(PYTHON)" sh .ci/venv build/venv dev
@@ -86,4 +91,4 @@ dist:
 
 clean:
 	rm -rf build .mypy_cache .pytest_cache .ruff_cache .hypothesis .import_linter_cache
-	find src tests bench -name __pycache__ -prune -exec rm -rf {} +
+	find src tests bench docsite -name __pycache__ -prune -exec rm -rf {} +
