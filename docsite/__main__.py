@@ -1,4 +1,4 @@
-"""Writes the generated pages of docs/reference, builds the site in build/site, and fails on a warning or a dead link."""
+"""Writes the generated pages, builds the site in build/site, and fails on a warning or a dead link."""
 
 from __future__ import annotations
 

@@ -14,9 +14,12 @@ from typer.core import TyperCommand, TyperGroup
 
 from echomq.cli import chosen_app
 
+_APP_VARIABLE: Final = "ECHOMQ_APP"
+"""Your app, such as `tasks:mq`, for the `echomq` commands. It saves you from typing `--app` or the argument `APP`."""
+
 _App: TypeAlias = Annotated[
     str | None,
-    typer.Option("--app", metavar="APP", envvar="ECHOMQ_APP", help="The app, as in tasks:mq: its server and prefix."),
+    typer.Option("--app", metavar="APP", envvar=_APP_VARIABLE, help="The app, as in tasks:mq: its server and prefix."),
 ]
 
 _COMMON: Final = ("app", "url", "fence", "wire", "json", "help")

@@ -10,7 +10,10 @@ from pathlib import Path
 from echomq.protocol.errors import EchoMQError
 
 BUILD_VARIABLE = "ECHOMQ_BUILD_NATIVE"
-"""Read by `hatch_build.py` at build time: 1 requires the module, 0 skips it."""
+"""Read only while EchoMQ is installed or built: `1` requires the native module, and `0` skips it.
+
+By default the module is built if there is a C compiler.
+"""
 
 _FILE = Path(__file__).parent / "native" / "echomq.so"
 

@@ -21,7 +21,12 @@ if TYPE_CHECKING:
     from echomq.wire.sentinels import PrimaryFinder
 
 ENV_URL: Final = "ECHOMQ_URL"
+"""The server's URL, such as `valkey://localhost:6379/0`. Default: the embedded server.
+
+An app that passes `url`, `home` or `durable=True` ignores it. EchoMQ doesn't read `REDIS_URL` or `VALKEY_URL`.
+"""
 ENV_EMBEDDED: Final = "ECHOMQ_EMBEDDED"
+"""Set it to `0` to make a missing URL an error, so that no process starts an embedded server by accident."""
 
 _log: Final = logging.getLogger("echomq")
 _announced: Final[set[str]] = set()

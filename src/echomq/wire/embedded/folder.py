@@ -15,6 +15,7 @@ from echomq.protocol.errors import EmbeddedServerError
 from echomq.wire.embedded import server_supervisor
 
 HOME_VARIABLE = "ECHOMQ_HOME"
+"""The folder in which the embedded server keeps its data. Default: `.echomq` in your project's root."""
 FOLDER_NAME = ".echomq"
 SOCKET_NAME = "server.sock"
 SOCKET_LIMIT = 107 if sys.platform == "linux" else 103

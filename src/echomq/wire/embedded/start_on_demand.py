@@ -21,6 +21,7 @@ from echomq.wire.url import Target
 START_S = 60.0
 """Seconds a server may take to start responding, including loading its data."""
 IDLE_VARIABLE = "ECHOMQ_IDLE_SECONDS"
+"""How many seconds the embedded server keeps running once no process uses it. Default: 10."""
 _TRIES = 3
 _PROGRESS_S = 2.0
 
