@@ -2,7 +2,8 @@
 
     python examples/django_shop/run.py [PORT]
 
-It needs `pip install 'echomq[django]'`. Jobs go to the embedded server, or to `$ECHOMQ_URL`. Ctrl-C stops all of it.
+First run `pip install '.[django]'` in the clone of EchoMQ. Jobs go to the embedded server, or to `$ECHOMQ_URL`.
+Ctrl-C stops all of it.
 """
 
 import os
