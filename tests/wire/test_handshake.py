@@ -220,7 +220,7 @@ def test_a_server_that_refuses_config_is_not_advised_to_run_it(
 
 def test_the_advised_rights_are_the_manual_s_and_cannot_empty_the_server(start_server: StartServer) -> None:
     rules = server_warnings.acl_advice(Target(user="name")).removeprefix(": ")
-    assert f"    {rules}\n" in (Path(__file__).parents[2] / "docs" / "servers.md").read_text()
+    assert f"\n{rules}\n" in (Path(__file__).parents[2] / "docs" / "servers.md").read_text()
     with start_server().client() as client:
         client.execute(*rules.split())
         for command in ("FLUSHALL", "FLUSHDB", "SWAPDB 0 1", "KEYS *", "FUNCTION FLUSH", "CLIENT PAUSE 1"):
