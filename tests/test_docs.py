@@ -19,16 +19,19 @@ from echomq import errors, jobs
 from echomq.cli.program import build
 from echomq.wire.embedded.start_on_demand import EmbeddedSource
 from support.embedded import IDLE, folder
+from support.manual import files_of
 from support.raw import RawClient
 
 ROOT = Path(__file__).parent.parent
 README = ROOT / "README.md"
-DOCS = sorted((ROOT / "docs").glob("*.md"))
+DOCS = sorted((ROOT / "docs").rglob("*.md"))
 PAGES = [README, *DOCS]
+FOR_USERS = [page for page in DOCS if page.parent.name != "reference" and page.stem not in ("architecture", "protocol")]
 
 ECHOMQ = [sys.executable, "-m", "echomq.cli"]
 PYTHON_BLOCK = re.compile(r"^```python\n(.*?)^```$", re.DOTALL | re.MULTILINE)
-SHELL_LINE = re.compile(r"^    ((?:make|pip|echomq|python) .+)$", re.MULTILINE)
+SHELL_LINE = re.compile(r"^(?:\$ )?((?:make|pip|echomq|python) .+?)(?: +#.*)?$", re.MULTILINE)
+SHELL_BLOCK = re.compile(r"^```(?:sh|console)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 CODE_BLOCK = re.compile(r"^```.*?^```$", re.DOTALL | re.MULTILINE)
 LINK = re.compile(r"\]\(([^)#]*)(?:#([^)]*))?\)")
 INLINE_CODE = re.compile(r"`([^`\n]+)`")
@@ -39,10 +42,9 @@ def programs(page: Path) -> list[str]:
 
 
 def shell_lines(page: Path) -> list[str]:
-    text = PYTHON_BLOCK.sub("", page.read_text(encoding="utf-8"))
-    return SHELL_LINE.findall(text) + [
-        each for each in INLINE_CODE.findall(text) if re.match(r"(make|echomq) \w", each)
-    ]
+    blocks = "".join(SHELL_BLOCK.findall(page.read_text(encoding="utf-8")))
+    inline = [each for each in INLINE_CODE.findall(prose(page)) if re.match(r"(make|echomq) \w", each)]
+    return SHELL_LINE.findall(blocks) + inline
 
 
 def prose(page: Path) -> str:
@@ -60,7 +62,7 @@ def anchors(page: Path) -> set[str]:
 @cache
 def repository() -> dict[Path, str]:
     """The text of the project's files, found without git because a source distribution has none."""
-    folders = (".ci", "bench", "docs", "examples", "native", "src", "tests")
+    folders = (".ci", "bench", "docs", "docsite", "examples", "native", "src", "tests")
     paths = [*ROOT.iterdir(), *(path for name in folders for path in (ROOT / name).rglob("*"))]
     return {
         path: path.read_text(encoding="utf-8", errors="replace")
@@ -73,9 +75,12 @@ FIRST = programs(README)[0]
 LATER = {
     f"{page.stem.replace('-', '_')}_{number}": program
     for page in PAGES
+    if not files_of(page)
     for number, program in enumerate(programs(page))
     if program != FIRST
 }
+NAMED = {name.removesuffix(".py"): program for page in PAGES for name, program in files_of(page).items()}
+"""The programs of the tutorial and the recipes, which have tests of their own."""
 
 
 @pytest.fixture(scope="module")
@@ -130,7 +135,7 @@ def test_every_other_program_runs_as_pasted(name: str, here: Path) -> None:
 @pytest.mark.parametrize("checker", ["mypy", "basedpyright"])
 def test_every_program_passes_the_type_checker(checker: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip(checker, reason=f"{checker} comes with the dev group, not with the test group")
-    files = {"tasks": FIRST, **LATER}
+    files = {"tasks": FIRST, **LATER, **NAMED}
     for name, program in files.items():
         (tmp_path / f"{name}.py").write_text(program, encoding="utf-8")
     if checker == "mypy":
@@ -170,7 +175,7 @@ def help_of(command: str) -> str:
     return result.output
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.relative_to(ROOT).as_posix())
 def test_every_command_that_is_named_exists(page: Path) -> None:
     makefile = (ROOT / "Makefile").read_text(encoding="utf-8")
     known = set(re.findall(r"^([\w-]+):", makefile, re.MULTILINE))
@@ -190,11 +195,21 @@ def test_only_the_notes_on_upgrading_name_a_hidden_command() -> None:
     assert [page.stem for page in PAGES if hidden.search(page.read_text(encoding="utf-8"))] == ["upgrading"]
 
 
-def test_every_option_of_the_worker_is_explained() -> None:
-    options = set(re.findall(r"--[a-z]+(?:-[a-z]+)*", help_of("worker"))) - {"--help"}
-    assert "--log-payloads" in options
-    rows = re.findall(r"^\| (`--.*?) \|", (ROOT / "docs" / "workers.md").read_text(encoding="utf-8"), re.MULTILINE)
-    assert options - set(re.findall(r"--[a-z-]+", " ".join(rows))) == set()
+def test_a_page_that_names_its_files_names_them_all() -> None:
+    """Otherwise no test would run the others."""
+    for page in filter(files_of, PAGES):
+        assert page.stem in ("tutorial", "how-it-works") or page.parent.name == "recipes"
+        assert all(re.match(r"# \w+\.py", program) for program in programs(page)), page.name
+
+
+def test_code_fits_the_width_of_the_site() -> None:
+    lines = [line for page in [README, *FOR_USERS] for code in programs(page) for line in code.splitlines()]
+    assert [line for line in lines if len(line) > 80] == []
+
+
+def test_no_install_line_asks_an_index_for_echomq() -> None:
+    wrong = re.compile(r"pip install (?:-\S+ )*['\"]?echomq\b")
+    assert [str(path.relative_to(ROOT)) for path, text in repository().items() if wrong.search(text)] == []
 
 
 def test_no_program_puts_a_payload_of_its_own_into_a_queue_that_an_app_serves() -> None:
@@ -223,7 +238,7 @@ def test_every_link_and_anchor_leads_somewhere() -> None:
 
 
 def test_every_page_named_in_the_repository_exists() -> None:
-    named = {(path, page) for path, text in repository().items() for page in re.findall(r"docs/[\w-]+\.md", text)}
+    named = {(path, page) for path, text in repository().items() for page in re.findall(r"docs/[\w/-]+\.md", text)}
     assert named
     assert sorted(f"{path.relative_to(ROOT)}: {page}" for path, page in named if not (ROOT / page).exists()) == []
 
@@ -237,7 +252,7 @@ def test_every_cited_section_of_the_protocol_is_a_heading() -> None:
 
 def test_every_page_is_linked_from_readme() -> None:
     linked = {target for target, _ in LINK.findall(prose(README))}
-    assert {f"docs/{page.name}" for page in DOCS} <= linked
+    assert {page.relative_to(ROOT).as_posix() for page in DOCS if page.parent.name != "reference"} <= linked
 
 
 def test_every_error_is_explained() -> None:

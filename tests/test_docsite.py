@@ -1,0 +1,79 @@
+"""What `make docs` does before and after Zensical: generated pages, links that leave docs/, and dead links."""
+
+from __future__ import annotations
+
+import importlib
+import re
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from echomq.cli.program import COMMANDS
+from support.subprocesses import cli
+
+ROOT = Path(__file__).parents[1]
+
+
+@pytest.fixture
+def docsite(monkeypatch):
+    monkeypatch.syspath_prepend(ROOT)
+    return lambda name: importlib.import_module(f"docsite.{name}")
+
+
+@pytest.mark.parametrize("name", ["commands", "variables"])
+def test_a_generated_page_is_up_to_date(docsite, name):
+    generator = docsite(name)
+    assert generator.PAGE.read_text(encoding="utf-8") == generator.page(), "run make docs"
+
+
+def test_the_reference_has_every_command_and_the_flags_of_its_help(docsite):
+    page = docsite("commands").page()
+    assert set(re.findall(r"^## `echomq (\w+)`", page, re.MULTILINE)) == set(COMMANDS)
+    section = page.partition("## `echomq worker`")[2].partition("\n## ")[0]
+    flags = set(re.findall(r"^  (?:-\w, )?(--[a-z-]+)", cli("worker", "--help").stdout, re.MULTILINE))
+    assert "--log-payloads" in flags
+    assert flags - {"--help"} == set(re.findall(r"^\| `(?:-\w, )?(--[a-z-]+)", section, re.MULTILINE))
+
+
+def test_every_variable_that_the_code_reads_is_described(docsite):
+    code = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "src").rglob("*.py"))
+    assert sorted(name for name, _ in docsite("variables").described()) == sorted(
+        set(re.findall(r'"(ECHOMQ_[A-Z_]+)"', code))
+    )
+
+
+def test_every_page_but_the_single_examples_is_in_the_navigation(docsite, tmp_path):
+    docsite("pages").collect(tmp_path)
+    nav = tomllib.loads((ROOT / "docsite" / "zensical.toml").read_text(encoding="utf-8"))["project"]["nav"]
+    assert [name for part in nav for name in part] == ["Learn", "Guides", "Production", "Reference", "Contributing"]
+    pages = {page.relative_to(tmp_path).as_posix() for page in tmp_path.rglob("*.md")}
+    assert {page for page in pages if not page.startswith("examples/")} | {"examples/index.md"} == set(
+        re.findall(r"[\w/-]+\.md", str(nav))
+    )
+
+
+@pytest.mark.parametrize(
+    ("written", "on_the_site"),
+    [
+        ("[a](../jobs.md#retries)", "[a](../jobs.md#retries)"),
+        ("[a\nb](../../README.md#limits)", "[a\nb](../index.md#limits)"),
+        ("[`a`](../../examples/order.py)", "[`a`](../examples/order.md)"),
+        ("[a](../../examples/deploy/Dockerfile)", "[a](../examples/deploy.md#Dockerfile)"),
+        ("[the scripts](../../src/echomq)", "the scripts"),
+        ("[a](../../nothing.md)", "[a](../../nothing.md)"),
+        ("`[a](../../README.md)` [b](https://example.org/)", "`[a](../../README.md)` [b](https://example.org/)"),
+    ],
+)
+def test_a_link_of_the_repository_becomes_one_of_the_site(docsite, written, on_the_site):
+    page = ROOT / "docs" / "recipes" / "webhook.md"
+    assert docsite("pages").with_site_links(written, page, "recipes/webhook.md") == on_the_site
+
+
+def test_a_missing_file_picture_or_anchor_is_a_dead_link(docsite, tmp_path):
+    (tmp_path / "index.html").write_text('<h1 id="top"></h1>')
+    links = ["./", "index.html#top", "https://example.org/", "index.html#lost", "#lost", "lost.html"]
+    (tmp_path / "a.html").write_text("".join(f'<a href="{link}"></a>' for link in links) + '<img src="lost.svg">')
+    assert docsite("links").dead_links(tmp_path) == [
+        f"a.html: {link}" for link in ("#lost", "index.html#lost", "lost.html", "lost.svg")
+    ]

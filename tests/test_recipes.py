@@ -1,0 +1,183 @@
+"""Each recipe's program does what its page says, when it goes well and when it doesn't."""
+
+from __future__ import annotations
+
+import importlib
+import sqlite3
+import sys
+import threading
+from binascii import crc_hqx
+from contextlib import closing
+from datetime import UTC, datetime, timedelta
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from types import SimpleNamespace
+
+import pytest
+
+from echomq import Worker, mint
+from support.manual import DOCS, files_of
+from support.subprocesses import python
+
+
+@pytest.fixture
+def recipe(tmp_path, monkeypatch):
+    """Saves a page's one program in the working directory, and imports it."""
+    names = []
+
+    def load(page):
+        ((name, text),) = files_of(DOCS / "recipes" / f"{page}.md").items()
+        (tmp_path / name).write_text(text, encoding="utf-8")
+        monkeypatch.chdir(tmp_path)
+        monkeypatch.syspath_prepend(tmp_path)
+        names.append(name.removesuffix(".py"))
+        return importlib.import_module(names[-1])
+
+    yield load
+    for name in names:
+        sys.modules.pop(name).mq.close()
+
+
+def browser_for(app):
+    httpx = pytest.importorskip("httpx", reason="httpx comes with the dev group, not with the test group")
+    return httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://localhost")
+
+
+async def test_the_page_shows_the_progress_and_then_the_report(recipe, server):
+    reports = recipe("progress")
+    pages = []
+
+    def work(seconds):
+        pages.append(reports.show(reports.current_job().id))
+
+    reports.time = SimpleNamespace(sleep=work)
+    async with reports.mq.testing(server.url), browser_for(reports.app) as browser:
+        assert "<form" in (await browser.get("/")).text
+        address = (await browser.post("/")).headers["location"]
+        assert "<progress value=0>" in (await browser.get(address)).text
+        await reports.mq.drain(raise_errors=True)
+        assert "<progress value=0.4>" in pages[10]
+        assert (await browser.get(address)).text == "A report of 25 pages"
+
+        reports.time = None
+        address = (await browser.post("/")).headers["location"]
+        await reports.mq.drain()
+        assert "has failed" in (await browser.get(address)).text
+        for unknown in ("nonsense", mint()):
+            assert (await browser.get(f"/reports/{unknown}")).status_code == 404
+
+
+@pytest.fixture
+def api(monkeypatch):
+    """An API that gives each customer the listed answers, and then 200."""
+    answers = {}
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            waiting = answers.get(int(self.path.split("/")[-1].split("?")[0]))
+            self.send_response(waiting.pop() if waiting else 200)
+            self.send_header("Retry-After", "3600")
+            self.end_headers()
+            self.wfile.write(self.path.encode())
+
+        def log_message(self, *args):
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as web:
+        thread = threading.Thread(target=web.serve_forever, args=(0.01,))
+        thread.start()
+        monkeypatch.setenv("API_URL", f"http://127.0.0.1:{web.server_port}")
+        monkeypatch.setenv("no_proxy", "127.0.0.1")
+        yield answers
+        web.shutdown()
+        thread.join()
+
+
+def test_a_429_holds_up_one_customer_and_costs_no_attempt(recipe, api, server):
+    sync = recipe("rate-limited-api")
+    api.update({1: [429], 3: [404], 4: [503]})
+    with sync.mq.testing(server.url):
+        limited, other, missing, unlucky = (sync.fetch.enqueue(customer, 7) for customer in (1, 2, 3, 4))
+        sync.mq.drain_blocking()
+        assert (limited.state(), limited.info().failures) == ("pending", 0)
+        assert other.get(0) == "/customers/2?page=7"
+        assert (missing.state(), missing.info().failures) == ("dead", 1)
+        assert [lane.rate for lane in sync.mq.inspect.lanes("default") if lane.name == "1"] == ["2/1s"]
+        sync.mq.clock.advance(hours=1)
+        sync.mq.drain_blocking()
+        assert (limited.get(0), unlucky.get(0)) == ("/customers/1?page=7", "/customers/4?page=7")
+
+
+def test_an_import_that_fails_goes_on_after_its_last_whole_batch(recipe, server, tmp_path):
+    importer = recipe("long-import")
+    lines = "".join(f'{number},"Tasse, grün"\r\n' for number in range(3_500))
+    (tmp_path / "products.csv").write_text(f"sku,name\r\n{lines}\r\n", encoding="utf-8-sig")
+    with importer.mq.testing(server.url), closing(sqlite3.connect("shop.db")) as db:
+        db.executescript(f"""
+            {importer.CREATE};
+            CREATE TABLE written (sku);
+            CREATE TRIGGER counting AFTER INSERT ON products BEGIN INSERT INTO written VALUES (new.sku); END;
+            CREATE TRIGGER failing BEFORE INSERT ON products WHEN new.sku = '2500' BEGIN SELECT RAISE(ABORT, 'no'); END;
+        """)
+        job = importer.import_products.enqueue("products.csv")
+        importer.mq.drain_blocking()
+        assert job.progress() == "2000 rows"
+        db.execute("DROP TRIGGER failing")
+        importer.mq.clock.advance(seconds=30)
+        importer.mq.drain_blocking(raise_errors=True)
+        assert job.get(0) == 3_500
+        assert db.execute("SELECT count(*), count(DISTINCT sku), min(sku) FROM written").fetchone() == (3500, 3500, "0")
+
+
+def test_the_alarm_is_silent_only_after_a_recent_success(recipe, server, tmp_path, monkeypatch):
+    monkeypatch.setenv("ECHOMQ_URL", server.url)
+    nightly = recipe("nightly-report")
+
+    def check():
+        return python("nightly.py", folder=tmp_path)
+
+    assert check().returncode == 1
+    # Paused, so that a test at 02:00 sees no run but its own.
+    nightly.report.cron("0 2 * * *", name="nightly", paused=True).register()
+    Worker(nightly.mq, burst=True).run()
+    nightly.mq.schedule("nightly").run_now()
+    assert check().stderr.endswith("The nightly report is overdue\n")
+    Worker(nightly.mq, burst=True).run()
+    assert check().returncode == 0
+    assert not nightly.is_overdue(datetime.now(UTC) + timedelta(hours=27))
+    assert nightly.is_overdue(datetime.now(UTC) + timedelta(hours=28))
+
+
+async def test_an_order_is_shipped_after_its_webhook_and_cancelled_without(recipe, server, monkeypatch, capsys):
+    monkeypatch.setenv("TOKEN", "secret")
+    orders = recipe("webhook")
+    async with orders.mq.testing(server.url), browser_for(orders.app) as browser:
+
+        async def pay(order, token="secret"):
+            return await browser.post("/webhook", json={"order": order, "cents": 4200}, headers={"Token": token})
+
+        for order in (1, 2, 3, 3):
+            await browser.post(f"/orders/{order}")
+        assert (await pay(1)).json() is True  # before its job has started
+        await orders.mq.drain(raise_errors=True)
+        assert [(await pay(2)).json() for _ in range(2)] == [True, False]
+        assert [(await pay(3, "wrong")).status_code, (await pay(4)).status_code] == [403, 404]
+        await orders.mq.drain(raise_errors=True)
+        await orders.mq.clock.aadvance(days=1)
+        await orders.mq.drain(raise_errors=True)
+        assert (await pay(3)).json() is False
+        results = [await (await orders.mq.afind(f"order-{order}")).result(0) for order in (1, 2, 3)]
+    assert results == ["shipped", "shipped", "cancelled"]
+    printed = capsys.readouterr().out
+    assert (printed.count("Invoice"), printed.count("4200 cents paid")) == (3, 2)
+
+
+def test_each_queue_gets_a_primary_of_its_own(recipe, cluster, tmp_path, monkeypatch):
+    monkeypatch.setenv("ECHOMQ_URL", cluster.url)
+    events = recipe("many-primaries")
+    assert {cluster.primary_of(queue) for queue in events.QUEUES} == set(cluster.primaries)
+    assert python("events.py", folder=tmp_path).returncode == 0
+    assert sorted(queue.name for queue in events.mq.inspect.queues() if queue.pending) == events.QUEUES
+    worker = python("-m", "echomq", "worker", "events:mq", "--concurrency", "300", "--burst", folder=tmp_path)
+    assert len(set(worker.stdout.splitlines())) == 30
+    obvious = {crc_hqx(f"events-{number}".encode(), 0) % 16384 * 6 // 16384 for number in range(6)}
+    assert len(obvious) == 5
