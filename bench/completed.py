@@ -100,9 +100,9 @@ def weigh(_: int) -> Figures:
 
 def without_the_list(folder: Path) -> Path:
     """Copy the package, with the script that keeps a job's info as it was before it listed jobs."""
-    path = "protocol/lua/record_run_info.lua"
-    old = subprocess.run(["git", "show", f"{BEFORE}:src/echomq/{path}"], cwd=SOURCE, check=True, capture_output=True)
-    (shutil.copytree(SOURCE, folder / "echomq") / path).write_bytes(old.stdout)
+    then, now = "protocol/lua/record_run_info.lua", "protocol/lua/workers/record_run_info.lua"
+    old = subprocess.run(["git", "show", f"{BEFORE}:src/echomq/{then}"], cwd=SOURCE, check=True, capture_output=True)
+    (shutil.copytree(SOURCE, folder / "echomq") / now).write_bytes(old.stdout)
     return folder
 
 

@@ -1,5 +1,5 @@
 /* Wakes workers when jobs stop being active, but no more than the concurrency ceiling now allows (protocol §7, §12.2).
- * Mirrors lua/lib/ceiling.lua. A wake is only a hint, so none is pushed if a key has the wrong type. */
+ * Mirrors lua/queues/lib/ceiling.lua. A wake is only a hint, so none is pushed if a key has the wrong type. */
 #include <ctype.h>
 #include <stdlib.h>
 

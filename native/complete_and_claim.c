@@ -1,5 +1,5 @@
 /* EMQ.COMPLETEANDCLAIM 2 pending active lease n id token result ttl...: does EMQ.COMPLETEMANY and then EMQ.CLAIM.
- * Mirrors lua/complete_and_claim.lua, and falls back to it before any write if either command would. */
+ * Mirrors lua/leases/complete_and_claim.lua, and falls back to it before any write if either command would. */
 #include "claim_complete.h"
 
 #define VERB "EMQ.COMPLETEANDCLAIM"

@@ -1,6 +1,6 @@
 /* EMQ.DELAY 3 row active schedule id token in|at due: makes an active job scheduled, without counting an attempt,
- * failure or stall (protocol §5). Mirrors lua/delay.lua, and falls back to it before any write if the job is in a lane
- * or cancelled. */
+ * failure or stall (protocol §5). Mirrors lua/leases/delay.lua, and falls back to it before any write if the job is in
+ * a lane or cancelled. */
 #include "emq.h"
 
 #define VERB "EMQ.DELAY"

@@ -1,4 +1,4 @@
-/* EMQ.ENQUEUE 2 row pending id payload: admits one flat job (protocol §5). Mirrors lua/enqueue.lua. */
+/* EMQ.ENQUEUE 2 row pending id payload: admits one flat job (protocol §5). Mirrors lua/jobs/enqueue.lua. */
 #include "emq.h"
 
 #define VERB "EMQ.ENQUEUE"

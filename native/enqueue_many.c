@@ -1,5 +1,5 @@
-/* EMQ.ENQUEUEMANY 1 pending id payload...: admits flat jobs in one call, each as EMQ.ENQUEUE would (protocol §5, §12.3).
- * Mirrors lua/enqueue_many.lua. */
+/* EMQ.ENQUEUEMANY 1 pending id payload...: admits flat jobs in one call, each as EMQ.ENQUEUE would (protocol §5,
+ * §12.3). Mirrors lua/jobs/enqueue_many.lua. */
 #include "emq.h"
 
 #define VERB "EMQ.ENQUEUEMANY"

@@ -1,6 +1,6 @@
 /* EMQ.PROMOTE 2 schedule pending base batch: makes due jobs pending, earliest first (protocol §5). Mirrors
- * lua/promote.lua, and falls back to it before any write if a job in the batch belongs to a lane, has a priority or
- * follows another, or if a lane's rest is over. */
+ * lua/jobs/promote.lua, and falls back to it before any write if a job in the batch belongs to a lane, has a priority
+ * or follows another, or if a lane's rest is over. */
 #include <math.h>
 
 #include "emq.h"

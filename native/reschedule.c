@@ -1,5 +1,5 @@
 /* EMQ.RESCHEDULE 2 row schedule id in|at due: moves a scheduled job in time (protocol §5).
- * Mirrors lua/reschedule.lua. */
+ * Mirrors lua/jobs/reschedule.lua. */
 #include "emq.h"
 
 #define VERB "EMQ.RESCHEDULE"

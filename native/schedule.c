@@ -1,5 +1,5 @@
 /* EMQ.SCHEDULE 2 row schedule id payload in|at due: admits one job to run later, fenced by its id (protocol §5).
- * Mirrors lua/schedule.lua. */
+ * Mirrors lua/jobs/schedule.lua. */
 #include "emq.h"
 
 #define VERB "EMQ.SCHEDULE"

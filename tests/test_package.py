@@ -18,6 +18,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 import echomq
+from support import lua_files
 
 ROOT = Path(__file__).parent.parent
 SOURCE = ROOT / "src"
@@ -37,7 +38,7 @@ def run(*words: str, cwd: Path = ROOT, **environment: str) -> str:
 
 
 def test_there_are_lua_files_to_ship() -> None:
-    assert any(name.startswith("echomq/protocol/lua/lib/") for name in PACKAGED)
+    assert sum(name.endswith(".lua") for name in PACKAGED) == len(lua_files.FILES)
     assert {"echomq/py.typed", "echomq/dashboard/static/dash.css"} <= PACKAGED
 
 
@@ -82,8 +83,7 @@ def test_importing_the_package_loads_nothing_heavy() -> None:
 
 
 def test_every_script_says_first_what_it_is_for() -> None:
-    scripts = {path.name: path.read_text() for path in SOURCE.rglob("*.lua")}
-    assert [name for name, text in scripts.items() if not HEADER.match(text)] == []
+    assert [path for path in lua_files.FILES if not HEADER.match(path.read_text())] == []
 
 
 def test_every_python_that_make_would_use_runs() -> None:

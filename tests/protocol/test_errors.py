@@ -5,7 +5,6 @@ from __future__ import annotations
 import ast
 import re
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -14,11 +13,11 @@ from echomq.identity.minter import mint
 from echomq.protocol.errors import LockedError, RateError, Refusal, StateError, decode_refusal, from_reply
 from echomq.protocol.verbs import admin, jobs, workers
 from echomq.wire import connect
+from support import lua_files
 
-LUA = Path(jobs.__file__).parents[1] / "lua"
 REFUSALS = {
     text
-    for file in LUA.rglob("*.lua")
+    for file in lua_files.FILES
     for text in re.findall(r"'(EMQ[A-Z]+ [^'\n]+?)'", file.read_text())
     if not text.endswith(" ")
 }
@@ -92,7 +91,7 @@ def test_a_refusal_has_a_kind_and_may_name_something(text: str, kind: Refusal, n
     assert decode_refusal(text) == (kind, named)
 
 
-PACKAGE = LUA.parents[1]
+PACKAGE = lua_files.FOLDER.parents[1]
 MAY_READ_WORDING = (
     "protocol/errors.py",
     "conformance/scenarios/",  # they check the wording

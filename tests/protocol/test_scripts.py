@@ -6,7 +6,6 @@ import re
 import subprocess
 import sys
 from functools import cache
-from importlib.resources import files
 from pathlib import Path
 
 import pytest
@@ -14,11 +13,10 @@ import pytest
 from echomq.protocol.scripts import Script, registered, script
 from echomq.protocol.verbs import jobs, metrics, repeat
 from support.call_runner import Runner, Scene
+from support.lua_files import FILES, FOLDER, PIECES, SCRIPTS
 from support.raw import ReplyError
 
-FOLDER = files("echomq.protocol") / "lua"
-NAMES = sorted(p.name.removesuffix(".lua") for p in FOLDER.iterdir() if p.name.endswith(".lua"))
-PIECES = sorted(p.name for p in (FOLDER / "lib").iterdir())
+NAMES = sorted(SCRIPTS)
 FIRST_LINE = re.compile(r"#!lua( flags=[a-z,-]+)?")
 # What adds data is refused when the server is full; nothing else may be.
 GROWS = {
@@ -45,7 +43,8 @@ BEST_EFFORT = {"queue_index_add", "queue_index_forget", "queue_index_scanned"}
 
 @cache
 def text_of(name: str) -> str:
-    return (FOLDER / name).read_text("utf-8")
+    """The text of `NAME.lua` or `lib/NAME.lua`, in whichever family it is."""
+    return (PIECES if name.startswith("lib/") else SCRIPTS)[Path(name).stem].read_text("utf-8")
 
 
 def header_of(text: str) -> str:
@@ -53,6 +52,24 @@ def header_of(text: str) -> str:
     lines = text.splitlines()[text.startswith("#!") :]
     end = next((i for i, line in enumerate(lines) if not line.startswith("--")), len(lines))
     return "\n".join(lines[:end])
+
+
+def test_no_two_families_have_a_file_of_the_same_name() -> None:
+    """Scripts and includes are found by name, so one file would hide the other."""
+    families: dict[str, set[str]] = {}
+    for path in FILES:
+        families.setdefault(path.name, set()).add(path.relative_to(FOLDER).parts[0])
+    assert {name: found for name, found in families.items() if len(found) > 1} == {}
+
+
+def test_every_file_is_in_a_family_or_a_lib() -> None:
+    paths = [path.relative_to(FOLDER).as_posix() for path in FILES]
+    assert [path for path in paths if not re.fullmatch(r"(lib|(?!lib/)\w+(/lib)?)/\w+\.lua", path)] == []
+
+
+def test_a_script_that_does_not_exist_has_no_source() -> None:
+    with pytest.raises(FileNotFoundError, match=r"nothing\.lua"):
+        _ = Script("nothing").source
 
 
 def test_a_script_opens_with_its_contract() -> None:
@@ -73,16 +90,16 @@ def test_a_script_opens_with_its_contract() -> None:
 
 def test_a_shared_piece_says_what_it_is_for() -> None:
     for piece in PIECES:
-        assert text_of(f"lib/{piece}").startswith("-- "), piece
+        assert text_of(f"lib/{piece}.lua").startswith("-- "), piece
 
 
 def test_a_shared_piece_is_included_somewhere() -> None:
     for piece in PIECES:
-        assert files_with(rf"-- @include( \w+)* {piece.removesuffix('.lua')}\s"), piece
+        assert files_with(rf"-- @include( \w+)* {piece}\s"), piece
 
 
 def files_with(pattern: str) -> set[str]:
-    names = [f"{name}.lua" for name in NAMES] + [f"lib/{piece}" for piece in PIECES]
+    names = [f"{name}.lua" for name in NAMES] + [f"lib/{piece}.lua" for piece in PIECES]
     return {name for name in names if re.search(pattern, text_of(name))}
 
 
@@ -200,5 +217,4 @@ def test_no_number_is_formatted_as_a_c_long() -> None:
     whole_number = re.compile(
         r"""format\(\s*(['"])(?:(?!\1).)*%[-+ #\d.]*[diouxX]|%[-+ #\d.]*[diouxX][^\n]*\):format"""
     )
-    scripts = Path(str(FOLDER)).rglob("*.lua")
-    assert [path.name for path in scripts if whole_number.search(path.read_text(encoding="utf-8"))] == []
+    assert [path.name for path in FILES if whole_number.search(path.read_text(encoding="utf-8"))] == []

@@ -7,7 +7,6 @@ import pickle
 from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
 from datetime import timedelta
-from importlib.resources import files
 from typing import Any
 
 import pytest
@@ -22,6 +21,7 @@ from support.consumer_scene import until
 from support.deployments.cluster import ClusterServers
 from support.deployments.nodes import Node
 from support.deployments.sentinel import SentinelServers
+from support.lua_files import SCRIPTS
 from support.proxy import Proxy
 from support.servers import Server
 
@@ -78,8 +78,7 @@ DO_NOT_WAIT = {
 
 
 def test_every_script_that_writes_waits_or_has_a_reason_not_to() -> None:
-    folder = (files("echomq.protocol") / "lua").iterdir()
-    flags = {each.name.removesuffix(".lua"): each.read_bytes().splitlines()[0] for each in folder if each.is_file()}
+    flags = {name: path.read_bytes().splitlines()[0] for name, path in SCRIPTS.items()}
     writing = {name for name in flags if b"no-writes" not in flags[name]}
     assert flags.keys() >= replication.REPLICATED
     assert writing - replication.REPLICATED == set(" ".join(DO_NOT_WAIT.values()).split())

@@ -50,7 +50,7 @@ class NodeArgs(NamedTuple):
     link: str
     children: int
     options: tuple[tuple[str, Arg], ...] = ()
-    """Names and values for lua/lib/new_job.lua."""
+    """Names and values for new_job.lua."""
 
 
 _Parts = Sequence[Sequence[NodeArgs]]

@@ -1,8 +1,11 @@
 """Load the Lua scripts, resolve their includes and compute their SHA-1.
 
-A line `-- @include NAME` inserts `lua/lib/NAME.lua`, at most once per script. Lua creates a script's functions on every
-call, so those that few calls need are included inside a block, by one indented line of names: only that block has them.
-The word `SELF` is replaced by the name that the script uses in refusals.
+A script is `lua/FAMILY/NAME.lua`. The families only help readers: a name is unique across them, and a file can move to
+another family without changing any script.
+
+A line `-- @include NAME` inserts `NAME.lua` from `lua/lib/` or from any family's `lib/`, at most once per script. Lua
+creates a script's functions on every call, so those that few calls need are included inside a block, by one indented
+line of names: only that block has them. The word `SELF` is replaced by the name that the script uses in refusals.
 """
 
 from __future__ import annotations
@@ -11,7 +14,10 @@ import re
 from functools import cache, cached_property
 from hashlib import sha1
 from importlib.resources import files
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from importlib.resources.abc import Traversable
 
 NATIVE: Final = frozenset(
     {
@@ -35,9 +41,24 @@ _NO_CODE: Final = re.compile(r"^[ \t]*(?:--(?! @include ).*)?\n", re.MULTILINE)
 
 
 @cache
+def _files() -> dict[str, Traversable]:
+    """Return the Lua files by their paths without the family: `NAME.lua` or `lib/NAME.lua`."""
+    found: dict[str, Traversable] = {}
+    folders = [_FOLDER]
+    for folder in folders:
+        prefix = "lib/" if folder.name == "lib" else ""
+        for entry in folder.iterdir():
+            if entry.name.endswith(".lua"):
+                found[prefix + entry.name] = entry
+            elif entry.is_dir():
+                folders.append(entry)
+    return found
+
+
+@cache
 def _pieces(path: str) -> list[str]:
     """Split a Lua file into code, and then the indent, the names and the following code of each include."""
-    text = (_FOLDER / path).read_text("utf-8")
+    text = _files().get(path, _FOLDER / path).read_text("utf-8")  # an unknown name raises FileNotFoundError
     return _INCLUDE.split(_NO_CODE.sub("", text))
 
 

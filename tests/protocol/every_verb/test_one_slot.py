@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from importlib.resources import files
 
 from echomq.protocol.keys import slot_of
 from support.call_runner import Runner, Scene
 from support.deployments.managed import NO_ADMIN
 from support.every_verb import ALONE, FLOWS
+from support.lua_files import SCRIPTS
 from support.servers import Server
 
 
 def test_no_script_asks_for_keys_of_other_slots() -> None:
-    scripts = [each for each in (files("echomq.protocol") / "lua").iterdir() if each.is_file()]
-    assert [each.name for each in scripts if "allow-cross-slot-keys" in each.read_text("utf-8")] == []
+    assert [name for name, path in SCRIPTS.items() if "allow-cross-slot-keys" in path.read_text("utf-8")] == []
 
 
 def test_no_verb_even_tries_another_key_or_command(start_server: Callable[..., Server]) -> None:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
-from importlib.resources import files
 
 import pytest
 
@@ -15,12 +14,12 @@ from echomq.protocol.call import Arg
 from echomq.protocol.scripts import script
 from support.call_runner import Scene
 from support.every_verb import ALONE, FLOWS, every_key, kept, put_back
+from support.lua_files import SCRIPTS
 from support.raw import ReplyError
 
 pytestmark = pytest.mark.leaves_unsound("a key of the queue holds what no client of the protocol writes")
 
 OTHER_TYPES = (("RPUSH", "x"), ("SET", "abc"), ("HSET", "x", "1"))
-LUA = files("echomq.protocol") / "lua"
 GHOST = "EMQSTALE job gone"
 """The refusal of a verb that has met a member without a row, which it drops (protocol §5)."""
 
@@ -82,22 +81,18 @@ def test_a_script_writes_to_no_other_queue_than_that_of_its_first_key(scene: Sce
         assert kept(other) == before
 
 
-def scripts() -> list[str]:
-    return sorted(path.name.removesuffix(".lua") for path in LUA.iterdir() if path.name.endswith(".lua"))
-
-
 def test_every_script_that_writes_is_among_the_calls(scene: Scene) -> None:
     called: set[str] = set()
     for build in (*ALONE.values(), *FLOWS.values()):
         put_back(scene, {})
         used = build(scene).script
         called |= {used.name} if used else set()
-    writing = {name for name in scripts() if "no-writes" not in (LUA / f"{name}.lua").read_text().partition("\n")[0]}
+    writing = {name for name, path in SCRIPTS.items() if "no-writes" not in path.read_text().partition("\n")[0]}
     assert {name for name in writing - called - ELSEWHERE if not name.startswith("flow_")} == set()
 
 
 def test_no_script_takes_a_later_key_as_it_is_given(scene: Scene) -> None:
-    text = {name: script(name).source for name in scripts()}
+    text = {name: script(name).source for name in SCRIPTS}
     later = {name for name, source in text.items() if re.search(r"KEYS\[[^1]|KEYS\[1\d|\(KEYS\)", source)}
     # The first only asks whether the key exists, the second belongs to no queue.
     # The last two serve many queues at once, and declare one key of each, as managed services demand.

@@ -23,7 +23,7 @@ _CODE: Final = re.compile(
 """A call with its source lines, and the words that Python puts between exceptions."""
 
 _CHILDREN: Final = re.compile(r"(?:child (?:JOB\w{11}|\*) failed: )+")
-"""What `lua/lib/tell_parent.lua` puts before a child's error, once for each generation."""
+"""What `tell_parent.lua` puts before a child's error, once for each generation."""
 _TYPE: Final = re.compile(r"[^\W\d][\w.<>]*(?:: |$)|")
 _NUMBERED: Final = r"(?=[^\W\d]*\d)\w+"
 _VARIABLE: Final = re.compile(

@@ -55,7 +55,7 @@ class HoldReason(Enum):
 
 
 def room(seen: QueueView) -> dict[HoldReason, int]:
-    """Return how many claims each of a queue's own limits allows now, as `lua/lib/rate_ceiling_pause.lua` does."""
+    """Return how many claims each of a queue's own limits allows now, as `rate_ceiling_pause.lua` does."""
     limits, found = seen.settings, {HoldReason.PAUSED: 0} if seen.paused else {}
     if limits.ceiling:
         found[HoldReason.CEILING] = max(limits.ceiling - seen.active, 0)

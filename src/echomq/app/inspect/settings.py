@@ -30,7 +30,7 @@ def change_settings(queue: str, changes: Mapping[str, int | None]) -> Plan[None]
 
 
 def dead_to_delete(queue: str, seen: QueueView, new: QueueSettings, scan: int = sys.maxsize) -> Plan[int]:
-    """Count the dead jobs beyond new limits, as `lua/trim_dead.lua` will find them; 0 if the limits are unchanged.
+    """Count the dead jobs beyond new limits, as `trim_dead.lua` will find them; 0 if the limits are unchanged.
 
     It reads the age of about `scan` jobs, and counts the others as too old.
     """

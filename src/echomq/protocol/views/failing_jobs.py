@@ -14,7 +14,7 @@ from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.queue_view import number
 
 MOST: Final = 200
-"""How many failing jobs a queue keeps track of. `lua/lib/record_failing.lua` has the same number."""
+"""How many failing jobs a queue keeps track of. `record_failing.lua` has the same number."""
 
 _VIEW_FAILING = script("view_failing")
 

@@ -120,7 +120,7 @@ def run_of(started: str | None, token: int) -> tuple[int | None, str | None]:
 def from_row(
     queue: str, job_id: str, state: State, now_ms: int, at: Reply, payload_bytes: int, row: Mapping[bytes, bytes]
 ) -> JobView:
-    """Decode a row. A listing has only the fields that `lua/lib/describe_job.lua` names."""
+    """Decode a row. A listing has only the fields that `describe_job.lua` names."""
     field = row.get
     attempts = number(field(b"attempts")) or 0
     completed = state is State.COMPLETED

@@ -108,7 +108,7 @@ def minted_ms(job_id: str) -> int | None:
 
 
 def earliest_due_ms(reply: Reply) -> int | None:
-    """Decode the reply of lua/lib/head_times.lua. No job is due before it was minted."""
+    """Decode the reply of head_times.lua. No job is due before it was minted."""
     times = (
         max(minted + as_int(delay_ms), as_int(due_ms))
         for job_id, due_ms, delay_ms in map(as_list, as_list(reply))

@@ -12,7 +12,7 @@ if wrong then return wrong end
 local refused = check_job_id(ARGV[1])
 if refused then return refused end
 if id_is_taken(ARGV[1]) then return 0 end
--- Written out, because lib/new_job.lua would have every plain send create the functions of lanes.
+-- Written out, because new_job.lua would have every plain send create the functions of lanes.
 redis.call('ZADD', base .. 'pending', 0, ARGV[1])
 redis.call('HSET', row_of(ARGV[1]), 'state', 'pending', 'attempts', '0', 'payload', ARGV[2])
 wake(1)

@@ -3,7 +3,7 @@
 -- Twin: EMQ.CLAIM, for flat jobs.
 -- KEYS[1] -> pending   KEYS[2] -> active
 -- ARGV[1] -> lease ms  ARGV[2] -> n
--- returns the reply of lib/claim_reply.lua; why is '' when n were found, else empty, paused, ceiling or rate; ERR arity,
+-- returns the reply of claim_reply.lua; why is '' when n were found, else empty, paused, ceiling or rate; ERR arity,
 --   ERR lease, ERR n
 -- @include check_shape
 local wrong = check_shape('EMQ.CLAIM', 2, 2)

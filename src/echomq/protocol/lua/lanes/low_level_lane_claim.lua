@@ -4,7 +4,7 @@
 -- claim.lua.
 -- KEYS[1] -> ring     KEYS[2] -> active
 -- ARGV[1] -> base     ARGV[2] -> lease ms   ARGV[3] -> weighted, or one job
--- returns the reply of lib/claim_reply.lua; why is '' when a lane was served, else empty, paused, ceiling or rate
+-- returns the reply of claim_reply.lua; why is '' when a lane was served, else empty, paused, ceiling or rate
 -- @include lease
 -- @include lane_rotation
 -- @include lane_weight
