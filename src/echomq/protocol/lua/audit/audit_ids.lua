@@ -11,6 +11,7 @@ collect_garbage(12)
 local NAMES = { pending = 'pending', active = 'active', schedule = 'scheduled', dead = 'dead' }
 local SUBKEY_TYPES = { dependencies = 'string', processed = 'hash', failed = 'hash', unsuccessful = 'hash' }
 local out, waiting_parents, awaiting_parents = {}, {}, {}
+
 -- Run a command; nil if the key has the wrong type.
 local function read(...)
   local value = redis.pcall(...)
@@ -18,21 +19,26 @@ local function read(...)
   if string.find(value.err, 'WRONGTYPE', 1, true) ~= 1 then error(value.err) end
   return nil
 end
+
 local function recorded(parent, subkey, id) return read('HEXISTS', row_of(parent) .. ':' .. subkey, id) == 1 end
+
 -- Whether the parent still waits for this child. A death that failed the parent does not end the wait (protocol §8).
 local function awaited(id, parent)
   return not recorded(parent, 'processed', id) and not recorded(parent, 'unsuccessful', id)
 end
+
 -- Whether the parent is waiting with no record of a death that should have killed it. A reprocessed parent has one.
 local function missed_death(id, parent)
   if not awaited(id, parent) or recorded(parent, 'failed', id) then return false end
   local row = read_row(parent, 'state')
   return row and row[1] == 'awaiting_children'
 end
+
 local function breach(id, text)
   out[#out + 1] = id
   out[#out + 1] = text
 end
+
 -- Return the sets that contain an id, the state that the last one implies, and a wrong score with the right one.
 local function found(id, groups, priority)
   local places, name, off, right = {}, nil, nil, nil
@@ -50,6 +56,7 @@ local function found(id, groups, priority)
   if #places == 0 then look(base .. 'flow:held', 'pending', 'pending', false) end
   return places, name, off, right
 end
+
 -- Whether a parent's subkeys have the right types. Reports a breach for each that does not.
 local function parent_keys_readable(id)
   local types_ok = true
@@ -62,6 +69,7 @@ local function parent_keys_readable(id)
   end
   return types_ok
 end
+
 -- Whether a job's wait should be over, but it is not due (protocol §15). One that was delayed since then, or has failed
 -- before it loaded its memo, is due at another time for a reason.
 local function has_missed_news(id, waits)
@@ -72,6 +80,7 @@ local function has_missed_news(id, waits)
   -- @include now
   return has_come and (tonumber(read('ZSCORE', base .. 'schedule', id) or nil) or 0) > now
 end
+
 local i = 1
 while i <= #ARGV do
   local id, groups, seen = ARGV[i], {}, {}

@@ -10,16 +10,20 @@
 -- @include lane_names
 collect_garbage(12)
 local read = {}
+
 function read.open(group)
   local readable, open = pcall(lane_open, group)
   return readable and open and lane_state(group)
 end
+
 function read.active(group) return lane_state(group) .. ' ' .. (redis.call('HGET', base .. 'gactive', group) or '0') end
+
 function read.unused(group)
   if not lane_idle(group) then return false end
   return redis.call('HGET', base .. 'lanes:jobs', group)
     or (redis.call('HEXISTS', base .. 'lanes:rules', group) == 1 or not lane_has_setting(group)) and ''
 end
+
 local out = {}
 for i = 2, #ARGV do
   local value = read[ARGV[1]](ARGV[i])

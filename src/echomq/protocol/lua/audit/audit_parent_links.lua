@@ -9,11 +9,13 @@
 -- @include tell_parent
 collect_garbage(12)
 local out = {}
+
 local function note(child, queue, parent)
   if queue ~= ARGV[1] then return end
   out[#out + 1] = child
   out[#out + 1] = parent
 end
+
 for i = 2, #ARGV do
   local row = read_row(ARGV[i], 'parent', 'parent_queue', 'also')
   if row and row[1] then

@@ -7,10 +7,12 @@
 -- @include add_flow_nodes
 local MOVE = 500
 local held, pending = base .. 'flow:held', base .. 'pending'
+
 local function unfinished()
   if ARGV[1] == '' then return redis.call('EXISTS', KEYS[1]) end
   return redis.call('LPOS', KEYS[1], ARGV[1]) and 1 or 0
 end
+
 local function move_some(from, to)
   local ids, priorities = redis.call('ZRANGE', from, 0, MOVE - 1), {}
   if redis.call('ZCOUNT', from, 0, 0) < redis.call('ZCARD', from) then
@@ -19,6 +21,7 @@ local function move_some(from, to)
   add_all_pending(to, ids, 1, priorities)
   redis.call('ZREMRANGEBYRANK', from, 0, MOVE - 1)
 end
+
 if unfinished() == 0 then return 0 end
 check_types('pending', 'flow:held')
 local parts = base .. 'flow:parts:' .. redis.call('LINDEX', KEYS[1], 0)

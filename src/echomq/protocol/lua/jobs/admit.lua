@@ -1,5 +1,6 @@
 #!lua
 -- admit: add one job with any options, such as a lane, a run-at time or a deduplication key (protocol §5, §6, §7).
+-- A job without options takes the shorter enqueue.lua, and one with only a time takes schedule.lua.
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> payload   ARGV[3...] -> name, value ... of the options that are set:
 --   `in` or `at`, in ms; `priority`; `group`, and `lane`, the text that it was named by, and `lane_rule` (lane_rules.lua);

@@ -1,5 +1,6 @@
 #!lua
 -- admit many: add up to 1,000 jobs, each as `admit` would, but none with a deduplication key (protocol §5, §6, §12.3).
+-- For jobs without options, see enqueue_many.lua.
 -- KEYS[1] -> the first job's row
 -- ARGV -> id, payload, options, id ...; the options are those of admit.lua, as a JSON object of strings, and for a
 --   gathered child the row's `parent`, `parent_policy` and `parent_queue` (protocol §15)
@@ -26,6 +27,7 @@ skip_absent_settings()
 -- Jobs with the same options are of one kind, which is read and checked once. Those of one lane share a `lane`, in which
 -- the flat jobs count as the lane ''.
 local kinds, lanes, apply_rule = {}, {}, nil
+
 local function new_kind(text)
   local options = cjson.decode(text)
   local group, due, refused = options.group, due_of(options)
@@ -40,6 +42,7 @@ local function new_kind(text)
   lanes[group or ''] = lane
   return { options = options, fields = row_options(options), lane = lane, due = due and string.format('%.0f', due) }
 end
+
 local any_taken = any_id_is_taken(1, #ARGV, 3)
 local answers, seen, filled, timed, priorities = {}, {}, {}, {}, {}
 for i = 1, #ARGV, 3 do

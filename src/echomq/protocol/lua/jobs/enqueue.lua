@@ -1,5 +1,6 @@
 #!lua
--- enqueue: adds one flat job (protocol §5). Twin: EMQ.ENQUEUE.
+-- enqueue: add one job that has no lane, time, priority or key (protocol §5). Twin: EMQ.ENQUEUE.
+-- For a job with only a time, see schedule.lua; for any other option, admit.lua.
 -- KEYS[1] -> row   KEYS[2] -> pending
 -- ARGV[1] -> id    ARGV[2] -> payload
 -- returns 1; 0 when the id has a row or a stored result (nothing written); ERR arity, EMQKIND

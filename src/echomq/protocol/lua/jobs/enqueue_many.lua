@@ -1,5 +1,6 @@
 #!lua
 -- enqueue many: adds flat jobs in one call, each as `enqueue` would (protocol §5, §12.3). Twin: EMQ.ENQUEUEMANY.
+-- For jobs with options, see admit_many.lua.
 -- KEYS[1] -> pending
 -- ARGV -> id, payload, id, payload ...
 -- returns 1 or 0 per job, in order; EMQKIND for any of them refuses all, before the first write; ERR arity

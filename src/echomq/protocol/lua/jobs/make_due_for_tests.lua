@@ -43,11 +43,13 @@ end
 for _, id in ipairs(best_effort('ZRANGE', base .. 'flow:parents', 0, -1) or {}) do
   if best_effort('HEXISTS', base .. 'job:' .. id, 'at') == 1 then best_effort('HINCRBY', base .. 'job:' .. id, 'at', '-' .. ARGV[1]) end
 end
+
 local function move_starts(key)
   local starts = best_effort('LRANGE', key, 0, -1) or {}
   for _, start in ipairs(starts) do redis.call('RPUSH', key, string.format('%.0f', (tonumber(start) or 0) - span)) end
   return starts[1] and redis.call('LTRIM', key, #starts, -1)
 end
+
 for i = 2, #ARGV do
   if move_starts(ARGV[i]) or string.find(best_effort('GET', ARGV[i]) or '', ':%d+$') then
     redis.call('PEXPIRE', ARGV[i], string.format('%.0f', redis.call('PTTL', ARGV[i]) - span))

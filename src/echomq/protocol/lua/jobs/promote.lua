@@ -1,6 +1,7 @@
 #!lua flags=allow-oom
 -- promote: make due scheduled jobs pending, earliest first, and end as many due rests of lanes, at most 1,000
 -- (protocol §5, §6). Twin: EMQ.PROMOTE, for flat jobs without a priority.
+-- To make a job due sooner, see reschedule.lua, or end_wait.lua for one that waits for a signal or for children.
 -- KEYS[1] -> schedule   KEYS[2] -> pending
 -- ARGV[1] -> base       ARGV[2] -> batch
 -- Skips up to 1,000 jobs whose lane has a key of the wrong type, and returns that error if nothing else was due.

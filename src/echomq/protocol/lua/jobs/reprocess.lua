@@ -2,6 +2,7 @@
 -- reprocess: requeue a dead job, resetting failures and lapses but not the token (protocol §7). It no longer expires.
 -- It takes its deduplication key back, without a window unless the key still names it. If another live job holds the key, it gives
 -- the key up.
+-- This is how a dead job is retried. For the retry after a failed attempt, see retry.lua.
 -- KEYS[1] -> row   KEYS[2] -> dead   KEYS[3] -> pending
 -- ARGV[1] -> id
 -- returns 1; -1 no row; EMQSTATE not dead; EMQSTATE <child> is a deleted child. A job with a lane returns to it; a
@@ -32,9 +33,11 @@ if deleted then return redis.error_reply('EMQSTATE ' .. deleted .. ' is a delete
 local key = row[7] ~= '' and row[7]
 local taken, _, window
 if key then taken, _, window = dedup_key_holder(key) end
+
 local function withdraw(queue, parent)
   best_effort('LREM', base .. 'flow:outbox', 1, death_entry(id, queue, parent, policy_of(row[5]), row[6] or ''))
 end
+
 if row[3] and row[4] then withdraw(row[3], row[4]) end
 for queue, parent in further_parents(row[9]) do withdraw(queue, parent) end
 redis.call('ZREM', base .. 'dead', id)

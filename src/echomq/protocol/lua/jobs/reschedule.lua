@@ -1,5 +1,6 @@
 #!lua flags=allow-oom
 -- reschedule: moves a scheduled job in time (protocol §5). Twin: EMQ.RESCHEDULE.
+-- For an active job, see delay.lua.
 -- KEYS[1] -> row   KEYS[2] -> schedule
 -- ARGV[1] -> id    ARGV[2] -> in | at   ARGV[3] -> ms
 -- returns 1; -1 no row; EMQSTATE reschedule not scheduled; ERR arity, ERR mode, ERR due, EMQKIND

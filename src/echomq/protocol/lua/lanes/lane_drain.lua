@@ -1,6 +1,7 @@
 #!lua flags=allow-oom
 -- lane drain: delete up to `limit` of a lane's pending jobs (protocol §6, §8). Active jobs and other lanes stay, as do
 -- jobs whose parent has a key of the wrong type.
+-- For the jobs without a lane, see drain.lua.
 -- KEYS[1] -> base key of the queue (any key of it)   KEYS[2] -> lane   KEYS[3] -> ring
 -- ARGV[1] -> group   ARGV[2] -> limit
 -- returns how many; fewer than the limit once nothing is left to delete

@@ -1,14 +1,17 @@
 #!lua flags=allow-oom
 -- lane weight: set how many jobs a lane gets in its turn (protocol §6).
+-- A claim applies the weight in weighted_turns.lua.
 -- KEYS[1] -> gweight
 -- ARGV[1] -> group   ARGV[2] -> w >= 1, or none to lift it   ARGV[3] -> the lane's name; optional
 -- returns 1; ERR for a w that is no positive integer
 -- @include parse_number
 -- @include lane_names
+
 local function end_turn()
   local owed = base .. 'turn:lane'
   if string.match(best_effort('GET', owed) or '', '^%w+') == ARGV[1] then redis.call('DEL', owed) end
 end
+
 if ARGV[2] == 'none' then
   if redis.call('HDEL', KEYS[1], ARGV[1]) == 1 then forget_lane_if_unused(ARGV[1]) end
   end_turn()

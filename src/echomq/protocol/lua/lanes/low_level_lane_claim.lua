@@ -15,7 +15,9 @@ local refused
 deadline, refused = lease_until('lane claim', ARGV[2])
 if not deadline then return refused end
 local room, why = allowed_claims(100000)
+
 local function share(group) return ARGV[3] == 'weighted' and math.min(weight_of(group), room) or 1 end
+
 if room > 0 then
   why = ''
   check_claim_types()

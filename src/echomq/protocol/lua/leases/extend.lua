@@ -1,5 +1,6 @@
 #!lua flags=allow-oom
 -- extend: set a new lease deadline for an active job (protocol §5).
+-- Workers use renew_leases.lua instead.
 -- KEYS[1] -> active   KEYS[2] -> row
 -- ARGV[1] -> id       ARGV[2] -> token   ARGV[3] -> lease ms
 -- returns 1; -1 gone; EMQSTALE extend token mismatch; EMQSTATE extend not active; ERR lease

@@ -1,5 +1,6 @@
 #!lua flags=allow-oom
 -- lapsed requeue one lane: requeue one lane's jobs whose leases expired, scanning at most `limit` leases (protocol §6).
+-- Workers run lapsed_requeue_or_dead.lua instead.
 -- KEYS[1] -> active   KEYS[2] -> base key of the queue (any key of it)
 -- ARGV[1] -> group    ARGV[2] -> limit
 -- returns how many of that group

@@ -2,6 +2,7 @@
 -- lapsed requeue or dead: count a lapse for each expired lease and requeue the job, or make it dead if it reached
 -- max_stalled or was cancelled (protocol §5). If a key of the wrong type prevents that, the job stays active and
 -- uncounted, and the others go on.
+-- Workers use this, and not lapsed_requeue_uncounted.lua or lapsed_requeue_one_lane.lua.
 -- KEYS[1] -> active   KEYS[2] -> pending   KEYS[3] -> dead
 -- ARGV[1] -> base     ARGV[2] -> max_stalled   ARGV[3] -> limit   ARGV[4] -> the name of a worker, optional
 -- Optional, from consumers (§12.5): ARGV[5] -> most lapses alone, 0 to ignore the marks of runs   ARGV[6] -> reprieve
@@ -24,12 +25,14 @@ local recovered, dead, cancelled, claimable = {}, {}, {}, 0
 local max_alone, reprieve, lease = tonumber(ARGV[5] or 0), tonumber(ARGV[6] or 0), tonumber(ARGV[7] or 0)
 local held, reprieved = {}, 0
 for i = 8, #ARGV, 2 do held[ARGV[i]] = ARGV[i + 1] end
+
 local function extend(id, ms)
   local deadline = string.format('%.0f', math.min(now + ms, MAX_INTEGER))
   redis.call('ZADD', base .. 'active', 'XX', deadline, id)
   reprieved = reprieved + 1
   return deadline
 end
+
 each_lapsed_lease(limit, function(id, group, stalled, cancel_reason)
   local token, run, reprieved_until, alone = unpack(read_row(id, 'attempts', 'run', 'reprieve', 'stalled_alone'))
   if held[id] == token then return extend(id, lease) end

@@ -1,6 +1,7 @@
 #!lua flags=allow-oom
 -- release: make an active job pending again; attempts and failures are unchanged (protocol §5). A job cancelled
 -- meanwhile becomes dead.
+-- release_parent.lua and release_schedule.lua are unrelated: they end the wait of a parent and of a schedule.
 -- KEYS[1] -> row   KEYS[2] -> active   KEYS[3] -> pending
 -- ARGV[1] -> id    ARGV[2] -> token    ARGV[3] -> base
 -- returns 1; dead: it was cancelled; EMQSTALE job gone; EMQSTALE release token mismatch; EMQSTATE release not active

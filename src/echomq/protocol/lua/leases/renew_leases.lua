@@ -1,6 +1,7 @@
 #!lua flags=allow-oom
 -- renew leases: extend the leases of active jobs, lock them for two lease periods and return their cancel requests
 -- (protocol §2, §3, §7).
+-- Workers use this. extend.lua and extend_many.lua only move the deadlines.
 -- KEYS[1] -> active
 -- ARGV[1] -> base   ARGV[2] -> lease ms   ARGV[3] -> field: the row's `lock` field too, where the server knows
 --   hash-field

@@ -1,6 +1,7 @@
 #!lua flags=allow-oom
 -- retry: after a failed attempt, schedule the job again or make it dead (protocol §3, §5). A job that would be retried
 -- but was cancelled meanwhile becomes dead as cancelled.
+-- To run a dead job again, see reprocess.lua.
 -- KEYS[1] -> active   KEYS[2] -> schedule   KEYS[3] -> dead   KEYS[4] -> row
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> delay ms   ARGV[4] -> max   ARGV[5] -> error   ARGV[6] -> base
 -- ARGV[7] -> id of the on_failure callback   ARGV[8] -> its payload   ARGV[9] -> its options   ARGV[10...] -> the same

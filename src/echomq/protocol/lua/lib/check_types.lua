@@ -2,11 +2,14 @@
 -- the keys that a call will write, so that a key of the wrong type fails it before the first write.
 -- @include key_prefix
 -- @include lane_counts
+
 local function check_types(...)
   for _, name in ipairs({ ... }) do redis.call('ZCARD', base .. name) end
 end
+
 -- Returns lane_claimable, which it has to read anyway.
 local ring_checked, settings_checked
+
 local function check_lane_types(group)
   if not group then return end
   ring_checked = ring_checked or redis.call('LLEN', base .. 'ring')

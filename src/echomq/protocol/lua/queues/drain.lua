@@ -1,6 +1,7 @@
 #!lua flags=allow-oom
 -- drain: delete up to `limit` flat pending jobs and, on request, scheduled ones (protocol §7, §8). Active jobs, lanes
 -- and schedules stay, as do jobs whose parent has a key of the wrong type.
+-- For a lane's jobs, see lane_drain.lua.
 -- KEYS[1] -> base key of the queue (any key of it)   KEYS[2] -> pending   KEYS[3] -> schedule, optional
 -- ARGV[1] -> limit
 -- returns how many; fewer than the limit once nothing is left to delete, including parents that the drain released

@@ -14,6 +14,7 @@ local refused = obliterate_guard(ARGV[1])
 if refused then return refused end
 local left = tonumber(ARGV[2])
 delete_wrong_types()
+
 -- Delete a job, its result and the waiting parents above it, which are in no set.
 local function erase(id, is_active)
   local link = read_row(id, 'parent', 'parent_queue', 'group')
@@ -29,6 +30,7 @@ local function erase(id, is_active)
   local above = link[1] and not link[2] and read_row(link[1], 'state')
   if above and above[1] == 'awaiting_children' then erase(link[1]) end
 end
+
 local function empty(set, is_active)
   while left > 0 do
     local ids = redis.call('ZRANGE', set, 0, math.min(left, 1000) - 1)
@@ -37,11 +39,13 @@ local function empty(set, is_active)
     for _, id in ipairs(ids) do erase(id, is_active) end
   end
 end
+
 for _, digest in ipairs(redis.call('LPOP', base .. 'flow:adding', left) or {}) do
   redis.call('UNLINK', base .. 'flow:parts:' .. digest)
   left = left - 1
 end
 for _, name in ipairs(PLACES) do empty(base .. name, name == 'active') end
+
 -- Delete the lanes that `command` finds in a key, one after the other. A lane stays listed until it is empty.
 local function erase_lanes(command, name, ...)
   while left > 0 do
@@ -56,6 +60,7 @@ local function erase_lanes(command, name, ...)
     left = left - 1
   end
 end
+
 erase_lanes('LINDEX', 'ring', -1)
 for _, name in ipairs(LANE_HASHES) do erase_lanes('HRANDFIELD', name) end
 erase_lanes('SRANDMEMBER', 'paused')

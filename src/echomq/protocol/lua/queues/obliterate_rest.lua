@@ -18,12 +18,14 @@ local reached = { meta = true, ring = true, paused = true, ['flow:adding'] = tru
 for _, names in ipairs({ PLACES, REGISTRIES, LANE_HASHES, HINTS }) do
   for _, name in ipairs(names) do reached[name] = true end
 end
+
 local function placed(id, group)
   for _, name in ipairs(PLACES) do
     if redis.call('ZSCORE', base .. name, id) then return true end
   end
   return group and best_effort('ZSCORE', lane_of(group), id)
 end
+
 -- Whether a key is left to obliterate.lua.
 local function stays(name)
   if reached[name] then return true end
@@ -53,6 +55,7 @@ local function stays(name)
   obliterate_job(id)
   return false
 end
+
 local gone = 0
 for i = 2, #ARGV do
   if not stays(ARGV[i]) then

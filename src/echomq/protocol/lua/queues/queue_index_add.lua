@@ -13,4 +13,5 @@ local function add()
   local page = redis.call('SCAN', 0, 'MATCH', 'emq:{*', 'COUNT', 1000)
   if page[1] == '0' and #page[2] == 0 then redis.call('HSET', KEYS[2], 'complete', 1) end
 end
+
 return pcall(add) and 1 or 0

@@ -8,4 +8,5 @@ local function record()
   redis.call('HSET', KEYS[1], 'cursor', ARGV[1], 'primary', ARGV[2], 'at_ms', redis.call('TIME')[1] .. '000')
   if ARGV[1] == '0' and ARGV[2] == '0' then redis.call('HSET', KEYS[1], 'complete', ARGV[3]) end
 end
+
 return pcall(record) and 1 or 0

@@ -2,6 +2,7 @@
 -- trim dead: delete dead jobs beyond the queue's `dead_max` and `dead_age_ms`, in bounded steps (protocol §7).
 -- Skips up to 1,000 jobs whose parent has a key of the wrong type. It also trims the list of completed jobs, which
 -- otherwise only a completion does.
+-- For deleting dead jobs by id, see purge_dead.lua.
 -- KEYS[1] -> dead   KEYS[2] -> meta
 -- ARGV[1] -> the id after which to look, or ''   ARGV[2] -> budget
 -- returns {how many were purged, the id to go on after, or '' at the end, how many completed jobs were trimmed}

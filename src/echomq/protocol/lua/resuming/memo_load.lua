@@ -1,6 +1,7 @@
 #!lua flags=allow-oom
--- memo load: begin a run's use of its memo (protocol §15). That closes the wait in `waits`.
--- What was recorded for another payload is deleted, except the signals that have arrived. Safe to repeat.
+-- memo load: read a job's memo, once in each run (protocol §15). If the job was waiting, its claim shows that the wait
+-- is over, so this records that. If the payload has been replaced, the entries belong to other arguments, so this
+-- deletes them, except the signals that have arrived. Safe to repeat.
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> the digest of the payload
 -- returns {the run's standing, the memo's fields, their values}, or only the first if the memo is too large for one step;
@@ -12,6 +13,7 @@ local row, standing = run_standing(id, ARGV[2], 'state', 'memo', 'waits', 'child
 if not row then return standing end
 if row[4] ~= 'active' then return redis.error_reply('EMQSTALE step not active') end
 local waits, size = row[6], tonumber(row[8] or nil) or 0
+-- The field `memo` ends with the digest of the payload that the entries were recorded for.
 if row[5] and string.match(row[5], '%S*$') ~= digest then
   local void = { 'reached', 'waits' }
   size = 0
@@ -27,6 +29,7 @@ elseif waits then
 end
 redis.call('HSET', KEYS[1], 'memo', ARGV[2] .. ' ' .. digest)
 if row[7] == '1' then redis.call('HSET', KEYS[1], 'child_news', '0') end
+-- A large memo would hold up the server, so the client reads it in parts.
 if size > 65536 or redis.call('HLEN', KEYS[1]) > 250 then return { standing } end
 local fields = memo_fields(id)
 return { standing, fields, fields[1] and redis.call('HMGET', KEYS[1], unpack(fields)) or {} }

@@ -1,6 +1,7 @@
 #!lua flags=allow-oom
--- memo put: record an entry (protocol §15). The first value stays, except a cursor's, so it is safe to repeat. Only the
--- token counts, not the lease: what has been done is worth recording as long as nobody else has the job.
+-- memo put: record an entry (protocol §15). An entry that exists keeps its value, unless it is a cursor, so this is
+-- safe to repeat. The token is checked but not the lease: finished work is worth recording until another worker claims
+-- the job.
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> entry   ARGV[4] -> value   ARGV[5] -> the most bytes of all values
 -- ARGV[6] -> for a gather, the number of its children; else 0
@@ -21,6 +22,6 @@ if ARGV[6] ~= '0' then
   redis.call('SET', KEYS[1] .. ':dependencies', ARGV[6])
   redis.call('HSETNX', KEYS[1], 'child_news', '0')
 end
--- A job that advances stays isolated, but does not die of its stalls.
+-- The job has stalled before, but has now made progress. Lower its counts, so that it stays isolated but does not die.
 if advances then redis.call('HSET', KEYS[1], 'stalled', math.min(stalled, 2), 'stalled_alone', '0') end
 return { standing, 0 }

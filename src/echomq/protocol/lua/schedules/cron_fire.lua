@@ -1,6 +1,7 @@
 #!lua
 -- cron fire: enqueue a schedule's occurrences and advance it to its next slot, or do neither (protocol §9). The
 -- client computes the slots.
+-- For a plain interval in `repeat`, see repeat_fire.lua. The work is done in fire_schedule.lua.
 -- KEYS[1] -> cron   KEYS[2] -> its record
 -- ARGV[1] -> name   ARGV[2] -> the stamp that was read   ARGV[3] -> its next slot, ms, or ''
 -- ARGV[4] -> its next run, ms, or inf   ARGV[5] -> the zone's offset at that slot, ms, or ''

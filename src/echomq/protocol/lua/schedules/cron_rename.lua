@@ -1,10 +1,10 @@
 #!lua flags=allow-oom
--- cron rename: rename a schedule, keeping its next run and history (protocol §9). This is atomic, so each
--- slot fires under exactly one name.
+-- cron rename: rename a schedule within its queue, keeping its next run and history (protocol §9). This is atomic, so
+-- each run fires under exactly one name. A move to another queue takes several calls of declared_write.lua.
 -- KEYS[1] -> cron   KEYS[2] -> the record of the new name
 -- ARGV[1] -> the new name   ARGV[2] -> the old one   ARGV[3] -> its stamp in cron that was read
--- ARGV[4] -> the stamp of a declared schedule that has the new name and gives way; optional
--- returns 1; 0 when the old name has changed since or is in repeat too, or when the new one is in the way: nothing written
+-- ARGV[4] -> optional: the stamp of a declared schedule that already has the new name, and is deleted
+-- returns 1; 0 when the old name has changed since or is in repeat too, or when the new one is taken: nothing written
 -- invariant: the name is in one registry.
 -- @include schedule_record
 -- @include delete_schedule
@@ -22,6 +22,7 @@ if ARGV[4] then
   delete_schedule(registry_of(name), name)
 end
 if kind == 'cron' then delete_schedule('plans', old) end
+-- If the schedule waits for a job to end, that job's row names the schedule.
 if awaited and read_row(awaited, 'state') then redis.call('HSET', row_of(awaited), 'awaited_by', name) end
 redis.call('RENAME', record, registry .. ':' .. name)
 redis.call('ZREM', registry, old)

@@ -12,7 +12,9 @@
 -- @include delete_schedule
 local kinds, place, cursor = { 'repeat', 'cron', 'plans' }, tonumber(ARGV[1]), ARGV[2]
 local found, seen, latest = {}, 0, now + ARGV[3]
+
 local function is_ahead(times) return tonumber(string.match(times or '', '%d+$') or 0) > latest end
+
 local function check(kind, name)
   if kind == 'plans' and registry_of(name) ~= kind then return delete_schedule(kind, name) end
   local since, gap, ended, tz, slot, offset = unpack(
@@ -25,6 +27,7 @@ local function check(kind, name)
     found[#found + 1] = of == slot and #offset < 30 and { name, tz, slot, ms } or { name, '', '', '' }
   end
 end
+
 while kinds[place] and seen < 50 do
   local page = best_effort('ZSCAN', base .. kinds[place], cursor, 'COUNT', 50) or { '0', {} }
   for i = 1, #page[2], 2 do check(kinds[place], page[2][i]) end

@@ -1,6 +1,7 @@
 #!lua
--- declared write: set a schedule's score and some fields, or delete it, unless it changed since it was read. Each step
--- of a handover is one such write (protocol §9).
+-- declared write: set a schedule's next run and some fields, or delete it (protocol §9). Several workers may try the
+-- same step of a handover at once. So each passes the stamp that it read, and nothing is written if the schedule has
+-- changed since. schedule_handover.py decides the steps.
 -- KEYS[1] -> cron   KEYS[2] -> its record
 -- ARGV[1] -> name   ARGV[2] -> the stamp that was read, or '' to create it   ARGV[3] -> cron | plans
 -- ARGV[4] -> next run ms, inf, or '' to delete it   ARGV[5...] -> field, value ...; an empty value removes the field
@@ -13,6 +14,7 @@
 local name, kind, score = ARGV[1], ARGV[3], ARGV[4]
 local was = registry_of(name)
 if stamp_of('repeat', name) ~= '' or stamp_of(was, name) ~= ARGV[2] then return 0 end
+-- A key of the wrong type makes these fail, before anything is written.
 redis.call('ZCARD', base .. 'cron')
 redis.call('ZCARD', base .. 'plans')
 redis.call(score == '' and 'SREM' or 'SADD', base .. 'declared', name)
@@ -22,6 +24,7 @@ if score == '' then
   return 1
 end
 local record = base .. kind .. ':' .. name
+-- If the schedule changes its registry, its record moves with it.
 if was ~= kind and ARGV[2] ~= '' then
   redis.call('RENAME', base .. was .. ':' .. name, record)
   redis.call('ZREM', base .. was, name)

@@ -1,5 +1,6 @@
 #!lua
 -- repeat fire: enqueue one occurrence and advance the schedule to its next slot, or do neither (protocol §9).
+-- For a schedule with a cron line or options, see cron_fire.lua.
 -- KEYS[1] -> repeat   KEYS[2] -> record   KEYS[3] -> row   KEYS[4] -> pending
 -- ARGV[1] -> name     ARGV[2] -> the score that was read   ARGV[3] -> fresh job id
 -- ARGV[4] -> payload, ARGV[5] -> SHA-1 of the template that it was made of; both optional: else the template is admitted

@@ -1,6 +1,7 @@
 #!lua flags=no-writes
 -- view job: read everything about one job atomically, truncating long values (protocol §3, §7).
 -- A completed job's `:info` stands in for its row.
+-- For the rows of a listing, see view_jobs.lua.
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> how many bytes of a long value to return   ARGV[3] -> how many log lines
 -- ARGV[4] -> about how many children of each kind

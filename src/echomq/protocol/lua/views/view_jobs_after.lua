@@ -10,6 +10,7 @@
 -- @include collect_garbage
 local place, reverse, score, id = KEYS[1], ARGV[4] == 'reverse', ARGV[5], ARGV[6]
 local size = redis.call('ZCARD', place)
+
 -- Lua's own comparison follows the server's locale; a sorted set's does not.
 local function is_below(member)
   for i = 1, math.max(#member, #id) do
@@ -18,6 +19,7 @@ local function is_below(member)
   end
   return not reverse
 end
+
 local first = 0
 if score ~= '' then
   local low, high = redis.call('ZCOUNT', place, '-inf', '(' .. score), redis.call('ZCOUNT', place, '-inf', score)

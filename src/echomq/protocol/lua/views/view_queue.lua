@@ -14,7 +14,9 @@
 -- @include best_effort
 -- @include head_times
 local out = { now }
+
 local function add(value) out[#out + 1] = value end
+
 for _, name in ipairs({ 'pending', 'active', 'schedule', 'dead', 'repeat', 'cron' }) do
   add(redis.call('ZCARD', base .. name))
 end
@@ -37,6 +39,7 @@ for i = 1, #found, 2 do
   end
 end
 add(alive)
+
 -- Stops at the first live worker that can run a job. Few heartbeats mention `stuck`, so few are decoded.
 local function all_stuck()
   if alive < 1 then return false end
@@ -50,6 +53,7 @@ local function all_stuck()
   end
   return true
 end
+
 add(redis.call('ZCARD', base .. 'workers'))
 add(redis.call('ZCOUNT', base .. 'active', '-inf', now))
 add(tonumber(redis.call('GET', base .. 'limiter') or nil) or 0)

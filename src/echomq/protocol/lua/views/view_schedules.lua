@@ -14,6 +14,7 @@ local cap, plans = tonumber(ARGV[1]), base .. 'plans'
 local size, in_plans = redis.call('ZCARD', KEYS[1]), KEYS[1] == base .. 'cron' and redis.call('ZCARD', plans) or 0
 local out = { now, size + in_plans }
 local brief = ARGV[5] == '1'
+
 local function add(registry, name, score)
   if not score or (registry == plans and registry_of(name) ~= 'plans') then return end
   local key, each, last = registry .. ':' .. name, { name, score, 0, '' }, 4
@@ -31,13 +32,17 @@ local function add(registry, name, score)
   end
   out[#out + 1] = each
 end
+
 if ARGV[2] == 'name' then
   local registry = in_plans > 0 and base .. registry_of(ARGV[3]) or KEYS[1]
   add(registry, ARGV[3], redis.call('ZSCORE', registry, ARGV[3]))
   return out
 end
+
 local function range(registry, first, count) return redis.call('ZRANGE', registry, first, first + count - 1, 'WITHSCORES') end
+
 local function goes_first(score, other) return score and (not other or tonumber(score) <= tonumber(other)) end
+
 -- Bisect for how many of the schedules before the page are in `plans`, then merge the two sets from there.
 local first, count = tonumber(ARGV[3]), tonumber(ARGV[4])
 local low, high = 0, math.min(first, in_plans)

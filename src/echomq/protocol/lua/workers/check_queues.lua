@@ -6,12 +6,15 @@
 -- returns pairs of a queue's index, from 0, and what it needs: claim, beat, heartbeat or retention
 -- @include now
 local found, forget, now_text = {}, tonumber(ARGV[2]), string.format('%.0f', now)
+
 local function needs(index, what)
   found[#found + 1], found[#found + 2] = index, what
 end
+
 local function has_score_until(key, most)
   return redis.call('ZRANGEBYSCORE', key, '-inf', most, 'LIMIT', 0, 1)[1]
 end
+
 local function check(index, base)
   if forget then
     local workers = base .. 'workers'
@@ -37,6 +40,7 @@ local function check(index, base)
     needs(index, 'claim')
   end
 end
+
 for i, key in ipairs(KEYS) do
   if not pcall(check, i - 1, string.sub(key, 1, -#'pending' - 1)) then needs(i - 1, 'beat') end
 end

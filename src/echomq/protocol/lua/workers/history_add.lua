@@ -13,6 +13,7 @@ if wrong then return wrong end
 local keep_ms = 31 * 86400000
 local periods = { math.floor(now / 60000), math.floor(now / 3600000), math.floor(now / 86400000), 0 }
 local fields = { 'm' .. periods[1] % 60, 'h' .. periods[2] % 24, 'd' .. periods[3] % 31, 'all' }
+
 local function added(stored, period, at)
   local readable, old = pcall(cmsgpack.unpack, stored or '\144')
   if not readable or type(old) ~= 'table' or old[1] ~= period then old = {} end
@@ -23,6 +24,7 @@ local function added(stored, period, at)
   end
   return cmsgpack.pack(new)
 end
+
 local expired = redis.call('ZCOUNT', KEYS[1], 0, now - keep_ms)
 if expired > 0 then redis.call('ZREMRANGEBYRANK', KEYS[1], 0, math.min(expired, 100) - 1) end
 for at = 1, #ARGV, 10 do

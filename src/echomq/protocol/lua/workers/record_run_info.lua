@@ -13,6 +13,7 @@ local wrong = check_list_shape('record_run_info', 1, 6)
 if wrong then return wrong end
 local now_text, by_finish, by_end = string.format('%.0f', now), {}, {}
 local last_ttl, ends, last_end
+
 -- The row is about to go, so only the copy is told of the run's start.
 local function keep_info(id, group, ttl, started)
   if ttl ~= last_ttl then
@@ -31,6 +32,7 @@ local function keep_info(id, group, ttl, started)
   local rule = group and best_effort('HGET', base .. 'lanes:rules', group) -- which goes with the lane's last job
   if rule then redis.call('HSET', info, 'lane_rule', rule) end
 end
+
 local noted = 0
 for i = 2, #ARGV, 6 do
   local id, token, age, reason, class, ttl = unpack(ARGV, i, i + 5)
@@ -46,12 +48,14 @@ for i = 2, #ARGV, 6 do
     noted = noted + 1
   end
 end
+
 -- Both sets live as long as their last entry. GT alone would leave a new set without an expiry.
 local function list(completed, entries)
   if not best_effort('ZADD', completed, unpack(entries)) then return false end
   if redis.call('PEXPIREAT', completed, last_end, 'GT') == 0 then redis.call('PEXPIREAT', completed, last_end, 'NX') end
   return true
 end
+
 if last_end and list(COMPLETED_ENDS, by_end) then
   list(COMPLETED, by_finish)
   trim_completed(#by_end + 100) -- more than was added, to work off a lowered limit

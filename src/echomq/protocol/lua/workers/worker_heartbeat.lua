@@ -16,12 +16,14 @@ else
   redis.call('ZADD', seen, now, ARGV[1])
   redis.call('HSET', info, ARGV[1], ARGV[2])
 end
+
 local function drop_workers(from, upto)
   for _, name in ipairs(redis.call('ZRANGEBYSCORE', seen, from, upto, 'LIMIT', 0, 100)) do
     redis.call('ZREM', seen, name)
     redis.call('HDEL', info, name)
   end
 end
+
 drop_workers('-inf', now - tonumber(ARGV[3]))
 drop_workers('(' .. now + tonumber(ARGV[3]), '+inf')
 return redis.call('ZCARD', seen)

@@ -2,6 +2,7 @@
 -- lanes whose state was the same before and after (protocol §12.1).
 -- @include lane_counts
 -- @include read_row
+
 -- Return a short text that changes when a job of the lane starts or ends.
 local function lane_state(group)
   local first = (best_effort('ZRANGE', lane_of(group), 0, 0) or {})[1]

@@ -7,11 +7,14 @@
 -- @include check_types
 -- @include tell_parent
 -- @include flow_conflict
+
 local function node_exists(id)
   return id_is_taken(id) or redis.call('EXISTS', row_of(id) .. ':dependencies') == 1
 end
+
 -- Whether a parent in this queue no longer needs the child.
 local no_records = {}
+
 local function settled(parent, id)
   if no_records[parent] then return false end
   local row = row_of(parent)
@@ -21,13 +24,16 @@ local function settled(parent, id)
   end
   return counted(row, id) or redis.call('HEXISTS', row .. ':failed', id) == 1
 end
+
 -- Read the keys that count_at_once will write, up through the parents that this call will create.
 local links = {}
+
 local function check_count_types(id, parent, queue)
   local row = read_row(id, 'state')
   if not row then redis.call('GET', row_of(id) .. ':result') end
   if not row or row[1] == 'dead' then check_ancestor_types(id, { parent, row and 'fp' or 'id', queue ~= '' and queue }, links) end
 end
+
 -- Notify the parent of a child that ended before the parent was added, or that an interrupted add did not report.
 local function count_at_once(id, parent, queue)
   local row = read_row(id, 'state', 'last_error')
@@ -37,10 +43,13 @@ local function count_at_once(id, parent, queue)
     tell_parent_dead(id, row[2] or '')
   end
 end
+
 local function held_by(holder, sharer)
   return redis.error_reply('EMQSTATE flow held by ' .. holder .. (sharer and ' ' .. sharer or ''))
 end
+
 local LEFT, THERE, NEW, TAKEN = 1, 2, 3, 4
+
 local function add_flow_nodes(args, options, accepted)
   local waiting_parents, plan, fresh, check, admit = {}, {}, {}, nil, nil
   if next(options) then

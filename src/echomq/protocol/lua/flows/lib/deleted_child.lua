@@ -1,6 +1,7 @@
 -- Return a deleted child for which a dead parent would wait forever, or nil (protocol §8). `named` and `last_error` are
 -- the row's `deleted_child` and `last_error`.
 -- @include tell_parent
+
 local function deleted_child(id, named, last_error)
   -- Older versions name a deleted child only in the error.
   local killer, reason = string.match(last_error or '', '^child (%w+) failed: (%l+)$')

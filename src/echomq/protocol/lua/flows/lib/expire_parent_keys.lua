@@ -2,7 +2,9 @@
 -- children's values stay no longer than its own result, and their ids for the day. A job that has gathered
 -- leaves none (protocol §15). Call before deleting the row.
 local GUARD_MS = 86400000
+
 local function is_envelope(payload) return string.find(payload or '', '^%s*{%s*"v"%s*:%s*1%s*,%s*"job"%s*:') end
+
 local function expire_values(row, ttl)
   local children = best_effort('HKEYS', row .. ':processed') or {}
   local ids = row .. (ttl == '0' and ':processed' or ':expired')
@@ -15,6 +17,7 @@ local function expire_values(row, ttl)
   end
   redis.call('PEXPIRE', ids, GUARD_MS)
 end
+
 local function expire_parent_keys(row, ttl)
   if redis.call('EXISTS', row .. ':dependencies') == 0 then return end
   local subkeys = { row .. ':dependencies', row .. ':processed', row .. ':failed', row .. ':unsuccessful' }

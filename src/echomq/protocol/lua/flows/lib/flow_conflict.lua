@@ -3,10 +3,12 @@
 -- `parent` is '' for a root; `queue` is '' for a parent in this queue.
 -- @include read_row
 local THIS_QUEUE = string.sub(base, 6, -3)
+
 -- Whether a row's `parent` and `parent_queue` fields name this parent.
 local function child_of(row, parent, queue)
   return row[1] == parent and (row[2] or THIS_QUEUE) == (queue == '' and THIS_QUEUE or queue)
 end
+
 local function flow_conflict(id, parent, queue, children)
   local row = row_of(id)
   if redis.call('EXISTS', row) == 0 then return nil end

@@ -1,7 +1,9 @@
 -- A parent's last child has ended: its delay and its expiry count from now (protocol §8).
+-- For giving an active job back, see release.lua.
 -- @include now
 -- @include make_pending
 -- @include wake
+
 local function release_parent(id)
   local row = row_of(id)
   local state, priority, group, delay, at, expires_in, behind =

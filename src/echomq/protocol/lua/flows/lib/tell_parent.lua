@@ -9,6 +9,7 @@
 -- @include publish_ended
 -- @include owe_callback
 -- @include dedup_key_free
+
 -- Make a job dead without notifying its parent. The caller has removed it from its set. `has_callback` means that the
 -- caller enqueues the on_dead callback itself.
 local function mark_dead(id, reason, has_callback)
@@ -20,6 +21,7 @@ local function mark_dead(id, reason, has_callback)
   if not has_callback then owe_callback(id, reason) end
   publish_ended({ id })
 end
+
 -- Return a parent's state, or nil if it is gone. A row without `:dependencies` is not a parent.
 local function parent_state(parent)
   local row = read_row(parent, 'state', 'group', 'in', 'at', 'behind')
@@ -27,6 +29,7 @@ local function parent_state(parent)
   if row and redis.call('EXISTS', row_of(parent) .. ':dependencies') == 1 then return row[1] or '' end
   return nil
 end
+
 -- Wake a job that gathers. If it is running, its suspend finds the news (protocol §15).
 local function tell_gatherer(parent)
   local row = redis.call('HMGET', row_of(parent), 'child_news', 'waits')
@@ -36,6 +39,7 @@ local function tell_gatherer(parent)
   redis.call('HSET', row_of(parent), 'child_news', '1')
   if string.sub(row[2] or '', 1, 7) == 'gather:' then end_wait(parent) end
 end
+
 local function count_down(parent)
   local row = row_of(parent)
   local left = (tonumber(redis.call('GET', row .. ':dependencies') or nil) or 0) - 1
@@ -49,12 +53,14 @@ local function count_down(parent)
     release_parent(parent)
   end
 end
+
 -- Whether this child has already lowered the parent's count. A death that fails the parent does not lower it, so a
 -- reprocessed parent waits until the child ends again.
 local function counted(row, child)
   return redis.call('HEXISTS', row .. ':processed', child) == 1
     or redis.call('HEXISTS', row .. ':unsuccessful', child) == 1
 end
+
 -- Return the state of a parent that has not counted this child yet, or nil. Reads all its subkeys so that a wrong type
 -- fails before any write: a child that is recorded but not counted would block the parent forever.
 local function parent_awaiting(parent, child)
@@ -65,6 +71,7 @@ local function parent_awaiting(parent, child)
   redis.call('HLEN', row .. ':failed')
   return state
 end
+
 -- Record a child's result, even if the child had failed the parent before.
 local function child_done(parent, child, result)
   if not parent_awaiting(parent, child) then return end
@@ -74,10 +81,12 @@ local function child_done(parent, child, result)
   redis.call('HSET', row .. ':processed', child, result)
   count_down(parent)
 end
+
 -- Whether a child's death is its deletion. A notice has only its reason to tell by.
 local function is_deletion(reason)
   return reason == 'removed' or reason == 'drained' or reason == 'purged' or reason == 'obliterated'
 end
+
 -- Record a child's death and return true if it killed the parent. The first death stays on record unless a later one
 -- kills the parent again.
 local function child_dead(parent, child, policy, reason)
@@ -102,8 +111,10 @@ local function child_dead(parent, child, policy, reason)
   mark_dead(parent, 'child ' .. child .. ' failed: ' .. reason)
   return true
 end
+
 -- Iterate over the queue and id of each parent in a row's `also`.
 local function further_parents(also) return string.gmatch(also or '', '([^%z]+)%z([^%z]+)') end
+
 -- Returns whether it left a notice in the outbox.
 local function tell_parent_done(id, parent, queue, result)
   local function leave_notice(its_queue, its_id)
@@ -115,6 +126,7 @@ local function tell_parent_done(id, parent, queue, result)
   for its_queue, its_id in further_parents(also) do leave_notice(its_queue, its_id) end
   return queue or also
 end
+
 -- Read every key that a death would write, at every level, so that a wrong type fails before any write. `link` is
 -- {parent, policy, queue or false, also}; `fresh` has the links of parents that this call has yet to create.
 local function check_ancestor_types(id, link, fresh)
@@ -131,6 +143,7 @@ local function check_ancestor_types(id, link, fresh)
     id, link = parent, new or read_row(parent, 'parent', 'parent_policy', 'parent_queue', 'also')
   end
 end
+
 -- Run that check for a job about to die, and return whether it has a parent.
 local function check_parent_types(id)
   local link = read_row(id, 'parent', 'parent_policy', 'parent_queue', 'also')
@@ -138,16 +151,20 @@ local function check_parent_types(id)
   check_ancestor_types(id, link)
   return true
 end
+
 -- The policy for a child's death is 'id' (ignore) or 'fp' (fail the parent). death_entry builds its outbox entry.
 local function policy_of(text) return text == 'id' and 'id' or 'fp' end
+
 local function death_entry(id, queue, parent, policy, reason)
   return table.concat({ '', 'fail', queue, parent, id, policy, reason }, '\0')
 end
+
 local function leave_death(id, queue, parent, policy, reason)
   local entry = death_entry(id, queue, parent, policy_of(policy), reason)
   redis.call('RPUSH', base .. 'flow:outbox', entry)
   return entry
 end
+
 -- Pass a death up through every level. Call before deleting the row. Returns the last outbox entry that it left, if any.
 local function tell_parent_dead(id, reason)
   local entry

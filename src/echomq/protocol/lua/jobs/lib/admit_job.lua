@@ -8,6 +8,7 @@
 -- @include now
 -- @include check_admission
 -- @include wake
+
 local function admit_job(id, payload, options, due, is_parent)
   for name, value in pairs(options) do
     if value == '' then options[name] = nil end

@@ -1,5 +1,6 @@
 -- Whether id_is_taken holds for any of ARGV[first], ARGV[first + step] ... up to `last`: at most 1,000 ids, in one command.
 -- @include read_row
+
 local function any_id_is_taken(first, last, step)
   local keys, n = {}, 0
   for i = first, last, step do

@@ -4,6 +4,7 @@
 -- @include check_types
 -- @include move_to_dead
 -- @include publish_event
+
 local function publish_cancelled(id, reason, state)
   local event = { event = 'cancelled', job = id, error = reason, state = state }
   publish_event(event)
@@ -11,6 +12,7 @@ local function publish_cancelled(id, reason, state)
     best_effort('PUBLISH', base .. 'cancels', cjson.encode(event))
   end
 end
+
 local function cancel_or_request(id, reason)
   local row = read_row(id, 'state', 'group')
   if not row then return -1 end

@@ -1,5 +1,6 @@
 -- What comes before the first write of an admission (protocol §5). The options are those of admit.lua.
 -- @include check_types
+
 -- Return the job's run-at time or nil; or nil and a refusal.
 local function due_of(options)
   local mode = options.at and 'at' or options['in'] and 'in'
@@ -7,9 +8,11 @@ local function due_of(options)
   -- @include parse_due
   return parse_due('EMQ.SCHEDULE', mode, options[mode])
 end
+
 -- Read the keys that admitting it will write, so that one of the wrong type fails the call. Returns its lane's
 -- lane_claimable.
 local rules_checked
+
 local function check_admission(options, due)
   if options.dedup then
     check_types('pending', 'schedule')

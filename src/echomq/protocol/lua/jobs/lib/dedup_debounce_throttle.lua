@@ -4,17 +4,21 @@
 -- @include dedup_follower
 -- @include make_pending
 -- @include check_types
+
 local function ms_text(ms) return string.format('%.0f', ms) end
+
 -- Limit a debounced time to the job's longest wait, which the first send that gives one fixes.
 local function debounced(id, due, max_wait)
   if max_wait ~= '0' then redis.call('HSETNX', row_of(id), 'latest', ms_text(now + max_wait)) end
   return math.min(due, tonumber(redis.call('HGET', row_of(id), 'latest') or nil) or due)
 end
+
 -- `expires` counts from the due time, so it moves with a job that a throttle puts off.
 local function expiring_later(payload, by)
   local digits = expiry_of(payload)
   return digits and expiring_at(payload, digits + by) or payload
 end
+
 -- Give a waiting job the new payload and the earlier time. A debounce sets the new time; a throttled job keeps its own.
 local function update_waiting(id, payload, due, max_wait, throttled)
   local row = read_row(id, 'state', 'group', 'attempts', 'due')
@@ -42,6 +46,7 @@ local function update_waiting(id, payload, due, max_wait, throttled)
     wake(make_pending(id, group))
   end
 end
+
 -- Return the id of the job that stands for this send. Or give `id` the key and return nil, the new job's payload, its
 -- time (nil for now), and the job that it must follow, if any.
 local function take_dedup_key(id, payload, due, key, span, way)

@@ -4,16 +4,19 @@
 -- @include read_row
 -- @include dedup_follower_time
 -- @include restart_expiry
+
 -- Note how long after `due` a follower's payload expires, since that counts from its release.
 local function hold_expiry(id, payload, due)
   local expiry = expiry_of(payload)
   if expiry then redis.call('HSET', row_of(id), 'expires_in', string.format('%.0f', expiry - due)) end
 end
+
 -- Give a waiting job new arguments, which get their own attempts and their own longest wait.
 local function replace_payload(id, payload)
   redis.call('HSET', row_of(id), 'payload', payload)
   if redis.call('HDEL', row_of(id), 'failures') == 1 then redis.call('HDEL', row_of(id), 'latest') end
 end
+
 -- Keep a follower waiting and return true, unless the job before it has ended. If that job waits for a retry, it gets
 -- the newer arguments and the earlier time, so that old arguments that keep failing do not hold up the new ones.
 -- One that has begun (protocol §15), and a flow's parent, keep their own.
@@ -39,6 +42,7 @@ local function hold_follower(id)
   set_follower_time(id, row[2], math.max(due, tonumber(busy_until or nil) or 0, now + 5000))
   return true
 end
+
 -- Make a scheduled job follow the running job `before`.
 local function follow(id, before, key, payload, due)
   hold_expiry(id, payload, due)

@@ -3,6 +3,7 @@
 -- @include key_prefix
 -- @include best_effort
 -- @include wake
+
 local function set_follower_time(id, key, at)
   if best_effort('ZADD', base .. 'schedule', 'XX', at, id) then wake_if_first(base .. 'schedule', id) end
   best_effort('HSET', base .. 'job:' .. id, 'due_ms', string.format('%.0f', at))

@@ -4,6 +4,7 @@
 -- @include read_row
 -- @include best_effort
 -- @include dedup_follower_time
+
 local function free_dedup_key(id, key)
   if not key then return end
   local follower, before, latest, schedule = unpack(read_row(id, 'follower', 'behind', 'latest', 'awaited_by') or {})

@@ -2,6 +2,7 @@
 -- @include read_row
 -- @include now
 -- @include expiry
+
 -- Return the state of a job that runs or may still run, with 'cancelling' for an active job that was asked to stop.
 -- One that has begun (protocol §15) counts as active, and so does a flow's parent: neither takes new arguments.
 -- Otherwise return nil, whether it expired without having run, and the job that it was to follow.
@@ -17,6 +18,7 @@ local function live_state(id)
   if expiry and expiry < math.max(now, due or 0) then return nil, not row[4], row[6] end
   return redis.call('EXISTS', row_of(id) .. ':dependencies') == 1 and 'active' or row[1] or 'pending'
 end
+
 -- Return the holder's id and live state, or nil if the key is free. A throttle key, `<id>:<window ms>`, outlasts its
 -- job: it gives the window as well, and no state once the job has ended. With the prefix `last:`, find the newest
 -- job of a throttle with replace instead, which may outlast the window.

@@ -4,6 +4,7 @@
 -- @include tell_parent
 -- @include dedup_key_free
 -- @include lane_names
+
 local function delete_job(id, reason)
   local row = row_of(id)
   if reason then tell_parent_dead(id, reason) end

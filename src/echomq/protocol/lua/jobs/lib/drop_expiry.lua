@@ -1,5 +1,6 @@
 -- Take the expiry off a job's payload (protocol §13).
 -- @include read_row
+
 local function drop_expiry(id)
   local payload = redis.call('HGET', row_of(id), 'payload') or ''
   local expiry = string.match(string.sub(payload, -40), ', ?"expires_ms": ?%d+}$')

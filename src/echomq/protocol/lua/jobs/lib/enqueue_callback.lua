@@ -4,6 +4,7 @@
 -- @include check_job_id
 -- @include id_is_taken
 local admit_callback = {}
+
 local function check_callbacks(first, last)
   for i = first, last, 3 do
     if ARGV[i] and ARGV[i] ~= '' then
@@ -18,6 +19,7 @@ local function check_callbacks(first, last)
     end
   end
 end
+
 local function enqueue_callback(i)
   if admit_callback[i] and not id_is_taken(ARGV[i]) then admit_callback[i]() end
 end

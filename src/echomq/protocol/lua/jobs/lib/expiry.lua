@@ -1,6 +1,7 @@
 -- An envelope's `expires_ms` is written last, so that scripts can read and move it (protocol §13).
 -- Return its digits, or nil.
 local function expiry_of(payload) return string.match(string.sub(payload or '', -40), '"expires_ms": ?(%d+)}$') end
+
 -- Return the payload with its expiry moved to `at`, if it has an earlier one.
 local function expiring_at(payload, at)
   local digits = expiry_of(payload)

@@ -2,6 +2,7 @@
 -- @include read_row
 -- @include lane_counts
 -- @include lock
+
 -- Return 'active', 'pending' (flat, in its lane, or held until its flow is built), or nil if it is anywhere else.
 local function place_of(id, group)
   if redis.call('ZSCORE', base .. 'active', id) then return 'active' end
@@ -10,6 +11,7 @@ local function place_of(id, group)
   if not group and best_effort('ZSCORE', base .. 'flow:held', id) then return 'pending' end
   return nil
 end
+
 -- Remove a job from active or pending and update its lane. Returns how many of the lane's jobs became claimable.
 local function leave_place(id, group, place)
   local before = group and lane_claimable(group)

@@ -2,12 +2,14 @@
 -- jobs go by priority and then by id. The caller pushes the wakes.
 -- @include read_row
 -- @include lane_counts
+
 -- Turn a priority into a score, or a score into a priority. What is absent or unreadable counts as 0.
 local function negated(text)
   if type(text) ~= 'string' then return '0' end
   local sign, digits = string.match(text, '^(%-?)([1-9]%d?%d?)$')
   return not digits and '0' or sign == '' and '-' .. digits or digits
 end
+
 -- Add an id to its lane, or else to `pending`. Returns how many jobs became claimable. `before` is the lane's
 -- lane_claimable, if the caller has it.
 local function add_pending(id, group, priority, before)
@@ -17,6 +19,7 @@ local function add_pending(id, group, priority, before)
   redis.call('ZADD', lane_of(group), score, id)
   return update_ring(group, before)
 end
+
 -- Add up to 1,000 ids to a set, beginning with ids[first]. For a lane, the caller updates the ring. `priorities` has
 -- those that are not 0, by id; without it, they are read from the rows.
 local function add_all_pending(set, ids, first, priorities)
@@ -29,12 +32,14 @@ local function add_all_pending(set, ids, first, priorities)
   end
   if n > 0 then redis.call('ZADD', set, unpack(members)) end
 end
+
 -- add_pending for up to 1,000 new ids. A lane without a limit that was open needs no second look.
 local function add_many_pending(ids, group, priorities, before)
   add_all_pending(group and lane_of(group) or base .. 'pending', ids, 1, priorities)
   if not group or (before > 0 and not any_limit) then return #ids end
   return update_ring(group, before)
 end
+
 -- add_pending for a job that had another state. Its priority is read, unless the caller has that, or false for none.
 local function make_pending(id, group, priority)
   if priority == nil then priority = redis.call('HGET', row_of(id), 'priority') end

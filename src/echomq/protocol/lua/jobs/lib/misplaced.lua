@@ -3,6 +3,7 @@
 -- @include key_prefix
 -- @include best_effort
 local places = { active = 'active', scheduled = 'schedule', dead = 'dead' }
+
 local function is_misplaced(id, state, from)
   local place = places[state]
   return place and place ~= from and best_effort('ZSCORE', base .. place, id)

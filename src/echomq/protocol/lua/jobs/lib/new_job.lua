@@ -1,6 +1,7 @@
 -- The one place that creates a job's row (protocol §3, §5). `options` has values by name, or is nil. The caller has
 -- checked the id, and pushes the wakes.
 -- @include read_row
+
 -- Return field, value ... of the options that the row keeps. A child keeps its link, and a parent its times.
 local function row_options(options, is_parent)
   -- @include kept_options
@@ -13,11 +14,13 @@ local function row_options(options, is_parent)
   end
   return fields
 end
+
 -- For a job that is in no set, or that the caller adds to one. `fields` is from row_options, or nil.
 local function new_row(id, payload, state, fields)
   if fields then return redis.call('HSET', row_of(id), 'state', state, 'attempts', '0', 'payload', payload, unpack(fields)) end
   redis.call('HSET', row_of(id), 'state', state, 'attempts', '0', 'payload', payload)
 end
+
 -- A pending job, or one scheduled for `due`. Returns how many jobs became claimable. The set comes first, so that one
 -- of the wrong type leaves no row. For `before`, see add_pending.
 local function new_job(id, payload, options, due, before)

@@ -4,6 +4,7 @@
 -- @include read_row
 -- @include now
 -- @include best_effort
+
 local function owe_callback(id, reason)
   local row = read_row(id, 'payload', 'attempts', 'failures', 'stalled')
   local payload = row and row[1]

@@ -1,15 +1,18 @@
 -- A job's own id (protocol §7). `id:<text>` names the job, and counts only while that has a row or a result.
 -- @include id_is_taken
 -- @include other_function
+
 local function own_id_holder(key)
   local id = redis.call('GET', key)
   return id and id_is_taken(id) and id
 end
+
 -- The empty `dedup` makes every way of ending the job, the native module's too, look at its keys.
 local function take_own_id(id, text)
   redis.call('SET', base .. 'id:' .. text, id)
   redis.call('HSET', row_of(id), 'own_id', text, 'dedup', '')
 end
+
 -- Let the key last as long as the job's result; a `ttl` of '0' deletes it. Call before deleting the row.
 local function release_own_id(id, ttl)
   local text, payload = unpack(redis.call('HMGET', row_of(id), 'own_id', 'payload'))

@@ -1,7 +1,9 @@
 -- read_row returns the named fields of a job's row, false for absent ones. It returns nil for a ghost: an id whose row
 -- is missing or not a hash (protocol §5). Any other error, such as a row that moved to another node, ends the call.
 -- @include key_prefix
+
 local function row_of(id) return base .. 'job:' .. id end
+
 local function read_row(id, ...)
   local row = row_of(id)
   local values = redis.pcall('HMGET', row, ...)

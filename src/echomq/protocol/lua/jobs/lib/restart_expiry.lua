@@ -2,6 +2,7 @@
 -- (protocol §7, §8).
 -- @include read_row
 -- @include expiry
+
 local function restart_expiry(id, due)
   local row = read_row(id, 'payload', 'expires_in')
   local span = row and row[1] and tonumber(row[2] or nil)

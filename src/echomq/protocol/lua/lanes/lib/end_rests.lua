@@ -1,6 +1,7 @@
 -- End the rests of up to 1,000 lanes, whether pauses or spent rates (protocol §6).
 -- @include lane_names
 -- @include lane_rules
+
 -- Returns how many jobs became claimable. A lane with a key of the wrong type stays off the ring, for `audit` to find.
 local function end_rests(groups)
   local fields, opened = {}, 0

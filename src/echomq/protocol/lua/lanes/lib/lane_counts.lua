@@ -4,15 +4,19 @@
 -- @include key_prefix
 -- @include best_effort
 -- @include stale_entries
+
 local function lane_of(group) return base .. 'g:' .. group .. ':pending' end
+
 -- For a script that reads many lanes: after this, a setting that no lane has is not read. What writes one sets its flag.
 local any_paused, any_limit, any_resting = true, true, true
+
 local function skip_absent_settings()
   -- A key counts as often as it is named.
   local found = redis.call('EXISTS', base .. 'paused', base .. 'glimit', base .. 'glimit')
   any_paused, any_limit = found % 2 == 1, found >= 2
   any_resting = any_limit and redis.call('EXISTS', base .. 'resting') == 1
 end
+
 -- Return how many of a lane's jobs could be claimed now, were it not for its rate. It never reads the clock, because
 -- update_ring trusts an earlier answer: a rest lasts until `promote` ends it. Every resting lane is in `glimit`.
 local function lane_claimable(group)
@@ -26,7 +30,9 @@ local function lane_claimable(group)
   local active = tonumber(redis.call('HGET', base .. 'gactive', group) or nil) or 0
   return math.max(math.min(depth, limit - active), 0)
 end
+
 local function lane_open(group) return lane_claimable(group) > 0 end
+
 -- Call after anything that may have opened or closed a lane. `before` is its earlier lane_claimable; without it, the
 -- whole ring may be searched. Returns how many more jobs are claimable now, which is the number of wakes to push
 -- (protocol §12.2).
@@ -53,6 +59,7 @@ local function update_ring(group, before)
   end
   return math.max(served - (before or 0), 0)
 end
+
 -- For one job, or n. Call update_ring afterwards, once the lane's contents are final.
 local function decrement_lane_active(group, n)
   local left = best_effort('HINCRBY', base .. 'gactive', group, (n or 1) == 1 and '-1' or -n) or 0

@@ -9,6 +9,7 @@ local ring = base .. 'ring'
 local no_flat = false
 -- `read_lane` returns lane_claimable and, if the lane has one, its rate. `rated` has the functions for rates.
 local read_lane, rated, has_stale, has_weights = lane_claimable, nil, false, false
+
 local function read_settings()
   if redis.call('EXISTS', base .. 'ring:stale', base .. 'gweight', base .. 'paused', base .. 'glimit') == 0 then
     any_paused, any_limit = false, false
@@ -26,6 +27,7 @@ local function read_settings()
     return claimable, claimable > 0 and rate_of(group)
   end
 end
+
 -- Take up to `share` jobs from a lane. Returns whether it took any, and whether the lane is still open. A job lowers
 -- lane_claimable by one at most, so the lane is only read again when it may have closed.
 local function from_lane(group, claimable, share, rate)
@@ -42,11 +44,13 @@ local function from_lane(group, claimable, share, rate)
   end
   return taken > before, claimable > 0
 end
+
 -- Rotate the ring to the next lane that has work and take up to `share(group)` jobs from it. A lane with a key of the
 -- wrong type is skipped and noted in `lane_error`. If nothing is found, the ring keeps its order, minus closed lanes.
 -- A claim drops a limited number of entries, then sets `more_lanes` and leaves the rest to the next claim.
 -- `lanes` is the length of the ring, which is read once and then kept true.
 local drops_left, lanes, weighted = 100, nil, nil
+
 local function from_lanes(share)
   lanes = lanes or redis.call('LLEN', ring)
   for _ = 1, lanes do
@@ -77,7 +81,9 @@ local function from_lanes(share)
   end
   return false
 end
+
 local function one() return 1 end
+
 -- Scripts are not rolled back, so jobs taken before a failure are still leased and returned.
 local function serve_in_rotation(want, ring_length)
   lanes = ring_length

@@ -7,11 +7,14 @@
 -- rest, and as 'exempt' if an operator has lifted the code's limit.
 -- @include lane_counts
 local rules = base .. 'lanes:rules'
+
 local function check_rule_types()
   redis.call('HLEN', rules)
   redis.call('ZCARD', base .. 'resting')
 end
+
 local function is_operators(limit, by_code) return limit and limit ~= 'none' and limit ~= by_code end
+
 -- Bring `glimit` in line with the lane's fields. Returns whether the lane is still listed there.
 local function list_lane(group)
   local said = redis.call('HMGET', rules, group, group .. ':by_code', group .. ':rate', group .. ':pause')
@@ -31,12 +34,14 @@ local function list_lane(group)
   any_limit = true
   return true
 end
+
 -- Set or delete a field that has a rate. A rest under the former rate ends: the next claim judges the lane anew.
 local function write_rule(group, field, value)
   if value then redis.call('HSET', rules, field, value) else redis.call('HDEL', rules, field) end
   if redis.call('HEXISTS', rules, group .. ':pause') == 0 then redis.call('ZREM', base .. 'resting', group) end
   return list_lane(group)
 end
+
 -- Take the rule of a send. Returns how many jobs became claimable.
 local function take_rule(group, rule)
   if redis.call('HGET', rules, group) == rule and redis.call('HEXISTS', base .. 'glimit', group) == 1 then return 0 end

@@ -6,6 +6,7 @@
 -- @include rare_paths
 skip_absent_settings()
 local claimable, open_lanes, ending, in_order = {}, {}, {}, {}
+
 -- Call for each job before its first write. Returns false if a key of its lane has the wrong type.
 local function is_writable(group)
   if claimable[group] then return true end
@@ -13,6 +14,7 @@ local function is_writable(group)
   if readable then claimable[group] = count end
   return readable
 end
+
 -- Note a job that is completed. `pending_id` is its id if it is not active.
 local function note_leaving(group, pending_id)
   if pending_id or claimable[group] == 0 then
@@ -22,6 +24,7 @@ local function note_leaving(group, pending_id)
     ending[group] = (ending[group] or 0) + 1
   end
 end
+
 -- Call after a lane's count has gone down by n. Returns how many of its jobs became claimable.
 local function after_leaving(group, n)
   local before = claimable[group]
@@ -30,6 +33,7 @@ local function after_leaving(group, n)
   uncount_lane_job(group, n, before + opened > 0)
   return opened
 end
+
 local function leave_open_lanes()
   local active, emptied, opened = best_effort('HMGET', base .. 'gactive', unpack(open_lanes)) or {}, {}, 0
   for i, group in ipairs(open_lanes) do
@@ -39,6 +43,7 @@ local function leave_open_lanes()
   for _, group in ipairs(open_lanes) do opened = opened + after_leaving(group, ending[group]) end
   return opened
 end
+
 -- Returns how many jobs became claimable.
 local function leave_lanes()
   local opened = #open_lanes > 0 and leave_open_lanes() or 0

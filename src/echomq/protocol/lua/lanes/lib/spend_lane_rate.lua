@@ -1,7 +1,9 @@
 -- The claim's part in lane rates (protocol §6). Only a claim judges a rate, so it is safe to open a lane too early.
+-- For how a rate is defined and stored, see lane_rate.lua; for the rate of a whole queue, rate_ceiling_pause.lua.
 -- @include lane_rate
 -- @include lane_counts
 local rates, now_text, resting_checked = {}, string.format('%.0f', now), false
+
 -- Return a lane's rate, or false. It is read once a claim, and a key of the wrong type fails this, before any write.
 local function rate_of(group)
   if rates[group] ~= nil then return rates[group] end
@@ -13,12 +15,14 @@ local function rate_of(group)
   rates[group] = rate or false
   return rates[group]
 end
+
 local function count_start(rate)
   local count = redis.call('LPUSH', rate.starts, now_text)
   if count > rate.most then redis.call('LTRIM', rate.starts, '0', rate.most - 1) end
   rate.is_kept = rate.is_kept or redis.call('PEXPIRE', rate.starts, string.format('%.0f', rate.period + 1))
   if count >= rate.most then rate.opens = nil end -- to be read again
 end
+
 -- If the rate is spent, let the lane rest and return true. The caller takes it off the ring.
 local function rest_if_spent(group, rate)
   if rate.opens == nil then rate.opens = spent_until(rate) end

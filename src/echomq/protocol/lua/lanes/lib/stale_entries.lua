@@ -6,6 +6,7 @@
 -- @include key_prefix
 -- @include best_effort
 local SHORT_RING, stale_functions = 128, nil
+
 local function stale_entries()
   if stale_functions then return stale_functions end
   local ring, notes, near, stale = base .. 'ring', base .. 'ring:stale', SHORT_RING / 2, {}

@@ -4,8 +4,10 @@
 local weighted_turns = {}
 local owed_lane, owed = string.match(best_effort('GETDEL', base .. 'turn:lane') or '', '^(%w+) (%d+)$')
 owed = tonumber(owed) or 0
+
 -- Call when a lane has had its first job and is still open.
 function weighted_turns.begin(group) owed_lane, owed = group, weight_of(group) - 1 end
+
 -- Take up to n jobs that a lane is owed. Returns false if none is.
 function weighted_turns.continue(n)
   if owed == 0 then return false end
@@ -19,6 +21,7 @@ function weighted_turns.continue(n)
   owed = is_open and taken > before and owed - (taken - before) or 0
   return true
 end
+
 function weighted_turns.store()
   if owed > 0 and lanes > 0 then redis.call('SET', base .. 'turn:lane', string.format('%s %.0f', owed_lane, owed)) end
 end

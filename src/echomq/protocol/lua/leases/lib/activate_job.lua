@@ -11,15 +11,18 @@ local jobs, reply_length, leased = {}, 3, 0
 local taken, touched, lane_error, more_lanes = 0, false, nil, false
 local stuck, reading_id, reading_lane = {}, nil, nil
 local deadline
+
 -- Read the sets that a claim writes, so that a wrong type fails it before a job has left its own.
 local function check_claim_types()
   redis.call('ZCARD', base .. 'active')
   redis.call('ZCARD', base .. 'dead')
 end
+
 -- Make room for the first n jobs of a claim, at most 1,000.
 local function expect_jobs(n)
   if taken == 0 then jobs = new_list(3 + 6 * n) end
 end
+
 -- The last job goes first: the server searches a small set from its start for the place of each new member.
 local function write_leases()
   if leased == taken then return end
@@ -28,6 +31,7 @@ local function write_leases()
   redis.call('ZADD', base .. 'active', unpack(members))
   leased = taken
 end
+
 -- Return why a job can never run, or nil. A malformed id counts because clients validate the whole id, so none could
 -- settle the job (protocol §1).
 local function why_unrunnable(id, row)
@@ -47,11 +51,13 @@ local function why_unrunnable(id, row)
     end
   end
 end
+
 -- Read one of a row's counters; 0 if it is not a valid count.
 local function count_of(text)
   if not string.match(text, '^%d+$') or #text > 15 then return 0 end
   return text
 end
+
 -- Activate a job that was already removed from its set; return false if there is no job to run. `served` is the lane it
 -- came from, whose ring entry the caller updates. Another client may have left a lane's job in flat `pending`.
 local function activate_job(id, served)
@@ -88,13 +94,16 @@ local function activate_job(id, served)
   end
   return true
 end
+
 -- Whether the claim's nth job has expired. Its worker will not start it, so it spends no rate (protocol §6).
 local function has_expired(n)
   -- @include expiry
   return (tonumber(expiry_of(jobs[6 * n - 1]) or nil) or now) < now
 end
+
 -- Return the error of a broken lane if the claim met one, took nothing and wrote nothing.
 local function only_broken_lanes() return taken == 0 and not touched and lane_error end
+
 -- Put back jobs that left their set but did not become active. Call at the end of every claim, even a failed one.
 local function put_back()
   if reading_id then stuck[#stuck + 1] = { reading_id, reading_lane } end

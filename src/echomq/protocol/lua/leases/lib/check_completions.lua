@@ -1,6 +1,7 @@
 -- Return a refusal unless ARGV from `first` on is a list of id, token, result, ttl. Call before the first write.
 -- @include check_job_id
 -- @include parse_number
+
 local function check_completions(verb, first)
   for i = first + 3, #ARGV, 4 do
     if (i < first + 4 or ARGV[i] ~= ARGV[i - 4]) and not parse_number(ARGV[i]) then

@@ -3,6 +3,7 @@
 local pending = base .. 'pending'
 -- The ids that from_flat last removed from the set, and how many of them it has handled.
 local popped, at = {}, 0
+
 local function from_flat(limit)
   while limit > 0 and #stuck < 1000 do
     local ids = redis.call('ZRANGE', pending, '0', math.min(limit, 1000) - 1)

@@ -6,6 +6,7 @@
 -- @include claim_reply
 -- @include caught_error
 local wanted
+
 local function parse_claim_args(verb)
   local refused
   deadline, refused = lease_until(verb, ARGV[1])
@@ -13,6 +14,7 @@ local function parse_claim_args(verb)
   wanted = parse_number(ARGV[2])
   if not wanted or wanted < 1 then return redis.error_reply('ERR ' .. verb .. ' n must be a positive integer') end
 end
+
 local function serve(want)
   local length = redis.call('LLEN', base .. 'ring')
   if length == 0 then return from_flat(want) end
@@ -20,6 +22,7 @@ local function serve(want)
   -- @include lane_rotation
   serve_in_rotation(want, length)
 end
+
 local function claim_jobs()
   local want, why = allowed_claims(wanted)
   if want > 0 then

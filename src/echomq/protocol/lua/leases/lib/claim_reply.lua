@@ -7,6 +7,7 @@
 -- @include activate_job
 -- @include rate_ceiling_pause
 -- @include best_effort
+
 local function claim_reply(why)
   write_leases()
   if more_lanes and why == 'empty' then

@@ -10,11 +10,13 @@
 -- @include publish_ended
 -- @include dedup_key_free
 -- @include rare_paths
+
 local function new_lane_batch()
   -- Included here so that jobs without a lane do not create these functions.
   -- @include leave_lanes
   return { is_writable = is_writable, note_leaving = note_leaving, leave = leave_lanes }
 end
+
 local function complete_batch(args, first, last, answers)
   local n, before = (last - first + 1) / 4, #answers
   local ids = new_list(n)
@@ -83,6 +85,7 @@ local function complete_batch(args, first, last, answers)
   wake_freed(freed, opened)
   publish_ended(kept)
 end
+
 local function complete_jobs(args, first)
   local answers = new_list(math.min((#args - first + 1) / 4, 1000))
   for i = first, #args, 4000 do complete_batch(args, i, math.min(i + 3999, #args), answers) end

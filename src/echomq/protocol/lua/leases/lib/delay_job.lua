@@ -1,6 +1,7 @@
 -- Schedule an active job for `due` (protocol §5). Returns nil, or the call's reply as hand_back gives it.
 -- @include now
 -- @include hand_back
+
 local function delay_job(id, token, due)
   local reply, _, opened = hand_back('delay', id, token, 'schedule')
   if reply then return reply end

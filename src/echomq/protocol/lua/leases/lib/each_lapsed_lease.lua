@@ -4,6 +4,7 @@
 -- @include now
 -- @include read_row
 -- @include check_types
+
 local function each_lapsed_lease(limit, each)
   local passed, left, broken = 0, limit, {}
   while left > 0 and passed < 1000 do

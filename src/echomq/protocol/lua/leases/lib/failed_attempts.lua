@@ -2,6 +2,7 @@
 -- entry however often it is reported. Without a `reason` its lease has lapsed, which replaces no earlier report.
 -- @include now
 -- @include read_row
+
 local function add_failed_attempt(id, token, reason, class)
   local row, lines, most = read_row(id, 'tries', 'started'), {}, 20
   for line in string.gmatch(row[1] or '', '[^\n]+') do lines[#lines + 1] = line end

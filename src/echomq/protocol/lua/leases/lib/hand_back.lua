@@ -5,6 +5,7 @@
 -- @include check_types
 -- @include move_to_dead
 -- @include ceiling
+
 local function hand_back(verb, id, token, set)
   local row, stale = check_token(verb, id, token, 'group', 'cancel')
   if not row then return stale end

@@ -1,6 +1,7 @@
 -- Return the deadline of a lease of `text` ms from now, as a string, or nil and a refusal (protocol §4).
 -- @include now
 -- @include parse_number
+
 local function lease_until(verb, text)
   local lease = parse_number(text)
   if not lease or lease < 1 or now + lease > MAX_INTEGER then

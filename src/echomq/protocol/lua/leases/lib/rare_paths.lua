@@ -4,6 +4,7 @@
 -- @include now
 -- @include wake
 local made
+
 local function rare_paths()
   if made then return made end
   -- @include move_to_dead make_pending job_place

@@ -3,6 +3,7 @@
 -- @include now
 -- @include read_row
 -- @include best_effort
+
 local function record_failing(id, due)
   local failing, most, keep_ms = base .. 'metrics:failing', 200, 3600000
   if not best_effort('ZADD', failing, due, id) then return end

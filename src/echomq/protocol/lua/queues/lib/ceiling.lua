@@ -1,12 +1,15 @@
 -- Return how many more jobs may be active in this queue, or nil if it has no ceiling (protocol §7). `stored` is the
 -- field `concurrency` of `meta`, if the caller has read it.
+-- A claim applies it in rate_ceiling_pause.lua. check_ceiling.lua only reports it.
 -- @include wake
+
 local function ceiling_room(stored)
   if stored == nil then stored = redis.call('HGET', base .. 'meta', 'concurrency') end
   local ceiling = stored and tonumber(stored)
   if not ceiling or ceiling <= 0 then return nil end
   return ceiling - redis.call('ZCARD', base .. 'active')
 end
+
 -- Count the jobs that could be claimed if there were no ceiling. Stops at n jobs or 64 lanes.
 local function waiting_up_to(n)
   local ring = redis.call('LLEN', base .. 'ring')
@@ -20,6 +23,7 @@ local function waiting_up_to(n)
   end
   return waiting
 end
+
 local function push_freed_wakes(n, opened)
   local room = ceiling_room()
   if not room then return wake(opened) end
@@ -27,6 +31,7 @@ local function push_freed_wakes(n, opened)
   local waiting = waiting_up_to(room)
   wake(waiting - math.max(math.min(waiting - opened, room - n), 0))
 end
+
 -- Push wakes after n jobs stopped being active and `opened` jobs became claimable, no more than the ceiling allows
 -- (protocol §12.2). The jobs have already moved, so a key of the wrong type only costs the wakes.
 local function wake_freed(n, opened) pcall(push_freed_wakes, n, opened) end

@@ -1,6 +1,7 @@
 -- Delete up to `limit` waiting jobs from the head of a set and return how many (protocol §7, §8), including parents
 -- released into the set meanwhile. Skips up to 1,000 jobs whose parent has a key of the wrong type.
 -- @include delete_job
+
 local function delete_waiting(set, limit)
   local gone, passed, stays, released = 0, 0, {}, false
   while gone < limit and passed < 1000 do

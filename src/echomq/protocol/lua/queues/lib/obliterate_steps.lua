@@ -14,10 +14,13 @@ local HINTS = {
   'wake', 'limiter', 'turn', 'workers', 'workers:info', 'flow:rejected', 'owed', 'metrics:completed',
   'metrics:failed', 'metrics:completed:data', 'metrics:failed:data', 'metrics:failing',
 }
+
 local function delete_unless_type(kind, name)
   if redis.call('TYPE', base .. name).ok ~= kind then redis.call('UNLINK', base .. name) end
 end
+
 local function delete_broken_lane(group) delete_unless_type('zset', 'g:' .. group .. ':pending') end
+
 local function delete_wrong_types()
   for _, name in ipairs(PLACES) do delete_unless_type('zset', name) end
   for _, name in ipairs(REGISTRIES) do delete_unless_type('zset', name) end
@@ -29,6 +32,7 @@ local function delete_wrong_types()
   delete_unless_type('zset', COPIES)
   delete_unless_type('set', 'paused')
 end
+
 local function obliterate_job(id)
   local link = read_row(id, 'parent_queue', 'also', 'parent_policy')
   for queue, parent in further_parents(link and not link[1] and link[2]) do leave_death(id, queue, parent, link[3], 'obliterated') end

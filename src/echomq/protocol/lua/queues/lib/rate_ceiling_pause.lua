@@ -1,9 +1,11 @@
 -- allowed_claims returns how many jobs may be claimed now and, if fewer than wanted, why: paused, ceiling or rate
 -- (protocol §7). spend_rate counts a claim's jobs against the rate limit, and returns whether some had expired and did
 -- not count. A window starts with its first job.
+-- These are the limits of a whole queue. For a lane's, see spend_lane_rate.lua and lane_counts.lua.
 -- @include now
 -- @include ceiling
 local most, period
+
 local function allowed_claims(want)
   local meta = redis.call('HMGET', base .. 'meta', 'paused', 'max', 'period_ms', 'concurrency')
   if meta[1] then return 0, 'paused' end
@@ -23,6 +25,7 @@ local function allowed_claims(want)
   end
   return want, why
 end
+
 local function spend_rate(claimed, has_expired)
   if not most then return false end
   local n = 0
@@ -36,6 +39,7 @@ local function spend_rate(claimed, has_expired)
   end
   return n < claimed
 end
+
 -- Count claimable jobs, up to 64, to decide how many wakes to push. Returns 0 if a claim would fail, and all that the
 -- limits allow if a key of the wrong type prevents counting.
 local function claimable()
@@ -44,6 +48,7 @@ local function claimable()
   local counted, waiting = pcall(waiting_up_to, room)
   return counted and waiting or room
 end
+
 -- When the rate window ends, on the server's clock. A key lives through the millisecond in which it expires.
 -- Not `now` + PTTL: on Redis 7.0 the clock runs on during a script.
 local function window_end()

@@ -3,6 +3,7 @@
 -- @include read_row
 -- @include now
 local STAMP = string.format('%.0f ', now)
+
 local function memo_fields(id)
   local fields = {}
   for _, field in ipairs(redis.call('HKEYS', row_of(id))) do
@@ -10,12 +11,15 @@ local function memo_fields(id)
   end
   return fields
 end
+
 local function value_size(id, field) return math.max(redis.call('HSTRLEN', row_of(id), field) - #STAMP, 0) end
--- A job that was claimed was due, so its wait is over: a sleep has ended, and a signal that has not come has timed out.
+
+-- Record the end of a wait as an empty entry, unless a value has arrived. For a signal, an empty entry is a timeout.
 local function close_wait(id, entry)
   redis.call('HSETNX', row_of(id), 'm:' .. entry, STAMP)
   redis.call('HDEL', row_of(id), 'waits')
 end
+
 -- Write an entry and return true, unless the values would then be over `most` bytes.
 local function put_entry(id, entry, value, most)
   local row, field = row_of(id), 'm:' .. entry

@@ -1,7 +1,9 @@
--- check_token for a run that uses its memo (protocol §15). Returns the row, in which the named fields begin at 4, and
--- the run's standing: {ms left of its lease, 1 if its worker is stopping, a cancel request or ''}. Or nil and a refusal.
+-- Check the token of a run that uses its memo (protocol §15). On success, return the row, whose named fields begin at
+-- index 4, and the run's standing: {ms left of its lease, 1 if its worker is stopping, a cancel request or ''}.
+-- Otherwise return nil and a refusal.
 -- @include check_token
 -- @include now
+
 local function run_standing(id, token, ...)
   local row, stale = check_token('step', id, token, 'run', 'cancel', ...)
   if not row then return nil, stale end

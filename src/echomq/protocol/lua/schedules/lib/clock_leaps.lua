@@ -6,6 +6,7 @@ local function note_gap(record, from, to)
   if first and to - last < 60000 and to - from < last - first then return end
   redis.call('HSET', record, 'gap', string.format('%.0f %.0f', from, to))
 end
+
 -- Whether a slot ran while the clock was ahead. `spans` is the record's `ran_ahead`.
 local function ran_ahead(spans, slot)
   for first, last in string.gmatch(spans or '', '(%d+) (%d+)') do

@@ -1,6 +1,7 @@
 -- each_due_schedule calls each(name, score) for up to `limit` schedules due by `upto`, oldest first. Names without a
 -- record are removed. Up to 10,000 names that are not UTF-8 are skipped: only the client that wrote them can use them.
 -- @include key_prefix
+
 -- As strict as a client's decoder: no overlong forms, no surrogates, nothing beyond U+10FFFF.
 local function is_utf8(text)
   local i, n = string.find(text, '[\128-\255]') or #text + 1, #text
@@ -19,6 +20,7 @@ local function is_utf8(text)
   end
   return true
 end
+
 local function each_due_schedule(key, upto, limit, each)
   local from, left = 0, tonumber(limit)
   while left > 0 and from < tonumber(limit) + 10000 do
@@ -36,8 +38,10 @@ local function each_due_schedule(key, upto, limit, each)
     end
   end
 end
+
 -- Return name, score, every ms, template per due schedule. Every ms is 0 for an unreadable record.
 -- @include check_period
+
 local function due_repeats(key, upto, limit)
   local out = {}
   each_due_schedule(key, upto, limit, function(name, score)

@@ -8,6 +8,7 @@
 -- @include clock_leaps
 -- @include earlier_ids
 local now_text, owed_wakes = string.format('%.0f', now), 0
+
 -- Rest until a job ends. Every ending frees a job's deduplication key, so an empty key has that step release the
 -- schedule, at no cost to other jobs. Older clients do not, so the score is a time to look again, ever more rarely.
 local function wait_for(id, name, record, age)
@@ -21,10 +22,12 @@ local function wait_for(id, name, record, age)
   redis.call('ZADD', base .. 'plans', now + math.min(math.max(5000, age), 60000), name)
   return 'fired'
 end
+
 -- An occurrence that a move left in another queue counts for as long as workers confirm it.
 local function former(record, last)
   return unfinished_runs(record, last)[1] or ((tonumber(record.left_until_ms) or 0) > now and record.left_id)
 end
+
 -- A paused lane collects one occurrence, unless every missed slot is wanted.
 local function is_held_in_lane(record, last)
   if not last or not record.group or string.find(record.catch_up or '', '^all') then return false end
@@ -32,6 +35,7 @@ local function is_held_in_lane(record, last)
   return redis.call('SISMEMBER', base .. 'paused', record.group) == 1
     or best_effort('HEXISTS', base .. 'lanes:rules', record.group .. ':pause') == 1
 end
+
 local function admit(id, payload, record)
   if record.expires_in_ms and (record.waits_for or record.ended_ms) then
     -- It has waited for the run before it, so its expiry counts from the end of that.
@@ -47,6 +51,7 @@ local function admit(id, payload, record)
   owed_wakes = owed_wakes + 1
   return true
 end
+
 -- Its arguments are ARGV[from] to ARGV[to]. Appends to `ids`, and returns the verdict and the next run, if there is
 -- one. The caller has checked the ids, and pushes `owed_wakes`.
 local function fire_schedule(kind, score, from, to, ids, unsorted)

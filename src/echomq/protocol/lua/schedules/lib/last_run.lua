@@ -1,5 +1,6 @@
 -- Return the fields that describe a schedule's past runs, as field, value ..., to carry them to its next record.
 -- @include best_effort
+
 local function last_run_fields(record)
   local fields = {}
   for _, field in ipairs({ 'last_id', 'earlier_ids', 'last_run_ms', 'last_late_ms', 'since_ms', 'gap', 'ran_ahead' }) do

@@ -1,7 +1,9 @@
 -- A job has ended: make the schedule that waits for it due, at once or with `after_end` a period later (protocol §9).
+-- For giving an active job back, see release.lua.
 -- @include now
 -- @include best_effort
 -- @include wake
+
 local function release_schedule(name, id)
   local record = base .. 'plans:' .. name
   local found = best_effort('HMGET', record, 'waits_for', 'paused', 'after_end', 'every_ms')

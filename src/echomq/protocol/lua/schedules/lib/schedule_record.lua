@@ -1,5 +1,6 @@
 -- A schedule's stamp is a hash of its score and all its fields, so it reveals any change (protocol §9).
 -- @include key_prefix
+
 -- Return a record's fields by name (false if it is no hash), its stamp, and field, value ... An `unsorted` stamp is
 -- cheaper, but also changes if the server merely rearranges the hash.
 local function stamped_fields(key, score, unsorted)
@@ -16,6 +17,7 @@ local function stamped_fields(key, score, unsorted)
   end
   return is_hash and values, redis.sha1hex(cmsgpack.pack(score, flat)), flat
 end
+
 -- Return {score or '', stamp, field, value ...} for a schedule, or {} if it has neither record nor score.
 local function schedule_record(kind, name, unsorted)
   local score = redis.pcall('ZSCORE', base .. kind, name)
@@ -26,9 +28,12 @@ local function schedule_record(kind, name, unsorted)
   table.insert(out, 1, score)
   return out
 end
+
 -- stamp_of returns '' for an unknown name. is_record checks the type, since another client may have written anything.
 local function stamp_of(kind, name) return schedule_record(kind, name)[2] or '' end
+
 local function is_record(key) return redis.call('TYPE', key).ok == 'hash' end
+
 -- Where to look for a name besides `repeat`. An older client registers a name without removing it from `plans`, so a
 -- record there counts only while it is the only one.
 local function registry_of(name)

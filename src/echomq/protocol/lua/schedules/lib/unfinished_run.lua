@@ -1,10 +1,12 @@
 -- Which of a schedule's occurrences have yet to end (protocol §9). Dead and deleted jobs have ended.
 -- @include job_place
+
 local function unfinished(id)
   local row = id and read_row(id, 'state', 'group')
   if not row then return nil end
   if place_of(id, row[2]) or redis.call('ZSCORE', base .. 'schedule', id) or row[1] == 'awaiting_children' then return id end
 end
+
 -- Return their ids, the oldest first: the last one, and those that were unfinished when an extra one came after them.
 local function unfinished_runs(record, last)
   local ids = {}

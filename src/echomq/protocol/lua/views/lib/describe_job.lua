@@ -1,6 +1,7 @@
 -- Read the fields of a job that a listing shows (protocol §7).
 -- @include job_place
 -- @include kept_options
+
 local function state_of(id, group, stored)
   local at = redis.call('ZSCORE', base .. 'active', id)
   if at then return 'active', at end
@@ -10,12 +11,14 @@ local function state_of(id, group, stored)
   if redis.call('ZSCORE', base .. 'dead', id) then return 'dead', '' end
   return stored == 'awaiting_children' and stored or 'unknown', ''
 end
+
 local LISTED = {
   'state', 'group', 'payload', 'last_error', 'attempts', 'failures', 'stalled', 'died_ms', 'cancel', 'parent',
   'parent_queue', 'dedup', 'progress', 'progress_number', 'behind', 'started', 'own_id', 'waits', 'finished_ms', 'lane',
 }
 local FIRST_OPTION = #LISTED + 1
 for _, name in ipairs({ 'lane_rule', 'in', 'at', 'expires_in', unpack(KEPT) }) do LISTED[#LISTED + 1] = name end
+
 -- Return the options that a row or an `:info` keeps, as one JSON object; or nil. `row` has the values of LISTED.
 local function options_in(row)
   local options
@@ -27,6 +30,7 @@ local function options_in(row)
   end
   return options and cjson.encode(options)
 end
+
 -- Return id, state, score on active or schedule or '', bytes of the payload, then field, value ... of the listed fields
 -- that the row has, and of `options`. The error is cut at `error_cap` bytes, and other values at `cap`. The second
 -- result is its weight in bytes.

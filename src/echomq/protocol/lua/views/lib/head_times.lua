@@ -5,7 +5,9 @@
 -- @include read_row
 -- @include best_effort
 local payload_budget = 1048576
+
 local function whole_ms(value) return type(value) == 'number' and value > 0 and value < 2 ^ 53 and value or 0 end
+
 local function due_and_delay(id)
   local due = best_effort('HGET', row_of(id), 'due_ms')
   if due then return whole_ms(tonumber(due)), 0 end
@@ -18,6 +20,7 @@ local function due_and_delay(id)
   if not read or type(envelope) ~= 'table' then return 0, 0 end
   return whole_ms(envelope.at_ms), whole_ms(envelope.delay_ms)
 end
+
 local function head_times(key, most, size)
   local times, runs, oldest = {}, priority_runs(key, size or redis.call('ZCARD', key))
   for _, run in ipairs(runs) do

@@ -4,6 +4,7 @@
 -- @include read_row
 -- @include best_effort
 local COMPLETED, COMPLETED_ENDS = base .. 'completed', base .. 'completed:ends'
+
 local function trim_completed(most)
   local over = best_effort('ZCOUNT', COMPLETED_ENDS, '-inf', string.format('(%.0f', now)) or 0
   local expired, limit = over, tonumber(best_effort('HGET', base .. 'meta', 'completed_max') or nil)

@@ -3,6 +3,7 @@
 -- On a cluster, where KEYS has a guard, the first wake in the list is also announced, for workers on many queues.
 -- @include key_prefix
 -- @include best_effort
+
 local function wake(n)
   if n < 1 then return end
   local room = 64 - (best_effort('LLEN', base .. 'wake') or 64)
@@ -13,6 +14,7 @@ local function wake(n)
   redis.call('LPUSH', base .. 'wake', unpack(wakes))
   if room == 64 and KEYS.guard then best_effort('PUBLISH', base .. 'wake', '') end
 end
+
 local function wake_if_first(key, member)
   if redis.call('ZRANGE', key, 0, 0)[1] == member then wake(1) end
 end
