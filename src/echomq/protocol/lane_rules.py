@@ -1,4 +1,7 @@
-"""A lane's limit and rate as the server stores them (protocol §6). A *rule* is both, as a send carries them."""
+"""A lane's limit and rate as the server stores them (protocol §6). A *rule* is both, as a send carries them.
+
+For the options that a job gives, see `app/client/lane_options.py`.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,8 @@
 That is the server's clock, unless a test has advanced it. The server's cannot be set, so the test has moved all due
 times back instead, while slots keep their values. The store adds that span when it reads and takes it off when it
 writes, so that its users see one clock.
+
+For single fields of declared schedules, see `stored_schedules.py`; for what a record holds, `schedule_records.py`.
 """
 
 from __future__ import annotations

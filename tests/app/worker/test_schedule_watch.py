@@ -36,7 +36,7 @@ async def test_a_running_worker_mends_an_emptied_server_and_a_withdrawn_canary(
     site: Deployment, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.app.worker.schedule_watch._WATCH_S", 0.01)
-    monkeypatch.setattr("echomq.app.worker.schedule_watch._SETTLE_S", 0.01)
+    monkeypatch.setattr("echomq.app.worker.schedule_watch._AFTER_OUTAGE_S", 0.01)
     async with site.version("a", YEARLY) as mq, site.version("a", Cron("@monthly", name="n")) as canary:
         worker = Worker(mq, grace=timedelta(0))
         serving = asyncio.ensure_future(worker.serve())
@@ -53,7 +53,7 @@ async def test_a_running_worker_mends_an_emptied_server_and_a_withdrawn_canary(
 async def test_a_silent_primary_holds_up_only_its_own_schedules(
     start_cluster: Callable[..., ClusterServers], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("echomq.app.worker.schedule_watch._SETTLE_S", 0.01)
+    monkeypatch.setattr("echomq.app.worker.schedule_watch._AFTER_OUTAGE_S", 0.01)
     monkeypatch.setattr("echomq.app.worker.schedule_watch._WATCH_S", 0.01)
     cluster = start_cluster()
     home, silent = cluster.primary_of("emq"), cluster.nodes[0]

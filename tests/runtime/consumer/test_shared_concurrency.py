@@ -163,7 +163,7 @@ async def test_one_that_finds_all_slots_taken_listens_all_the_same(scenes: list[
         (late,) = await serve(stack, scenes[1:2], tracker, budget, 1)
         tracker.go.set()
         await until(lambda: late._slots.needs_wake)
-        assert late._fetcher.last is not None
+        assert late._fetcher.last_claims is not None
         scenes[1].enqueue()
         await until(lambda: late.tally.completed == 1)
         assert busy.tally.completed < 300, "it waited for the backlog"

@@ -11,7 +11,7 @@ from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import admin, flows, jobs
 from echomq.protocol.verbs.flows import Node, OnDeath
 from echomq.runtime import Bury, Done, Pump
-from echomq.runtime.maintenance.flow_outbox import Outbox
+from echomq.runtime.maintenance.flow_outbox import ParentNotices
 from echomq.wire import aconnect
 from support.consumer_scene import ConsumerScene, until
 from support.servers import Server
@@ -122,7 +122,7 @@ async def test_batches_are_bounded_and_everything_goes(scene: ConsumerScene, oth
     async with aconnect(scene.server.url) as conn:
         claims = await conn.run(jobs.claim_many(scene.queue, 25))
         await conn.run(jobs.complete_many(scene.queue, [(job.id, job.attempts) for job in claims.jobs]))
-        box = Outbox(scene.queue, batch=10)
+        box = ParentNotices(scene.queue, batch=10)
         assert await box.deliver(conn) == 25
         assert await box.deliver(conn) == 0
     assert other.row(parent)["state"] == "pending"
@@ -143,7 +143,7 @@ async def test_an_entry_that_its_parents_server_refuses_stays_and_holds_no_other
     async with aconnect(scene.server.url) as conn:
         claims = await conn.run(jobs.claim_many(scene.queue, 2))
         await conn.run(jobs.complete_many(scene.queue, [(job.id, job.attempts) for job in claims.jobs]))
-        box = Outbox(scene.queue, batch=3)
+        box = ParentNotices(scene.queue, batch=3)
         for _ in range(4):
             await box.deliver(conn)
         assert other.row(parent)["state"] == "pending"
@@ -160,7 +160,7 @@ async def test_two_pumps_side_by_side_lose_nothing_and_count_once(scene: Consume
     async with aconnect(scene.server.url) as conn, aconnect(scene.server.url) as second:
         claims = await conn.run(jobs.claim_many(scene.queue, 60))
         await conn.run(jobs.complete_many(scene.queue, [(job.id, job.attempts) for job in claims.jobs]))
-        boxes = [Outbox(scene.queue, batch=7) for _ in range(4)]
+        boxes = [ParentNotices(scene.queue, batch=7) for _ in range(4)]
         links = [conn, second, conn, second]
         await asyncio.gather(*(box.deliver(link) for box, link in zip(boxes, links, strict=True)))
         assert await conn.run(flows.outstanding(other.queue, parent)) == 0
@@ -225,7 +225,7 @@ async def test_a_relayed_death_that_is_ignored_releases_at_once(
             claims = await conn.run(jobs.claim_many(scene.queue, 1))
             job = claims.jobs[0]
             await conn.run(jobs.retry(scene.queue, job.id, job.attempts, delay_ms=0, max_attempts=1, error="e"))
-            assert await Outbox(scene.queue).deliver(conn) == 1
+            assert await ParentNotices(scene.queue).deliver(conn) == 1
             assert third.row(root)["state"] == "pending"
             assert outbox(other) == 0
 
@@ -240,10 +240,10 @@ async def test_a_relayed_death_that_its_parents_server_refuses_stays_for_the_nex
             claims = await conn.run(jobs.claim_many(scene.queue, 1))
             job = claims.jobs[0]
             await conn.run(jobs.retry(scene.queue, job.id, job.attempts, delay_ms=0, max_attempts=1, error="e"))
-            assert await Outbox(scene.queue).deliver(conn) == 1
+            assert await ParentNotices(scene.queue).deliver(conn) == 1
             assert (other.row(middle)["state"], outbox(scene), outbox(other)) == ("dead", 0, 1)
             third.raw.execute("DEL", third.key(f"job:{root}:failed"))
-            assert await Outbox(other.queue).deliver(conn) == 1
+            assert await ParentNotices(other.queue).deliver(conn) == 1
         assert third.row(root)["state"] == "dead"
 
 
@@ -252,7 +252,7 @@ async def test_a_death_that_comes_again_when_all_live_again_is_taken_out_without
 ) -> None:
     parent = await flow(scene, other)
     async with aconnect(scene.server.url) as conn:
-        box = Outbox(scene.queue)
+        box = ParentNotices(scene.queue)
         for token in (1, 2):  # the second life ends like the first, and counts like it
             (job,) = (await conn.run(jobs.claim_many(scene.queue, 1))).jobs
             await conn.run(jobs.retry(scene.queue, job.id, token, delay_ms=0, max_attempts=1, error="e"))
@@ -279,7 +279,7 @@ async def test_a_death_that_comes_again_while_the_child_is_still_dead_kills_the_
         (job,) = (await conn.run(jobs.claim_many(scene.queue, 1))).jobs
         await conn.run(jobs.retry(scene.queue, job.id, 1, delay_ms=0, max_attempts=1, error="e"))
         (entry,) = await conn.run(flows.outbox(scene.queue))
-        box = Outbox(scene.queue)
+        box = ParentNotices(scene.queue)
         await box.deliver(conn)
         await conn.run(admin.reprocess_job(other.queue, parent))
         scene.raw.execute("RPUSH", scene.key("flow:outbox"), entry)

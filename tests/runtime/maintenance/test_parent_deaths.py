@@ -17,7 +17,7 @@ from echomq.protocol.verbs.flows import Node, OnDeath
 from echomq.runtime import Bury, Metronome, Pump, StalledSweep
 from echomq.runtime.events.observers import Cancelled, Dead, Step, Telemetry
 from echomq.runtime.events.subscriber import events
-from echomq.runtime.maintenance.flow_outbox import Outbox
+from echomq.runtime.maintenance.flow_outbox import ParentNotices
 from echomq.runtime.maintenance.parent_deaths import ParentDeaths
 from echomq.wire import aconnect
 from support.consumer_scene import ConsumerScene, until
@@ -186,7 +186,7 @@ async def test_a_death_that_is_relayed_over_three_queues_is_reported_at_each(
     (top,), (high,), (mid,), _ = await add(scene, t, p, p, q)
     leaf = await dies(scene)
     async with aconnect(scene.server.url) as conn:
-        await Outbox(q, parent_deaths=ParentDeaths(q, death_log.watch)).deliver(conn)
+        await ParentNotices(q, parent_deaths=ParentDeaths(q, death_log.watch)).deliver(conn)
     reported = sorted((step.queue, step.job, step.error) for step in death_log.dead)
     assert reported == sorted(chained(leaf, (p, mid), (p, high), (t, top), error="e"))
 

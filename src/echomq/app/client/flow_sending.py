@@ -1,4 +1,7 @@
-"""Sends a planned flow, whole or not at all (protocol §8). It gives the jobs their ids, and repeats a lost send."""
+"""Sends a planned flow, whole or not at all (protocol §8). It gives the jobs their ids, and repeats a lost send.
+
+For jobs that are in no flow, see `sending.py`.
+"""
 
 from __future__ import annotations
 

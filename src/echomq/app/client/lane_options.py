@@ -1,4 +1,7 @@
-"""`lane_by`, `lane_limit` and `lane_rate`: their checks, and the lane that a call's arguments name."""
+"""`lane_by`, `lane_limit` and `lane_rate`: their checks, and the lane that a call's arguments name.
+
+For how they are stored, see `protocol/lane_rules.py`.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 Each way takes the same steps. It adds the expiry, mints an id, and tries the simplest verb. Any answer but a plain
 acceptance goes to `_Tries`, which alone decides whether to send again. At last the job is announced.
+
+For a send's options, see `send_options.py`; for flows, `flow_sending.py`.
 """
 
 from __future__ import annotations

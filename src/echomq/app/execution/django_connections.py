@@ -2,6 +2,8 @@
 
 A worker treats a job as Django treats a request. In a test's drain, jobs borrow the test's connections, or else close
 their own, since an open one keeps the test database from being dropped.
+
+For caches and the script prefix, see `django_scope.py`.
 """
 
 from __future__ import annotations

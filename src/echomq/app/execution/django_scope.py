@@ -1,6 +1,8 @@
 """Gives a job what a request has in Django besides its database connections: the script prefix and cache clients.
 
 Django keeps both in the context, and each job has a new one.
+
+For the connections, see `django_connections.py`.
 """
 
 from __future__ import annotations

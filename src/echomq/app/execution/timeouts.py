@@ -3,6 +3,8 @@
 * A coroutine runs under a `Limit`, which cancels it. If it goes on regardless, it is abandoned.
 * A job process is killed by `ProcessPool.run`.
 * A thread cannot be stopped. The consumer times it (`InThread`) and fails the attempt while the function keeps running.
+
+The timer that they share is in `runtime/consumer/deadlines.py`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,15 @@
-"""One run's use of its job's memo (protocol §15): which names it has taken, when it must end, and the round trips.
+"""Reads and writes a job's memo during one run, and decides whether the run may go on (protocol §15).
 
-Whatever talks to the server is a plan that is safe to repeat, which `Memo.run` and `Memo.arun` drive.
+A job that resumes starts from its first line in every run. Its *memo*, in its row on the server, has an *entry* such as
+`step:charge` for each thing that it has finished, and a step that has an entry returns that value without running. To
+wait, the job ends its run by raising `Suspended`. The job's code can catch any exception, so the reason why a run ends
+is kept in `MemoState` (`memo_state.py`) and not in the exception.
+
+Each reply from the server includes the run's *standing*: how long its lease lasts, whether its worker is stopping, and
+whether the job was cancelled. A step starts only on a recent standing, so that a run which has lost its job stops.
+
+The methods that talk to the server are plans that are safe to repeat, and `Memo.run` and `Memo.arun` run them. The
+calls are built in `protocol/verbs/memo.py`, and the methods that users call are in `resumable.py`.
 """
 
 from __future__ import annotations
@@ -40,15 +49,15 @@ T = TypeVar("T")
 _log: Final = logging.getLogger("echomq.worker")
 
 _FRESH_S: Final = 0.1
-"""A step starts on the server's word if that is no older than this. So a frozen worker asks again when it thaws."""
-_AGAIN_S: Final = 0.2
+"""If the standing is older than this, ask again before a step. The process may have been paused and lost the job."""
+_RETRY_S: Final = 0.2
 
-_inside: Final[ContextVar[frozenset[str]]] = ContextVar("echomq_steps", default=frozenset())
-"""The steps whose functions have called the running code."""
+_enclosing_steps: Final[ContextVar[frozenset[str]]] = ContextVar("echomq_steps", default=frozenset())
+"""The entries of the steps that the current code runs inside."""
 
 
 class Memo:
-    """A context's access to its run's memo. `active` is None in eager mode."""
+    """What a `JobContext` uses to reach the memo of its run. `active` is None in eager mode."""
 
     __slots__ = ("_active", "_claimed", "_sessions", "_state", "entries", "id", "mq", "queue")
 
@@ -66,13 +75,13 @@ class Memo:
 
     @property
     def _token(self) -> int:
-        """It changes if the job loses its lease and comes back to this worker while it still runs."""
+        """The current token. It changes if the lease expires and this worker claims the job again during the run."""
         return (self._claimed if self._active is None else self._active.job).attempts
 
     # Ending the run
 
     def end(self, ending: Outcome | Exception) -> NoReturn:
-        """Unwind the job. An exception is not raised in it, lest it be taken for the failure of a step."""
+        """End the run. An error is stored instead of raised, or the job could mistake it for a step's failure."""
         if self._state.ending is None:
             self._state.ending = ending
         del ending  # it will get this traceback, and so refer to this frame
@@ -92,7 +101,7 @@ class Memo:
         self._state.expect_await((coroutine, subject))
 
     def _check_may_begin(self) -> None:
-        """End a run that has forgotten an `await`, or that has caught its death and goes on."""
+        """Fail a run that has forgotten an `await`. Stop one that has caught the `Discard` of `die` and carries on."""
         state = self._state
         state.notice_dropped_calls()
         if state.death is not None and not is_cleaning_up.get():
@@ -103,7 +112,7 @@ class Memo:
 
     def _check_not_ended(self) -> None:
         if self._state.ending is not None:
-            raise Suspended  # the job may have swallowed the first
+            raise Suspended  # again, since the job may have caught the first one
         if (active := self._active) is not None:
             if active.lost or active.outcome is not None:
                 self.end(RELEASED)
@@ -112,30 +121,33 @@ class Memo:
             if active.interrupted:
                 self.end(RELEASED)
 
-    def _was_elsewhere(self) -> bool:
-        """Whether another worker may have got further with the job since the memo was loaded."""
+    def _may_have_run_elsewhere(self) -> bool:
+        """Whether the token has skipped a claim since the memo was loaded. Another worker may have added entries."""
         return self._state.token is not None and self._token > self._state.token + 1
 
     def check_holds_job(self) -> None:
-        """End the run unless the job is surely still its own, and wanted."""
+        """End the run if the job was cancelled, or if its lease may have expired."""
         state = self._state
         self._check_not_ended()
         if state.standing.cancel_reason:
             self.end(Cancelled(state.standing.cancel_reason))
-        if self._was_elsewhere() or time.monotonic() >= state.asked_at + state.standing.lease_left_ms / 1_000:
+        if self._may_have_run_elsewhere() or time.monotonic() >= state.asked_at + state.standing.lease_left_ms / 1_000:
             self.end(RELEASED)
 
     def check_may_go_on(self) -> None:
-        """Like `check_holds_job`. Also leave a stopping worker, unless that would interrupt something."""
+        """Like `check_holds_job`, but also release the job if its worker is stopping.
+
+        It is not released while another step runs, while it cleans up, or inside a transaction.
+        """
         state = self._state
         self.check_holds_job()
         if state.standing.is_stopping and not (
-            state.running - _inside.get() or state.death or is_cleaning_up.get() or self.open_transactions()
+            state.running - _enclosing_steps.get() or state.death or is_cleaning_up.get() or self.open_transactions()
         ):
             self.end(RELEASED)
 
     def check_may_save(self) -> None:
-        """A save in a `finally` block doesn't count on the way to a wait."""
+        """Refuse to save a cursor once the run is ending, as it is when a wait unwinds through a `finally` block."""
         self._check_may_begin()
         if self._state.ending is not None:
             raise Suspended
@@ -167,11 +179,11 @@ class Memo:
             if kind == "signal":
                 advice = "it has come already, so keep what receive has returned"
             self.die(f"{words(entry)} is used twice in one run: {advice}")
-        self._state.taken[entry] = _inside.get()
+        self._state.taken[entry] = _enclosing_steps.get()
         return entry
 
     def check_room(self, entry: str, what: str | None = None) -> None:
-        """Count a name towards the limit, before anything is done under it. A dead job may clean up without room."""
+        """Count a name towards the limit, before anything is done under it. A dead job's cleanup may exceed it."""
         names = self._state.names
         if entry in names or len(names) < MAX_MEMO_NAMES:
             names.add(entry)
@@ -185,14 +197,14 @@ class Memo:
 
     @contextmanager
     def open_step(self, name: str, function: object) -> Generator[str]:
-        """Take a step's name. If the block raises, it is free again, and so are those taken inside the step."""
+        """Reserve a step's name. If the step raises, free it and those of its inner steps, so the job can try again."""
         state, entry = self._state, self.take("step", name)
         if not callable(function):
             self.die(f"{words(entry)} needs a function, not {type(function).__name__}: write step(name, f, x)")
         state.open[entry] = _current_task()
-        _inside.set((outside := _inside.get()) | {entry})
+        _enclosing_steps.set((outside := _enclosing_steps.get()) | {entry})
         try:
-            if state.is_left_behind and not outside:
+            if state.outlives_function and not outside:
                 raise Suspended
             if is_cleaning_up.get():
                 state.cleanups[entry] = outside
@@ -204,12 +216,14 @@ class Memo:
             state.raised.add(entry)
             raise
         finally:
-            _inside.set(outside)  # `reset` would raise for an abandoned coroutine, which ends in another context
+            _enclosing_steps.set(
+                outside
+            )  # `reset` would raise for an abandoned coroutine, which ends in another context
             state.open.pop(entry, None)
             state.running.discard(entry)
 
     def must_ask(self, entry: str | None) -> bool:
-        """Whether `ask` has anything to do."""
+        """Whether the memo is not loaded yet, or `entry` is not recorded and the standing is too old."""
         state = self._state
         return state.token is None or (entry not in self.entries and time.monotonic() - state.asked_at > _FRESH_S)
 
@@ -227,7 +241,7 @@ class Memo:
     # Waits
 
     def check_is_alone(self, entry: str) -> None:
-        """A wait ends the whole run, so nothing else may be under way."""
+        """Make the job dead if it waits inside or beside a step or task. A wait would cut them off."""
         task = None if self._active is None else self._active.task
         if self._state.death is not None:
             self.die(self._state.death)  # a dead job can't wait
@@ -243,14 +257,15 @@ class Memo:
     def receive(self, entry: str, limit_ms: int) -> Plan[bool]:
         """Return whether a signal has come or this wait for it has timed out. If neither, begin the wait.
 
-        All waits for a signal use the entry that senders write. Each moves the timeout of the one before out of it.
+        A job may wait for the same signal again after a timeout. The timeout is stored in the entry that senders write,
+        so the next wait first moves it to an entry of its own.
         """
         state = self._state
         before = state.timeouts.get(entry, 0)
         if before and (last := memo.timeout_entry(entry, before)) not in self.entries:
             self.check_room(last, entry)
             asked_at = time.monotonic()
-            self._heard((yield memo.signal_again(self.queue, self.id, self._token, entry, last)), asked_at)
+            self._note_standing((yield memo.signal_again(self.queue, self.id, self._token, entry, last)), asked_at)
             self.entries[last] = self.entries.pop(entry)
         if memo.timeout_entry(entry, before + 1) not in self.entries:
             self.wait(entry, limit_ms)
@@ -261,9 +276,9 @@ class Memo:
         return False
 
     def suspend(self, entry: str, delay_ms: int, at_ms: int | None = None) -> NoReturn:
-        """End the run, to go on when `entry` has come, after a span or at an instant."""
+        """End the run. The job runs again when `entry` is written, or else after `delay_ms` or at `at_ms`."""
         self._check_not_ended()
-        if self._was_elsewhere():
+        if self._may_have_run_elsewhere():
             self.end(RELEASED)
         for each in sorted(self._state.raised - self.entries.keys()):
             _log.warning(
@@ -301,7 +316,7 @@ class Memo:
     # Plans
 
     def load(self) -> Plan[None]:
-        """Read the memo, once a run."""
+        """Read the memo, unless this run has done so already."""
         state = self._state
         if state.token is None:
             token, state.asked_at = self._token, time.monotonic()
@@ -312,15 +327,15 @@ class Memo:
             state.token = token
 
     def ask(self, entry: str | None = None) -> Plan[None]:
-        """Renew the run's standing, unless it is fresh or `entry` is recorded."""
+        """Ask the server for the run's standing, unless the last one is recent or `entry` is recorded."""
         if self.must_ask(entry):
             asked_at = time.monotonic()
-            self._heard((yield memo.check(self.queue, self.id, self._token)), asked_at)
+            self._note_standing((yield memo.check(self.queue, self.id, self._token)), asked_at)
 
     def write(self, entry: str, data: bytes, children: int = 0) -> Plan[bytes]:
-        """Record an entry, and return the value that counts."""
+        """Record an entry and return its stored value. If the entry was there already, that is the earlier value."""
         state, most, asked_at = self._state, MAX_MEMO_PAYLOADS * self.mq.max_payload, time.monotonic()
-        if entry.startswith("cursor:") and self._was_elsewhere():
+        if entry.startswith("cursor:") and self._may_have_run_elsewhere():
             self.end(RELEASED)
         own_bytes = state.own_bytes + (len(data) if entry.startswith(memo.OWN_PREFIX) else 0)
         try:
@@ -330,9 +345,9 @@ class Memo:
         except StateError:
             if state.death is None:
                 self.die(f"{words(entry)} takes the job's values over {most:,} bytes: keep large data elsewhere")
-            return data  # a dead job may clean up without room
+            return data  # the job is dead and cleaning up, so let it go on without the record
         state.own_bytes = own_bytes
-        self._heard(standing, asked_at)
+        self._note_standing(standing, asked_at)
         if was_there and (first := (yield memo.get(self.queue, self.id, entry))) is not None:
             data = first
         self.entries[entry] = data
@@ -343,17 +358,17 @@ class Memo:
         data, restored = self.stored(form, value)
         if entry not in self._state.names:
             return restored  # see `check_room`
-        counts = yield from self.write(entry, data)
+        recorded = yield from self.write(entry, data)
         for each in self.open_transactions():
             each.listeners[self.id, entry] = partial(_warn_if_rolled_back, self.id, entry)
-        return restored if counts is data else self.restored(entry, form)
+        return restored if recorded is data else self.restored(entry, form)
 
-    def _heard(self, standing: memo.Standing, asked_at: float) -> None:
+    def _note_standing(self, standing: memo.Standing, asked_at: float) -> None:
         if asked_at >= self._state.asked_at:
             self._state.standing, self._state.asked_at = standing, asked_at
 
     def run(self, plan: Callable[..., Plan[T]], *args: object) -> T:
-        """Run a plan, after `load`. An outage is waited out: what a step has done is worth keeping."""
+        """Run `load` if needed, then a plan. Keep trying during an outage, or a finished step would run again."""
         while True:
             token = self._token
             try:
@@ -363,7 +378,7 @@ class Memo:
                 return self.mq.run(plan(*args))
             except EchoMQError as error:
                 self._end_unless_temporary(error, token)
-            time.sleep(_AGAIN_S)
+            time.sleep(_RETRY_S)
 
     async def arun(self, plan: Callable[..., Plan[T]], *args: object) -> T:
         """Async version of `run`."""
@@ -376,7 +391,7 @@ class Memo:
                 return await self.mq.arun(plan(*args))
             except EchoMQError as error:
                 self._end_unless_temporary(error, token)
-            await asyncio.sleep(_AGAIN_S)
+            await asyncio.sleep(_RETRY_S)
 
     def _end_unless_temporary(self, error: EchoMQError, token: int) -> None:
         if isinstance(error, StaleTokenError):

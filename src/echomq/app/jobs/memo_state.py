@@ -1,4 +1,7 @@
-"""What all tasks and threads of one run share about its memo, and how that decides the end of the run."""
+"""What all the tasks and threads of one run know about its memo, and how that decides the end of the run.
+
+`memo.py` explains the design, and fills this in.
+"""
 
 from __future__ import annotations
 
@@ -27,14 +30,14 @@ _POLL_S: Final = 0.01
 """How often a failing run looks whether its steps have ended."""
 
 _has_failed: Final[ContextVar[object]] = ContextVar("echomq_has_failed", default=None)
-"""Set where a job's function has raised. So its hooks and dependencies see it, but not the tasks that it has left."""
+"""Set when a job's function raises. Its hooks and dependencies then see the value, but tasks that it started do not."""
 
 _Call: TypeAlias = "tuple[CoroutineType[Any, Any, object], object]"
 """A coroutine that the job was given, and the first argument of that call: a name, a signal or a position."""
 
 
 class MemoState:
-    """What all contexts of one run know of its memo. It refers to no `ActiveJob`, which refers to the run."""
+    """The memo of one run. It must not refer to the `ActiveJob`: that refers to the run, which would make a cycle."""
 
     def __init__(self, job_id: str) -> None:
         self._id = job_id
@@ -42,16 +45,16 @@ class MemoState:
         self.ending: Outcome | Exception | None = None
         """Once set, it decides how the run ends, whatever the job catches. No further step runs."""
         self.death: str | None = None
-        """Why the job is dead, whatever it catches. It counts over `ending`, but lets the job clean up in steps."""
+        """Why the job is dead, whatever it catches. It overrides `ending`, but steps that clean up may still run."""
         self.died_in: int | None = None
-        """The id of the task or thread in which the death was raised."""
+        """The id of the task or thread in which `Memo.die` was called."""
         self.token: int | None = None
-        """The token that the memo was loaded under."""
+        """The token that the memo was loaded under. None until it is loaded."""
         self.standing = memo.Standing(0, False, "")
         self.asked_at = 0.0
         """When the call that gave the standing was made, in monotonic seconds."""
         self.taken: dict[str, frozenset[str]] = {}
-        """The entries of this run, each with the steps that enclose it."""
+        """The entries whose names this run has used, each with the steps that enclose it."""
         self.names = set[str]()
         """The entries that count towards the limit."""
         self.own_bytes = 0
@@ -61,6 +64,7 @@ class MemoState:
         self.running = set[str]()
         """The open steps whose functions have been called."""
         self.raised = set[str]()
+        """The steps that have raised in this run."""
         self.cleanups: dict[str, frozenset[str]] = {}
         """Like `taken`, for the steps in `except` and `finally` blocks."""
         self.timeouts: dict[str, int] = {}
@@ -86,7 +90,7 @@ class MemoState:
                 coroutine, subject = self._new_calls.popleft()
             except IndexError:  # another thread has taken the last one
                 return
-            if self._is_missed(coroutine, subject):
+            if self._is_unawaited(coroutine, subject):
                 method, reference = coroutine.__name__, weakref.ref(coroutine)
                 del coroutine
                 if (kept := reference()) is None:
@@ -94,12 +98,12 @@ class MemoState:
                 else:
                     self._kept_calls.append((kept, subject))
 
-    def _is_missed(self, coroutine: CoroutineType[Any, Any, object], subject: object) -> bool:
-        """Whether it has yet to start. A recorded step need not: it may be an argument of a step that is skipped."""
+    def _is_unawaited(self, coroutine: CoroutineType[Any, Any, object], subject: object) -> bool:
+        """Whether it has not started. A recorded step is excused: it may be the argument of a step that is skipped."""
         return is_unstarted(coroutine) and not (coroutine.__name__ == "astep" and f"step:{subject}" in self.entries)
 
     def _fail_for_missing_await(self, method: str, subject: object) -> None:
-        """The error names the call, since no traceback leads to it."""
+        """Fail the run with an error that names the call, since no traceback leads to it."""
         if self.ending is None:
             call = f"{method}({subject.name if isinstance(subject, Signal) else subject!r:.200}, ...)"
             self.ending = InvalidInputError(f"{call} was never awaited, so it did nothing: write await before it")
@@ -109,7 +113,7 @@ class MemoState:
     def check_return(self) -> None:
         """Raise if the run must not succeed, although its function has returned."""
         for coroutine, subject in (*self._kept_calls, *self._new_calls):
-            if self._is_missed(coroutine, subject):
+            if self._is_unawaited(coroutine, subject):
                 self._fail_for_missing_await(coroutine.__name__, subject)
         self._function_ended()
         if self.death is not None:
@@ -137,7 +141,7 @@ class MemoState:
             await asyncio.wait(tasks)
 
     @property
-    def is_left_behind(self) -> bool:
+    def outlives_function(self) -> bool:
         """Whether the caller is a task or thread that goes on after the job's function has raised."""
         return self._failure is not None and _has_failed.get() is not self._failure
 
@@ -155,7 +159,7 @@ class MemoState:
         end_transactions(self.eager_transactions, committed=True)
 
     def _is_busy(self) -> bool:
-        """A step can't end on a loop that a plain function has run and left."""
+        """Whether any open step can still end. One on an event loop that has stopped never will."""
         return any(task is None or task.get_loop().is_running() for task in tuple(self.open.values()))
 
     # The end of the run
@@ -180,7 +184,7 @@ class MemoState:
         return Suspended()
 
     def warn_of_cleanups(self) -> None:
-        """Before a retry, name the steps that may have undone what the retry takes for done."""
+        """Before a retry, warn of recorded cleanup steps. They may have undone steps that the retry will skip."""
         for entry, enclosing in tuple(self.cleanups.items()):
             if entry in self.entries and not any(each in self.entries for each in enclosing):
                 _log.warning(

@@ -1,4 +1,7 @@
-"""Finds the type of a step's value: what its function says that it returns."""
+"""Finds the type of a step's value: what its function says that it returns.
+
+For how the value is stored, see `step_values.py`.
+"""
 
 from __future__ import annotations
 

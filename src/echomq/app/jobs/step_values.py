@@ -1,6 +1,8 @@
 """The values of steps and cursors, some of which are stored with the name of their type (protocol §15).
 
 What users call as a step is often not theirs to annotate: `uuid.uuid4`, `datetime.now`, `send.enqueue`.
+
+For how a step's type is found, see `step_types.py`; for the encoding, `app/payload/memo_values.py`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Adapt annotations that msgspec cannot read as they are, and find those that nothing can carry.
 
 msgspec takes an enum only if its values are all text or all whole numbers. Any other travels by its members' names.
+
+For values of types that msgspec does not know, see `extra_types.py`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Values that msgspec does not know: subclasses of plain types, lazy text, paths, addresses and pydantic's types."""
+"""Values that msgspec does not know: subclasses of plain types, lazy text, paths, addresses and pydantic's types.
+
+For annotations that have to be rewritten, see `adapted_types.py`.
+"""
 
 from __future__ import annotations
 

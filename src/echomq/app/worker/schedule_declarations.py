@@ -1,4 +1,7 @@
-"""The schedules that an app declares, and the stored schedule that each of them continues."""
+"""The schedules that an app declares, and the stored schedule that each of them continues.
+
+For which live workers declare a schedule, see `schedule_declarers.py`.
+"""
 
 from __future__ import annotations
 

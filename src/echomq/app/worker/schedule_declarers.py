@@ -1,4 +1,7 @@
-"""Tells from the heartbeats which live workers declare a schedule, and with what code."""
+"""Tells from the heartbeats which live workers declare a schedule, and with what code.
+
+For what this worker's own code declares, see `schedule_declarations.py`.
+"""
 
 from __future__ import annotations
 

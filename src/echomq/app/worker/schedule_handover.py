@@ -1,8 +1,16 @@
-"""Hands a schedule over from its old queue or name to the new one, and back (docs/schedules.md).
+"""Hands a declared schedule over from its old queue or name to the new one, and back (docs/schedules.md).
 
-The new schedule is a copy, linked with the old one. Linked schedules on one *rota* take turns: one runs, and the others
-rest. Separate ones run side by side. Each step follows from the records and the heartbeats alone, so any worker can
-take the next one, and a wrong one mends itself.
+In a rolling deploy, old workers declare a schedule in one *place* (a queue and a name) and new workers in another. Only
+one of the two may run, and a rollback must work. So both are stored, and the records have these fields (protocol §9):
+
+* `linked`: the places that the schedule has come from or gone to.
+* `rota`: linked schedules with the same value are versions of one schedule, and only one of them runs. With different
+  values they are separate schedules, and both run.
+* `resting`: set on a version that does not run. It takes over, with the next run and the history, once no live worker
+  declares the one that runs.
+
+No worker keeps state for a handover. Each step follows from the records and the heartbeats, so any worker can take the
+next one or correct a wrong one. `schedule_sync.py` calls this for each declared schedule.
 """
 
 from __future__ import annotations
@@ -40,11 +48,11 @@ from echomq.protocol.verbs.cron import NEVER
 
 log: Final = logging.getLogger("echomq.worker")
 
-_DEPLOY_MS: Final = 900_000
-"""Two programs that live side by side for so long are not in a deploy."""
-_ABANDONED_MS: Final = 60_000
-"""A wait that nobody has kept up for so long begins again."""
-_MOST_RELATIVES: Final = 32
+_LONGEST_DEPLOY_MS: Final = 900_000
+"""The longest that a rolling deploy is assumed to take. After it, both schedules count as separate."""
+_WAIT_EXPIRES_MS: Final = 60_000
+"""If no worker has confirmed a wait for this long, the deploy was probably rolled back, and the wait starts again."""
+_MOST_LINKED: Final = 32
 _TIMES: Final = (
     *("every_ms", "line", "tz", "anchor_ms", "start_ms", "end_ms", "jitter_ms", "exclude", "after_end"),
     *("catch_up", "catch_up_limit", "overlap", "max_runs"),
@@ -55,15 +63,15 @@ _HISTORY: Final = (
 )
 
 
-def line_up(each: Declaration, own: StoredSchedule | None, old: StoredSchedule) -> Call[bool]:
-    """Put a declared schedule on the rota of `old`. If it is not stored yet, it begins at rest."""
+def link_to_old(decl: Declaration, own: StoredSchedule | None, old: StoredSchedule) -> Call[bool]:
+    """Link a declared schedule to `old` as its next version. If it is not stored yet, create it as resting."""
     links = linked([old.place], own) | {"rota": old.text("rota")}
     if own is not None:
         return update(own, links)
-    first = next_run_of(None, old.now_ms, each.place.name, each.definition, each.timing)
+    first = next_run_of(None, old.now_ms, decl.place.name, decl.definition, decl.timing)
     rest = Rest(next_ms=first.due_ms, slot_ms=str(first.slot_ms or ""))
-    fields = each.definition.fields() | each.labels | links | rest.fields(each.owner)
-    return write(each.place, "", each.definition.registry(), NEVER, fields | {"paused": "1" if first.paused else ""})
+    fields = decl.definition.fields() | decl.labels | links | rest.fields(decl.owner)
+    return write(decl.place, "", decl.definition.registry(), NEVER, fields | {"paused": "1" if first.paused else ""})
 
 
 def _new_rota() -> dict[str, str]:
@@ -71,80 +79,86 @@ def _new_rota() -> dict[str, str]:
 
 
 class Handover:
-    """One look at a declared schedule and its relatives. `declared` has all the places that this code declares."""
+    """Takes the next step for the declaration `decl`, whose stored record is `own`.
+
+    `declared` has all the places that this worker's code declares. `starting` is true for the worker's first check.
+    """
 
     def __init__(
-        self, each: Declaration, own: StoredSchedule, declared: Container[SchedulePlace], *, starting: bool
+        self, decl: Declaration, own: StoredSchedule, declared: Container[SchedulePlace], *, starting: bool
     ) -> None:
-        self._each, self._own, self._declared, self._starting = each, own, declared, starting
-        self._mates: list[StoredSchedule] = []
-        """The relatives that it takes turns with."""
+        self._decl, self._own, self._declared, self._starting = decl, own, declared, starting
+        self._versions: list[StoredSchedule] = []
+        """The linked schedules that are other versions of this one."""
         self._running: list[StoredSchedule] = []
-        """The mates that run, and that live workers declare."""
-        self.has_woken_from: SchedulePlace | None = None
+        """Those of them that run and that a live worker declares. This schedule has to wait for them."""
+        self.took_over_from: SchedulePlace | None = None
 
     def step(self) -> Plan[bool]:
-        """Let the schedule rest, wait or run, as is due. Return True if the records have to be read again."""
+        """Decide whether the schedule rests or runs, and store that. Return True if the caller must read it again."""
         own = self._own
         if (yield from convert(own, ())):
             return True
         if not (own.owner and own.record.definition):
             return False
-        if self._each.is_separate and not own.text("rota"):
+        if self._decl.is_separate and not own.text("rota"):
             yield update(own, _new_rota())
             return True
-        for other in (yield from self._relatives()):
-            if (yield from convert(other, ())) or (yield from self._settle(other)):
+        for other in (yield from self._read_linked()):
+            if (yield from convert(other, ())) or (yield from self._reconcile(other)):
                 return True
         if not own.rests:
-            if self._running:  # an older EchoMQ has registered the other again, or both were registered at once
+            if self._running:  # two versions run: an older EchoMQ registered the other, or both began at once
                 yield update(own, own.rest.fields(own.owner), NEVER)
             return bool(self._running)
-        if self._running and not (yield from self._has_waited()):
+        if self._running and not (yield from self._wait_is_over()):
             return False
-        yield from self._wake()
+        yield from self._take_over()
         return True
 
-    def _settle(self, other: StoredSchedule) -> Plan[bool]:
-        """Find out how the schedule stands to a relative. Return True if that took a write."""
-        each, own, is_ours = self._each, self._own, other.place in self._declared
+    def _reconcile(self, other: StoredSchedule) -> Plan[bool]:
+        """Decide whether `other` is a version of this schedule or a separate one, and stop it if nobody declares it.
+
+        Return True if that needed a write.
+        """
+        decl, own, we_declare = self._decl, self._own, other.place in self._declared
         declarers = yield from declarers_of(other.place, starting=self._starting)
-        is_mate = each.is_named_with(other) and not is_ours
-        if not is_mate and (is_mate := self._shares_rota(other)) and self._runs_beside(other, declarers):
-            if not each.is_separate and own.place not in other.links:
+        is_version = decl.is_named_with(other) and not we_declare
+        if not is_version and (is_version := self._shares_rota(other)) and self._is_separate_from(other, declarers):
+            if not decl.is_separate and own.place not in other.links:
                 yield update(other, linked([own.place], other))
             elif (yield update(own, _new_rota())):
                 log.info("the schedule %s is separate from %s", own.place, other.place)
             return True
-        self._mates += [other] * is_mate
-        if other.rests or is_ours or (is_mate and own.rests and not declarers):  # waking lets a mate rest
+        self._versions += [other] * is_version
+        if other.rests or we_declare or (is_version and own.rests and not declarers):  # `_take_over` will stop it
             return False
         if declarers:
-            self._running += [other] * is_mate
+            self._running += [other] * is_version
         elif (yield self._rest(other)):
             log.info("the schedule %s rests, since no live worker declares it", other.place)
         return not declarers
 
-    def _relatives(self) -> Plan[list[StoredSchedule]]:
+    def _read_linked(self) -> Plan[list[StoredSchedule]]:
         """Read the linked schedules that run. If this one rests, read all, and those linked with them."""
-        each, own = self._each, self._own
-        stated = filter(None, [each.formerly, *each.alias_places])
+        decl, own = self._decl, self._own
+        stated = filter(None, [decl.formerly, *decl.alias_places])
         places = list(dict.fromkeys([own.place, *stated, *own.links, *replaced_by(own)]))
         found: list[StoredSchedule] = []
-        for place in islice(places, 1, _MOST_RELATIVES):
+        for place in islice(places, 1, _MOST_LINKED):
             other: StoredSchedule | None = None
-            with suppress(*(() if own.rests else (ServerError, WireError))):  # a running one needs no other queue
+            with suppress(*(() if own.rests else (ServerError, WireError))):  # if it runs, it can do without
                 other = yield read(place)
             if other is None or other.record.definition is None or (other.rests and not own.rests):
                 continue
-            if not other.owner and place == each.formerly:  # `register()` has made it, and only a declared one can rest
-                adopted = replace(other.record.definition, owner=each.owner)
+            if not other.owner and place == decl.formerly:  # made by `register()`; it needs an owner to rest
+                adopted = replace(other.record.definition, owner=decl.owner)
                 yield from register(ScheduleStore(place.queue), place.name, adopted, Timing(adopted))
                 other = yield read(place)
             if not (other and other.owner):
                 continue
-            # A stranger may have taken the place since.
-            if each.has_job_of(other) or each.is_named_with(other) or not set(places).isdisjoint(other.links):
+            # An unrelated schedule may have been stored in that place since the link was made.
+            if decl.has_job_of(other) or decl.is_named_with(other) or not set(places).isdisjoint(other.links):
                 found.append(other)
                 places += [link for link in other.links if own.rests and link not in places]
         return found
@@ -154,56 +168,67 @@ class Handover:
         have_run_side_by_side = replaced_by(own).get(other.place, True) is None
         return own.text("rota") == other.text("rota") and not have_run_side_by_side
 
-    def _runs_beside(self, other: StoredSchedule, declarers: list[Declarer]) -> bool:
-        each = self._each
-        if each.is_separate or other.place in self._declared or not each.has_job_of(self._own):
+    def _is_separate_from(self, other: StoredSchedule, declarers: list[Declarer]) -> bool:
+        decl = self._decl
+        if decl.is_separate or other.place in self._declared or not decl.has_job_of(self._own):
             return True
-        # Where the code is the same, settings make the difference, as with a queue for each tenant.
-        is_twin = any((e.schedules or {}).get(other.place.name) == source_digest(each.owner) for e in declarers)
-        return is_twin and not each.succeeds(other) and not each.precedes(other)
+        # If the same code declares both, this is no deploy: the workers differ in settings, such as a tenant's queue.
+        same_code = any((e.schedules or {}).get(other.place.name) == source_digest(decl.owner) for e in declarers)
+        return same_code and not decl.succeeds(other) and not decl.precedes(other)
 
-    def _has_waited(self) -> Plan[bool]:
-        """Keep up the wait, and return whether it is over. It never is beside code that says it succeeds this."""
-        each, now_ms, running = self._each, self._own.now_ms, self._running
-        has_limit = not any(each.precedes(other) and not each.succeeds(other) for other in running)
+    def _wait_is_over(self) -> Plan[bool]:
+        """Another version still runs. Record that this one waits, and return whether it has waited long enough.
+
+        If the running version names this one as its predecessor, this is the old code, and the wait has no limit.
+        """
+        decl, now_ms, running = self._decl, self._own.now_ms, self._running
+        has_limit = not any(decl.precedes(other) and not decl.succeeds(other) for other in running)
         since_ms, seen_ms = self._own.json("waiting", tuple[int, int]) or (0, 0)
-        is_new = not 0 <= now_ms - seen_ms <= _ABANDONED_MS
+        is_new = not 0 <= now_ms - seen_ms <= _WAIT_EXPIRES_MS
         since_ms = now_ms if is_new else since_ms
-        if has_limit and now_ms - since_ms >= _DEPLOY_MS:
+        if has_limit and now_ms - since_ms >= _LONGEST_DEPLOY_MS:
             return True
-        if is_new or now_ms - seen_ms > _ABANDONED_MS / 4:
+        if is_new or now_ms - seen_ms > _WAIT_EXPIRES_MS / 4:
             yield update(self._own, {"waiting": f"[{since_ms},{now_ms}]"})
         if is_new or self._starting:
             limit = ", for 15 minutes at most" if has_limit else ""
-            hint = "" if each.succeeds(running[0]) else "; if the two are separate, declare it with formerly=False"
+            hint = "" if decl.succeeds(running[0]) else "; if the two are separate, declare it with formerly=False"
             why = f"workers with other code declare {running[0].place}{limit}{hint}"
-            log.warning("the schedule %s waits while %s", each.place, why)
+            log.warning("the schedule %s waits while %s", decl.place, why)
         return False
 
     def _rest(self, other: StoredSchedule) -> Call[bool]:
-        """Let a relative rest. If it does already, its stamp still changes, so that two can never wake at once."""
+        """Make a linked schedule rest.
+
+        If it rests already, still change its stamp. A worker that is about to start it then fails its write, so two
+        versions never start at once.
+        """
         fields = {"fence": other.record.stamp} if other.rests else other.rest.fields(other.owner)
         return update(other, linked([self._own.place], other) | fields, NEVER)
 
-    def _wake(self) -> Plan[None]:
-        """Continue from the schedule that ran last. Its mates rest first, except those that it has waited out."""
-        each, own, mates = self._each, self._own, self._mates
-        beside = [other for other in self._running if not each.succeeds(other)]
-        last = max([own, *mates], key=lambda e: (e.record.history.last_slot_ms or 0, e.rest.since_ms))
-        is_renamed = last.place in each.alias_places and last.place.name == job_in(last) and not last.rests
+    def _take_over(self) -> Plan[None]:
+        """Start this schedule from where the version that ran last has got to.
+
+        The other versions are made to rest first. If one is still declared after the whole wait, and this one does not
+        name it as its predecessor, it keeps running as a separate schedule.
+        """
+        decl, own, versions = self._decl, self._own, self._versions
+        beside = [other for other in self._running if not decl.succeeds(other)]
+        last = max([own, *versions], key=lambda e: (e.record.history.last_slot_ms or 0, e.rest.since_ms))
+        is_renamed = last.place in decl.alias_places and last.place.name == job_in(last) and not last.rests
         is_renamed = is_renamed and not own.record.history.paused
-        for other in mates:
+        for other in versions:
             call = update(other, linked([own.place], other)) if other in beside else self._rest(other)
             if not (is_renamed and other is last) and not (yield call):
                 return
         if is_renamed:
             is_done = yield rename(last, own)
         else:
-            fields = linked([other.place for other in mates], own) | (yield from left_behind(last, own.place.queue))
+            fields = linked([other.place for other in versions], own) | (yield from left_behind(last, own.place.queue))
             is_done = yield self._copy(last, fields | (_new_rota() if beside else {}))
-        self.has_woken_from = last.place if is_done else None
+        self.took_over_from = last.place if is_done else None
         if is_done and last is not own:
-            hint = "" if each.succeeds(last) else ", which inherits its next run and count"
+            hint = "" if decl.succeeds(last) else ", which inherits its next run and count"
             log.info("the schedule %s goes on as %s%s", last.place, own.place, hint)
         elif is_done:
             log.info("the schedule %s no longer rests", own.place)
@@ -212,17 +237,18 @@ class Handover:
 
     def _copy(self, last: StoredSchedule, more: Fields) -> Call[bool]:
         """Write the times and history of `last`, with this code's arguments. Registering then changes the times."""
-        each, own, rest, history = self._each, self._own, last.rest, last.record.history
-        times = replace(each.definition, **{name: getattr(last.record.definition, name) for name in _TIMES})
+        decl, own, rest, history = self._decl, self._own, last.rest, last.record.history
+        times = replace(decl.definition, **{name: getattr(last.record.definition, name) for name in _TIMES})
         fields = dict.fromkeys([*REPLACED, "waiting", "fence"], "")
         fields |= {name: last.text(name) for name in _HISTORY} | {"slot_ms": rest.slot_ms, "waits_for": rest.waits_for}
-        limit = each.definition.max_runs
+        limit = decl.definition.max_runs
         is_used_up = last is not own and limit is not None and history.runs >= limit
-        if is_used_up and not (limit == times.max_runs and each.has_call_of(last)):  # only the same one stays over
+        # The old version has used up `max_runs`. Count from zero, unless the limit and the arguments are the same.
+        if is_used_up and not (limit == times.max_runs and decl.has_call_of(last)):
             fields["runs"] = ""
         is_paused = history.paused or (own.record.history.paused and not own.rest.paused)
         due_ms = rest.next_ms
-        if rest.waits_for:  # its end may have passed unnoticed
+        if rest.waits_for:  # the job that it waited for may have ended while it rested
             due_ms = own.now_ms
         elif rest.paused:  # it may have been resumed since
             due_ms = int(rest.slot_ms) if rest.slot_ms.isdecimal() else history.ended_ms

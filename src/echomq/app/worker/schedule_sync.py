@@ -1,7 +1,10 @@
-"""Compares the schedules on the server with those declared in code, and mends the difference.
+"""Compares the schedules on the server with those declared in code, and corrects the difference.
 
 A starting worker writes its own version. A running one does so only if the schedule was lost, or if no live worker
 declares the stored version, so that two versions never overwrite each other in turn.
+
+`schedule_watch.py` decides when this runs, and `schedule_handover.py` deals with a schedule whose queue or name has
+changed. Schedules are fired elsewhere, in `runtime/maintenance/schedule_runner.py`.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from echomq.app.app import App
 from echomq.app.schedules.registration import Registered, register
 from echomq.app.worker.schedule_declarations import Declaration, owner_of, predecessors
 from echomq.app.worker.schedule_declarers import declarers_of, source_digest, version_of
-from echomq.app.worker.schedule_handover import Handover, line_up
+from echomq.app.worker.schedule_handover import Handover, link_to_old
 from echomq.app.worker.schedule_overlap import check_left_behind
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import ServerError, WireError
@@ -36,15 +39,16 @@ _Continued = Mapping[SchedulePlace, StoredSchedule]
 
 
 class Finding(Enum):
-    """What a check has left a declared schedule as."""
+    """The state of a declared schedule after a check."""
 
     SETTLED = auto()
+    """It is stored as declared."""
     PENDING = auto()
-    """It waits for other workers to stop, or for an occurrence in another queue."""
+    """It waits for other workers to stop, or for a run in its old queue to end."""
     CANCELLED = auto()
-    """Or moved away by an older EchoMQ, which only a search can tell."""
+    """Somebody has cancelled it, or an older EchoMQ has moved it. Only a search can tell which."""
     LOST = auto()
-    """It has to be created, after a search for the one that it continues."""
+    """It is not stored. Before it is created, a search must look for an older version to continue."""
 
 
 @dataclass(slots=True)
@@ -76,12 +80,13 @@ class ScheduleSync:
         self.declared = {each.place: each for each in declared}
         self.served = [place for place in self.declared if place.queue in self.queues]
         self.unstarted = set(self.served)
+        """The schedules that this worker has not yet brought up to date since it started."""
         self.findings: dict[SchedulePlace, Finding] = {}
-        """The latest of each schedule, in the order of their checks."""
+        """The result of each schedule's latest check, in the order of those checks."""
         self.leftovers: list[SchedulePlace] | None = None
         """What the code no longer declares, but a live worker does. None until the first search has ended."""
         self.created: set[SchedulePlace] = set()
-        """These need a second search, since another version may have created its own at the same moment."""
+        """Schedules just created. Other code may have created its version at the same time, so search again."""
         self.report = SyncReport()
 
     def identity(self) -> DeclaringWorker:
@@ -97,9 +102,9 @@ class ScheduleSync:
     def search(self, queues: Sequence[str], *, is_complete: bool = True) -> Plan[None]:
         """Read the declared schedules of `queues`, and check all of ours. Repeat it if that has `created` any."""
         stored = yield from self._read(queues)
-        strays = {place: each for place, each in stored.items() if place not in self.declared}
+        undeclared = {place: each for place, each in stored.items() if place not in self.declared}
         new = [each for place, each in self.declared.items() if place not in stored or place in self.created]
-        continued = predecessors(new, strays.values())
+        continued = predecessors(new, undeclared.values())
         if is_complete:
             self.created = set()
         failure: ServerError | WireError | None = None
@@ -111,10 +116,10 @@ class ScheduleSync:
         if failure:
             raise failure
         if self.leftovers is None and is_complete:
-            # What a declared schedule has yet to inherit from stays, whichever worker serves that.
-            heirs = [each for place, each in stored.items() if place in self.declared and each.rests]
-            kept = {old.place for old in continued.values()}.union(*(each.links for each in heirs))
-            self.leftovers = [place for place, each in strays.items() if place not in kept and self._may_own(each)]
+            # An old version is no leftover while its successor, in any queue, has yet to take over from it.
+            successors = [each for place, each in stored.items() if place in self.declared and each.rests]
+            kept = {old.place for old in continued.values()}.union(*(each.links for each in successors))
+            self.leftovers = [place for place, each in undeclared.items() if place not in kept and self._may_own(each)]
             yield from self.clear_up(len(self.leftovers), starting=True)
 
     def _read(self, queues: Sequence[str]) -> Plan[dict[SchedulePlace, StoredSchedule]]:
@@ -132,21 +137,24 @@ class ScheduleSync:
         return stored
 
     def check(self, place: SchedulePlace, continued: _Continued | None = None) -> Plan[None]:
-        """Mend one declared schedule. It is created only with `continued`, which a search has found."""
-        each, starting = self.declared[place], place in self.unstarted
+        """Bring one declared schedule up to date, and note the result in `findings`.
+
+        A missing schedule is created only during a search, which passes `continued`: the old version of each new one.
+        """
+        decl, starting = self.declared[place], place in self.unstarted
         old, source, finding = (continued or {}).get(place), None, None
-        for _ in range(_TRIES):  # a write that may have met another is followed by a new reading
+        for _ in range(_TRIES):  # another worker may write at the same time, so read again after each write
             own: StoredSchedule | None = yield read(place)
             if own is None and not starting and (yield is_marked(place)):
                 finding = Finding.CANCELLED
             elif own is None:
-                finding, old = Finding.LOST if continued is None else (yield from self._create(each, old)), None
+                finding, old = Finding.LOST if continued is None else (yield from self._create(decl, old)), None
             elif old and own.owner and not own.rests and old.place not in own.links:
-                old = None if (yield line_up(each, own, old)) else old
-            elif (yield from (handover := Handover(each, own, self.declared, starting=starting)).step()):
-                source = handover.has_woken_from or source
+                old = None if (yield link_to_old(decl, own, old)) else old
+            elif (yield from (handover := Handover(decl, own, self.declared, starting=starting)).step()):
+                source = handover.took_over_from or source
             else:
-                finding = yield from self._compare(each, own, source)
+                finding = yield from self._update(decl, own, source)
             if finding:
                 break
         else:
@@ -158,62 +166,62 @@ class ScheduleSync:
         if finding is not Finding.LOST:
             self.unstarted.discard(place)
 
-    def _create(self, each: Declaration, old: StoredSchedule | None) -> Plan[Finding | None]:
-        if old := (each.formerly and (yield read(each.formerly))) or old:
-            yield line_up(each, None, old)
+    def _create(self, decl: Declaration, old: StoredSchedule | None) -> Plan[Finding | None]:
+        if old := (decl.formerly and (yield read(decl.formerly))) or old:
+            yield link_to_old(decl, None, old)
             return None
-        if not (yield from self._register(each, None, with_pause=True)):
+        if not (yield from self._register(decl, None, with_pause=True)):
             return None
-        if each.place not in self.unstarted:
-            log.warning("the schedule %s was gone from the server, and is registered again", each.place)
-        elif each.formerly:
-            log.info("the schedule %s starts afresh: formerly names %s, which is not stored", each.place, each.formerly)
-        self.created.add(each.place)
+        if decl.place not in self.unstarted:
+            log.warning("the schedule %s was gone from the server, and is registered again", decl.place)
+        elif decl.formerly:
+            log.info("the schedule %s starts afresh: formerly names %s, which is not stored", decl.place, decl.formerly)
+        self.created.add(decl.place)
         return Finding.SETTLED
 
-    def _compare(self, each: Declaration, own: StoredSchedule, source: SchedulePlace | None) -> Plan[Finding | None]:
-        """Register a stored schedule if that is due, as it is when it has just woken from `source`."""
-        place, record, starting = each.place, own.record, each.place in self.unstarted
-        is_due, has_inherited = starting or source is not None, source not in (None, place)
-        is_ours = record.definition == each.definition
+    def _update(self, decl: Declaration, own: StoredSchedule, source: SchedulePlace | None) -> Plan[Finding | None]:
+        """Register a stored schedule at the start, after it took over from `source`, or if its version is stale."""
+        place, record, starting = decl.place, own.record, decl.place in self.unstarted
+        must_register, has_inherited = starting or source is not None, source not in (None, place)
+        is_ours = record.definition == decl.definition
         if own.rests and record.definition:
-            yield from _label(each, overwrite=starting)
+            yield from _mark_declared(decl, overwrite=starting)
             return Finding.PENDING
-        if not is_due and record.score and (is_ours or (yield from _is_declared(own))):
-            yield from _label(each, overwrite=False)
+        if not must_register and record.score and (is_ours or (yield from _is_declared(own))):
+            yield from _mark_declared(decl, overwrite=False)
             yield from check_left_behind(own)
             return Finding.SETTLED if is_ours and not own.text("left_id") else Finding.PENDING
-        if not (yield from self._register(each, record, with_pause=starting or has_inherited)):
+        if not (yield from self._register(decl, record, with_pause=starting or has_inherited)):
             return None
-        if not is_due:
+        if not must_register:
             log.warning("the schedule %s was stored as no live worker declares it, and is reset", place)
-        if has_inherited and record.history.paused and each.timing.paused is None:
+        if has_inherited and record.history.paused and decl.timing.paused is None:
             log.warning("the schedule %s stays paused; to run it: %s", place, _command(place, "resume"))
         if own.text("left_id") and (again := (yield read(place))):
             yield from check_left_behind(again)
         return Finding.PENDING if own.text("left_id") else Finding.SETTLED
 
-    def _register(self, each: Declaration, seen: ScheduleRecord | None, *, with_pause: bool) -> Plan[bool]:
+    def _register(self, decl: Declaration, seen: ScheduleRecord | None, *, with_pause: bool) -> Plan[bool]:
         """Register a schedule. Return False instead if it has been created, cancelled, changed or stopped since."""
-        timing = each.timing if with_pause else replace(each.timing, paused=None)
-        store = ScheduleStore(each.place.queue, self.mq.ahead_ms)
-        plan, answer = register(store, each.place.name, each.definition, timing), None
+        timing = decl.timing if with_pause else replace(decl.timing, paused=None)
+        store = ScheduleStore(decl.place.queue, self.mq.ahead_ms)
+        plan, answer = register(store, decl.place.name, decl.definition, timing), None
         try:
             while True:
                 answer = yield plan.send(answer)
                 # It writes only if the record is still as it was read, so checking each reading is enough.
-                if isinstance(answer, ScheduleRecords) and _essence(answer.entry) != _essence(seen):
+                if isinstance(answer, ScheduleRecords) and _compared_fields(answer.entry) != _compared_fields(seen):
                     return False
         except StopIteration as stop:
             done = cast("Registered", stop.value)
-        if done.verdict is not Registration.UNCHANGED or each.place not in self.report.registered:
-            self.report.registered[each.place] = done
+        if done.verdict is not Registration.UNCHANGED or decl.place not in self.report.registered:
+            self.report.registered[decl.place] = done
         if done.dropped:
-            log.warning("the schedule %s has new times; missed runs dropped: %d", each.place, done.dropped)
+            log.warning("the schedule %s has new times; missed runs dropped: %d", decl.place, done.dropped)
         if seen is None and done.next_run is None and not timing.paused:
             why = "no slot lies between now and its end"
-            log.warning("the schedule %s, declared by job %s, never runs: %s", each.place, each.job.name, why)
-        yield from _label(each, overwrite=True)
+            log.warning("the schedule %s, declared by job %s, never runs: %s", decl.place, decl.job.name, why)
+        yield from _mark_declared(decl, overwrite=True)
         return True
 
     def _may_own(self, stored: StoredSchedule) -> bool:
@@ -222,16 +230,16 @@ class ScheduleSync:
         return is_ours or stored.place.queue in self.queues
 
     def clear_up(self, most: int, *, starting: bool = False) -> Plan[None]:
-        """Prune or name some of the `leftovers`, unless a live worker declares them."""
+        """Delete up to `most` of the `leftovers`, or warn of them. Skip those that a live worker still declares."""
         leftovers, forgotten = self.leftovers or [], list[SchedulePlace]()
         for place in leftovers[:most]:
             stored: StoredSchedule | None = yield read(place)
             is_served, stays = place.queue in self.queues, False
             if stored and stored.owner:
-                # The second is an app that has lost a whole package.
+                # The second case is an app from which the schedule's whole package was removed.
                 is_ours = stored.owner in self._packages or self._packages <= set(stored.text("packages").split("\n"))
-                has_heir = any(self.findings.get(link) is Finding.PENDING for link in stored.links)
-                if has_heir or (yield from declarers_of(place, starting=starting)):
+                has_successor = any(self.findings.get(link) is Finding.PENDING for link in stored.links)
+                if has_successor or (yield from declarers_of(place, starting=starting)):
                     stays = is_served
                 elif not (self.prunes and is_served and is_ours):
                     forgotten += [place] * (stored.record.next_ms is not None)
@@ -249,26 +257,29 @@ class ScheduleSync:
             )
 
 
-def _label(each: Declaration, *, overwrite: bool) -> Plan[None]:
-    """Leave the marker, which an older EchoMQ does not. `overwrite` also writes this version's labels."""
-    labels = each.labels if overwrite else {}
+def _mark_declared(decl: Declaration, *, overwrite: bool) -> Plan[None]:
+    """Add the schedule's name to the set `declared`, which an older EchoMQ does not write.
+
+    With `overwrite`, also store the labels by which other versions of the code recognise the schedule.
+    """
+    labels = decl.labels if overwrite else {}
     for _ in range(_TRIES):
-        is_done = yield is_marked(each.place)
+        is_done = yield is_marked(decl.place)
         if is_done and not labels:
             return
-        own: StoredSchedule | None = yield read(each.place)
+        own: StoredSchedule | None = yield read(decl.place)
         if not (own and own.owner) or (is_done and all(own.text(name) == value for name, value in labels.items())):
             return
         yield update(own, labels)
 
 
 def _is_declared(stored: StoredSchedule) -> Plan[bool]:
-    """Whether a live worker declares the stored version, or may: older ones do not say."""
+    """Whether a live worker declares the stored version. An older worker does not say which, so it counts too."""
     name, version = stored.place.name, version_of(stored.record.definition)
     return any(each.schedule_versions.get(name, version) == version for each in (yield from declarers_of(stored.place)))
 
 
-def _essence(record: ScheduleRecord | None) -> object:
+def _compared_fields(record: ScheduleRecord | None) -> object:
     return record and (record.definition, record.history.resting, record.history.paused)
 
 

@@ -1,4 +1,7 @@
-"""Runs a worker's `ScheduleSync`: when it starts, and then every few seconds."""
+"""Decides when a worker checks its declared schedules: when it starts, and then every few seconds.
+
+The checks themselves are in `schedule_sync.py`.
+"""
 
 from __future__ import annotations
 
@@ -23,11 +26,11 @@ T = TypeVar("T")
 log: Final = logging.getLogger("echomq.worker")
 
 _WATCH_S: Final = 2.0
-_SETTLE_S: Final = HEARTBEAT_S
-"""After an outage or a loss of data, live workers look dead until their next heartbeat."""
+_AFTER_OUTAGE_S: Final = HEARTBEAT_S
+"""The pause after an outage or a loss of data, when live workers look dead until their next heartbeat."""
 _PRIMARY_S: Final = 2.0
 _PRIMARY_AGAIN_S: Final = 0.5
-"""How long a cluster's primary is waited for, and how long once one has been silent: a start waits for their sum."""
+"""How long to wait for a cluster's primary. Once one has not answered, wait less for the next: the waits add up."""
 _AT_ONCE: Final = 500
 _PER_ROUND: Final = 20
 """How many schedules a round checks in turn. It checks five times as many of those that are pending."""
@@ -37,7 +40,8 @@ _PER_ROUND: Final = 20
 async def syncing(sync: ScheduleSync, beats: Sequence[Call[int]] = ()) -> AsyncGenerator[None]:
     """Sync on entry, and keep in sync inside the block. Only a failure to connect is raised; the rest is tried again.
 
-    The worker's `beats` go first, so that nobody who starts at the same time takes its schedules for abandoned.
+    `beats` are the worker's heartbeats. They are sent first, or a worker that starts at the same time could conclude
+    that nobody declares these schedules.
     """
     watch = ScheduleWatch(sync)
     try:
@@ -64,7 +68,7 @@ class ScheduleWatch:
         self._rounds_with_cancelled = 0
         self._logged: set[type[BaseException]] = set()
         self._silent: set[int] = set()
-        """The cluster slots that have not answered in this round."""
+        """The hash slots that have not answered in this round."""
         self._was_incomplete = False
 
     async def connect(self) -> None:
@@ -97,13 +101,13 @@ class ScheduleWatch:
         return results
 
     async def keep_in_sync(self) -> None:
-        sync, is_calm = self._sync, True
+        sync, went_well = self._sync, True
         try:
             while sync.served or sync.leftovers != []:
-                # Nobody announces that a worker has gone, or what older code registers.
-                await asyncio.sleep(_WATCH_S if is_calm else _SETTLE_S)
+                # Poll, because no message says that a worker has gone or that older code has registered a schedule.
+                await asyncio.sleep(_WATCH_S if went_well else _AFTER_OUTAGE_S)
                 self._silent.clear()
-                is_calm = await self.round()
+                went_well = await self.round()
         except Exception:
             log.exception("the declared schedules cannot be brought up to date")
         await self.close()
@@ -113,7 +117,7 @@ class ScheduleWatch:
         sync, errors = self._sync, list[BaseException]()
         findings = set(sync.findings.values())
         self._rounds_with_cancelled = self._rounds_with_cancelled + 1 if Finding.CANCELLED in findings else 0
-        # A cancel is far likelier than a move by an older EchoMQ, so that search gets ever rarer.
+        # A schedule that looks cancelled is rarely one that an older EchoMQ moved. So search in rounds 1, 2, 4, 8...
         searches = Finding.LOST in findings or self._rounds_with_cancelled.bit_count() == 1
         try:
             await self.connect()
@@ -136,7 +140,7 @@ class ScheduleWatch:
     async def _search(self) -> None:
         sync, is_first = self._sync, self._sync.leftovers is None
         for may_scan in (is_first, False):
-            # A schedule that is new here waits for a second try. Then it starts without knowing what that primary has.
+            # A primary that does not answer may hold a new schedule's old version. Try twice, then go on without it.
             may_go_on = self._was_incomplete and self._conn is not None and self._conn.is_cluster
             queues, failure = await self._queues_to_search(may_scan=may_scan and not may_go_on)
             self._was_incomplete = failure is not None

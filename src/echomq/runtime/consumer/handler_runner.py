@@ -108,9 +108,9 @@ class Runner:
         """Jobs whose function is in a thread, which nothing can interrupt."""
         self.deadlines = Deadlines(self._loop)
         """The timeouts of its jobs."""
-        self.late = set[ActiveJob]()
+        self.timed_out_jobs = set[ActiveJob]()
         """Jobs that timed out while their function keeps running."""
-        self.timed_out = TimedOutThreads(1)
+        self.timed_out_threads = TimedOutThreads(1)
         """Counts them, together with those of the worker's other queues."""
         self.freed: Callable[[], None] = _nothing
         """Called when such a function has returned."""
@@ -242,24 +242,24 @@ class Runner:
             return
         current.set(active)  # `late` may call a user's retry policy
         self.threaded.discard(active)
-        self.late.add(active)
-        self.timed_out.count += 1
+        self.timed_out_jobs.add(active)
+        self.timed_out_threads.count += 1
         self._end(active, limits.late())
         active.cancel(f"not done after {limit_ms} ms")
         log.error(
             "job %s goes on past its time, in a thread that nothing can stop; %d such jobs use up concurrency",
-            *(active.job.id, self.timed_out.count),
+            *(active.job.id, self.timed_out_threads.count),
             extra={"job_id": active.job.id},
         )
-        if self.timed_out.hold_every_slot:
+        if self.timed_out_threads.hold_every_slot:
             log.error("timed-out threads hold every slot: no job starts until one returns or the process is restarted")
 
     def _returned(self, active: ActiveJob, value: object, error: BaseException | None) -> None:
         self.threaded.discard(active)
         self.deadlines.drop(active)
-        if active in self.late:
-            self.late.discard(active)
-            self.timed_out.count -= 1
+        if active in self.timed_out_jobs:
+            self.timed_out_jobs.discard(active)
+            self.timed_out_threads.count -= 1
             self.freed()
         if active.outcome is not None:
             _close(value)

@@ -1,6 +1,6 @@
 """Jobs that still run when their worker has stopped, and that only the end of its process will end.
 
-Handed back any sooner, they would run in two places at once. Whatever they return or raise is ignored.
+They are handed back only then, or they would run in two places at once. Whatever they return or raise is ignored.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """A smaller limit within a worker's concurrency, for the queues whose jobs all need one of its job processes.
 
 Such a queue claims only what both limits allow. While it waits for a process, it does not compete for the worker's
-slots, so the other queues get those that it cannot use.
+slots, so the other queues get those that it cannot use. For the slots of one queue, see `slots.py`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from echomq.runtime.consumer.shared_concurrency import Share, SharedConcurrency,
 
 
 class _WithThreads(Protocol):
-    late: Sized
+    timed_out_jobs: Sized
 
 
 class _Candidate:
@@ -84,11 +84,11 @@ class PoolSlots(SharedConcurrency):
     def _read(self, share: Share) -> None:
         """A plain job may be sent to such a queue too. Past its timeout, its thread holds only a slot of the worker."""
         super()._read(share)
-        late = len(cast("_WithThreads", share.member).late)
-        share.used -= late
-        self._used -= late
+        timed_out = len(cast("_WithThreads", share.member).timed_out_jobs)
+        share.used -= timed_out
+        self._used -= timed_out
 
 
-def whole(budget: SharedConcurrency) -> SharedConcurrency:
-    """Return the limit that all the queues of a worker share, of which `budget` may be a part."""
-    return budget.worker if isinstance(budget, PoolSlots) else budget
+def worker_limit(shared: SharedConcurrency) -> SharedConcurrency:
+    """Return the limit that all the queues of a worker share, of which `shared` may be a part."""
+    return shared.worker if isinstance(shared, PoolSlots) else shared

@@ -2,6 +2,7 @@
 
 A job counts as long until runs of its name have been quick. A claim cannot choose by name, so a queue that has had no
 quick jobs claims only as many as may be long. Any other queue claims freely, and hands back long jobs that don't fit.
+For the slots that a claim reserves, see `slots.py`.
 """
 
 from __future__ import annotations

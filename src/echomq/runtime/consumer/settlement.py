@@ -81,9 +81,9 @@ class Settlements(Record, frozen=True):
 class Settler:
     """Tracks finished jobs until the server confirms them.
 
-    `take` builds the calls and `answered` reads the replies. Unanswered settlements are sent again, which is safe
-    because tokens fence them. The exception is a failure that may have been counted, since its job may be claimable
-    under the same token: `check_unanswered` checks the row first.
+    `take` builds the calls and `answered` reads the replies. A settlement that got no reply is sent again, which is
+    safe because the server checks its token. A failure is the exception: its job may be pending again under the same
+    token, and would then be counted twice. So `check_unanswered` reads the row first.
     """
 
     def __init__(
@@ -93,7 +93,7 @@ class Settler:
         retry_delay: Policy,
         max_attempts: int,
         active: set[ActiveJob],
-        watch: Telemetry = hub,
+        telemetry: Telemetry = hub,
         reporter: JobReporter | None = None,
         recording: Recording | None = None,
     ) -> None:
@@ -104,8 +104,8 @@ class Settler:
         self._retry_delay = check_policy(retry_delay)
         self._max_attempts = integer("max_attempts", max_attempts, least=1)
         self._active = active
-        self._telemetry = watch
-        self.parent_deaths = ParentDeaths(queue, watch)
+        self._telemetry = telemetry
+        self.parent_deaths = ParentDeaths(queue, telemetry)
         self.waiting: list[ActiveJob] = []
         self.settling = 0
         """The number of jobs whose settlement is under way."""

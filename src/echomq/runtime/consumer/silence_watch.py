@@ -18,7 +18,7 @@ class SilenceWatch:
     """Calls `on_silent` when the oldest of the round trips `under_way` is overdue. One timer serves many of them.
 
     It must be unanswered at two checks in a row, because one check could follow a blocked event loop. And it must have
-    taken twice as long as the last one, or no claim would count on a primary that is always slow.
+    taken twice as long as the last one, or a primary that is always slow would always count as silent.
     """
 
     def __init__(self, under_way: Sequence[_RoundTrip], on_silent: Callable[[], None]) -> None:

@@ -6,6 +6,9 @@ start as slots become free: see `ClaimAhead`.
 
 On a cluster, a queue whose primary does not answer is *silent*. It leaves its slots to the other queues, and claims
 again only after an answer.
+
+The limits across queues are in `shared_concurrency.py`, `pool_slots.py` (job processes) and `reserved_slots.py` (long
+jobs).
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from echomq.runtime.active_jobs import ActiveJob
-from echomq.runtime.consumer.pool_slots import whole
+from echomq.runtime.consumer.pool_slots import worker_limit
 from echomq.runtime.consumer.reserved_slots import LongJobs
 from echomq.runtime.consumer.settlement import Settler
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
@@ -36,9 +39,9 @@ class Slots:
         self._settler = settler
         self.wake = wake
         """Called when a shared slot may have become free."""
-        kept_free = None if shared is None else whole(shared).reserved
+        kept_free = None if shared is None else worker_limit(shared).reserved
         self.long_jobs = None if kept_free is None else LongJobs(kept_free, active)
-        self.late = set[ActiveJob]()
+        self.timed_out_jobs = set[ActiveJob]()
         """Jobs that have timed out, but whose function is still running in a thread."""
         self.unstarted: list[ActiveJob] = []
         """Claimed jobs that have yet to start, in the order of their claims."""
@@ -56,7 +59,7 @@ class Slots:
     def used(self) -> int:
         """The slots that are used or reserved. A finished job has none, so one round trip can settle and replace it."""
         finished = len(self._settler.waiting) + self._settler.settling
-        return len(self._active) - finished - len(self.unstarted) + len(self.late) + self._reserved
+        return len(self._active) - finished - len(self.unstarted) + len(self.timed_out_jobs) + self._reserved
 
     @property
     def ahead(self) -> int:
@@ -117,7 +120,7 @@ class Slots:
             self.long_jobs.claim_returned(set_aside)
 
     def free_spare(self) -> None:
-        """Free the reserved slots that no job is coming for, or is expected from a silent primary."""
+        """Free the reserved slots that no claim will fill. The claims under way to a silent primary don't count."""
         self._reserved = min(self._reserved, len(self.unstarted) + (0 if self.is_silent else self.asked))
         self.changed()
 
@@ -131,7 +134,7 @@ class Slots:
         return startable
 
     def take_surplus(self) -> list[ActiveJob]:
-        """Remove and return the unstarted jobs for which there is none."""
+        """Remove and return the unstarted jobs for which there is no slot."""
         count = self._reserve_for_unstarted()
         self.unstarted, surplus = self.unstarted[:count], self.unstarted[count:]
         return surplus

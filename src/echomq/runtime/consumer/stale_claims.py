@@ -13,7 +13,7 @@ from echomq.runtime.outcomes import Done, Later
 from echomq.runtime.periodic_loop import log
 
 _YOUNG_S: Final = 0.05
-"""Jobs claimed this recently cannot have come back, so a drain of short jobs compares no ids."""
+"""A job claimed this recently is not handed out again yet. Leaving such jobs out saves comparing ids of short jobs."""
 
 _PAUSE_PER_JOB_S: Final = 1e-5
 """Keeps the cost of indexing small at any concurrency."""
@@ -54,7 +54,7 @@ class ClaimCheck:
             return claimed, []
         # Of two entries for one job, the running one wins.
         held = {active.job.id: active for active in sorted(self._active, key=lambda each: each.outcome is None)}
-        new = [active for active in claimed if not self._goes_on(held.get(active.job.id), active)]
+        new = [active for active in claimed if not self._continues_old_run(held.get(active.job.id), active)]
         for active in new:
             if active.outcome is None and active.lease_ends <= now:
                 active.outcome = not_begun(active)
@@ -64,8 +64,12 @@ class ClaimCheck:
         self._older = {active.job.id for active in self._active if now - active.claimed_at > _YOUNG_S}
         self._index_at = now + min(_YOUNG_S + len(self._active) * _PAUSE_PER_JOB_S, self._lease_s / 2)
 
-    def _goes_on(self, old: ActiveJob | None, new: ActiveJob) -> bool:
-        """Return whether an earlier run takes over this claim. If it only decides the outcome, set that."""
+    def _continues_old_run(self, old: ActiveJob | None, new: ActiveJob) -> bool:
+        """The server has handed out `new`, and `old` is this consumer's earlier run of the same job, if any.
+
+        If that is still running and valid, give it the new token and return True. Otherwise it may decide the outcome
+        of `new`, which is then settled without running.
+        """
         if old is None:
             return False
         is_valid = not old.lost and not old.check() and old.job.payload == new.job.payload

@@ -19,7 +19,7 @@ from echomq.protocol.verbs.flows import finish_interrupted
 from echomq.runtime.error_text import one_line
 from echomq.runtime.maintenance.dead_retention import RETAIN_BEATS, Retention
 from echomq.runtime.maintenance.due_timer import DueTimer
-from echomq.runtime.maintenance.flow_outbox import Outbox
+from echomq.runtime.maintenance.flow_outbox import ParentNotices
 from echomq.runtime.maintenance.heartbeat import Heartbeat
 from echomq.runtime.maintenance.owed_callbacks import CallbackMaker, admit_owed
 from echomq.runtime.maintenance.parent_deaths import ParentDeaths
@@ -87,7 +87,7 @@ class Chores:
         on_done: Callable[[], None] = lambda: None,
     ) -> None:
         queue = self._queue = parent_deaths.queue
-        self.outbox = Outbox(queue, parent_deaths=parent_deaths)
+        self.outbox = ParentNotices(queue, parent_deaths=parent_deaths)
         self._retention = Retention(queue)
         table = self._table = dict[Chore, _Row]()
         if schedules is not None:

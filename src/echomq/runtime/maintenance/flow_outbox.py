@@ -1,4 +1,8 @@
-"""A worker's delivery of a queue's outbox, which logs what goes wrong and reports the parents that die."""
+"""Delivers a queue's parent notices from the key `flow:outbox`, logs what goes wrong, and reports the parents that die.
+
+The delivery itself is in `protocol/verbs/flow_notices.py`. The outbox in a user's database is unrelated: see
+`integrations/outbox_relay.py`.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +20,8 @@ from echomq.wire import AsyncConnector
 _REMEMBERED: Final = 1_000
 
 
-class Outbox(Delivery):
-    """The outbox of one queue. `parent_deaths` reports the parents that die because of a delivery."""
+class ParentNotices(Delivery):
+    """The notices of one queue. `parent_deaths` reports the parents that die because of a delivery."""
 
     def __init__(self, queue: str, *, batch: int = BATCH, parent_deaths: ParentDeaths | None = None) -> None:
         super().__init__(queue, batch=batch)
@@ -44,3 +48,6 @@ class Outbox(Delivery):
 
     def _on_malformed(self, error: InvalidInputError) -> None:
         log.error("queue %s: set aside, %s", self._queue, one_line(error))
+
+
+Outbox = ParentNotices  # its former name

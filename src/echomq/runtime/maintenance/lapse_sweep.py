@@ -1,4 +1,7 @@
-"""The sweep for lapsed leases: their jobs become pending again, or dead if they have lapsed too often."""
+"""The sweep for lapsed leases: their jobs become pending again, or dead if they have lapsed too often.
+
+For what an app's worker then does with such a job, see `app/execution/lapsed_jobs.py`.
+"""
 
 from __future__ import annotations
 

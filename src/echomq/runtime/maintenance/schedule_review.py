@@ -1,4 +1,7 @@
-"""Checks a queue's stored next runs at a worker's start, when it may have new zone data, and if the clock goes back."""
+"""Checks a queue's stored next runs at a worker's start, when it may have new zone data, and if the clock goes back.
+
+For comparing the stored schedules with the code, see `app/worker/schedule_sync.py`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Fires due schedules. Each slot becomes one job, however many processes try (protocol §9)."""
+"""Fires due schedules. Each slot becomes one job, however many processes try (protocol §9).
+
+For storing the schedules that the code declares, see `app/worker/schedule_sync.py`.
+"""
 
 from __future__ import annotations
 
