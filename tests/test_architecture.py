@@ -1,0 +1,64 @@
+"""docs/architecture.md and its pictures name only files that exist, and show the layers that `make check` enforces."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+
+from support import lua_files
+
+ROOT = Path(__file__).parent.parent
+PACKAGE = ROOT / "src" / "echomq"
+DOCS = ROOT / "docs"
+PAGE = (DOCS / "architecture.md").read_text(encoding="utf-8")
+PICTURES = re.findall(r"\]\((pictures/[\w-]+\.svg)\)", PAGE)
+PATH = re.compile(r"[\w/]+\.(?:py|lua)\b|\b\w[\w/]*/(?!\w)")
+
+
+def labels(picture: str) -> list[ElementTree.Element]:
+    return ElementTree.parse(DOCS / picture).findall(".//{*}text")
+
+
+def exists(path: str) -> bool:
+    """A path starts in the package or in its Lua folder. A bare name is that of any file in the package."""
+    if "/" not in path:
+        return any(PACKAGE.rglob(path))
+    return (PACKAGE / path).exists() or (lua_files.FOLDER / path).exists()
+
+
+def test_every_path_on_the_page_exists() -> None:
+    named = {path for code in re.findall(r"`([^`\n]+)`", PAGE) for path in PATH.findall(code)}
+    assert {"runtime/consumer/", "app/jobs/memo.py", "admit.lua"} <= named
+    assert sorted(path for path in named if not exists(path)) == []
+
+
+def test_every_path_in_a_picture_exists() -> None:
+    named = {path for picture in PICTURES for label in labels(picture) for path in PATH.findall(label.text or "")}
+    assert {"app/client/sending.py", "lease_keeper.py", "promote.lua"} <= named
+    assert sorted(path for path in named if not exists(path)) == []
+
+
+def test_the_page_names_every_family_of_scripts() -> None:
+    families = {path.parent.name for path in lua_files.SCRIPTS.values()}
+    assert families - set(re.findall(r"`(\w+)/", PAGE)) == set()
+
+
+def test_the_layers_are_in_the_order_of_the_contract() -> None:
+    contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
+    (layers,) = [each["layers"] for each in contracts if each.get("containers") == ["echomq"]]
+    rows: dict[int, list[str]] = {}
+    for label in labels("pictures/architecture-layers.svg"):
+        if label.get("class") == "layer":
+            rows.setdefault(int(label.attrib["y"]), []).append(label.text or "")
+    assert [" | ".join(rows[y]) for y in sorted(rows)] == layers
+
+
+@pytest.mark.parametrize("picture", PICTURES)
+def test_a_picture_has_a_title_and_can_be_scaled(picture: str) -> None:
+    svg = ElementTree.parse(DOCS / picture).getroot()
+    assert svg.findtext("{*}title")
+    assert svg.get("viewBox")
