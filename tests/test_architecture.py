@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import tomllib
 from pathlib import Path
-from xml.etree import ElementTree
+from xml.etree import ElementTree as ET
 
 import pytest
 
@@ -19,8 +19,8 @@ PICTURES = re.findall(r"\]\((pictures/[\w-]+\.svg)\)", PAGE)
 PATH = re.compile(r"[\w/]+\.(?:py|lua)\b|\b\w[\w/]*/(?!\w)")
 
 
-def labels(picture: str) -> list[ElementTree.Element]:
-    return ElementTree.parse(DOCS / picture).findall(".//{*}text")
+def labels(picture: str) -> list[ET.Element]:
+    return ET.parse(DOCS / picture).findall(".//{*}text")
 
 
 def exists(path: str) -> bool:
@@ -59,6 +59,6 @@ def test_the_layers_are_in_the_order_of_the_contract() -> None:
 
 @pytest.mark.parametrize("picture", PICTURES)
 def test_a_picture_has_a_title_and_can_be_scaled(picture: str) -> None:
-    svg = ElementTree.parse(DOCS / picture).getroot()
+    svg = ET.parse(DOCS / picture).getroot()
     assert svg.findtext("{*}title")
     assert svg.get("viewBox")
