@@ -1,0 +1,26 @@
+#!lua flags=no-writes
+-- audit parent links: find which of these jobs have a parent in the given queue, which may be this one (protocol §8,
+-- §12.1).
+-- KEYS[1] -> any key of the children's queue
+-- ARGV[1] -> the parents' queue   then ids
+-- returns child, parent of each
+-- @include collect_garbage
+-- @include flow_conflict
+-- @include tell_parent
+collect_garbage(12)
+local out = {}
+
+local function note(child, queue, parent)
+  if queue ~= ARGV[1] then return end
+  out[#out + 1] = child
+  out[#out + 1] = parent
+end
+
+for i = 2, #ARGV do
+  local row = read_row(ARGV[i], 'parent', 'parent_queue', 'also')
+  if row and row[1] then
+    note(ARGV[i], row[2] or THIS_QUEUE, row[1])
+    for queue, parent in further_parents(row[3]) do note(ARGV[i], queue, parent) end
+  end
+end
+return out

@@ -1,0 +1,23 @@
+-- flow_conflict returns why the existing row under a node's id is not that node's, or nil (protocol §8): it would
+-- never notify this parent, it is not a parent, or it has a different number of children.
+-- `parent` is '' for a root; `queue` is '' for a parent in this queue.
+-- @include read_row
+local THIS_QUEUE = string.sub(base, 6, -3)
+
+-- Whether a row's `parent` and `parent_queue` fields name this parent.
+local function child_of(row, parent, queue)
+  return row[1] == parent and (row[2] or THIS_QUEUE) == (queue == '' and THIS_QUEUE or queue)
+end
+
+local function flow_conflict(id, parent, queue, children)
+  local row = row_of(id)
+  if redis.call('EXISTS', row) == 0 then return nil end
+  local link = read_row(id, 'parent', 'parent_queue')
+  if not link or (parent ~= '' and not child_of(link, parent, queue)) then return 'not of this flow' end
+  if children < 1 then return nil end
+  local parent_keys = redis.call('EXISTS', row .. ':dependencies', row .. ':processed', row .. ':failed', row .. ':unsuccessful')
+  if parent_keys == 0 then return 'not a parent' end
+  local left = tonumber(redis.call('GET', row .. ':dependencies') or nil)
+  local counted = redis.call('HLEN', row .. ':processed') + redis.call('HLEN', row .. ':unsuccessful')
+  if left and left + counted ~= children then return 'has other children' end
+end

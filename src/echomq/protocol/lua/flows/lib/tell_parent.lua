@@ -1,0 +1,180 @@
+-- Tell a flow's parent that a child ended (protocol §8). A parent in this queue is updated in the same step, one in
+-- another queue through the outbox, as are all its further parents. Each child counts once, and a notice for a parent
+-- that is gone is dropped.
+-- @include read_row
+-- @include now
+-- @include make_pending
+-- @include check_types
+-- @include wake
+-- @include publish_ended
+-- @include owe_callback
+-- @include dedup_key_free
+
+-- Make a job dead without notifying its parent. The caller has removed it from its set. `has_callback` means that the
+-- caller enqueues the on_dead callback itself.
+local function mark_dead(id, reason, has_callback)
+  local row = row_of(id)
+  redis.call('ZADD', base .. 'dead', 0, id)
+  redis.call('HSET', row, 'state', 'dead', 'last_error', reason, 'died_ms', string.format('%.0f', now))
+  best_effort('HINCRBY', base .. 'metrics:failed', 'count', 1)
+  free_dedup_key(id, redis.call('HGET', row, 'dedup'))
+  if not has_callback then owe_callback(id, reason) end
+  publish_ended({ id })
+end
+
+-- Return a parent's state, or nil if it is gone. A row without `:dependencies` is not a parent.
+local function parent_state(parent)
+  local row = read_row(parent, 'state', 'group', 'in', 'at', 'behind')
+  if row and (row[2] or row[3] or row[4] or row[5]) then check_types('schedule') end
+  if row and redis.call('EXISTS', row_of(parent) .. ':dependencies') == 1 then return row[1] or '' end
+  return nil
+end
+
+-- Wake a job that gathers. If it is running, its suspend finds the news (protocol §15).
+local function tell_gatherer(parent)
+  local row = redis.call('HMGET', row_of(parent), 'child_news', 'waits')
+  if not row[1] then return end
+  -- Included here so that flows do not create the function.
+  -- @include end_wait
+  redis.call('HSET', row_of(parent), 'child_news', '1')
+  if string.sub(row[2] or '', 1, 7) == 'gather:' then end_wait(parent) end
+end
+
+local function count_down(parent)
+  local row = row_of(parent)
+  local left = (tonumber(redis.call('GET', row .. ':dependencies') or nil) or 0) - 1
+  -- The children of an abandoned gather may have used up the count of the next.
+  if left <= 0 then tell_gatherer(parent) end
+  if left < 0 then return end
+  redis.call('SET', row .. ':dependencies', string.format('%.0f', left), 'KEEPTTL')
+  if left == 0 then
+    -- Included here so that only the last child creates the function.
+    -- @include release_parent
+    release_parent(parent)
+  end
+end
+
+-- Whether this child has already lowered the parent's count. A death that fails the parent does not lower it, so a
+-- reprocessed parent waits until the child ends again.
+local function counted(row, child)
+  return redis.call('HEXISTS', row .. ':processed', child) == 1
+    or redis.call('HEXISTS', row .. ':unsuccessful', child) == 1
+end
+
+-- Return the state of a parent that has not counted this child yet, or nil. Reads all its subkeys so that a wrong type
+-- fails before any write: a child that is recorded but not counted would block the parent forever.
+local function parent_awaiting(parent, child)
+  local state = parent_state(parent)
+  local row = row_of(parent)
+  if not state or counted(row, child) then return nil end
+  redis.call('GET', row .. ':dependencies')
+  redis.call('HLEN', row .. ':failed')
+  return state
+end
+
+-- Record a child's result, even if the child had failed the parent before.
+local function child_done(parent, child, result)
+  if not parent_awaiting(parent, child) then return end
+  check_types('pending')
+  local row = row_of(parent)
+  redis.call('HDEL', row .. ':failed', child)
+  redis.call('HSET', row .. ':processed', child, result)
+  count_down(parent)
+end
+
+-- Whether a child's death is its deletion. A notice has only its reason to tell by.
+local function is_deletion(reason)
+  return reason == 'removed' or reason == 'drained' or reason == 'purged' or reason == 'obliterated'
+end
+
+-- Record a child's death and return true if it killed the parent. The first death stays on record unless a later one
+-- kills the parent again.
+local function child_dead(parent, child, policy, reason)
+  local row = row_of(parent)
+  local state = parent_awaiting(parent, child)
+  if not state then return false end
+  check_types('pending', 'dead')
+  if policy == 'id' then
+    if redis.call('HEXISTS', row .. ':failed', child) == 1 then return false end
+    redis.call('HSET', row .. ':unsuccessful', child, reason)
+    count_down(parent)
+    return false
+  end
+  if is_deletion(reason) then redis.call('HSET', row, 'deleted_child', child) end
+  if state ~= 'awaiting_children' then
+    redis.call('HSETNX', row .. ':failed', child, reason)
+    tell_gatherer(parent)
+    return false
+  end
+  redis.call('HSET', row .. ':failed', child, reason)
+  best_effort('ZREM', base .. 'flow:parents', parent)
+  mark_dead(parent, 'child ' .. child .. ' failed: ' .. reason)
+  return true
+end
+
+-- Iterate over the queue and id of each parent in a row's `also`.
+local function further_parents(also) return string.gmatch(also or '', '([^%z]+)%z([^%z]+)') end
+
+-- Returns whether it left a notice in the outbox.
+local function tell_parent_done(id, parent, queue, result)
+  local function leave_notice(its_queue, its_id)
+    redis.call('RPUSH', base .. 'flow:outbox', table.concat({ its_queue, its_id, id, result }, '\0'))
+  end
+  local also = redis.call('HGET', row_of(id), 'also')
+  if also then redis.call('LLEN', base .. 'flow:outbox') end
+  if queue then leave_notice(queue, parent) else child_done(parent, id, result) end
+  for its_queue, its_id in further_parents(also) do leave_notice(its_queue, its_id) end
+  return queue or also
+end
+
+-- Read every key that a death would write, at every level, so that a wrong type fails before any write. `link` is
+-- {parent, policy, queue or false, also}; `fresh` has the links of parents that this call has yet to create.
+local function check_ancestor_types(id, link, fresh)
+  local seen = {}
+  while link and link[1] do
+    if link[3] or link[4] then redis.call('LLEN', base .. 'flow:outbox') end
+    if link[3] then return end
+    seen[id] = true
+    local parent = link[1]
+    local new = fresh and fresh[parent]
+    local state = new and 'awaiting_children' or parent_awaiting(parent, id)
+    if state then check_types('pending', 'dead') end
+    if state ~= 'awaiting_children' or link[2] == 'id' or seen[parent] then return end
+    id, link = parent, new or read_row(parent, 'parent', 'parent_policy', 'parent_queue', 'also')
+  end
+end
+
+-- Run that check for a job about to die, and return whether it has a parent.
+local function check_parent_types(id)
+  local link = read_row(id, 'parent', 'parent_policy', 'parent_queue', 'also')
+  if not link or not link[1] then return false end
+  check_ancestor_types(id, link)
+  return true
+end
+
+-- The policy for a child's death is 'id' (ignore) or 'fp' (fail the parent). death_entry builds its outbox entry.
+local function policy_of(text) return text == 'id' and 'id' or 'fp' end
+
+local function death_entry(id, queue, parent, policy, reason)
+  return table.concat({ '', 'fail', queue, parent, id, policy, reason }, '\0')
+end
+
+local function leave_death(id, queue, parent, policy, reason)
+  local entry = death_entry(id, queue, parent, policy_of(policy), reason)
+  redis.call('RPUSH', base .. 'flow:outbox', entry)
+  return entry
+end
+
+-- Pass a death up through every level. Call before deleting the row. Returns the last outbox entry that it left, if any.
+local function tell_parent_dead(id, reason)
+  local entry
+  while true do
+    local link = read_row(id, 'parent', 'parent_policy', 'parent_queue', 'also')
+    if not link or not link[1] then return entry end
+    local parent, policy = link[1], policy_of(link[2])
+    for queue, other in further_parents(link[4]) do entry = leave_death(id, queue, other, policy, reason) end
+    if link[3] then return leave_death(id, link[3], parent, policy, reason) end
+    if not child_dead(parent, id, policy, reason) then return entry end
+    id, reason = parent, redis.call('HGET', row_of(parent), 'last_error')
+  end
+end

@@ -1,0 +1,60 @@
+#!lua flags=allow-oom
+-- make due for tests: atomically move all scheduled jobs, schedules and rests of lanes earlier by a span
+-- (protocol §9).
+-- KEYS[1] -> schedule   KEYS[2] -> repeat   KEYS[3] -> cron
+-- ARGV[1] -> span ms   ARGV[2...] -> keys in full: of deduplication, of which throttles end earlier too, and of lanes'
+--   starts, which move too
+-- returns how many moved in each set of jobs or schedules
+-- invariant: order is kept, and paused or ended schedules stay so. Of a record only `ended_ms` changes, and of a row
+--   only `due` and `latest`, a waiting parent's `at`, and the `due_ms` of a job that waits, even a dead one (protocol §15).
+-- @include key_prefix
+-- @include wake
+local span, moved = tonumber(ARGV[1]), {}
+local waiting = { base .. 'schedule', base .. 'repeat', base .. 'cron', base .. 'plans', base .. 'resting' }
+for _, key in ipairs(waiting) do redis.call('ZCARD', key) end
+for place, key in ipairs(waiting) do
+  local members = redis.call('ZRANGE', key, 0, -1, 'WITHSCORES')
+  local batch, count = {}, 0
+  for i = 1, #members, 2 do
+    local score = tonumber(members[i + 1])
+    local record = place == 4 and key .. ':' .. members[i]
+    if record and best_effort('HGET', record, 'ended_ms') then best_effort('HINCRBY', record, 'ended_ms', '-' .. ARGV[1]) end
+    if score < 2 ^ 53 then
+      batch[#batch + 1], batch[#batch + 2] = string.format('%.17g', score - span), members[i]
+      count = count + 1
+      for _, field in ipairs(place == 1 and { 'due', 'latest' } or {}) do
+        local row = base .. 'job:' .. members[i]
+        if best_effort('HGET', row, field) then best_effort('HINCRBY', row, field, '-' .. ARGV[1]) end
+      end
+    end
+    if #batch >= 1000 or (i == #members - 1 and #batch > 0) then
+      redis.call('ZADD', key, 'XX', unpack(batch))
+      batch = {}
+    end
+  end
+  moved[place] = count
+end
+for _, set in ipairs({ 'schedule', 'dead' }) do
+  for _, id in ipairs(best_effort('ZRANGE', base .. set, 0, -1) or {}) do
+    local row = base .. 'job:' .. id
+    if best_effort('HEXISTS', row, 'waits') == 1 then best_effort('HINCRBY', row, 'due_ms', '-' .. ARGV[1]) end
+  end
+end
+for _, id in ipairs(best_effort('ZRANGE', base .. 'flow:parents', 0, -1) or {}) do
+  if best_effort('HEXISTS', base .. 'job:' .. id, 'at') == 1 then best_effort('HINCRBY', base .. 'job:' .. id, 'at', '-' .. ARGV[1]) end
+end
+
+local function move_starts(key)
+  local starts = best_effort('LRANGE', key, 0, -1) or {}
+  for _, start in ipairs(starts) do redis.call('RPUSH', key, string.format('%.0f', (tonumber(start) or 0) - span)) end
+  return starts[1] and redis.call('LTRIM', key, #starts, -1)
+end
+
+for i = 2, #ARGV do
+  if move_starts(ARGV[i]) or string.find(best_effort('GET', ARGV[i]) or '', ':%d+$') then
+    redis.call('PEXPIRE', ARGV[i], string.format('%.0f', redis.call('PTTL', ARGV[i]) - span))
+  end
+end
+local rests = table.remove(moved)
+if rests + moved[1] + moved[2] + moved[3] + moved[4] > 0 then wake(1) end
+return moved

@@ -1,0 +1,64 @@
+#!lua flags=allow-oom
+-- reprocess: requeue a dead job, resetting failures and lapses but not the token (protocol §7). It no longer expires.
+-- It takes its deduplication key back, without a window unless the key still names it. If another live job holds the key, it gives
+-- the key up.
+-- This is how a dead job is retried. For the retry after a failed attempt, see retry.lua.
+-- KEYS[1] -> row   KEYS[2] -> dead   KEYS[3] -> pending
+-- ARGV[1] -> id
+-- returns 1; -1 no row; EMQSTATE not dead; EMQSTATE <child> is a deleted child. A job with a lane returns to it; a
+--   parent with outstanding children waits again, and a job that died in a wait has the rest of that (protocol §15).
+-- invariant: an undelivered notice of its death is now outdated, and is removed from the outbox by value (protocol §8).
+-- @include make_pending
+-- @include check_types
+-- @include wake
+-- @include tell_parent
+-- @include dedup_key_holder
+-- @include deleted_child
+-- @include drop_expiry
+local id = ARGV[1]
+local row = read_row(id, 'state', 'group', 'parent_queue', 'parent', 'parent_policy', 'last_error', 'dedup', 'deleted_child', 'also',
+  'child_news', 'waits', 'due_ms')
+if not row then
+  redis.call('ZREM', base .. 'dead', id)
+  return -1
+end
+if not redis.call('ZSCORE', base .. 'dead', id) then return redis.error_reply('EMQSTATE not dead') end
+local rest_ends = row[11] and tonumber(row[12] or nil)
+check_types('pending')
+if rest_ends then check_types('schedule') end
+check_lane_types(row[2])
+local waits_for = tonumber(redis.call('GET', row_of(id) .. ':dependencies') or nil) or 0
+local deleted = deleted_child(id, row[8], row[6])
+if deleted then return redis.error_reply('EMQSTATE ' .. deleted .. ' is a deleted child') end
+local key = row[7] ~= '' and row[7]
+local taken, _, window
+if key then taken, _, window = dedup_key_holder(key) end
+
+local function withdraw(queue, parent)
+  best_effort('LREM', base .. 'flow:outbox', 1, death_entry(id, queue, parent, policy_of(row[5]), row[6] or ''))
+end
+
+if row[3] and row[4] then withdraw(row[3], row[4]) end
+for queue, parent in further_parents(row[9]) do withdraw(queue, parent) end
+redis.call('ZREM', base .. 'dead', id)
+redis.call('HDEL', row_of(id), 'last_error', 'stalled', 'failures', 'died_ms', 'cancel')
+drop_expiry(id)
+if taken and taken ~= id then
+  redis.call('HDEL', row_of(id), 'dedup')
+elseif window then
+  redis.call('SET', base .. 'last:' .. key, id)
+elseif key and redis.call('GET', base .. 'de:' .. key) ~= id then
+  redis.call('SET', base .. 'de:' .. key, id)
+end
+if rest_ends and rest_ends > now then
+  redis.call('HSET', row_of(id), 'state', 'scheduled')
+  redis.call('ZADD', base .. 'schedule', rest_ends, id)
+  wake_if_first(base .. 'schedule', id)
+elseif waits_for > 0 and not row[10] then
+  redis.call('HSET', row_of(id), 'state', 'awaiting_children')
+  best_effort('ZADD', base .. 'flow:parents', 0, id)
+else
+  redis.call('HSET', row_of(id), 'due_ms', string.format('%.0f', now))
+  wake(make_pending(id, row[2]))
+end
+return 1

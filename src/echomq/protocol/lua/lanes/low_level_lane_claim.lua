@@ -1,0 +1,32 @@
+#!lua flags=allow-oom
+-- low level lane claim: claim the first job of the next open lane or, if weighted, min(weight, depth, limit - active)
+-- jobs under one deadline (protocol §6). Serves `lanes.claim` and `lanes.claim_weighted`; an app's workers run
+-- claim.lua.
+-- KEYS[1] -> ring     KEYS[2] -> active
+-- ARGV[1] -> base     ARGV[2] -> lease ms   ARGV[3] -> weighted, or one job
+-- returns the reply of claim_reply.lua; why is '' when a lane was served, else empty, paused, ceiling or rate
+-- @include lease
+-- @include lane_rotation
+-- @include lane_weight
+-- @include rate_ceiling_pause
+-- @include claim_reply
+-- @include caught_error
+local refused
+deadline, refused = lease_until('lane claim', ARGV[2])
+if not deadline then return refused end
+local room, why = allowed_claims(100000)
+
+local function share(group) return ARGV[3] == 'weighted' and math.min(weight_of(group), room) or 1 end
+
+if room > 0 then
+  why = ''
+  check_claim_types()
+  read_settings()
+  local served, found = pcall(from_lanes, share)
+  put_back()
+  if not served and taken == 0 then return caught_error(found) end
+  if only_broken_lanes() then return caught_error(lane_error) end
+  if taken == 0 then why = 'empty' end
+  spend_rate(taken, has_expired)
+end
+return claim_reply(why)

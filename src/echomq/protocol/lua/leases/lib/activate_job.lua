@@ -1,0 +1,115 @@
+-- Make one job active once claim_flat.lua or lane_rotation.lua has picked it (protocol §5, §6).
+-- Ids without a row and misplaced ids are dropped; unrunnable and cancelled jobs become dead. Neither counts as a
+-- claim. If such a job's parent cannot be notified, the job is `stuck`: up to 1,000 are skipped and then put back.
+-- `jobs` collects the reply: three entries that claim_reply.lua fills, then six per job.
+-- @include now
+-- @include parse_number
+-- @include new_list
+-- @include misplaced
+-- @include rare_paths
+local jobs, reply_length, leased = {}, 3, 0
+local taken, touched, lane_error, more_lanes = 0, false, nil, false
+local stuck, reading_id, reading_lane = {}, nil, nil
+local deadline
+
+-- Read the sets that a claim writes, so that a wrong type fails it before a job has left its own.
+local function check_claim_types()
+  redis.call('ZCARD', base .. 'active')
+  redis.call('ZCARD', base .. 'dead')
+end
+
+-- Make room for the first n jobs of a claim, at most 1,000.
+local function expect_jobs(n)
+  if taken == 0 then jobs = new_list(3 + 6 * n) end
+end
+
+-- The last job goes first: the server searches a small set from its start for the place of each new member.
+local function write_leases()
+  if leased == taken then return end
+  local members = new_list(2 * (taken - leased))
+  for i = 1, taken - leased do members[2 * i - 1], members[2 * i] = deadline, jobs[reply_length - 6 * i + 1] end
+  redis.call('ZADD', base .. 'active', unpack(members))
+  leased = taken
+end
+
+-- Return why a job can never run, or nil. A malformed id counts because clients validate the whole id, so none could
+-- settle the job (protocol §1).
+local function why_unrunnable(id, row)
+  if not row[1] then return 'payload missing' end
+  if row[2] ~= '0' then
+    local attempts = tonumber(row[2] or '0')
+    if not attempts or attempts < 0 or attempts >= MAX_INTEGER or attempts % 1 ~= 0 then return 'attempts unreadable' end
+  end
+  if row[5] and not string.find(row[5], '^%w+$') then return 'group malformed' end
+  if string.find(id, '^JOB%d%w%w%w%w%w%w%w%w%w%w$') then return nil end
+  if #id ~= 14 or not string.find(id, '^JOB%w+$') then return 'id malformed' end
+  if string.byte(id, 4) >= 65 then
+    for i = 4, 14 do
+      local over = string.byte(id, i) - string.byte('AzL8n0Y58m7', i - 3)
+      if over > 0 then return 'id malformed' end
+      if over < 0 then return nil end
+    end
+  end
+end
+
+-- Read one of a row's counters; 0 if it is not a valid count.
+local function count_of(text)
+  if not string.match(text, '^%d+$') or #text > 15 then return 0 end
+  return text
+end
+
+-- Activate a job that was already removed from its set; return false if there is no job to run. `served` is the lane it
+-- came from, whose ring entry the caller updates. Another client may have left a lane's job in flat `pending`.
+local function activate_job(id, served)
+  touched, reading_id, reading_lane = true, id, served
+  local row = read_row(id, 'payload', 'attempts', 'failures', 'stalled', 'group', 'cancel', 'state')
+  reading_id = nil
+  if not row then return false end
+  if row[7] ~= 'pending' then
+    if row[7] == 'active' then write_leases() end
+    if is_misplaced(id, row[7], 'pending') then return false end
+  end
+  local reason = why_unrunnable(id, row) or row[6]
+  if reason then
+    local types_ok, has_parent = pcall(rare_paths().check_parent_types, id)
+    if types_ok then
+      rare_paths().move_to_dead(id, reason, has_parent)
+    else
+      stuck[#stuck + 1] = { id, served }
+    end
+    return false
+  end
+  local attempts = row[2] == '0' and 1 or (tonumber(row[2] or nil) or 0) + 1
+  -- Pass a string: converting a number for a command costs as much as a lookup.
+  redis.call('HSET', row_of(id), 'state', 'active', 'attempts', attempts == 1 and '1' or string.format('%.0f', attempts))
+  local group, failures, stalled = row[5], row[3], row[4]
+  jobs[reply_length + 1], jobs[reply_length + 2], jobs[reply_length + 3] = id, row[1], attempts
+  jobs[reply_length + 4], jobs[reply_length + 5] = failures and count_of(failures) or 0, stalled and count_of(stalled) or 0
+  jobs[reply_length + 6] = group or ''
+  reply_length, taken = reply_length + 6, taken + 1
+  if taken - leased >= 1000 then write_leases() end
+  if group then
+    best_effort('HINCRBY', base .. 'gactive', group, '1')
+    if not served then pcall(rare_paths().update_ring, group) end
+  end
+  return true
+end
+
+-- Whether the claim's nth job has expired. Its worker will not start it, so it spends no rate (protocol §6).
+local function has_expired(n)
+  -- @include expiry
+  return (tonumber(expiry_of(jobs[6 * n - 1]) or nil) or now) < now
+end
+
+-- Return the error of a broken lane if the claim met one, took nothing and wrote nothing.
+local function only_broken_lanes() return taken == 0 and not touched and lane_error end
+
+-- Put back jobs that left their set but did not become active. Call at the end of every claim, even a failed one.
+local function put_back()
+  if reading_id then stuck[#stuck + 1] = { reading_id, reading_lane } end
+  for _, job in ipairs(stuck) do
+    local rare = rare_paths()
+    rare.add_all_pending(job[2] and rare.lane_of(job[2]) or base .. 'pending', { job[1] })
+    if job[2] then pcall(rare.update_ring, job[2]) end
+  end
+end

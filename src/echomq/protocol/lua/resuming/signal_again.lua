@@ -1,0 +1,15 @@
+#!lua flags=allow-oom
+-- signal again: let a job wait a second time for a signal that has timed out (protocol §15). The timeout is an empty
+-- value in the signal's entry, which makes signal.lua refuse senders. So move it to an entry of its own. Safe to
+-- repeat.
+-- KEYS[1] -> row
+-- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> the signal's entry   ARGV[4] -> the entry for the timeout
+-- returns the run's standing; EMQSTALE job gone, EMQSTALE step token mismatch
+-- @include run_standing
+local signal, timeout = 'm:' .. ARGV[3], 'm:' .. ARGV[4]
+local row, standing = run_standing(ARGV[1], ARGV[2], signal, timeout)
+if row and not row[5] and string.match(row[4] or '', '^%d+ $') then
+  redis.call('HSET', KEYS[1], timeout, row[4])
+  redis.call('HDEL', KEYS[1], signal)
+end
+return standing

@@ -1,0 +1,29 @@
+#!lua flags=allow-oom
+-- worker heartbeat: record that a worker is alive and what it is running (protocol §2). Drops entries older than
+-- `forget ms`, and any that another client dated as far in the future.
+-- KEYS[1] -> workers   KEYS[2] -> workers:info
+-- ARGV[1] -> name      ARGV[2] -> JSON: host, process, queues, active jobs; '' unregisters   ARGV[3] -> forget ms
+-- returns how many workers are registered
+-- @include key_prefix
+-- @include now
+local seen, info = base .. 'workers', base .. 'workers:info'
+redis.call('ZCARD', seen)
+redis.call('HLEN', info)
+if ARGV[2] == '' then
+  redis.call('ZREM', seen, ARGV[1])
+  redis.call('HDEL', info, ARGV[1])
+else
+  redis.call('ZADD', seen, now, ARGV[1])
+  redis.call('HSET', info, ARGV[1], ARGV[2])
+end
+
+local function drop_workers(from, upto)
+  for _, name in ipairs(redis.call('ZRANGEBYSCORE', seen, from, upto, 'LIMIT', 0, 100)) do
+    redis.call('ZREM', seen, name)
+    redis.call('HDEL', info, name)
+  end
+end
+
+drop_workers('-inf', now - tonumber(ARGV[3]))
+drop_workers('(' .. now + tonumber(ARGV[3]), '+inf')
+return redis.call('ZCARD', seen)
