@@ -146,10 +146,27 @@ class App(Client, HookMethods):
     def job(self, /, **options: Unpack[JobOptionsDict]) -> JobDecorator: ...
 
     def job(self, function: Callable[..., Any] | None = None, /, **options: Unpack[JobOptionsDict]) -> Any:
-        """Turn a function into a job: `@mq.job`, or `@mq.job(queue="mail", max_attempts=5)`.
+        """Turn a plain or `async` function into a job: `@mq.job`, or `@mq.job(queue="mail")`.
 
-        See `JobOptionsDict` and docs/jobs.md for the options. Raises `JobDefinitionError` if the function cannot be a
-        job, the options conflict, or the name is taken.
+        The result is a `JobFunction`. You can still call it directly, and its `enqueue()` sends it to a worker.
+
+        Args:
+            function: The function, when the decorator is written without parentheses.
+            **options: The job's options, as `JobOptionsDict` lists them.
+
+        Raises:
+            JobDefinitionError: The function cannot be a job, its options conflict, or its name is taken.
+
+        Example:
+            ```python
+            from tasks import mq
+
+            @mq.job(queue="orders", backoff=[10, 60, 300], timeout=30)
+            async def ship(order: int, express: bool = False) -> str:
+                return f"{order} is on its way"
+
+            ship.enqueue(5, express=True)
+            ```
         """
         decorate = JobDecorator(self, self.add, options, self._job_defaults)
         return decorate if function is None else decorate(function)
@@ -165,11 +182,29 @@ class App(Client, HookMethods):
         lane_limit: float | None = None,
         lane_rate: str | float | None = None,
     ) -> UntypedRemoteJob:
-        """Return a job whose code is in another program: `mq.remote("reports.make", queue="reports").enqueue(17)`.
+        """Return a job whose code is in another program, so that this one can send it.
 
-        To type it, decorate a stub with it. This app's workers neither run it nor serve its queue, and the app's
-        defaults for jobs do not apply. Lanes and their limits travel with the send, so repeat here those that the job
-        has in `@mq.job`. Raises `InvalidInputError` for an invalid name.
+        Use it as the decorator of a stub to check the arguments and type the result. This app's workers neither run the
+        job nor serve its queue, and the app's defaults for jobs do not apply. A lane and its limits are sent with each
+        job, so repeat here those that the job has in `@mq.job`.
+
+        Args:
+            name: The job's name in the other program.
+            queue: The job's queue. Default: this app's default queue.
+            lane: The lane to send it to.
+            lane_by: The parameter whose value names its lane.
+            lane_limit: How many jobs of its lane may run at once.
+            lane_rate: How many jobs of its lane may start in a period, such as `"10/s"`.
+
+        Raises:
+            InvalidInputError: The name is invalid.
+
+        Example:
+            ```python
+            from tasks import mq
+
+            mq.remote("reports.make", queue="reports").enqueue(17, title="May")
+            ```
         """
         queue = self.own_default_queue if queue is None else self.app_queue_name(queue)
         job = UntypedRemoteJob(self, name_of("the name of a job", name), queue, self._registry.add_remote)
@@ -196,11 +231,21 @@ class App(Client, HookMethods):
         return previous
 
     def enqueue_many(self, calls: Iterable[CallOrFlow[R]]) -> list[Job[R]]:
-        """Enqueue many jobs and return their handles in order: `mq.enqueue_many(send.s(to) for to in everybody)`.
+        """Send many calls or flows, and return their handles in order. A flow's handle is that of its last job.
 
-        The iterable is consumed lazily, a few thousand jobs per round trip. Every job is tried; if some fail,
-        `EnqueueManyError` lists what was and was not sent. An exception from the iterable stops the sending, and
-        propagates unchanged if nothing was sent yet. A flow's handle is that of its last job.
+        The iterable is read lazily, a few thousand jobs per round trip. An exception from it stops the sending, and is
+        raised unchanged if nothing was sent yet.
+
+        Raises:
+            EnqueueManyError: Some jobs were not sent. The others were, and the error lists both.
+
+        Example:
+            ```python
+            from tasks import mq, send
+
+            calls = (send.s(f"user{n}@example.org") for n in range(1_000))
+            jobs = mq.enqueue_many(calls)
+            ```
         """
         self.warn_on_a_loop("enqueue_many")
         return send_all(self, calls)
@@ -211,7 +256,7 @@ class App(Client, HookMethods):
 
     @property
     def inspect(self) -> Inspect:
-        """What the queues, jobs and workers are doing: `mq.inspect.queues()`. See docs/inspecting.md."""
+        """What the queues, jobs and workers are doing: `mq.inspect.queues()`."""
         from echomq.app.inspector import Inspect
 
         return Inspect(self)
@@ -225,8 +270,7 @@ class App(Client, HookMethods):
     def lane(self, name: str, *, queue: str | None = None) -> Lane:
         """Return a lane's handle, without contacting the server: `mq.lane("acme", queue="mail").limit(5)`.
 
-        Without `queue` the default queue is used. Raises `InvalidInputError` if the name is not printable text
-        (protocol §6).
+        Without `queue`, the default queue is used. Raises `InvalidInputError` if the name is not printable text.
         """
         return Lane(self, name, self.default_queue if queue is None else self.queue_name(queue))
 

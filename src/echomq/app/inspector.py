@@ -39,13 +39,25 @@ _BATCH: Final = 100
 
 
 class Inspect:
-    """Reads the server in short steps. Without `queue`, a method covers every queue that has the app's prefix."""
+    """What `mq.inspect` returns: it reads what the queues, jobs and workers are doing.
+
+    Without `queue`, a method covers every queue on the server, or those with the app's `prefix`.
+    """
 
     def __init__(self, mq: Client) -> None:
         self._mq = mq
 
     def queues(self) -> list[QueueInfo]:
-        """List the queues by name, with their counts and why their jobs wait."""
+        """List the queues by name, with their counts, settings and problems, and why their jobs wait.
+
+        Example:
+            ```python
+            from tasks import mq
+
+            for queue in mq.inspect.queues():
+                print(queue.name, queue.pending, queue.dead, queue.why)
+            ```
+        """
         self._mq.warn_on_a_loop("queues")
         return self._mq.run(self._over(None, queue_infos))
 
@@ -79,10 +91,15 @@ class Inspect:
         until: datetime | Seconds | None = None,
         scan: int = SCAN,
     ) -> list[FailureInfo]:
-        """Group the jobs that died between `since` and `until`, and those being retried, by name and error.
+        """Group the jobs that have died, and those that are retrying, by name and error. The largest group is first.
 
-        Without either it covers the last hour. Ids and numbers in an error's first line make no difference, and the
-        largest group comes first. It looks at the newest `scan` dead jobs of each queue.
+        Args:
+            queue: The queue to read. Default: all.
+            since: Count the deaths from this aware datetime, or from this long before now. Without `since` and `until`,
+                it covers the last hour.
+            until: Count the deaths up to this time, given like `since`.
+            scan: How many of each queue's newest dead jobs to read. If there are more, the groups have `at_least` set.
+                Default: 10,000.
         """
         self._mq.warn_on_a_loop("failures")
         return self._mq.run(self._failures(queue, since, until, scan))
@@ -106,9 +123,14 @@ class Inspect:
         period: Period = "hour",
         total: bool = False,
     ) -> list[JobHistory]:
-        """List rates, waiting times and run times by queue and job name, over the last "hour", "day" or "month".
+        """List rates, waiting times and run times, by queue and job name.
 
-        With `total`, each queue has one entry, named "(all)", with the sum of its names.
+        Args:
+            queue: The queue to read. Default: all.
+            name: Only this job, or the job with this full name.
+            period: `"hour"` has 60 points, `"day"` has 24, and `"month"` has 31 UTC days. The last point is still
+                filling up.
+            total: Return one entry for each queue, named `(all)`, with the sum of its jobs.
         """
         self._mq.warn_on_a_loop("history")
         return self._mq.run(self._history(queue, _names(name), period, total=total))
@@ -154,14 +176,34 @@ class Inspect:
         since: datetime | Seconds | None = None,
         until: datetime | Seconds | None = None,
     ) -> JobSearch:
-        """Describe a search, without contacting the server. A job must match everything that is given.
+        """Return a search for the jobs that match everything you give. It contacts the server only when you use it.
 
-        `error` is looked for in the types and messages of the last error, and `text` in the id, name, arguments, meta,
-        result and whole error, both ignoring case. `text="order_id=17"` does not find 170. `since` and `until` are
-        aware datetimes or spans before now, and go by when a job ended, or else when it was sent.
+        Args:
+            queue: The queue to search. Default: all.
+            state: A `State`, its text, or `"retrying"`. Default: active, pending, scheduled and dead jobs. Only their
+                own state finds `"completed"` jobs, which need `keep_info`, and parents that are `"awaiting_children"`.
+            name: A job, or its full name.
+            error: A part of the type or message of the last error or its causes, but not of their source lines. Case is
+                ignored. The whole `error` of a `FailureInfo`, with its stars, finds the jobs of that group; elsewhere a
+                star is just a star.
+            text: A part of the id, own id, name, arguments, `meta`, result or whole error, as the dashboard writes
+                them. Case is ignored. `"order_id=17"` matches that whole name and value, so not 170, and the quotes
+                around a string may be left out. A positional argument has a name only if the app has the job's
+                function. What a codec has encoded cannot be searched.
+            lane: The name or id of a lane.
+            since: Jobs that ended at or after this time or, if they have not ended, were sent then. It is an aware
+                datetime, or seconds or a `timedelta` before now.
+            until: The latest such time, given like `since`.
 
-        Only `state="completed"` finds completed jobs, which need `keep_info`, and only `state="awaiting_children"`
-        flow parents. `state="retrying"` finds jobs that are being retried.
+        Example:
+            ```python
+            from tasks import mq
+
+            found = mq.inspect.jobs("mail", state="dead", error="timeout")
+            for job in found:
+                print(job.id, job.error)
+            print(found.retry(), "run again")
+            ```
         """
         for what, value in (("error", error), ("text", text)):
             if value is not None and not isinstance(value, str):
@@ -196,6 +238,7 @@ class JobPage:
     """A part of a search. Until `next` is None there may be more, even if this page is short or empty."""
 
     jobs: list[JobInfo]
+    """The matches on this page."""
     next: str | None
     """What to pass as `after` for the next page. It is safe in a URL."""
     looked_at: int
@@ -205,10 +248,13 @@ class JobPage:
 
 
 class JobSearch:
-    """The jobs that match, for `for` or `async for`. Each use asks the server anew, as it goes.
+    """The jobs that match a search. `for` and `async for` give a `JobInfo` for each, read from the server as you go.
 
-    Jobs come by queue, state and lane, and within those newest first; scheduled ones by due time, the last first.
-    Completed jobs come newest first, whatever their queue.
+    Jobs come by queue, state and lane, and within those newest first. Scheduled jobs come by due time, the latest
+    first. Completed jobs come newest first, whatever their queue.
+
+    The methods that change jobs skip completed ones, except for `send_again`. They raise `InvalidInputError` if `name`,
+    `error` or `text` is empty or blank, since that could select every job.
     """
 
     def __init__(self, mq: Client, queue: str | None, query: Query) -> None:
@@ -234,7 +280,10 @@ class JobSearch:
         await self._mq.arun(self._warn(search))
 
     def page(self, after: str | None = None, size: int = 50) -> JobPage:
-        """Return up to `size` matches, looking at no more than 10,000 jobs. `after` is the `next` of a page."""
+        """Return up to `size` matches. It looks at 10,000 jobs at most, so a page may be empty although more follow.
+
+        Pass the page's `next` as `after` until it is None.
+        """
         self._mq.warn_on_a_loop("page")
         return self._mq.run(self._page(after, size))
 
@@ -264,7 +313,8 @@ class JobSearch:
         return await self._mq.arun(self._apply("retry"))
 
     def promote(self) -> int:
-        """Make all matching scheduled jobs due now, and return how many."""
+        """Make all matching scheduled jobs due now, and return how many. A retrying job skips the rest of its backoff.
+        """
         self._mq.warn_on_a_loop("promote")
         return self._mq.run(self._apply("promote"))
 
@@ -273,7 +323,10 @@ class JobSearch:
         return await self._mq.arun(self._apply("promote"))
 
     def cancel(self, reason: str = "cancelled") -> int:
-        """Cancel all matching jobs that are not dead, and return how many. Active ones are asked to stop."""
+        """Cancel all matching jobs that are not dead, and return how many. Active ones are asked to stop.
+
+        `retry()` brings cancelled jobs back.
+        """
         self._mq.warn_on_a_loop("cancel")
         return self._mq.run(self._apply("cancel", reason))
 
@@ -291,7 +344,7 @@ class JobSearch:
         return await self._mq.arun(self._apply("remove"))
 
     def send_again(self) -> int:
-        """Send a copy of each matching completed job, and return how many. See `Job.send_again`."""
+        """Send a copy of each matching completed job, as its handle's `send_again()` does, and return how many."""
         self._mq.warn_on_a_loop("send_again")
         return self._mq.run(self._apply("resend"))
 

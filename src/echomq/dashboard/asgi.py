@@ -26,16 +26,33 @@ def dashboard(
     hosts: Iterable[str] | None = None,
     prefix: str | None = None,
 ) -> Callable[[Message, Receive, Send], Awaitable[None]]:
-    """Return the dashboard for FastAPI, Starlette or any ASGI server: `app.mount("/queue", dashboard(mq, allow=may))`.
+    """Return the dashboard as an ASGI application, for `app.mount("/queue", ...)` in FastAPI or Starlette.
 
-    `allow`: a plain or async function that gets each request's `Visitor` and returns "write", "read" or None. It has no
-    default, because an application's own guards do not cover what it mounts.
-    `mask`: gets the name and value of each job argument, and returns what to show.
-    `decode`: show arguments that the app's codec has encoded.
-    `hosts`: answer only under these host names. By default that is left to your application.
-    `prefix`: the path under which visitors reach it, for a mount that does not set `root_path`.
+    Args:
+        mq: The app.
+        allow: A plain or async function that gets each request's `Visitor`, and returns `"write"`, `"read"`, or None to
+            answer 403. It is required, because an application's own guards do not cover what it mounts.
+        mask: A function that gets the name and value of each job argument, and returns what to show. It also sees
+            `meta`, the values of steps, and the result as `"result"`.
+        decode: Show arguments that the app's codec has encoded. Otherwise they are hidden.
+        hosts: Refuse any other `Host` header. Set this if `allow` asks for no login, or a web page could get in by DNS
+            rebinding. Default: any host.
+        prefix: The path under which visitors reach it, such as `"/queue"`, for a mount that sets no `root_path` or
+            `SCRIPT_NAME`, such as Litestar's.
 
-    Raises `InvalidInputError` for an invalid argument.
+    Raises:
+        InvalidInputError: An argument is invalid.
+
+    Example:
+        ```python
+        from echomq.dashboard import Access, Visitor, dashboard
+        from tasks import mq
+
+        def may(visitor: Visitor) -> Access:
+            return "write" if visitor.scope["session"].get("staff") else None
+
+        pages = dashboard(mq, allow=may)
+        ```
     """
     control = AccessControl(mq, allow, mask, decode, hosts, prefix)
 

@@ -8,6 +8,7 @@ from typing import Any, Literal, TypeAlias
 from urllib.parse import urlsplit
 
 Access: TypeAlias = Literal["read", "write"] | None
+"""What `allow` lets a visitor do: read, also change things, or with None nothing."""
 
 
 class Headers(Mapping[str, str]):
@@ -33,7 +34,7 @@ class Visitor:
     """What `allow` is told about a request."""
 
     headers: Mapping[str, str] = field(repr=False)
-    """By name, in any case."""
+    """The request's headers, by name in any case."""
     address: str
     """The client's IP address as the web server reports it, or an empty string."""
     scope: Mapping[str, Any] = field(repr=False)

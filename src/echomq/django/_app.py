@@ -39,6 +39,7 @@ def _create() -> EchoMQ:
 
 
 mq: Final = _create()
+"""The project's `EchoMQ`, made from the `TASKS` setting. Commands take it as `echomq.django:mq`."""
 TARGETS[mq] = TARGET
 _eager: Final[list[Eager]] = []
 """The block that the setting has entered, if any."""
@@ -69,7 +70,11 @@ def drain(
 ) -> Drained:
     """Inside `mq.testing()`, run the ready jobs and tasks one at a time, on the test's own database connections.
 
-    The options are those of `mq.drain`.
+    Args:
+        retries: Retry the jobs that fail in this drain at once, until they complete or are dead.
+        schedules: First register the declared schedules, as a starting worker does.
+        raise_errors: Raise the jobs' errors at the end: a single one directly, several as an `ExceptionGroup`.
+        timeout: Raise `DrainTimeoutError` after this long. None means no limit. Default: 60 seconds.
     """
     return mq.drain_blocking(
         retries=retries, schedules=schedules, raise_errors=raise_errors, concurrency=1, timeout=timeout

@@ -39,8 +39,10 @@ _IN_RUN: Final = context.create_key("echomq-run")
 class OpenTelemetry:
     """Middleware that gives each send and each attempt a span, and records waiting and run times.
 
-    An attempt's span is linked to its send's, and is also its child unless `parent` is false. The providers default to
-    the global ones, which may be set later.
+    Args:
+        parent: Make an attempt's span a child of its send's. With False, the two are only linked.
+        tracer_provider: Where spans go. Default: the global provider, which may be set later.
+        meter_provider: Where the times go. Default: the global provider, which may be set later.
     """
 
     def __init__(

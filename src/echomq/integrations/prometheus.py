@@ -51,9 +51,13 @@ _BY_QUEUE: Final[tuple[tuple[_Family, str, str, Callable[[QueueOverview], float]
 
 
 class Collector(registry.Collector):
-    """Reads the queues that have the app's prefix at each scrape. Register it in one process, not in every worker.
+    """Reads an app's queues at each scrape: `REGISTRY.register(Collector(mq))`.
 
-    Each scrape has a connection of its own, so it neither delays the app's sends nor waits out its `patience`.
+    Register it in one process, not in every worker. Each scrape has a connection of its own, so it neither delays the
+    app's sends nor waits out its `patience`. If the server cannot be read, it reports only `echomq_up 0`.
+
+    Args:
+        mq: The app. The metrics cover the queues that have its prefix.
     """
 
     def __init__(self, mq: Client) -> None:

@@ -77,10 +77,15 @@ _SHARED_CONNECTION: Final = (
 
 
 class Outbox:
-    """Sends a job if, and only if, a transaction commits: `outbox = Outbox(mq, engine)`, beside `mq`.
+    """Sends a job if, and only if, a transaction commits. Create it beside the app: `outbox = Outbox(mq, engine)`.
 
-    The app's workers use `engine` to send what a sender has left behind. Sessions may be of any engine for the same
-    database. Raises `InvalidInputError` unless that is PostgreSQL or SQLite.
+    Args:
+        mq: The app.
+        engine: The engine, plain or async, with which the app's workers send what a sender has left behind. Sessions
+            may use any engine for the same database.
+
+    Raises:
+        InvalidInputError: The database is neither PostgreSQL nor SQLite.
     """
 
     def __init__(self, mq: App, engine: sa.Engine | AsyncEngine) -> None:

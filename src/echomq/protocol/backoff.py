@@ -35,7 +35,7 @@ def _ms(name: str, span: int | timedelta, least: int) -> int:
 
 @dataclass(frozen=True, slots=True, init=False)
 class Fixed:
-    """The same delay before every attempt, in ms or as a timedelta."""
+    """The same delay before every retry, in **milliseconds** or as a `timedelta`."""
 
     ms: int
 
@@ -45,7 +45,7 @@ class Fixed:
 
 @dataclass(frozen=True, slots=True, init=False)
 class Exponential:
-    """Wait `base` ms after the first attempt and double it each time, up to `cap` ms (at least `base`)."""
+    """A delay that starts at `base` and doubles each time, up to `cap`. Both are **milliseconds** or timedeltas."""
 
     base: int
     cap: int

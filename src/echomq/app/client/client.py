@@ -42,7 +42,7 @@ SEPARATOR: Final = ":"
 
 
 class Client:
-    """Runs verbs, sends payloads and waits for results. `App` adds the job functions."""
+    """The base class of `EchoMQ` that talks to the server. It is the declared type of a handle's `mq`, the app."""
 
     def __init__(
         self,
@@ -146,11 +146,11 @@ class Client:
         return self.checked_queue(self.default_queue if queue is None else self.queue_name(queue), above=1)
 
     def connection(self) -> Connector:
-        """Return the app's blocking connector: `mq.connection().run(metrics.counts("mail"))`.
+        """Return the app's blocking connector, which all threads share. It is opened on first use.
 
-        It is shared by all threads and opened on first use. Raises `ConnectError` (`EmbeddedServerError` for the
-        embedded server) if it cannot connect, and `FenceError` if the server has another protocol version (protocol
-        §11).
+        Raises:
+            ConnectError: It cannot connect. For the embedded server, this is an `EmbeddedServerError`.
+            FenceError: The server holds data of another protocol version.
         """
         if self._backend.eager is not None:
             self._backend.eager.refuse("a connection")
@@ -188,11 +188,14 @@ class Client:
         return self._backend
 
     def run(self, call: Call[T] | Plan[T]) -> T:
-        """Run a verb: `mq.run(repeat.cancel("mail", "digest"))` (protocol §5 to §9).
+        """Run a verb of the low-level API, and return its reply: `mq.run(repeat.cancel("mail", "digest"))`.
 
-        Raises like `connection`, plus `ServerError` if the server rejects the verb and another `WireError` if no reply
-        arrives; `DisconnectedError.sent` says whether the verb may have run anyway. Observers are notified of added
-        flow nodes and occurrences, and of cancelled waiting jobs.
+        Observers are told of the flow jobs and schedule runs that it adds, and of the waiting jobs that it cancels.
+
+        Raises:
+            ServerError: The server rejected the verb.
+            WireError: There is no connection, or no reply came. `DisconnectedError.sent` says whether the verb may have
+                run anyway.
         """
         if (eager := self._backend.eager) is not None:
             return eager.answer(call)
@@ -256,9 +259,15 @@ class Client:
         return await asend(self, job, options.without_expiry(payload))
 
     def cancel(self, job_id: str, *, queue: str | None = None, reason: str = "cancelled") -> Cancellation:
-        """Cancel a job by id, in `queue` or wherever it is. See `Job.cancel` (protocol §7).
+        """Cancel a job by its id, as its handle's `cancel()` does.
 
-        Raises `IdError` for an invalid id before sending anything; otherwise raises like `run`.
+        Args:
+            job_id: The job's id.
+            queue: The job's queue. Without it, all queues are searched.
+            reason: Why the job is cancelled. It becomes part of the job's error.
+
+        Raises:
+            IdError: The id is invalid.
         """
         where = self.run(self.queue_of(job_id)) if queue is None else self._queue_or_default(queue)
         self.warn_on_a_loop("cancel")

@@ -44,11 +44,16 @@ _FINAL_EVENTS: Final = ("completed", "dead")
 
 
 class Job(Record, Generic[R_co], frozen=True, eq=False):
-    """A job that the server has accepted. `R_co` is its function's return type.
+    """The handle of a job, as `enqueue()` returns it. `Job[R]` has the return type of the job's function.
 
-    `id` and `queue` identify it for the verbs of `echomq.jobs` and `echomq.metrics`, and `send.handle(id)` recreates
-    the handle in another process. `duplicate` means that nothing was added: this is the existing job that holds the
-    deduplication key.
+    It cannot be serialized. Store its `id`, and get a new handle with `send.handle(id)` or `mq.handle(id)`.
+
+    Attributes:
+        id: The job's id.
+        name: The job's name. It is empty in a handle from `mq.handle()` or `mq.find()`.
+        queue: The job's queue.
+        duplicate: Whether the send added nothing, because this job already had the deduplication key or the id.
+        keeps_result: False if the job was sent with a `result_ttl` of zero.
     """
 
     id: str
@@ -74,19 +79,14 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
 
     @property
     def minted_ms(self) -> int:
-        """When the id was minted, Unix ms, by this host's clock."""
+        """When the id was created, in milliseconds since 1970, by the clock of the host that created it."""
         return unix_ms(self.id)
 
     async def result(self, timeout: Seconds | None = None) -> R_co:  # noqa: ASYNC109  (the error reports the state)
-        """Wait for the job to end and return its result, converted to the annotated return type.
+        """Async version of `get`.
 
         All waits on a queue share one subscription, so `await asyncio.gather(*[job.result() for job in jobs])` is
-        cheap. `timeout` runs on this host's clock: zero checks once, and None waits forever, even across a lost
-        connection.
-
-        Raises `JobFailed` if the job is dead, `JobCancelled` if it was cancelled, `ResultTimeoutError` on timeout,
-        `NoResultError` if it keeps no result or is gone without one, and `ResultError` if its result could not be
-        stored.
+        cheap.
         """
 
         seconds = _timeout_seconds(self, timeout)
@@ -96,7 +96,31 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         return cast("R_co", _result_of(self, status, seconds))
 
     def get(self, timeout: Seconds | None = None) -> R_co:
-        """Blocking version of `result`. All waits share one background thread, started on demand."""
+        """Wait for the job to end, and return its result as the annotated type. In a coroutine, use `result`.
+
+        Args:
+            timeout: Seconds or a `timedelta`. Zero checks once. None waits forever, even through a lost connection.
+
+        Raises:
+            JobFailed: The job is dead. If it was cancelled, this is a `JobCancelled`.
+            ResultTimeoutError: The time is over. The job is not affected.
+            NoResultError: The job keeps no result, was removed, or its result has expired.
+            ResultError: The job completed, but its result could not be stored or read.
+
+        Example:
+            ```python
+            from echomq import Worker
+            from tasks import mq
+
+            @mq.job
+            def add(a: int, b: int) -> int:
+                return a + b
+
+            job = add.enqueue(2, 3)
+            Worker(mq, burst=True).run()  # normally another process
+            assert job.get(timeout=20) == 5
+            ```
+        """
 
         seconds = _timeout_seconds(self, timeout)
         self.mq.warn_on_a_loop("get", "await result()")
@@ -106,12 +130,14 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         return cast("R_co", _result_of(self, status, seconds))
 
     def events(self, timeout: Seconds | None = None) -> JobEvents:
-        """Iterate over the job's events until it ends: `async for event in job.events()`, or `for` in a thread.
+        """Iterate over the job's events until it ends: `for event in job.events()`, or `async for`.
 
-        The last event is `completed`, `dead`, or `cancelled` with `state` `dead`; it arrives even if nothing is
-        published. The others (protocol §10) arrive at most once: `progress` is always published, the rest only by apps
-        and workers with `events=True`. Raises `ResultTimeoutError` after `timeout` on this host's clock; None waits
-        forever.
+        The last event is `completed`, `dead`, or `cancelled` with the `state` `dead`. It arrives even if you start
+        late, unless the job is gone. The others arrive at most once. `progress` is always published, and the rest only
+        with `events=True`.
+
+        Raises:
+            ResultTimeoutError: The job has not ended after `timeout`. With None, there is no limit.
         """
 
         return JobEvents(self, timeout)
@@ -135,10 +161,16 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         return await self.mq.arun(handle_view.progress(await self._aqueue(), self.id))
 
     def cancel(self, reason: str = "cancelled") -> Cancellation:
-        """Cancel the job.
+        """Cancel the job. It becomes a dead job and is not retried. A running job is asked to stop.
 
-        Returns `DEAD` if it was not running, `REQUESTED` if it is running and has been asked to stop, and `GONE` if it
-        has completed or was removed.
+        Example:
+            ```python
+            from echomq import Cancellation
+            from tasks import send
+
+            job = send.after(hours=1).enqueue("ada@example.org")
+            assert job.cancel("wrong address") is Cancellation.DEAD
+            ```
         """
         call = admin.cancel_job(self._queue(), self.id, reason=reason)
         self.mq.warn_on_a_loop("cancel")
@@ -149,11 +181,14 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         return await self.mq.arun(admin.cancel_job(await self._aqueue(), self.id, reason=reason))
 
     def signal(self, signal: Signal[T], value: T) -> bool:
-        """Give the job a value to `receive`, now or later. The first one of each signal counts.
+        """Give the job a value that it can `receive`, now or later. Only the first value of each signal counts.
 
-        Returns False if the job has it already, has gone on after its timeout and not waited for it again, or has
-        completed or is gone. Raises `InvalidInputError` if the value does not have the signal's type, and `StateError`
-        if the job has no room.
+        Returns:
+            False if the job already has a value, has timed out waiting and not waited again, has completed or is gone.
+
+        Raises:
+            InvalidInputError: The value does not have the signal's type.
+            StateError: The job has recorded so much that there is no room for the value.
         """
         call = _signal_call(self, signal, value)
         self.mq.warn_on_a_loop("signal")
@@ -167,7 +202,16 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
     def info(self, *, decode: bool = False) -> JobInfo:
         """Return all that is known about the job, including why it waits.
 
-        Arguments that a codec has encoded are left out, unless `decode` is set.
+        Args:
+            decode: Include arguments that the app's codec has encoded.
+
+        Example:
+            ```python
+            from tasks import send
+
+            info = send.enqueue("ada@example.org").info()
+            print(info.state, info.args, info.why)
+            ```
         """
         from echomq.app.inspect.jobs import job_info
 
@@ -366,7 +410,7 @@ def _name_suffix(job: Job[Any]) -> str:
 
 
 class JobEvents:
-    """A job's events until it ends, for `async for` or `for`. Each iteration subscribes anew."""
+    """A job's events until it ends, for `async for` or `for`. Each loop over it starts a new subscription."""
 
     def __init__(self, job: Job[Any], timeout: Seconds | None) -> None:
         self._job = job

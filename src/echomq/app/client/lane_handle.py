@@ -12,10 +12,13 @@ from echomq.protocol.verbs import lanes
 
 
 class Lane:
-    """The lane `name` in `queue`. There is no need to create it: just send a job with `options(lane=name)`.
+    """The handle of a lane, as `mq.lane(name)` returns it. Settings are stored on the server and apply to all workers.
 
-    Settings are stored on the server and apply to all clients. `id` identifies the lane in `echomq.lanes` and
-    `current_job().lane`.
+    You don't need to create a lane: just send a job with `options(lane=name)`.
+
+    Attributes:
+        name (str): The lane's name.
+        id (str): The lane's id, as `current_job().lane` and `echomq.lanes` have it.
     """
 
     def __init__(self, mq: Client, name: str, queue: str) -> None:
@@ -33,9 +36,9 @@ class Lane:
         return f"<lane {self.name} of {self.queue}>"
 
     def pause(self, span: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> None:
-        """Start no more of the lane's jobs until `resume`, or for a span: `pause(seconds=30)`. Active jobs continue.
+        """Start no more of the lane's jobs until `resume`, or for a while: `pause(seconds=30)`. Active jobs continue.
 
-        Of two pauses the later end counts, and one without an end outlasts any.
+        If the lane is already paused, the later end counts. A pause without an end outlasts any other.
         """
         call = self._pause(self._mq.checked_queue(self.queue), span, parts)
         self._mq.warn_on_a_loop("pause")

@@ -17,10 +17,10 @@ from echomq.protocol.verbs import admin
 
 
 class QueueSettingsDict(TypedDict, total=False):
-    """The settings of `echomq set`. None changes nothing; `math.inf` or "none" lifts a limit."""
+    """The settings of a queue, as `echomq set` has them. None changes nothing; `math.inf` or "none" removes a limit."""
 
     ceiling: float | Literal["none"] | None
-    """The most active jobs across all workers."""
+    """The concurrency limit: the most jobs that may run at once, across all workers."""
     rate: str | float | None
     """The most job starts in a period, as in "10/s" or "100/1m"."""
     keep_dead: float | Literal["none"] | None
@@ -74,7 +74,18 @@ class Queue:
         await self._mq.arun(admin.resume_queue(self._mq.checked_queue(self.name)))
 
     def set(self, **settings: Unpack[QueueSettingsDict]) -> None:
-        """Change settings: `set(ceiling=20, rate="100/1m")`. If one is invalid, none is changed."""
+        """Change the settings that you give, and leave the others. If one is invalid, none is changed.
+
+        Args:
+            **settings: The settings, as `QueueSettingsDict` lists them.
+
+        Example:
+            ```python
+            from tasks import mq
+
+            mq.queue("mail").set(ceiling=20, rate="100/1m", keep_dead=10_000)
+            ```
+        """
         self._mq.warn_on_a_loop("set")
         self._mq.run(_set(self._mq.checked_queue(self.name), settings))
 

@@ -8,9 +8,14 @@ from typing import Any, TypeAlias
 
 
 class Sending:
-    """A job about to be sent. Whatever is in `meta` appears in `current_job().meta` on the worker.
+    """A job that is about to be sent, as `before_enqueue` sees it.
 
-    `args` and `kwargs` are the arguments as the caller gave them, not yet checked, and only to be read.
+    Attributes:
+        name (str): The job's name.
+        queue (str): The job's queue.
+        meta (dict[str, object]): Whatever you add here, the job reads as `current_job().meta`.
+        args (tuple[object, ...]): The positional arguments as the caller gave them, not yet checked. Only read them.
+        kwargs (Mapping[str, object]): The keyword arguments, like `args`.
     """
 
     __slots__ = ("_mq", "args", "kwargs", "meta", "name", "queue")

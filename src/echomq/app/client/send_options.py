@@ -37,11 +37,25 @@ from echomq.protocol.verbs.lanes import lane_id
 
 @dataclass(frozen=True, slots=True)
 class Dedup:
-    """A deduplication key: while a job in the queue holds it, enqueueing returns that job instead of adding one.
+    """A deduplication key, for `options(dedup=...)`. While a job in the queue holds it, a send returns that job.
 
-    The key is released when its job ends, expires or is removed, or `window` after the enqueue, whichever comes
-    first. With `replace`, a waiting job gets the new payload (name, arguments and the options stored in it) and the
-    earlier of the two times, and keeps its id, lane and priority. If the job is running, one more run follows it.
+    The key is released when its job ends, expires or is removed.
+
+    Args:
+        key: Any text.
+        window: Release the key this long after the send, if the job has not ended by then.
+        replace: Give a waiting job the new send's function, arguments and stored options, and the earlier of the two
+            times. It keeps its id, lane and priority. If the job is running, one more run follows it.
+
+    Example:
+        ```python
+        from echomq import Dedup
+        from tasks import send
+
+        once = send.options(dedup=Dedup("welcome:ada", window=3600))
+        once.enqueue("ada@example.org")
+        assert once.enqueue("ada@example.org").duplicate
+        ```
     """
 
     key: str
@@ -74,36 +88,36 @@ CallbackOptions: TypeAlias = tuple[tuple[str, "SendOptions"], ...]
 
 
 class SendOptionsDict(TypedDict, total=False):
-    """The keyword arguments of `options(...)`. None leaves an option unchanged."""
+    """The options of one send, for `options(...)`. They override the job's own, and None leaves one unchanged."""
 
     queue: str | None
-    """Overrides the job's queue."""
+    """The queue to send it to."""
     lane: str | None
-    """Any text; each lane of a queue gets its share of the workers."""
+    """The lane to send it to: any text. Lanes take turns, and the job's `lane_limit` and `lane_rate` apply to each."""
     priority: int | None
-    """From -100 to 100, by default 0. Among the jobs of one lane, a larger one goes first."""
+    """From -100 to 100. Among the jobs of one lane, a larger one starts first."""
     dedup: str | Dedup | None
     """A key or a `Dedup`. No job is added while another job in the queue holds the key."""
     max_attempts: int | None
-    """Overrides the job's `max_attempts`."""
+    """How often the job may fail before it is dead."""
     expires: Seconds | None
-    """How long after its due time the job may still start."""
+    """How long after it was first due the job may still start. `math.inf` means no limit."""
     timeout: Seconds | None
-    """How long one run may take."""
+    """How long one attempt may take. `math.inf` means no limit."""
     result_ttl: Seconds | None
-    """How long its result is kept; zero: not at all."""
+    """How long the result is kept. With 0, none is stored."""
     meta: Mapping[str, object] | None
-    """A mapping that travels with the job: `current_job().meta`."""
+    """A mapping of JSON values, which the job reads as `current_job().meta`."""
     own_id: str | None
-    """Your own text for this job. While the job exists or has a result, another send under it returns that job."""
+    """Your own id for the job. While the job or its result exists, another send with this id returns that job."""
     id: str | None
-    """An id from `mint()`, so that it is known before the send. A second send under it returns the first job."""
+    """An id from `mint()`, so that you know it before the send. A second send with it returns the first job."""
     on_success: JobOrName
-    """A job, with any options, or its name, to run with a `Success` after this one. It replaces the job's own."""
+    """A job, with any options, or its name, to run with a `Success` after this one completes."""
     on_failure: JobOrName
-    """The same with a `Failure`, after each failed attempt."""
+    """A job, with any options, or its name, to run with a `Failure` after each failed attempt."""
     on_dead: JobOrName
-    """The same with a `Failure`, when this job dies for any reason."""
+    """A job, with any options, or its name, to run with a `Failure` when this one dies for any reason."""
 
 
 class Place(Enum):

@@ -46,13 +46,21 @@ class End(StrEnum):
     """How a run ended."""
 
     DONE = "done"
+    """The job completed."""
     FAILED = "failed"
+    """The attempt failed, and the job will be retried."""
     DEAD = "dead"
+    """The job is dead."""
     CANCELLED = "cancelled"
+    """The job was cancelled."""
     SNOOZED = "snoozed"
+    """The job raised `Snooze`."""
     WAITS = "waits"
+    """The job waits at a `sleep`, a `receive` or a `gather`."""
     RELEASED = "handed back"
+    """The job went back to its queue without a failure."""
     LAPSED = "lapsed"
+    """The job stalled."""
 
 
 _LEVELS: Final = {End.FAILED: logging.WARNING, End.DEAD: logging.ERROR, End.LAPSED: logging.ERROR}

@@ -24,21 +24,29 @@ class FailureInfo:
     """The jobs of one queue and name whose last errors have the same first line, apart from ids and numbers."""
 
     queue: str
+    """The jobs' queue."""
     name: str | None
+    """The jobs' name."""
     error: str
     """The first line, with a star where the jobs differ."""
     count: int
+    """The number of jobs in the group."""
     dead: int
+    """How many of them are dead."""
     retrying: int
+    """How many of them are retrying."""
     first_death: datetime | None
+    """When the first of them died, in UTC."""
     last_death: datetime | None
+    """When the last of them died."""
     example: str
     """The id of the newest of them."""
     at_least: bool
     """Whether there may be more, because not all of the queue's jobs were looked at."""
     first_failure: datetime | None = None
+    """Like `first_death`, but it also counts the failed attempts of retrying jobs."""
     last_failure: datetime | None = None
-    """Like `first_death` and `last_death`, but they also count the failed attempts of jobs that are being retried."""
+    """Like `last_death`, but it also counts the failed attempts of retrying jobs."""
 
 
 def failures(

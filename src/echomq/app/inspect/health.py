@@ -15,21 +15,25 @@ LAPSED_MS: Final = 5_000
 
 
 class QueueProblem(StrEnum):
-    """Something that keeps a queue's work from starting, until somebody acts."""
+    """Something that keeps a queue's jobs from starting until somebody acts. The members are also strings.
+
+    They decide the exit code of `echomq health`. A paused queue can have only the first and the last.
+    """
 
     UNREADABLE = "unreadable"
+    """The queue cannot be read. Exit code 1."""
     NO_WORKER = "no_worker"
-    """Work waits, and no live worker serves the queue."""
+    """Work waits, and no live worker serves the queue. Exit code 3."""
     WORKERS_STUCK = "workers_stuck"
-    """Timed-out threads hold every slot of every live worker."""
+    """Timed-out threads hold every slot of every live worker. Exit code 3."""
     UNKNOWN_NAME = "unknown_name"
-    """No live worker knows the name of a job that is next in line."""
+    """No live worker knows a job that is next in line, as can happen during a deploy. Exit code 0."""
     LATE = "late"
-    """A scheduled job or a schedule is overdue."""
+    """A scheduled job or a schedule is over a minute overdue. Exit code 4."""
     LAPSED = "lapsed"
-    """A job whose lease has lapsed has not been recovered."""
+    """A lease expired over five seconds ago, and its job has not been recovered. Exit code 4."""
     SERVER_FULL = "server_full"
-    """The server is at `maxmemory`, and takes no new job."""
+    """The server is at `maxmemory`, and takes no new job. Exit code 5."""
 
 
 def problems(each: QueueOverview, *, late_ms: int = LATE_MS, unknown_names: bool = False) -> tuple[QueueProblem, ...]:

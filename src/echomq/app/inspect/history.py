@@ -22,30 +22,40 @@ _NAMES_AT_ONCE: Final = 50
 
 @dataclass(frozen=True, slots=True)
 class HistoryPoint:
-    """The runs that ended within `length` after `start`. Times are None if none was measured."""
+    """The runs that ended in one span of time. A duration is None if none was measured."""
 
     start: datetime
+    """The start of the span, in UTC."""
     length: timedelta
+    """The length of the span."""
     completed: int
+    """The number of completed jobs."""
     failed: int
     """Failed attempts, including the last ones of jobs that died."""
     dead: int
+    """The failed attempts that made their job dead."""
     rate: float
     """Completions per second."""
     mean_wait: timedelta | None
-    """From when a job was due to its first start. Waits are sampled when jobs come fast."""
+    """The mean time from due to first start. It is sampled once a worker runs over 8 jobs of a name per second."""
     max_wait: timedelta | None
+    """The longest of those waits."""
     mean_run: timedelta | None
+    """The mean duration of the completed and failed runs."""
     max_run: timedelta | None
+    """The longest of those runs."""
 
 
 @dataclass(frozen=True, slots=True)
 class JobHistory(HistoryPoint):
-    """The totals of a whole period, and its `points`: every minute, hour or UTC day, oldest first."""
+    """The runs of one queue and job name. The fields that it shares with `HistoryPoint` cover the whole period."""
 
     queue: str
+    """The queue."""
     name: str
+    """The job's name. It is `(unknown)` for names that the worker did not know, and `(all)` for a total."""
     points: tuple[HistoryPoint, ...]
+    """Each minute, hour or UTC day of the period, oldest first."""
 
 
 class Recorded(NamedTuple):

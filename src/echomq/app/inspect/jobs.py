@@ -37,63 +37,89 @@ _PLAIN: Final = ReturnValue("", None, Codecs(None), 0)
 
 @dataclass(frozen=True, slots=True)
 class AttemptInfo:
-    """A failed attempt. `error` has no traceback, and is "stalled" if the worker was lost."""
+    """A failed attempt of a job."""
 
     started: datetime | None
+    """When the attempt started."""
     finished: datetime | None
+    """When it ended."""
     worker: str | None
+    """The name of its worker."""
     error: str
+    """Up to 500 characters of the error, without a traceback. It is `stalled` if the worker was lost."""
     error_class: str | None = None
     """The exception's class with its module, such as `builtins.KeyError`. None if the job raised nothing."""
 
 
 @dataclass(frozen=True, slots=True)
 class StepInfo:
-    """What a job that resumes has recorded. `kind` is "step", "cursor", "sleep", "signal" or "gather"."""
+    """Something that a job that resumes has recorded."""
 
     name: str
+    """The name that the job gave it."""
     kind: str
+    """`"step"`, `"cursor"`, `"sleep"`, `"signal"` or `"gather"`."""
     at: datetime | None
     """When a step or a sleep ended, a cursor was last saved, a signal came or timed out, or a gather began."""
 
 
 @dataclass(frozen=True, slots=True)
 class JobInfo:
-    """A snapshot of a job. Datetimes are in UTC. None means unknown, or not applicable."""
+    """A snapshot of a job. Datetimes are in UTC, and None means unknown or not applicable.
+
+    A completed job leaves only its result, unless it has `keep_info`.
+    """
 
     id: str
+    """The job's id."""
     queue: str
+    """The job's queue."""
     state: State
+    """The job's state."""
     name: str | None = None
+    """The job's name."""
     args: tuple[Any, ...] | None = field(default=None, repr=False)
-    """As plain JSON. None if a codec has encoded them, and in lists if the payload is over 4 kB."""
+    """The positional arguments as plain JSON. Listings omit them above 4 kB. A codec's need `info(decode=True)`."""
     kwargs: dict[str, Any] | None = field(default=None, repr=False)
+    """The keyword arguments, like `args`."""
     meta: dict[str, Any] | None = field(default=None, repr=False)
+    """The `meta` that it was sent with. Listings omit it if the job is over 4 kB."""
     lane: str | None = None
     """The lane's name, or its id if it has none."""
     enqueued: datetime | None = None
+    """When it was sent."""
     due: datetime | None = None
     """When a scheduled job may start."""
     started: datetime | None = None
+    """When its latest attempt started. This and `worker` appear within 0.35 seconds of the start."""
     finished: datetime | None = None
+    """When it completed or died."""
     worker: str | None = None
+    """The name of the worker that runs it, or ran it."""
     progress: float | str | None = None
+    """The last progress that it reported."""
     error: str | None = None
+    """Its last error, with the traceback."""
     why: str | None = None
     """Why it waits, in words."""
     attempts: int | None = None
+    """How often a worker has claimed it."""
     failures: int | None = None
+    """How often it has failed."""
     stalled: int | None = None
+    """How often it has lost its worker."""
     failed_attempts: tuple[AttemptInfo, ...] | None = field(default=None, repr=False)
-    """The first and the latest 19, oldest first. None in lists."""
+    """The first and the latest 19, oldest first, including those before a `retry()`. None in listings."""
     result: Any = field(default=None, repr=False)
-    """In lists as plain JSON, and None if a codec has encoded it or it is over 4 kB."""
+    """Its return value. Listings have it as plain JSON, unless it is over 4 kB or a codec has encoded it."""
     own_id: str | None = None
+    """The id that the sender gave with `options(own_id=...)`."""
     priority: int | None = None
+    """Its priority, from -100 to 100."""
     steps: tuple[StepInfo, ...] | None = field(default=None, repr=False)
-    """Oldest first. None in lists."""
+    """What a job that resumes has recorded, oldest first. None in listings."""
     placeholders: tuple[tuple[int | str, str], ...] = field(default=(), repr=False)
-    """The arguments that its children's results fill, by position or name, as in `(0, "results()")`."""
+    """The arguments that its children's results fill, such as `(0, "results()")`. They are None in `args`."""
 
 
 @dataclass(slots=True)

@@ -20,18 +20,28 @@ from echomq.protocol.views.lane_view import LaneView, SetBy
 
 @dataclass(frozen=True, slots=True)
 class LaneInfo:
-    """A snapshot of a lane. `depth` counts its pending jobs, and `oldest` is the id of the first."""
+    """A snapshot of a lane."""
 
     queue: str
+    """The lane's queue."""
     name: str | None
+    """The lane's name, or None if none was recorded."""
     id: str
+    """The lane's id."""
     depth: int
+    """The number of its pending jobs."""
     claimable: int
+    """How many of those its pause and limits allow to start now."""
     active: int
+    """The number of its active jobs."""
     oldest: str | None
+    """The id of its oldest pending job."""
     oldest_age: timedelta | None
+    """How long that job has been due."""
     limit: int | None
+    """Its concurrency limit, or None."""
     weight: int | None
+    """How many jobs in a row it gets in its turn, or None if no weight is set."""
     paused: bool
     """Whether it is paused, with or without an end."""
     why: str | None

@@ -29,31 +29,50 @@ _NEXT_JOBS: Final = 10
 
 @dataclass(frozen=True, slots=True)
 class QueueInfo:
-    """A snapshot of a queue. docs/operating.md explains the terms."""
+    """A snapshot of a queue. A limit that is not set is None."""
 
     name: str
+    """The queue's name."""
     pending: int = 0
+    """The jobs that are ready to run, in a lane or not."""
     claimable: int = 0
+    """The pending jobs that pauses and limits allow to start now."""
     held: int = 0
     """The pending jobs that a pause, or a limit that is reached, keeps from starting now."""
     lanes_estimated: bool = False
     """Whether the jobs in lanes were counted from a sample."""
     active: int = 0
+    """The jobs that workers have claimed."""
     scheduled: int = 0
+    """The jobs that wait for their time or their next retry."""
     dead: int = 0
+    """The dead jobs that are kept."""
     failing: int = 0
+    """The retrying jobs: those that have failed, and have not completed, died or begun a wait since."""
     completed: int = 0
+    """How many jobs have ever completed."""
     failed: int = 0
+    """How many jobs have ever died."""
     schedules: int = 0
+    """The number of schedules."""
     workers: int = 0
+    """The number of live workers."""
     paused: bool = False
+    """Whether the queue is paused."""
     oldest_age: timedelta | None = None
+    """How long the oldest job that could start has been due."""
     late: timedelta = timedelta(0)
+    """How overdue the earliest scheduled job or schedule is. Normally it is well under a second."""
     next_run: datetime | None = None
+    """When the next scheduled job or schedule is due."""
     ceiling: int | None = None
+    """The concurrency limit: the most jobs that may run at once, across all workers."""
     rate: str | None = None
+    """The rate limit, such as `"100/1m"`."""
     keep_dead: int | None = None
+    """How many dead jobs are kept."""
     keep_dead_for: timedelta | None = None
+    """How long dead jobs are kept."""
     why: str | None = None
     """Why its jobs wait, in words; None if none does."""
     dead_warning: str | None = None
@@ -67,6 +86,7 @@ class QueueInfo:
     completed_kept: int = 0
     """The completed jobs that can be listed. `completed` counts all that ever were."""
     keep_completed: int | None = None
+    """How many completed jobs with `keep_info` are kept."""
     held_age: timedelta | None = None
     """How long the oldest `held` job has been due. `oldest_age` covers only those that could start."""
 

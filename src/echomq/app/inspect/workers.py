@@ -23,25 +23,34 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class WorkerInfo:
-    """A worker process at its last heartbeat. None means that it has not said."""
+    """A worker process at its last heartbeat. None means that it has not reported the value."""
 
     name: str
+    """The worker's name."""
     host: str | None
+    """The name of its machine."""
     pid: int | None
+    """Its process id."""
     queues: tuple[str, ...]
+    """The queues that it serves."""
     in_hand: int | None
     """How many active jobs it has."""
     concurrency: int | None
+    """How many jobs it can run at once."""
     lease: timedelta | None
+    """The length of its leases."""
     ids: tuple[str, ...]
-    """Up to 20 of its active jobs in each queue."""
+    """The ids of up to 20 of its active jobs in each queue."""
     jobs: tuple[str, ...] | None = field(repr=False)
     """The job names that it knows."""
     version: str | None
     """Its version of EchoMQ. Every release before 0.4 says 0.1.0."""
     started: datetime | None
+    """When it started, in UTC."""
     uptime: timedelta | None
+    """How long ago it started."""
     silent: timedelta
+    """The time since its last heartbeat."""
     alive: bool
     """Whether its last heartbeat was recent and, if it has active jobs, within its lease."""
     timed_out: int = 0

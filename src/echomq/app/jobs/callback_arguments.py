@@ -16,39 +16,49 @@ import msgspec
 
 
 class Success(msgspec.Struct, frozen=True, tag_field="type", tag="success"):
-    """A completed job: the argument of an `on_success` callback.
-
-    `args`, `kwargs` and `result` are plain JSON values, or None if they would exceed the payload limit.
-    """
+    """A completed job: the argument of an `on_success` callback."""
 
     id: str
+    """The job's id."""
     name: str
+    """The job's name."""
     queue: str
+    """The job's queue."""
     attempt: int
+    """The number of the attempt that succeeded, from 1."""
     result: Any = None
+    """Its result as plain JSON, or None if that would exceed the payload limit."""
     args: list[Any] | None = None
+    """Its positional arguments as plain JSON, or None if they are too large."""
     kwargs: dict[str, Any] | None = None
+    """Its keyword arguments, like `args`."""
     meta: dict[str, Any] | None = None
+    """The `meta` that it was sent with."""
 
 
 class Failure(msgspec.Struct, frozen=True, tag_field="type", tag="failure"):
-    """A failed attempt or a dead job: the argument of an `on_failure` or `on_dead` callback.
-
-    `attempt` is the number of the failed attempt, or 0 if none had started. `error` is the exception's type, message
-    and traceback with any causes, or the reason the job died. Unless `dead`, the job runs again `retry_in_ms` after
-    being settled. `args` and `kwargs` are plain JSON values, or None if too large.
-    """
+    """A failed attempt or a dead job: the argument of an `on_failure` or `on_dead` callback."""
 
     id: str
+    """The job's id."""
     name: str
+    """The job's name."""
     queue: str
+    """The job's queue."""
     attempt: int
+    """The number of the failed attempt, or 0 if none had started."""
     error: str
+    """The exception's type, message and traceback with any causes, or the reason why the job died."""
     dead: bool
+    """Whether the job is dead."""
     retry_in_ms: int | None = None
+    """The delay before its next attempt in milliseconds, unless it is dead."""
     args: list[Any] | None = None
+    """Its positional arguments as plain JSON, or None if they are too large."""
     kwargs: dict[str, Any] | None = None
+    """Its keyword arguments, like `args`."""
     meta: dict[str, Any] | None = None
+    """The `meta` that it was sent with."""
 
 
 _FAILURE: Final = Failure("JOB00000000001", "job", "queue", 1, "error", True, None, [], {})

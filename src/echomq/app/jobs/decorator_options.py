@@ -63,46 +63,53 @@ NO_CALLBACKS: Final = Callbacks()
 
 
 class JobOptionsDict(TypedDict, total=False):
-    """The keyword arguments of `@mq.job(...)`. None means the default."""
+    """The options of `@mq.job(...)`. None means the default. A duration is a number of seconds or a `timedelta`."""
 
     name: str | None
-    """The name in payloads, `module.function` by default. Set it to move the function while jobs are queued."""
+    """The name stored with each job. Set it so that the function can move. Default: `module.function`."""
     aliases: Iterable[str] | None
-    """Former names, which queued jobs may still have."""
+    """The job's former names, which waiting jobs may still have."""
     queue: str | None
-    """The queue it is sent to: the app's default queue unless given."""
+    """The queue to send it to. Default: the app's `default_queue`, which is `"default"`."""
     lane: str | None
-    """The lane it is sent to, unless `options(lane=...)` names another."""
+    """The lane to send it to: a sub-queue, usually one per tenant. Default: none."""
     lane_by: str | None
-    """The parameter whose value names its lane: text, an integer, a UUID or an enum. With `lane`: "lane:value"."""
+    """The parameter whose value (text, integer, UUID or enum) names its lane. With `lane`, that is `lane:value`."""
     lane_limit: float | None
-    """How many jobs of its lane may run at once, across all workers. `math.inf` lifts the limit of earlier sends."""
+    """How many jobs of its lane may run at once, across all workers. `math.inf` removes an earlier limit."""
     lane_rate: str | float | None
-    """How many jobs of its lane may start in any period, across all workers: "10/s", "100/1m" or `math.inf`."""
+    """How many jobs of its lane may start in a period, across all workers: `"10/s"`, `"100/1m"` or `math.inf`."""
     priority: int | None
-    """From -100 to 100, by default 0. Among the jobs of one lane, a larger one goes first. A send can override it."""
+    """From -100 to 100. Among the jobs of one lane, a larger one starts first. Default: 0."""
     max_attempts: int | None
-    """How many failed attempts make the job dead. The default is 13, or 3 if `backoff` is given."""
+    """How often the job may fail before it is dead.
+
+    Default: 13, over 68 to 85 minutes. If `backoff` is given, the default is 3, or enough to use every delay in a list.
+    """
     backoff: Policy | Seconds | Sequence[Seconds] | None
-    """The wait before each retry. The default is a second, doubling each time unless `max_attempts` is given."""
+    """The delay before each retry: a duration, a list of durations whose last one repeats, or a `Policy`.
+
+    Default: one second, doubling each time, plus up to 25% at random. If `max_attempts` is given, the default is one
+    second each time.
+    """
     retry_on: Errors | None
-    """Retry only these exceptions. Any other makes the job dead at once."""
+    """Retry only this exception type, or tuple of types. Any other makes the job dead at once. Default: all."""
     discard_on: Errors | None
-    """Never retry these exceptions: the job is dead at once."""
+    """Never retry this exception type, or tuple of types: the job is dead at once. Default: none."""
     timeout: Seconds | None
-    """How long one run may take. A send can override it."""
+    """How long one attempt may take. `math.inf` removes the app's limit. Default: no limit."""
     result_ttl: Seconds | None
-    """How long the result is kept for `job.result()`: an hour by default, zero for not at all."""
+    """How long the result is kept. With 0, none is stored. Default: one hour."""
     keep_info: bool | None
-    """Keep all of `job.info()` after completion, as long as the result. The default is the app's."""
+    """Keep all of `job.info()` for as long as the result, and list the completed job. Default: the app's, or False."""
     process: bool | None
-    """Run this plain function in a job process, which can be killed without harming the worker."""
+    """Run this plain function in a separate process, which a timeout or a cancel can kill. Default: False."""
     expires: Seconds | None
-    """How long after its due time the job may still start. A send can override it."""
+    """How long after it was first due the job may still start. After that it is dead. Default: no limit."""
     meta: Mapping[str, object] | None
-    """A mapping sent with the job. A send can override it."""
+    """A mapping of JSON values, which the job reads as `current_job().meta`. Default: empty."""
     schedule: ScheduleOption | None
-    """`Every(hours=1)`, `Cron("30 2 * * *", tz="Europe/Berlin")`, or a list of these: registered at worker start."""
+    """When to run it: an `Every`, a `Cron`, or a list of these. Workers register them when they start."""
     on_success: JobOrName
     """A job, or its name, to run with a `Success` after each completion."""
     on_failure: JobOrName

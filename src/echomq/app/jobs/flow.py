@@ -84,23 +84,40 @@ def _waits_for_outsider(member: Flow[Any]) -> bool:
 def flow(parent: Bound[R], children: Iterable[CallOrFlow[Any]]) -> Flow[R]:
     """Make a job wait for others: `flow(report.s(results()), [fetch.s(url) for url in urls])`.
 
-    `children` are calls or flows, in any queues. If a child dies so does the parent, unless the child is wrapped in
-    `may_fail`. The parent's `after` and `expires` count from the end of its last child. Raises `InvalidInputError` for
-    more than 100 levels, or a child with a key or an id (protocol §8).
+    Args:
+        parent: The call that runs last. Its `after` and `expires` count from the end of its last child.
+        children: Calls or flows, in any queues. If one dies, so does the parent, unless the child is wrapped in
+            `may_fail`.
+
+    Raises:
+        InvalidInputError: The flow has more than 100 levels, or a child has a deduplication key or an id.
     """
     below = tuple(map(_as_flow, _as_list("children", children)))
     return _within_depth(_above(Flow(_bound(parent), ()), below))
 
 
 def chord(children: Iterable[CallOrFlow[Any]] | Group[Any], then: Bound[R]) -> Flow[R]:
-    """Like `flow`, with the children first: `chord([fetch.s(a), fetch.s(b)], total.s(results()))`."""
+    """Run jobs in parallel, and then one more. It is `flow` with the children first.
+
+    Example:
+        ```python
+        from echomq import chord, results
+        from tasks import mq
+
+        @mq.job
+        def total(numbers: list[int]) -> int:
+            return sum(numbers)
+
+        chord([total.s([1, 2]), total.s([3])], total.s(results())).enqueue()
+        ```
+    """
     return flow(then, children.members if isinstance(children, Group) else children)
 
 
 def group(*calls: CallOrFlow[R] | Iterable[CallOrFlow[R]]) -> Group[R]:
     """Send calls together: `group(fetch.s(a), fetch.s(b)).enqueue()` returns a handle for each.
 
-    In a `chain`, each member waits for the step before the group, and the step after it waits for them all.
+    In a `chain`, each member waits for the job before the group, and the job after the group waits for them all.
     """
     flat: list[CallOrFlow[R]] = []
     for each in calls:
@@ -142,11 +159,25 @@ def chain(first: Link, second: Link, third: Link, fourth: Link, /, *more: Link) 
 
 
 def chain(first: Link, /, *steps: Link) -> Flow[Any] | Group[Any]:
-    """Run jobs in sequence: `chain(fetch.s(url), parse.s(previous()), store.s(previous(), table="pages"))`.
+    """Run calls, flows or groups one after another.
 
-    A step is a call, a flow or a group, but several jobs cannot follow several. A chain that ends with a group gives a
-    handle for each member. If a job dies, so do all later ones, unless it `may_fail`. There may be at most 100 steps;
-    otherwise this raises `InvalidInputError`.
+    If a job dies, so do all later ones, unless it is wrapped in `may_fail`. A chain that ends with a group gives a
+    handle for each member.
+
+    Raises:
+        InvalidInputError: A group follows a group, or the chain is more than 100 jobs long.
+
+    Example:
+        ```python
+        from echomq import chain, previous
+        from tasks import mq
+
+        @mq.job
+        def double(n: int) -> int:
+            return 2 * n
+
+        chain(double.s(1), double.s(previous())).enqueue()
+        ```
     """
     before = _members(first)
     for earlier, step in pairwise((first, *steps)):

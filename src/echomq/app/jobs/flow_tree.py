@@ -47,7 +47,12 @@ class FlowJobs(Generic[R_co]):
 
 @dataclass(frozen=True, slots=True)
 class Flow(Generic[R_co]):
-    """A job and the children it waits for. `R_co` is the job's return type. Flows nest up to 100 levels deep."""
+    """A job and the children that it waits for, ready to be sent. `Flow[R]` has the return type of that job.
+
+    Attributes:
+        parent: The call that runs last.
+        children: The flows that it waits for. A single job is a flow without children.
+    """
 
     parent: Bound[R_co]
     children: tuple[Flow[Any], ...]

@@ -64,7 +64,12 @@ class ContextSource:
 
 
 class JobContext(Resumable):
-    """A running job. It is safe to pass to threads that the job starts."""
+    """The running job, as `current_job()` returns it. You can pass it to threads that the job starts.
+
+    Attributes:
+        queue (str): The job's queue.
+        worker (str | None): The worker's name, as `echomq workers` lists it. None in eager mode.
+    """
 
     __slots__ = (
         "_claimed",
@@ -120,7 +125,7 @@ class JobContext(Resumable):
 
     @property
     def own_id(self) -> str | None:
-        """The text that it was sent under with `options(own_id=...)`."""
+        """The id that the sender gave with `options(own_id=...)`, or None."""
         return self._envelope.own_id
 
     @property
@@ -155,9 +160,9 @@ class JobContext(Resumable):
 
     @property
     def slot(self) -> datetime | None:
-        """The schedule slot that this occurrence is for, in UTC, or None if the job is not from a schedule.
+        """The scheduled time of this run, in UTC, or None if no schedule created the job.
 
-        Jitter and lateness can make the actual start later than the slot.
+        Jitter and lateness can make the job start later than that.
         """
         if self._envelope.slot_ms is None:
             return None
@@ -221,11 +226,13 @@ class JobContext(Resumable):
             return datetime.max.replace(tzinfo=UTC)
 
     def extend(self, more: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> datetime | None:
-        """Give this run more time and return the new `deadline`, or None if it has no timeout.
+        """Postpone this attempt's timeout, and return the new `deadline`: `job.extend(minutes=5)`.
 
-        Call `job.extend(minutes=5)`, or pass a timedelta, from any thread. Each call adds to the current deadline. The
-        server is not contacted, since the lease is renewed while the job runs anyway. Zero adds nothing.
-        Raises `InvalidInputError` for a negative span, and `Cancelled` if the job is already cancelled or timed out.
+        Each call adds to the current deadline. It works from any thread, and does not contact the server.
+
+        Raises:
+            InvalidInputError: The duration is negative.
+            Cancelled: The job is already cancelled or has timed out.
         """
         more_ms = first_ms("extend", duration("extend", more, parts))
         self.raise_if_cancelled()
@@ -259,9 +266,9 @@ class JobContext(Resumable):
             raise Cancelled(reason)
 
     def children(self) -> tuple[Child, ...]:
-        """Return the job's children in the order they were given; empty unless it is a flow's parent.
+        """Return the job's children in the order they were given. It has none unless it is a parent in a flow.
 
-        Raises like `mq.run`, and `ResultError` for an unreadable result (protocol §8).
+        Raises `ResultError` if a child's result cannot be read.
         """
         self._mq.warn_on_a_loop("children")
         return self._mq.run(read_children(self.queue, self._claimed, self._mq.codecs))
@@ -271,10 +278,10 @@ class JobContext(Resumable):
         return await self._mq.arun(read_children(self.queue, self._claimed, self._mq.codecs))
 
     def pause_lane(self, span: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> None:
-        """Start no job of this job's lane for a span, on any worker: `job.pause_lane(seconds=30)`.
+        """Start no job of this job's lane for a while, on any worker: `job.pause_lane(seconds=30)`.
 
-        Of two pauses the later end counts. This job goes on; `raise Snooze(0)` puts it back into the lane. Raises
-        `InvalidInputError` if it is in no lane, and like `mq.run`.
+        If the lane is already paused, the later end counts. This job goes on; `raise Snooze(0)` puts it back into the
+        lane. Raises `InvalidInputError` if the job is in no lane.
         """
         call = self._pause_lane(span, parts)
         self._mq.warn_on_a_loop("pause_lane")
@@ -292,7 +299,10 @@ class JobContext(Resumable):
         return lanes.pause_for(self.queue, self.lane, wait_ms("pause_lane", span, parts))
 
     def progress(self, value: float | str) -> None:
-        """Report progress as a number or text. It is published, and stored as long as the job exists."""
+        """Report progress as a number or a text, for the job's handle and the dashboard, which draws 0 to 1 as a bar.
+
+        The last value is stored until the job completes.
+        """
         call = self._progress(value)
         self._mq.warn_on_a_loop("progress")
         with self._dropped_in_outage():
@@ -304,7 +314,7 @@ class JobContext(Resumable):
             await self._mq.arun(self._progress(value))
 
     def log(self, line: str, *, keep: int = admin.KEEP_LINES) -> None:
-        """Append a line to the job's log. The last `keep` lines are stored as long as the job exists."""
+        """Add a line to the job's log, which `echomq job ID` shows. The last `keep` lines stay until it completes."""
         call = admin.add_log(self.queue, self.id, line, keep=keep)
         self._mq.warn_on_a_loop("log")
         with self._dropped_in_outage():
@@ -430,7 +440,23 @@ _current: Final[ContextVar[JobContext]] = ContextVar("echomq_current_job")
 def current_job() -> JobContext:
     """Return the running job, from its coroutine, a task that it started, or its thread.
 
-    Raises `InvalidInputError` outside a job. Threads that a job starts do not inherit it: pass them the `JobContext`.
+    A `threading.Thread` that the job starts cannot call this: pass it the `JobContext`.
+
+    Raises:
+        InvalidInputError: No job is running here.
+
+    Example:
+        ```python
+        from echomq import current_job
+        from tasks import mq
+
+        @mq.job
+        def convert(pages: int) -> None:
+            job = current_job()
+            for page in range(pages):
+                job.raise_if_cancelled()
+                job.progress(page / pages)
+        ```
     """
     from echomq.runtime.cancellation import current  # here: a program that only sends needs no runtime
 

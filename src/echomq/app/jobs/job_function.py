@@ -45,10 +45,13 @@ _DUPLICATE: Final = Admission.DUPLICATE
 
 
 class Bound(msgspec.Struct, Generic[R_co], frozen=True):
-    """A job with its options and arguments, as returned by `send.s(...)`. `R_co` is the function's return type.
+    """A call: a job with its options and arguments, as `send.s(...)` returns it.
 
-    The arguments are already validated and encoded, so later changes to them are not sent. It can be sent repeatedly,
-    creating a new job each time.
+    The arguments are already checked and encoded, so later changes to them are not sent. Each time you send the call,
+    it creates a new job.
+
+    Attributes:
+        job: The job function.
     """
 
     job: JobFunction[..., R_co]
@@ -166,7 +169,7 @@ def _check_key_and_span(method: str, key: str, wait: Seconds | None, parts: Span
 
 
 class TimedJob(Generic[P, R]):
-    """A job whose run time has been chosen. It still takes other options, and its arguments."""
+    """A job whose time is chosen, as `at`, `after`, `debounce` and `throttle` return it. It takes no second time."""
 
     def __init__(self, job: JobFunction[P, R], options: SendOptions) -> None:
         self._job = job
@@ -189,21 +192,7 @@ class TimedJob(Generic[P, R]):
         return self._options
 
     def options(self, **options: Unpack[SendOptionsDict]) -> TimedJob[P, R]:
-        """Set options for this send: `send.options(lane="acme", dedup="k").enqueue(...)`.
-
-        `queue`, `max_attempts`: override the job's own.
-        `lane`: any text; each lane of a queue gets its share of the workers. It gets the job's limits for a lane.
-        `priority`: from -100 to 100; among the jobs of one lane, a larger one goes first.
-        `dedup`: a key or a `Dedup`; no job is added while another job in the queue holds the key.
-        `expires`: how long after its due time the job may still start.
-        `timeout`: how long one run may take.
-        `result_ttl`: how long the result is kept, zero for not at all.
-        `meta`: a mapping sent with the job.
-        `own_id`: your own text for the job; `id`: one from `mint()`. A second send under either returns the first job.
-        `on_success`, `on_failure`, `on_dead`: a job, with any options, or its name. It replaces the job's own.
-
-        Spans are seconds or timedeltas, and `math.inf` lifts a limit. Calls can be chained; later values win.
-        """
+        """Return a copy of the job with other options, which `SendOptionsDict` lists. It keeps its time."""
         return TimedJob(self._job, self._with_options(options))
 
     def _with_options(self, options: SendOptionsDict) -> SendOptions:
@@ -225,9 +214,9 @@ class TimedJob(Generic[P, R]):
         return job.with_hook_meta(in_lane(self._options, job.arguments, args, kwargs), args, kwargs)
 
     def s(self, /, *args: P.args, **kwargs: P.kwargs) -> Bound[R]:
-        """Bind arguments without sending: `mq.enqueue_many(send.s(to) for to in everybody)`.
+        """Check and encode a call without sending it, for `mq.enqueue_many()`, a flow or the outbox.
 
-        The arguments are validated as in `enqueue`.
+        It takes the function's arguments, and rejects the same ones as `enqueue`.
         """
         job, options = self._job, self._options
         if options.lane_by or job.mq.send_hooks:
@@ -243,10 +232,23 @@ class TimedJob(Generic[P, R]):
         return bound
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> Job[R]:
-        """Send the job and wait until the server has it.
+        """Send the job with these arguments, wait until the server has it, and return its handle.
 
-        Before sending, raises `TypeError` for arguments that the function does not take and `InvalidInputError` for
-        values that cannot be sent. Warns once if called on a running event loop: use `aenqueue` there.
+        On a running event loop, use `aenqueue`: this method blocks the loop, and warns about that once.
+
+        Raises:
+            TypeError: The function does not take these arguments.
+            InvalidInputError: A value cannot be sent, or the job is too large.
+            ServerError: The server refused the job, for example because it is full.
+            WireError: The server is unreachable. `DisconnectedError.sent` says whether the job may have arrived.
+
+        Example:
+            ```python
+            from tasks import send
+
+            job = send.enqueue("ada@example.org", subject="Welcome")
+            print(job.id)
+            ```
         """
         job, options = self._job, self._options
         if options.lane_by or job.mq.send_hooks:
@@ -291,35 +293,73 @@ class TimedJob(Generic[P, R]):
 
 
 class BoundJob(TimedJob[P, R]):
-    """A job that may be given a time."""
+    """A job with options, as `options(...)` returns it. You can still give it a time or a schedule."""
 
     def options(self, **options: Unpack[SendOptionsDict]) -> BoundJob[P, R]:
-        """See `TimedJob.options`."""
+        """Return a copy of the job with other options. If you chain calls, the last value of an option counts.
+
+        Args:
+            **options: The options, as `SendOptionsDict` lists them.
+
+        Raises:
+            InvalidInputError: An option is invalid.
+
+        Example:
+            ```python
+            from tasks import send
+
+            send.options(lane="acme", priority=5).enqueue("ada@example.org")
+            ```
+        """
         return BoundJob(self._job, self._with_options(options))
 
     def at(self, when: datetime) -> TimedJob[P, R]:
-        """Run the job no earlier than `when`, by the server's clock (protocol §5).
+        """Return a copy of the job that runs no earlier than `when`, by the server's clock.
 
-        `when` is rounded up to whole milliseconds; a past time means now. Raises `InvalidInputError` for a naive
-        datetime.
+        Args:
+            when: An aware datetime, which is rounded up to milliseconds. A time in the past means now.
+
+        Raises:
+            InvalidInputError: The datetime has no time zone.
+
+        Example:
+            ```python
+            from datetime import UTC, datetime
+            from tasks import send
+
+            send.at(datetime(2040, 1, 1, tzinfo=UTC)).enqueue("ada@example.org")
+            ```
         """
         return TimedJob(self._job, replace(self._options, when=RunAt(at_ms=instant_ms("at", when))))
 
     def after(self, delay: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> TimedJob[P, R]:
-        """Run the job after a delay, measured on the server's clock (protocol §5).
+        """Return a copy of the job that runs after a delay, measured on the server's clock.
 
-        Pass seconds, a timedelta, or any of `weeks`, `days`, `hours`, `minutes`, `seconds` and `milliseconds`, which
-        add up. The delay is rounded up to whole milliseconds; zero or less means now.
+        Args:
+            delay: Seconds or a `timedelta`, rounded up to milliseconds. Zero or less means now.
+            **parts: The delay as `weeks`, `days`, `hours`, `minutes`, `seconds` and `milliseconds`, which add up.
+
+        Example:
+            ```python
+            from tasks import send
+
+            send.after(minutes=5).enqueue("ada@example.org")
+            ```
         """
         return TimedJob(self._job, replace(self._options, when=RunAt(delay_ms=wait_ms("after", delay, parts) or None)))
 
     def debounce(
         self, key: str, wait: Seconds | None = None, /, *, max_wait: Seconds | None = None, **parts: Unpack[SpanDict]
     ) -> TimedJob[P, R]:
-        """Run once when the sends under `key` pause, with the newest arguments: `index.debounce("page:7", seconds=2)`.
+        """Run the job once, with the newest arguments, when the sends pause: `index.debounce("page:7", seconds=2)`.
 
-        Each send puts the job off, but no further than `max_wait` after the first. A send while the job runs makes one
-        more run follow it. Raises `InvalidInputError` for an invalid key or span.
+        Each send postpones the job. A send while the job runs makes one more run follow it.
+
+        Args:
+            key: Sends with the same key count as one job.
+            wait: How long the pause must be.
+            max_wait: Run the job at most this long after the first send. Default: no limit.
+            **parts: `wait` as `seconds`, `minutes` and so on.
         """
         _check_key_and_span("debounce", key, wait, parts)
         delay_ms = max(1, wait_ms("debounce", wait, parts))
@@ -335,10 +375,15 @@ class BoundJob(TimedJob[P, R]):
     def throttle(
         self, key: str, wait: Seconds | None = None, /, *, replace: bool = False, **parts: Unpack[SpanDict]
     ) -> TimedJob[P, R]:
-        """Run at once, but at most once in the given time for `key`: `remind.throttle("ada", hours=1)`.
+        """Run the job now, but at most once in a period: `remind.throttle("ada", hours=1)`.
 
-        Further sends return the first job. With `replace`, the newest arguments count: if the job has started, one more
-        runs when the time is over. Raises `InvalidInputError` for an invalid key or span.
+        Further sends in that period return the first job.
+
+        Args:
+            key: Sends with the same key share the period.
+            wait: The length of the period.
+            replace: Use the newest arguments. If the job has started, one more runs when the period is over.
+            **parts: `wait` as `seconds`, `minutes` and so on.
         """
         _check_key_and_span("throttle", key, wait, parts)
         throttle = Throttle(key, span_ms("throttle", wait, parts), flag("replace", replace))
@@ -347,30 +392,50 @@ class BoundJob(TimedJob[P, R]):
     def every(
         self, period: Seconds | None = None, /, *, name: str, **options: Unpack[EveryOptionsDict]
     ) -> JobSchedule[P, R]:
-        """Define a periodic schedule: `send.every(hours=1, name="digest").register("all")` (protocol §9).
+        """Define a schedule with a fixed interval, to `register()` at run time. Its times do not drift.
 
-        The period is given as for `after`, and must be a whole number of milliseconds. `anchor` fixes one slot;
-        `first_in` is the delay from registration to the first slot. `jitter`, `catch_up`, `overlap`, `start`, `end`,
-        `exclude`, `max_runs` and `paused` work as for `cron`. Slots follow the server's clock and do not drift. Raises
-        `InvalidInputError` for an invalid option.
+        Args:
+            period: The interval, as seconds or a `timedelta`. It must be a whole number of milliseconds.
+            name: The schedule's name, which is unique in its queue.
+            **options: The interval as `hours`, `minutes` and so on, and the options that `EveryOptionsDict` lists.
+
+        Raises:
+            InvalidInputError: The interval or an option is invalid.
         """
         return JobSchedule(self._job, self._options, name, every_timing(period, options, self._job.mq.tz))
 
     def cron(self, line: str | Sequence[str], /, *, name: str, **options: Unpack[CronOptionsDict]) -> JobSchedule[P, R]:
-        """Define a cron schedule: `send.cron("30 2 * * *", name="nightly", tz="Europe/Berlin")`.
+        """Define a schedule with a cron line, to `register()` at run time.
 
-        The line has five fields, or six with seconds in front; or it is `@daily` and the like, `@every 5m`, an RRULE,
-        or a list of lines. It is read in the zone `tz`, by default the app's.
+        Args:
+            line: A cron line in any form that `Cron` takes, or a list of lines.
+            name: The schedule's name, which is unique in its queue.
+            **options: The options that `CronOptionsDict` lists.
 
-        When the clocks change, a skipped time runs right after the gap and a repeated time runs once;
-        but a line whose minute or hour starts with `*` runs at every matching time that really occurs. See
-        `TimingOptionsDict` for the other options. Raises `InvalidInputError` for an invalid one.
+        Raises:
+            InvalidInputError: The line or an option is invalid.
+
+        Example:
+            ```python
+            from tasks import send
+
+            mornings = send.cron("0 8 * * *", name="ada", tz="Asia/Tokyo")
+            print(mornings.register("ada@example.org").next_run)
+            ```
         """
         return JobSchedule(self._job, self._options, name, cron_timing(line, options, self._job.mq.tz))
 
 
 class JobFunction(BoundJob[P, R]):
-    """A function decorated with `@mq.job`. Calling it still runs the function directly."""
+    """A function decorated with `@mq.job`. Calling it runs it directly, and `enqueue()` sends it to a worker.
+
+    `JobFunction[P, R]` has the function's parameters and return type. Annotate any job as `JobFunction[..., Any]`.
+
+    Attributes:
+        name (str): The name that is stored with each job.
+        queue (str): The queue that it is sent to, with the app's prefix.
+        function (Callable): The undecorated function.
+    """
 
     _runs_elsewhere = False
 
@@ -462,7 +527,7 @@ class JobFunction(BoundJob[P, R]):
 
 
 class PlainJob(JobFunction[P, R]):
-    """A job whose function is plain; a worker runs it in a thread."""
+    """The `JobFunction` of a plain function. A worker runs it in a thread, or with `process=True` in a process."""
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Call the function directly."""
@@ -472,7 +537,7 @@ class PlainJob(JobFunction[P, R]):
 
 
 class CoroutineJob(JobFunction[P, R]):
-    """A job whose function is a coroutine; a worker awaits it on its loop."""
+    """The `JobFunction` of an `async` function. A worker runs it on its event loop."""
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R]:
         """Call the function directly and return its coroutine."""

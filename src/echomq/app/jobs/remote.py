@@ -22,7 +22,7 @@ _UNKNOWN_TTL_MS: Final = 1
 
 
 class RemoteJob(JobFunction[P, R]):
-    """A job outside the app's registry: the app's workers neither run it nor serve its queue."""
+    """A job of another program, typed by a stub under `@mq.remote(...)`. You send it like any `JobFunction`."""
 
     _runs_elsewhere = True
 
@@ -32,7 +32,7 @@ class RemoteJob(JobFunction[P, R]):
 
 
 class UntypedRemoteJob(JobFunction[..., Any]):
-    """A remote job that takes any JSON values. As a decorator it takes its signature from a stub."""
+    """What `mq.remote(...)` returns: a `JobFunction` that takes any JSON values, or a decorator for a stub."""
 
     _runs_elsewhere = True
 

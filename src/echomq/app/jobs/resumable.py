@@ -40,7 +40,20 @@ class Resumable:
         """Call `function` and record what it returns. A later run of the job gets that value without the call.
 
         The value is stored like a result, by the return annotation. An interrupted step runs again, so it must be safe
-        to repeat. If it raises, nothing is recorded.
+        to repeat. If the function raises, nothing is recorded.
+
+        Example:
+            ```python
+            from echomq import current_job
+            from tasks import mq
+
+            def charge(order: int) -> str:
+                return f"receipt {order}"
+
+            @mq.job
+            def fulfil(order: int) -> str:
+                return current_job().step("charge", charge, order)
+            ```
         """
         memo, given = self._memo(), (*args, *kwargs.values())
         with memo.open_step(name, function) as entry:
@@ -73,7 +86,7 @@ class Resumable:
 
     @checked("job.cursor('users', 0), with a name and a start")
     def cursor(self, name: str, start: T) -> Cursor[T]:
-        """Return a loop's position, which has the type of `start`. With None it is like an unannotated step's value."""
+        """Return a loop's saved position, or `start` at first. It has the type of `start`; with None, plain JSON."""
         memo = self._memo()
         entry = memo.take("cursor", name)
         memo.run(memo.ask, entry)
@@ -89,7 +102,7 @@ class Resumable:
 
     @checked("job.sleep('trial', days=3), with a name first")
     def sleep(self, name: str, when: Seconds | datetime | None = None, /, **parts: Unpack[SpanDict]) -> None:
-        """Go on after a span or at an aware datetime, holding no worker meanwhile: `job.sleep("trial", days=3)`."""
+        """Continue after a duration or at an aware datetime, and free the worker: `job.sleep("trial", days=3)`."""
         memo, moment = self._memo(), _moment(name, when, parts)
         memo.wait(_take_wait(memo, "sleep", name), *moment)
 
@@ -101,10 +114,9 @@ class Resumable:
 
     @checked("job.receive(PAID, timeout=timedelta(days=7))")
     def receive(self, signal: Signal[T], *, timeout: Seconds) -> T | None:
-        """Return the value that the job's handle was given with `signal`, holding no worker meanwhile.
+        """Wait for the value that somebody gives the job's handle with `signal()`, and free the worker meanwhile.
 
-        Returns None if it has not come after `timeout`. `math.inf` waits for ever. After a timeout the job may wait for
-        the signal again.
+        Returns None if no value has come after `timeout`; the job may then wait again. `math.inf` waits forever.
         """
         memo, limit_ms = self._memo(), _limit_ms(timeout)
         entry = _take_wait(memo, "signal", checked_signal(signal).name)

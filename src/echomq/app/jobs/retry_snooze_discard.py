@@ -21,11 +21,11 @@ class Suspended(BaseException):
 
 
 class Snooze(Instruction):
-    """Raise this in a job to run it again later without using up an attempt.
+    """Raise this in a job to run it again later, without using up an attempt: `raise Snooze(minutes=5)`.
 
-    `raise Snooze(minutes=5)` or `raise Snooze(timedelta(minutes=5))`. The keywords `weeks`, `days`, `hours`, `minutes`,
-    `seconds` and `milliseconds` add up. The delay runs on the server's clock, rounded up to whole milliseconds. A bare
-    number is seconds; zero or less means now.
+    Args:
+        delay: Seconds or a `timedelta`, on the server's clock. Zero or less means now.
+        **parts: The delay as `weeks`, `days`, `hours`, `minutes`, `seconds` and `milliseconds`, which add up.
     """
 
     def __init__(self, delay: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> None:
@@ -34,14 +34,14 @@ class Snooze(Instruction):
 
 
 class Retry(Instruction):
-    """Raise this in a job to fail the attempt and choose the delay before the next one.
+    """Raise this in a job to fail the attempt and choose the delay: `raise Retry("the gateway is closed", minutes=5)`.
 
-    `raise Retry(minutes=5)`, `raise Retry(after=timedelta(minutes=5))`, or with a reason to log and store: `raise
-    Retry("the gateway is closed", minutes=5)`. Without a reason, the exception being handled, if any, is stored.
-    Without a delay the job's backoff applies; zero retries at once. The delay runs on the server's clock, rounded up to
-    whole milliseconds.
+    It overrides `backoff`, `retry_on` and `discard_on`, but uses up an attempt: after the last one the job is dead.
 
-    It overrides `retry_on` and `discard_on`, but uses up an attempt: after the last one the job is dead.
+    Args:
+        reason: The error to log and store. Default: the exception being handled, if there is one.
+        after: The delay, on the server's clock. Zero retries at once. Default: the job's `backoff`.
+        **parts: The delay as `seconds`, `minutes` and so on, instead of `after`.
     """
 
     def __init__(
@@ -66,9 +66,10 @@ class Retry(Instruction):
 
 
 class Discard(Instruction):
-    """Raise this in a job that can never succeed. The job is dead at once, with no retry.
+    """Raise this in a job that can never succeed: `raise Discard("no such customer")`.
 
-    `raise Discard("no such customer")`. The reason is stored in `last_error`, after the word `discarded`.
+    The job is dead at once. Its error is the word `discarded` and the reason. `on_dead` is called, but `on_failure` is
+    not.
     """
 
     def __init__(self, reason: str, /) -> None:

@@ -122,13 +122,15 @@ def Depends(factory: Callable[..., T], *, scope: Scope = "job") -> T: ...
 
 
 def Depends(factory: Callable[..., Any], *, scope: Scope = "job") -> Any:  # noqa: N802  (the name it has elsewhere)
-    """Mark an argument for the worker to inject: `db: Db = Depends(database)`.
+    """Mark an argument for the worker to fill in: `db: Db = Depends(database)`.
 
-    `factory`, plain or async, returns the value, or yields it once and then cleans up. Its own arguments may use
-    `Depends(...)` too. With scope `job` it is called once per run and cleaned up afterwards, and an error in either
-    step fails the job. With scope `worker` it is called once in each process that runs the job, and cleaned up at
-    shutdown. A worker calls it at startup, where an error stops the worker, if it serves the job's queue and the job
-    has no `process=True`. Otherwise it is called before the job's first run.
+    Args:
+        factory: A plain or async function that returns the value, or yields it once and then cleans up. Its own
+            arguments may use `Depends(...)` too.
+        scope: With `"job"`, the factory is called for each run and cleaned up afterwards, and an error in either fails
+            the job. With `"worker"`, it is called once in each process and cleaned up at shutdown. That call is at
+            startup, where an error stops the worker, if the worker serves the job's queue and the job has no
+            `process=True`. Otherwise it is before the job's first run.
     """
     if not callable(factory):
         raise InvalidInputError(f"Depends takes a function, not {factory!r:.200}: write Depends(database)")

@@ -22,7 +22,9 @@ class Signal(Generic[T]):
     """A message for one job, with the type of its value: `PAID = Signal("paid", Payment)`."""
 
     name: str
+    """The name under which the job records the value."""
     kind: type[T]
+    """The type of the value."""
 
     def __post_init__(self) -> None:
         new_name("the name of a signal", self.name, MAX_STEP_NAME)

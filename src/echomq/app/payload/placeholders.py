@@ -94,6 +94,7 @@ class Child:
     """A child of the running job that has completed, or has died under `may_fail`."""
 
     id: str
+    """The child's id."""
     result: Any
     """Its result as plain JSON. For a typed value, pass a placeholder to an annotated parameter."""
     error: str | None = None

@@ -36,7 +36,15 @@ TARGETS: Final = WeakKeyDictionary[App, str]()
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """Tells another process how to load an app. It is pickled, so it holds only plain values."""
+    """Tells another process how to load an app: `Address("tasks:mq")`. It is pickled, so it holds only plain values.
+
+    Attributes:
+        target: The app as `MODULE:OBJECT`, as on the command line.
+        imports: Modules to import besides the app's own `imports`.
+        modules: More modules that define the app's jobs. One that cannot be imported is skipped.
+        server: A URL and a wire version that override the app's own.
+        prepare: A module-level function, or a `partial` of one, to call after the import, as to set up logging.
+    """
 
     target: str
     """`MODULE:OBJECT`, as on the command line."""

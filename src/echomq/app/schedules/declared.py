@@ -33,11 +33,11 @@ _NO_KWARGS: Final[Mapping[str, object]] = {}
 
 
 class DeclaredEveryDict(EveryOptionsDict, SendOptionsDict, total=False):
-    """The keyword arguments of `Every`."""
+    """The options of `Every`: those of `EveryOptionsDict` and of `SendOptionsDict`."""
 
 
 class DeclaredCronDict(CronOptionsDict, SendOptionsDict, total=False):
-    """The keyword arguments of `Cron`."""
+    """The options of `Cron`: those of `CronOptionsDict` and of `SendOptionsDict`."""
 
 
 class DeclaredSchedule:
@@ -88,7 +88,7 @@ class DeclaredSchedule:
         return text_of(self.timing)
 
     def preview(self, count: int = 10, /) -> list[datetime]:
-        """Return the next slots that it would have if it were registered now, in its own `tz` or UTC."""
+        """Return the next scheduled times if it were registered now, in its own `tz` or UTC. Needs no server."""
         from echomq.app.schedules.preview import next_slots
 
         return next_slots(self.timing, count, wall_clock_ms())
@@ -119,10 +119,27 @@ def _checked_formerly(formerly: object) -> tuple[str, str] | Literal[False] | No
 
 
 class Every(DeclaredSchedule):
-    """`@mq.job(schedule=Every(hours=1))`. Takes the keywords of `every(...)` and `options(...)`.
+    """A schedule with a fixed interval, for `@mq.job(schedule=...)`. For a time of day, use `Cron`.
 
-    `name` defaults to the job's name. `args` and `kwargs` are passed to each occurrence. `formerly` is the queue and
-    name of the schedule that this one continues, or False if it continues none.
+    Args:
+        period: The interval, as seconds or a `timedelta`. You can also write `hours=1`, `minutes=5` and so on.
+        name: The schedule's name, which is unique in its queue. Default: the job's name.
+        args: The positional arguments of each run.
+        kwargs: The keyword arguments of each run.
+        formerly: The queue and name that the schedule had before, or False if it continues no other schedule.
+        **options: The options that `EveryOptionsDict` lists, and those of a send except `own_id` and `id`.
+
+    Raises:
+        InvalidInputError: The interval or an option is invalid.
+
+    Example:
+        ```python
+        from echomq import Every
+        from tasks import mq
+
+        @mq.job(schedule=Every(minutes=5, overlap="skip"))
+        def poll() -> None: ...
+        ```
     """
 
     def __init__(
@@ -141,10 +158,31 @@ class Every(DeclaredSchedule):
 
 
 class Cron(DeclaredSchedule):
-    """`@mq.job(schedule=Cron("30 2 * * *", tz="Europe/Berlin"))`. Takes the keywords of `cron` and `options`.
+    """A schedule that follows the calendar and the local clock, for `@mq.job(schedule=...)`.
 
-    `name` defaults to the job's name. `args` and `kwargs` are passed to each occurrence. `formerly` is the queue and
-    name of the schedule that this one continues, or False if it continues none.
+    When the clocks change, a skipped time runs right after the gap, and a repeated time runs once. A line whose minute
+    or hour starts with `*` runs whenever the clock matches.
+
+    Args:
+        line: A cron line of five fields, or six with the seconds first; `@daily` and the like; `@every 5m`; an RRULE;
+            or a list of lines.
+        name: The schedule's name, which is unique in its queue. Default: the job's name.
+        args: The positional arguments of each run.
+        kwargs: The keyword arguments of each run.
+        formerly: The queue and name that the schedule had before, or False if it continues no other schedule.
+        **options: The options that `CronOptionsDict` lists, and those of a send except `own_id` and `id`.
+
+    Raises:
+        InvalidInputError: The line or an option is invalid.
+
+    Example:
+        ```python
+        from echomq import Cron
+        from tasks import mq
+
+        @mq.job(schedule=Cron("0 9 * * mon-fri", tz="Europe/Berlin"))
+        def digest() -> None: ...
+        ```
     """
 
     def __init__(

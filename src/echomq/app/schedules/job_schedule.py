@@ -41,7 +41,7 @@ class ScheduledJob(Protocol):
 
 
 class JobSchedule(Schedule, Generic[P, R]):
-    """A job with a timing and a name, ready to be registered with its arguments."""
+    """A schedule to register at run time, as a job's `every()` and `cron()` return it. It is also a `Schedule`."""
 
     def __init__(self, job: ScheduledJob, options: SendOptions, name: str, timing: Timing) -> None:
         super().__init__(job.mq, name_of("the name of a schedule", name), options.queue or job.queue)
@@ -67,7 +67,7 @@ class JobSchedule(Schedule, Generic[P, R]):
         return text_of(self._timing)
 
     def preview(self, count: int = 10, /) -> list[datetime]:
-        """Return the next slots that it would have if it were registered now, in its zone. Needs no server."""
+        """Return the next scheduled times if it were registered now, in its time zone. Needs no server."""
         from echomq.app.schedules.preview import next_slots
 
         return next_slots(self._timing, count, _now_ms(self._job))
@@ -77,12 +77,13 @@ class JobSchedule(Schedule, Generic[P, R]):
         return self.preview(count)
 
     def register(self, /, *args: P.args, **kwargs: P.kwargs) -> Registered:
-        """Create or update the schedule. The result says which, and when it runs next.
+        """Create or update the schedule. Each run is a new job with these arguments.
 
-        An update keeps a pause, and keeps the next run unless the timing changes. Each occurrence is a new job with
-        these arguments.
+        It is safe to call at every startup. An update keeps a pause, and keeps the next run unless the times change.
 
-        Raises like `enqueue`: `TypeError` or `InvalidInputError` before sending, then `WireError` or `ServerError`.
+        Raises:
+            TypeError: The function does not take these arguments.
+            InvalidInputError: A value cannot be sent, or the schedule would never run.
         """
         plan = self.plan(args, kwargs)
         self.mq.checked_queue(self.queue)
@@ -96,7 +97,7 @@ class JobSchedule(Schedule, Generic[P, R]):
         return await self.mq.arun(plan)
 
     def run_now(self) -> Job[R]:
-        """Enqueue an occurrence now, with the registered arguments. See `Schedule.run_now`."""
+        """Send one extra job now, with the registered arguments, and return its handle."""
         self.mq.checked_queue(self.queue)
         return cast("Job[R]", super().run_now())
 

@@ -31,20 +31,18 @@ _TRIES: Final = 100
 
 @dataclass(frozen=True, slots=True)
 class Registered:
-    """The outcome of registering a schedule. `next_run` is in UTC, or None if the schedule is paused or over.
-
-    `kept` means that the next run did not change. It changes with the period, line, zone or anchor, and when it no
-    longer fits a new jitter, start, end or `max_runs`.
-
-    If slots were due when the times changed, `caught_up` is how many were enqueued first, as `catch_up` says, and
-    `dropped` is how many were not (counted up to 1,000).
-    """
+    """The outcome of registering a schedule."""
 
     verdict: Registration
+    """Whether the schedule was created, updated or unchanged."""
     next_run: datetime | None
+    """The next run, in UTC. None if the schedule is paused or over."""
     kept: bool
+    """Whether the next run stayed. It moves if the times change, or if it no longer fits a new option such as `end`."""
     caught_up: int = field(default=0, compare=False)
+    """If runs were due when the times changed: how many were sent first, as `catch_up` says."""
     dropped: int = field(default=0, compare=False)
+    """How many of those due runs were not sent, counted up to 1,000."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,49 +28,54 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class ScheduleInfo:
-    """A snapshot of a schedule. Datetimes are in UTC, by the server's clock. None means unknown.
-
-    A plain `every` period has no `runs` and no `last_slot`, because other clients may fire it too (protocol §2).
-    """
+    """A snapshot of a schedule. Datetimes are in UTC, by the server's clock. None means unknown."""
 
     name: str
+    """The schedule's name."""
     queue: str
+    """The schedule's queue."""
     kind: ScheduleKind
-    """`REPEAT` for a plain period, `CRON` for anything else."""
+    """`REPEAT` for an interval without options, and `CRON` for anything else."""
     job: str | None
-    """The job's name, or None if the template is not an envelope."""
+    """The name of the job that it sends, or None if no app wrote its payload."""
     every: timedelta | None
+    """Its interval, if it has one."""
     line: str | None
     """Its cron line or RRULE. Several are joined by ` | `."""
     tz: str | None
+    """Its time zone."""
     paused: bool
+    """Whether it is paused."""
     over: bool
     """Whether it has reached its `end` or `max_runs`."""
     next_run: datetime | None
+    """When its next run is due, including jitter."""
     next_slot: datetime | None
-    """The next run's slot, without jitter."""
+    """The scheduled time of its next run, without jitter."""
     last_run: datetime | None
+    """When it last sent a job."""
     last_slot: datetime | None
+    """The scheduled time of its last run. None for the kind `REPEAT`."""
     lateness: timedelta | None
-    """How long after it was due the last occurrence was admitted."""
+    """How long after it was due the last run was sent."""
     overdue: timedelta
     """How long its next run has been due; zero while it is not."""
     runs: int | None
-    """The number of occurrences so far, not counting `run_now`."""
+    """The number of runs so far, not counting `run_now`. None for the kind `REPEAT`."""
     skipped: int
-    """The number of occurrences skipped because of overlap or deduplication."""
+    """The number of runs that were skipped because of `overlap` or a deduplication key."""
     last_id: str | None
-    """The id of its last occurrence."""
+    """The job id of its last run."""
     declared_by: str | None
     """The package whose code declares it with `@mq.job(schedule=...)`."""
     definition: ScheduleDefinition | None = field(repr=False)
     """The stored definition, or None if it is unreadable."""
     waits_for: str | None = None
-    """The id of the occurrence that must end before the next can start. Until then `next_run` is None."""
+    """The id of the job that must end before the next run can start. Until then `next_run` is None."""
     resting: bool = False
     """Whether it fires nothing because it has moved to another queue or name, or waits to take over from one."""
     earlier_ids: tuple[str, ...] = ()
-    """The ids of up to four occurrences before `last_id`, the newest first."""
+    """The job ids of up to four runs before `last_id`, the newest first."""
 
     @property
     def args(self) -> tuple[Any, ...] | None:
@@ -97,7 +102,11 @@ class ScheduleInfo:
 
 
 class Schedule:
-    """A handle to a named schedule in a queue. Creating one does not contact the server."""
+    """The handle of a schedule, as `mq.schedule(name)` returns it.
+
+    Attributes:
+        name (str): The schedule's name.
+    """
 
     def __init__(self, mq: Client, name: str, queue: str) -> None:
         if not isinstance(name, str) or not name:
@@ -162,7 +171,10 @@ class Schedule:
         return describe(registered(self.queue, self.name, records)[1])
 
     def cancel(self) -> bool:
-        """Delete the schedule, leaving occurrences already enqueued. Return False if it does not exist."""
+        """Delete the schedule, but not the jobs that it has sent. Return False if it does not exist.
+
+        A schedule that is declared in `@mq.job` comes back when a worker starts.
+        """
         self.mq.warn_on_a_loop("cancel")
         return self.mq.run(cron.cancel(self.mq.checked_queue(self.queue), self.name))
 
@@ -180,9 +192,9 @@ class Schedule:
         return await self.mq.arun(pause(self._store(), self.name))
 
     def resume(self) -> bool:
-        """Resume the schedule at its next future slot. Return False if it does not exist.
+        """Resume the schedule at its next scheduled time. Return False if it does not exist.
 
-        Slots missed during the pause are not caught up. Does nothing if it is not paused.
+        The runs that it missed during the pause are not made up for. Does nothing if it is not paused.
         """
         self.mq.warn_on_a_loop("resume")
         return self.mq.run(resume(self._store(), self.name))
@@ -192,11 +204,11 @@ class Schedule:
         return await self.mq.arun(resume(self._store(), self.name))
 
     def run_now(self) -> Job[object]:
-        """Enqueue an extra occurrence now, even while paused. The next run and the run count do not change.
+        """Send one extra job now, even while the schedule is paused. The next run and the run count do not change.
 
-        The job has the schedule's arguments and options, and its slot is now. `overlap` does not apply, so three calls
-        give three jobs; a deduplication key does apply (see `Job.duplicate`). Raises `InvalidInputError` if the
-        schedule does not exist.
+        The job has the schedule's arguments and options, and its scheduled time is now. `overlap` does not apply, so
+        three calls give three jobs, but a deduplication key does. Raises `InvalidInputError` if the schedule does not
+        exist.
         """
         self.mq.warn_on_a_loop("run_now")
         job_id, job, duplicate = self.mq.run(run_now(self._store(), self.name))

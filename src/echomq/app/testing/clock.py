@@ -22,11 +22,11 @@ class TestedQueues(Protocol):
 
 
 class Clock:
-    """Fast-forwards time on a test's server.
+    """Fast-forwards time on a test's server. It is `mq.clock`.
 
-    The server's clock cannot be set, so the due times of all scheduled jobs and schedules are moved earlier instead,
-    and so are the rates and pauses of lanes. A schedule's current and future slots keep their values: they are times
-    on a clock that is `ahead` of the server's.
+    A server's clock cannot be set, so this moves the due times of scheduled jobs and schedules earlier instead, and the
+    rates and pauses of lanes too. A schedule's scheduled times keep their values: they are times on a clock that is
+    `ahead` of the server's.
     """
 
     def __init__(self, trial: TestedQueues) -> None:
@@ -48,10 +48,10 @@ class Clock:
         return None if self._moving else self._ahead_ms
 
     def advance(self, span: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> MovedTimes:
-        """Advance by seconds, a timedelta or, say, `hours=1`. Return how many jobs and schedules were moved.
+        """Advance by seconds, a `timedelta` or, say, `hours=1`. Return how many jobs and schedules were moved.
 
-        Queues are moved one by one, each atomically. No job runs until you call `mq.drain()`. Raises
-        `InvalidInputError` if the span is negative or the total exceeds twenty years, and whatever `mq.run` raises.
+        No job runs until you drain. Raises `InvalidInputError` if the duration is negative, or the total exceeds twenty
+        years.
         """
         more_ms = self._span_ms(span, parts)
         self._mq.warn_on_a_loop("advance")

@@ -40,14 +40,19 @@ class Ran:
     """One run of a job during a drain: how it ended and what it raised."""
 
     id: str
+    """The job's id."""
     name: str
+    """The job's name."""
     queue: str
+    """The job's queue."""
     attempt: int
+    """The number of the attempt, from 1."""
     end: End
+    """How the run ended."""
     error: BaseException | None = None
     """The exception raised, or a `JobFailed` if the original is not available, as with a job process."""
     buried: bool = False
-    """Whether this run was one lapse too many, so that the job is now dead."""
+    """Whether the job stalled once too often in this run, and is now dead."""
 
     def __str__(self) -> str:
         why = "" if self.error is None else f": {type(self.error).__name__}: {self.error}"
@@ -57,10 +62,12 @@ class Ran:
 
 @dataclass(frozen=True, slots=True)
 class Drained:
-    """The runs of a drain in the order they ended, and the number of jobs still scheduled for later."""
+    """What a drain ran."""
 
     runs: tuple[Ran, ...] = ()
+    """The runs, in the order they ended."""
     scheduled: int = 0
+    """The number of jobs that are still scheduled for later."""
 
     def _count(self, end: End) -> int:
         return sum(run.end is end for run in self.runs)
@@ -77,7 +84,7 @@ class Drained:
 
     @property
     def dead(self) -> int:
-        """The number of dead jobs, including those whose last run lapsed but not cancelled ones."""
+        """The number of dead jobs, including those whose last run stalled, but not cancelled ones."""
         return self._count(End.DEAD) + sum(run.buried for run in self.runs)
 
     @property
@@ -92,12 +99,12 @@ class Drained:
 
     @property
     def waited(self) -> int:
-        """The runs that ended at a sleep, a `receive` or a `gather`."""
+        """The number of runs that ended at a `sleep`, a `receive` or a `gather`."""
         return self._count(End.WAITS)
 
     @property
     def lapsed(self) -> int:
-        """The number of runs whose process died. A job's final lapse also counts in `dead`."""
+        """The number of runs that stalled because their process died. A job's final stall also counts in `dead`."""
         return self._count(End.LAPSED)
 
     @property

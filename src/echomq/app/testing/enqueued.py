@@ -47,17 +47,21 @@ class Enqueued:
     """A waiting job, as a worker would receive it."""
 
     id: str
+    """The job's id."""
     name: str
     """The job's current name, even if it was sent under an alias. Empty if no app wrote the payload."""
     args: tuple[Any, ...]
-    """Decoded by the function's annotations, or plain JSON values if the app does not know the job."""
+    """The positional arguments, with their annotated types. They are plain JSON if the app does not know the job."""
     kwargs: dict[str, Any]
+    """The keyword arguments, like `args`."""
     queue: str
+    """The job's queue."""
     lane: str | None = None
     """The lane's name, or its id if no name was recorded."""
     run_at: datetime | None = None
     """When it is due, in UTC by the server's clock, after any `mq.clock.advance`. None if it can run now."""
     meta: Mapping[str, Any] = field(default_factory=dict[str, Any])
+    """The `meta` that it was sent with."""
     state: State = State.PENDING
     """`PENDING`, `SCHEDULED`, or `AWAITING_CHILDREN` for a flow's parent."""
     failures: int = 0

@@ -40,14 +40,29 @@ class MethodsForTests(App):
     def testing(self, url: None = None, *, eager: Literal[True]) -> Eager: ...
 
     def testing(self, url: str | Throwaway | None = None, *, eager: bool = False) -> ServerTrial | Eager:
-        """Point the app at a test server for the duration of `with mq.testing():`, or `async with`.
+        """Point the app at a test server for the length of a `with` or `async with` block.
 
-        By default this starts a real server in a temporary directory and removes it afterwards. Given a URL, it
-        prefixes the app's queues with `test-<random>:` and deletes them afterwards, touching nothing else on that
-        server. A `Throwaway` is a server that tests share, and is emptied after each.
+        The switch applies to every thread and event loop in the process. No job runs until you drain.
 
-        This applies to every thread and loop in the process. `eager=True` is the same as `mq.eager()`. Raises
-        `EmbeddedServerError` or `ConnectError` if the server is not available.
+        Args:
+            url: The server. By default a real one is started in a temporary folder, and removed afterwards. With a URL,
+                the app's queues get the prefix `test-<random>:` and are deleted afterwards; nothing else on that server
+                is touched. A `Throwaway` is a server that tests share, and is emptied after each.
+            eager: Use no server, as `mq.eager()` does.
+
+        Raises:
+            ConnectError: The server cannot be started or reached.
+
+        Example:
+            ```python
+            from tasks import mq, send
+
+            with mq.testing():
+                send.after(hours=1).enqueue("ada@example.org")
+                mq.assert_enqueued(send, "ada@example.org", queue="mail")
+                mq.clock.advance(hours=1)
+                assert mq.drain_blocking(raise_errors=True).completed == 1
+            ```
         """
         from echomq.app.testing.server_mode import ServerTrial
 
@@ -58,11 +73,14 @@ class MethodsForTests(App):
         return self.eager()
 
     def eager(self, *, raise_errors: bool = False) -> Eager:
-        """Run each job as soon as it is enqueued, without a server: `with mq.eager():`, or `async with`.
+        """Run each job as soon as it is sent, without a server, for the length of a `with` or `async with` block.
 
         Arguments are encoded and decoded as for a worker, and the job's handle has the result. Delays are skipped, so a
-        failed job uses its retries at once. With `raise_errors`, `enqueue` raises the final error. Features that need a
-        server, such as flows, schedules and lane limits, raise `EagerError`.
+        failed job uses its retries at once. Features that need a server, such as schedules, `gather` and `receive`,
+        raise `EagerError`.
+
+        Args:
+            raise_errors: Make `enqueue` raise the job's final error.
         """
         from echomq.app.processes.app_loader import load_imports
         from echomq.app.testing.eager_mode import Eager
@@ -84,19 +102,7 @@ class MethodsForTests(App):
         concurrency: int = CONCURRENCY,
         timeout: Seconds | None = TIMEOUT,  # noqa: ASYNC109  (its error reports the active jobs)
     ) -> Drained:
-        """In a test, run every job that is ready or due, and the jobs they enqueue. Return what ran.
-
-        A worker in this process runs them, with the app's startup hooks, middleware and dependencies. Jobs scheduled
-        for later stay, including retries and snoozed jobs. With `retries`, jobs that fail in this drain are retried at
-        once until they complete or are dead. With `schedules`, declared schedules are registered first, as when a
-        worker starts. `concurrency` defaults to 10; with 1, jobs run in the order they were sent.
-
-        Under Django, jobs with `process=True` run in threads. With a `concurrency` of 1, and always inside a
-        transaction, jobs run one at a time on the caller's database connections.
-
-        `raise_errors` raises the jobs' errors at the end: a single one directly, several as an `ExceptionGroup`. Raises
-        `DrainTimeoutError` after `timeout` (default: 60 seconds).
-        """
+        """Async version of `drain_blocking`. The jobs run on the caller's event loop."""
         from echomq.app.execution.django_connections import acallers_connections, draining
         from echomq.app.testing.drain import DrainOptions
 
@@ -113,7 +119,26 @@ class MethodsForTests(App):
         concurrency: int = CONCURRENCY,
         timeout: Seconds | None = TIMEOUT,
     ) -> Drained:
-        """Blocking version of `drain`, for synchronous tests. The drains of one test share an event loop."""
+        """In a test, run every job that is ready or due, and the jobs that those send. Return what ran.
+
+        A worker in this process runs them, with the app's startup hooks, middleware and dependencies. Jobs that are
+        scheduled for later stay, including retries and snoozed jobs. The blocking drains of one test share an event
+        loop.
+
+        Under Django, jobs with `process=True` run in threads. With a `concurrency` of 1, and always inside a
+        transaction, jobs run one at a time on the caller's database connections.
+
+        Args:
+            retries: Retry the jobs that fail in this drain at once, until they complete or are dead.
+            schedules: First register the schedules that `@mq.job` declares, as a starting worker does.
+            raise_errors: Raise the jobs' errors at the end: a single one directly, several as an `ExceptionGroup`.
+            concurrency: How many jobs run at once. With 1, they run in the order they were sent. Default: 10.
+            timeout: How long the drain may take, or None for no limit. Default: 60 seconds.
+
+        Raises:
+            DrainTimeoutError: The time is over. The running jobs were handed back.
+            NotTestingError: It was called outside `mq.testing()`.
+        """
         from echomq.app.execution.django_connections import callers_connections, draining
         from echomq.app.testing.drain import DrainOptions
         from echomq.app.testing.mode import drain_blocking
@@ -157,12 +182,20 @@ class MethodsForTests(App):
         within: Seconds = WITHIN,
         times: int | None = None,
     ) -> Enqueued:
-        """In a test, assert that a job is waiting and return it: `mq.assert_enqueued(send, "a@b.c", queue="mail")`.
+        """In a test, assert that a job is waiting, and return it: `mq.assert_enqueued(send, "a@b.c", queue="mail")`.
 
-        `what` is a job, optionally followed by its arguments, or a call such as `send.s(to="a@b.c")`. A call's
-        arguments are type-checked, and all its options must match too. `at` is an aware datetime that
-        the due time must be `within` (default: one second). `times` is the exact number of matches. The
-        `AssertionError` shows the closest waiting job and how it differs.
+        Args:
+            what: A job, its name, or a call such as `send.s(to="a@b.c")`. A call is type-checked, and all its options
+                must match too.
+            *args: The arguments that the job must have, compared with defaults filled in. Omit them to match any.
+            queue: The queue that the job must wait in.
+            lane: The lane that the job must wait in.
+            at: An aware datetime at which the job must be due.
+            within: How far the due time may be from `at`. Default: one second.
+            times: The exact number of matches. Default: one or more.
+
+        Raises:
+            AssertionError: No job matches. The message shows the closest waiting job, and how it differs.
         """
         __tracebackhide__ = True
         from echomq.app.testing.enqueued import ExpectedJob, assert_found
@@ -193,7 +226,7 @@ class MethodsForTests(App):
     def assert_not_enqueued(
         self, what: JobSelector, /, *args: object, queue: str | None = None, lane: str | None = None
     ) -> None:
-        """In a test, assert that no matching job is waiting. See `assert_enqueued`."""
+        """In a test, assert that no matching job is waiting. The arguments are those of `assert_enqueued`."""
         __tracebackhide__ = True
         from echomq.app.testing.enqueued import ExpectedJob, assert_none_found
 

@@ -57,11 +57,17 @@ _OPTION_NAMES: Final = ("processes", "reload", *WorkerOptionsDict.__annotations_
 
 
 class Supervisor:
-    """Runs `processes` worker processes (default: one per usable CPU), each with the given `Worker` options.
+    """Runs several worker processes, and replaces any that exit. Call `run()` under `if __name__ == "__main__":`.
 
-    `app` is an `EchoMQ` that is a module global, a `MODULE:OBJECT` string, or an `Address`. `reload` is for development
-    and needs `echomq[reload]`: it restarts the workers when a Python file under the current directory changes. Raises
-    `InvalidInputError` for invalid options, or if other processes cannot find the app.
+    Args:
+        app: An `EchoMQ` that is a module-level variable, its name as in `"tasks:mq"`, or an `Address`.
+        processes: How many worker processes to run. Default: one per usable CPU.
+        reload: For development: restart the workers, with two seconds of grace, when a Python file under the current
+            directory changes. It needs `pip install watchfiles`.
+        **options: The options of `Worker`, for each process.
+
+    Raises:
+        InvalidInputError: An option is invalid, or other processes cannot find the app.
     """
 
     def __init__(

@@ -86,8 +86,11 @@ class Cancellation(StrEnum):
     """The outcome of a cancel request."""
 
     DEAD = "dead"
+    """The job was waiting or already dead, and is dead now."""
     REQUESTED = "requested"
+    """The job is running, and has been asked to stop."""
     GONE = "gone"
+    """The job has completed or was removed."""
 
 
 def _set(queue: str, verb: str, **fields: int | None) -> Call[None]:

@@ -23,10 +23,12 @@ _MAKE_DUE_FOR_TESTS = script("make_due_for_tests")
 
 @dataclass(frozen=True, slots=True)
 class MovedTimes:
-    """How many scheduled jobs and schedules were moved."""
+    """What `mq.clock.advance()` has moved."""
 
     jobs: int
+    """The number of scheduled jobs."""
     recurrences: int
+    """The number of schedules."""
 
 
 def _moved_times(reply: Reply) -> MovedTimes:

@@ -39,7 +39,7 @@ _FIRE = script("repeat_fire")
 
 
 class Registration(StrEnum):
-    """What an upsert did to the schedule of that name."""
+    """What registering did: it created the schedule, changed it, or found it as it should be."""
 
     REGISTERED = "registered"
     UPDATED = "updated"
