@@ -1,8 +1,8 @@
 """EchoMQ for Python: jobs that run on time, on Valkey or Redis.
 
-This module only re-exports the public API, importing each name on first use. All errors are in `echomq.errors`; the
-verbs are in `echomq.jobs`, `echomq.lanes`, `echomq.flows`, `echomq.repeat`, `echomq.cron`, `echomq.admission`,
-`echomq.admin`, `echomq.metrics`, `echomq.workers` and `echomq.audit`.
+This module only re-exports the public API, importing each name on first use. docs/reference lists that API. All errors
+are in `echomq.errors`; the verbs are in `echomq.jobs`, `echomq.lanes`, `echomq.flows`, `echomq.repeat`, `echomq.cron`,
+`echomq.admission`, `echomq.admin`, `echomq.metrics`, `echomq.workers` and `echomq.audit`.
 """
 
 from typing import TYPE_CHECKING
@@ -10,22 +10,32 @@ from typing import TYPE_CHECKING
 from echomq.identity.version import __version__ as __version__
 
 __all__ = [
+    "Address",
     "AttemptInfo",
     "Bound",
+    "BoundJob",
+    "Call",
+    "CallOrFlow",
     "Cancel",
     "Cancellation",
     "Cancelled",
     "CatchUp",
     "Child",
+    "Client",
     "Codec",
+    "CoroutineJob",
     "Cron",
+    "CronOptionsDict",
     "Cursor",
+    "DeclaredCronDict",
+    "DeclaredEveryDict",
     "Dedup",
     "Depends",
     "Discard",
     "EchoMQ",
     "EchoMQError",
     "Every",
+    "EveryOptionsDict",
     "Exponential",
     "Failure",
     "FailureInfo",
@@ -40,32 +50,51 @@ __all__ = [
     "Job",
     "JobCancelled",
     "JobContext",
+    "JobDecorator",
+    "JobEvents",
     "JobFailed",
+    "JobFunction",
     "JobHistory",
     "JobInfo",
+    "JobOptionsDict",
     "JobPage",
+    "JobSchedule",
     "JobSearch",
+    "JobStatus",
     "Lane",
     "LaneInfo",
     "Middleware",
+    "PlainJob",
+    "Plan",
+    "Policy",
     "Queue",
     "QueueInfo",
     "QueueProblem",
+    "QueueSettingsDict",
     "Registered",
     "Registration",
+    "RemoteJob",
     "Retry",
+    "ReturnValue",
     "Schedule",
     "ScheduleInfo",
+    "Script",
+    "Seconds",
+    "SendOptionsDict",
     "Sending",
     "Signal",
     "Snooze",
+    "SpanDict",
     "State",
     "StepInfo",
     "Success",
     "Supervisor",
     "Suspended",
+    "TimedJob",
+    "UntypedRemoteJob",
     "Worker",
     "WorkerInfo",
+    "WorkerOptionsDict",
     "aconnect",
     "admin",
     "admission",
@@ -110,11 +139,12 @@ if TYPE_CHECKING:
         testing,
         workers,
     )
-    from echomq.app.client.job_handle import Job
+    from echomq.app.client.client import Client
+    from echomq.app.client.job_handle import Job, JobEvents
     from echomq.app.client.lane_handle import Lane
-    from echomq.app.client.queue_handle import Queue
+    from echomq.app.client.queue_handle import Queue, QueueSettingsDict
     from echomq.app.client.send_hooks import Sending
-    from echomq.app.client.send_options import Dedup
+    from echomq.app.client.send_options import Dedup, SendOptionsDict
     from echomq.app.echomq import EchoMQ
     from echomq.app.errors import JobCancelled, JobFailed
     from echomq.app.inspect.failures import FailureInfo
@@ -127,46 +157,66 @@ if TYPE_CHECKING:
     from echomq.app.inspector import Inspect, JobPage, JobSearch
     from echomq.app.jobs.callback_arguments import Failure, Success
     from echomq.app.jobs.cursor import Cursor
-    from echomq.app.jobs.flow import Flow, FlowJobs, Group, chain, chord, flow, group, may_fail
+    from echomq.app.jobs.decorator import JobDecorator
+    from echomq.app.jobs.decorator_options import JobOptionsDict
+    from echomq.app.jobs.flow import CallOrFlow, Flow, FlowJobs, Group, chain, chord, flow, group, may_fail
     from echomq.app.jobs.job_context import JobContext, current_job
-    from echomq.app.jobs.job_function import Bound
+    from echomq.app.jobs.job_function import Bound, BoundJob, CoroutineJob, JobFunction, PlainJob, TimedJob
     from echomq.app.jobs.middleware import Middleware
+    from echomq.app.jobs.remote import RemoteJob, UntypedRemoteJob
     from echomq.app.jobs.retry_snooze_discard import Cancel, Cancelled, Discard, Retry, Snooze, Suspended
     from echomq.app.payload.depends import Depends
     from echomq.app.payload.memo_values import Signal
     from echomq.app.payload.placeholders import Child, previous, results
+    from echomq.app.payload.return_values import ReturnValue
     from echomq.app.payload.user_codecs import Codec
-    from echomq.app.schedules.declared import Cron, Every
+    from echomq.app.processes.app_loader import Address
+    from echomq.app.schedules.declared import Cron, DeclaredCronDict, DeclaredEveryDict, Every
+    from echomq.app.schedules.job_schedule import JobSchedule
     from echomq.app.schedules.registration import Registered
     from echomq.app.schedules.schedule_handle import Schedule, ScheduleInfo
-    from echomq.app.schedules.schedule_options import CatchUp
+    from echomq.app.schedules.schedule_options import CatchUp, CronOptionsDict, EveryOptionsDict
+    from echomq.app.times import Seconds, SpanDict
     from echomq.app.worker.supervisor import Supervisor
-    from echomq.app.worker.worker import Worker
+    from echomq.app.worker.worker import Worker, WorkerOptionsDict
     from echomq.identity.errors import EchoMQError, InvalidInputError
     from echomq.identity.minter import mint
-    from echomq.protocol.backoff import Exponential, Fixed, Jitter
+    from echomq.protocol.backoff import Exponential, Fixed, Jitter, Policy
+    from echomq.protocol.call import Call, Plan
     from echomq.protocol.replies import State
+    from echomq.protocol.scripts import Script
     from echomq.protocol.verbs.admin import Cancellation
     from echomq.protocol.verbs.repeat import Registration
+    from echomq.protocol.verbs.results import JobStatus
     from echomq.wire import aconnect, connect
 else:
     _HOMES = {
+        "Address": "echomq.app.processes.app_loader",
         "AttemptInfo": "echomq.app.inspect.jobs",
         "Bound": "echomq.app.jobs.job_function",
+        "BoundJob": "echomq.app.jobs.job_function",
+        "Call": "echomq.protocol.call",
+        "CallOrFlow": "echomq.app.jobs.flow",
         "Cancel": "echomq.app.jobs.retry_snooze_discard",
         "Cancellation": "echomq.protocol.verbs.admin",
         "Cancelled": "echomq.app.jobs.retry_snooze_discard",
         "CatchUp": "echomq.app.schedules.schedule_options",
         "Child": "echomq.app.payload.placeholders",
+        "Client": "echomq.app.client.client",
         "Codec": "echomq.app.payload.user_codecs",
+        "CoroutineJob": "echomq.app.jobs.job_function",
         "Cron": "echomq.app.schedules.declared",
+        "CronOptionsDict": "echomq.app.schedules.schedule_options",
         "Cursor": "echomq.app.jobs.cursor",
+        "DeclaredCronDict": "echomq.app.schedules.declared",
+        "DeclaredEveryDict": "echomq.app.schedules.declared",
         "Dedup": "echomq.app.client.send_options",
         "Depends": "echomq.app.payload.depends",
         "Discard": "echomq.app.jobs.retry_snooze_discard",
         "EchoMQ": "echomq.app.echomq",
         "EchoMQError": "echomq.identity.errors",
         "Every": "echomq.app.schedules.declared",
+        "EveryOptionsDict": "echomq.app.schedules.schedule_options",
         "Exponential": "echomq.protocol.backoff",
         "Failure": "echomq.app.jobs.callback_arguments",
         "FailureInfo": "echomq.app.inspect.failures",
@@ -181,32 +231,51 @@ else:
         "Job": "echomq.app.client.job_handle",
         "JobCancelled": "echomq.app.errors",
         "JobContext": "echomq.app.jobs.job_context",
+        "JobDecorator": "echomq.app.jobs.decorator",
+        "JobEvents": "echomq.app.client.job_handle",
         "JobFailed": "echomq.app.errors",
+        "JobFunction": "echomq.app.jobs.job_function",
         "JobHistory": "echomq.app.inspect.history",
         "JobInfo": "echomq.app.inspect.jobs",
+        "JobOptionsDict": "echomq.app.jobs.decorator_options",
         "JobPage": "echomq.app.inspector",
+        "JobSchedule": "echomq.app.schedules.job_schedule",
         "JobSearch": "echomq.app.inspector",
+        "JobStatus": "echomq.protocol.verbs.results",
         "Lane": "echomq.app.client.lane_handle",
         "LaneInfo": "echomq.app.inspect.lanes",
         "Middleware": "echomq.app.jobs.middleware",
+        "PlainJob": "echomq.app.jobs.job_function",
+        "Plan": "echomq.protocol.call",
+        "Policy": "echomq.protocol.backoff",
         "Queue": "echomq.app.client.queue_handle",
         "QueueInfo": "echomq.app.inspect.queues",
         "QueueProblem": "echomq.app.inspect.health",
+        "QueueSettingsDict": "echomq.app.client.queue_handle",
         "Registered": "echomq.app.schedules.registration",
         "Registration": "echomq.protocol.verbs.repeat",
+        "RemoteJob": "echomq.app.jobs.remote",
         "Retry": "echomq.app.jobs.retry_snooze_discard",
+        "ReturnValue": "echomq.app.payload.return_values",
         "Schedule": "echomq.app.schedules.schedule_handle",
         "ScheduleInfo": "echomq.app.schedules.schedule_handle",
+        "Script": "echomq.protocol.scripts",
+        "Seconds": "echomq.app.times",
+        "SendOptionsDict": "echomq.app.client.send_options",
         "Sending": "echomq.app.client.send_hooks",
         "Signal": "echomq.app.payload.memo_values",
         "Snooze": "echomq.app.jobs.retry_snooze_discard",
+        "SpanDict": "echomq.app.times",
         "State": "echomq.protocol.replies",
         "StepInfo": "echomq.app.inspect.jobs",
         "Success": "echomq.app.jobs.callback_arguments",
         "Supervisor": "echomq.app.worker.supervisor",
         "Suspended": "echomq.app.jobs.retry_snooze_discard",
+        "TimedJob": "echomq.app.jobs.job_function",
+        "UntypedRemoteJob": "echomq.app.jobs.remote",
         "Worker": "echomq.app.worker.worker",
         "WorkerInfo": "echomq.app.inspect.workers",
+        "WorkerOptionsDict": "echomq.app.worker.worker",
         "aconnect": "echomq.wire",
         "chain": "echomq.app.jobs.flow",
         "chord": "echomq.app.jobs.flow",

@@ -12,5 +12,6 @@ from echomq.app.testing.enqueued import Enqueued
 from echomq.app.testing.mode import Trial
 from echomq.app.testing.server_mode import ServerTrial
 from echomq.app.testing.throwaway_server import Throwaway
+from echomq.protocol.verbs.for_tests import MovedTimes
 
-__all__ = ["Clock", "Drained", "Eager", "End", "Enqueued", "Ran", "ServerTrial", "Throwaway", "Trial"]
+__all__ = ["Clock", "Drained", "Eager", "End", "Enqueued", "MovedTimes", "Ran", "ServerTrial", "Throwaway", "Trial"]

@@ -66,18 +66,9 @@ PROTOCOLS = {
 }
 """The special methods that a program may use without naming them."""
 
-RENAMED = {
-    "Callback": "Follow",
-    "JobSchedule": "Recurrence",
-    "JobStatus": "Ending",
-    "MovedTimes": "Hastened",
-    "RetryReply": "Retried",
-}
-"""Classes that a program is handed and never imports, with the names that the promises know them by."""
-
 INNER = {
-    *("ActiveJobs", "Backend", "BlockingConnection", "Connections", "DrainOptions", "Envelope", "MessageBuffer"),
-    *("PoolMember", "ResultWaiter", "ScenarioQueue", "SendOptions", "ServerUnderTest", "Sharer"),
+    *("ActiveJobs", "App", "Backend", "BlockingConnection", "Connections", "DrainOptions", "Envelope"),
+    *("MessageBuffer", "PoolMember", "ResultWaiter", "ScenarioQueue", "SendOptions", "ServerUnderTest", "Sharer"),
 }
 """Classes that no module exports, whose values EchoMQ alone makes. Their members are no promise. What gives such a
 value is one, and so is what wants it, unless a program has no way to get it."""
@@ -111,7 +102,7 @@ def _split(line: str) -> tuple[str, str]:
 
 
 def things() -> Iterator[tuple[str, Any, list[Member]]]:
-    """All that modules export; then, by their names alone, the classes that a program is handed and never imports."""
+    """All that modules export; then, by their names alone, any classes that a program is handed and cannot import."""
     modules = [importlib.import_module(name) for name in MODULES]
     found = [(f"{module.__name__}.{name}", getattr(module, name)) for module in modules for name in module.__all__]
     known = {thing for _, thing in found if isinstance(thing, type)}
@@ -120,9 +111,7 @@ def things() -> Iterator[tuple[str, Any, list[Member]]]:
         members[name] = list(_members(name, thing))
         for member in members[name]:
             handed = member.gives - known
-            found += [
-                (RENAMED.get(each.__name__, each.__name__), each) for each in handed if each.__name__ not in INNER
-            ]
+            found += [(each.__name__, each) for each in handed if each.__name__ not in INNER]
             known |= handed
     for name, thing in found:
         yield name, thing, [m for m in members[name] if INNER.isdisjoint(each.__name__ for each in m.takes - known)]

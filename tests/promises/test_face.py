@@ -8,12 +8,17 @@ from __future__ import annotations
 import pytest
 
 import echomq
-from promises.face import broken, face, read
+from promises.face import broken, face, read, things
 
 
 def test_everything_promised_is_there() -> None:
     if wrong := broken(read(), face()):
         pytest.fail("\n".join(wrong), pytrace=False)
+
+
+def test_every_class_that_a_program_is_handed_can_be_imported() -> None:
+    unnamed = [f"{thing.__module__}.{name}" for name, thing, _ in things() if "." not in name]
+    assert unnamed == [], "export these from a public module, or list them in INNER"
 
 
 @pytest.mark.parametrize(

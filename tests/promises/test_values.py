@@ -8,20 +8,23 @@ from __future__ import annotations
 import ast
 import copy
 import dataclasses
+import importlib
 import pickle
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-import echomq
-from promises.face import things
+from promises.face import MODULES
 
 VALUES = Path(__file__).with_name("values.txt").read_text().splitlines()
-NAMED_TUPLES = [line for line in VALUES if line.startswith(("Claimed(", "Service(", "echomq.jobs.Finished("))]
+NAMED_TUPLES = [
+    line
+    for line in VALUES
+    if line.startswith(("echomq.jobs.Claimed(", "echomq.jobs.Finished(", "echomq.wire.Service("))
+]
 STRUCTS = [line for line in VALUES if line.startswith(("echomq.Failure(", "echomq.Success("))]
-NAMES: dict[str, Any] = {"echomq": echomq} | {name: thing for name, thing, _ in things() if "." not in name}
-NAMES["Claimed"] = echomq.runtime.Claimed
+NAMES: dict[str, Any] = {module: importlib.import_module(module) for module in MODULES}
 
 
 def made(line: str) -> tuple[Any, dict[str, Any]]:

@@ -11,7 +11,7 @@ from echomq.protocol.replies import Counts, State, as_int, as_list, as_pairs, as
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import check_job
 
-__all__ = ["count", "counts", "progress", "row", "state"]
+__all__ = ["Counts", "count", "counts", "progress", "row", "state"]
 
 _COUNTS = script("counts")
 _STATE = script("state")
