@@ -1,4 +1,4 @@
-"""A job and its data in one transaction of SQLAlchemy (docs/outbox.md). It needs `pip install 'echomq[outbox]'`."""
+"""A job and its data in one transaction (docs/outbox.md). It needs `pip install 'sqlalchemy[asyncio]'`."""
 
 from echomq.integrations.extras import needs
 

@@ -310,9 +310,9 @@ with mq.testing(os.environ["SERVER"]), override_settings(TASKS=off):
     assert '"eager": True' in manage("echomq_worker", MORE_SETTINGS=settings).stderr
 
 
-def test_without_django_the_extra_is_named() -> None:
+def test_without_django_the_libraries_are_named() -> None:
     done = python("-c", "import sys; sys.modules['django'] = None; import echomq.django")
-    assert "pip install 'echomq[django]'" in done.stderr
+    assert "pip install django django-tasks" in done.stderr
 
 
 WITH_OUTBOX = 'TASKS["default"]["OPTIONS"]["outbox"] = True'

@@ -9,12 +9,16 @@ import pytest
 
 
 @pytest.mark.parametrize(
-    ("extra", "library"),
-    [("prometheus", "prometheus_client"), ("opentelemetry", "opentelemetry"), ("sentry", "sentry_sdk")],
+    ("extra", "library", "package"),
+    [
+        ("prometheus", "prometheus_client", "prometheus-client"),
+        ("opentelemetry", "opentelemetry", "opentelemetry-api"),
+        ("sentry", "sentry_sdk", "sentry-sdk"),
+    ],
 )
-def test_the_missing_extra_is_named(extra: str, library: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_missing_library_is_named(extra: str, library: str, package: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, library, None)
     for module in (f"echomq.{extra}", f"echomq.integrations.{extra}"):
         monkeypatch.delitem(sys.modules, module, raising=False)
-    with pytest.raises(ImportError, match=rf"pip install 'echomq\[{extra}\]'"):
+    with pytest.raises(ImportError, match=f"pip install {package}$"):
         import_module(f"echomq.{extra}")

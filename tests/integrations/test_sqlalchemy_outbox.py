@@ -630,7 +630,7 @@ except ImportError as error:
 import echomq.integrations.outbox_relay
 print("echomq.runtime" in sys.modules)
 """
-    assert python("-c", program).stdout.endswith("pip install 'echomq[outbox]'\nFalse\n")
+    assert python("-c", program).stdout.endswith("pip install 'sqlalchemy[asyncio]'\nFalse\n")
 
 
 class Reversed:

@@ -219,6 +219,7 @@ def test_one_that_went_from_the_code_is_named(server: Server, queue: str, caplog
         burst(mq)
     assert f"`echomq schedules {queue} 'my digest' --cancel`" in caplog.text
     assert "a schedule creates it" in caplog.text
+    assert f"`echomq schedules {queue} NAME --remove` ends it" in caplog.text
 
 
 def test_schedules_can_be_turned_off(server: Server, queue: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -42,4 +42,4 @@ def test_the_missing_extra_is_named() -> None:
     program = "import sys; sys.modules['prometheus_client'] = None; from echomq.cli import main; main()"
     done = python("-c", program, "prometheus")
     assert (done.returncode, done.stderr.count("\n")) == (2, 1)
-    assert "pip install 'echomq[prometheus]'" in done.stderr
+    assert "pip install prometheus-client" in done.stderr

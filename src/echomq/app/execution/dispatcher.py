@@ -255,7 +255,7 @@ class Dispatcher:
         why += "; if its module is missing, name it in EchoMQ(imports=[...]) or with --import"
         if envelope.slot_ms is not None:
             command = f"echomq schedules {shlex.quote(queue)}"
-            why += f"; a schedule creates it: `{command}` names it, and `{command} NAME --cancel` ends it"
+            why += f"; a schedule creates it: `{command}` names it, and `{command} NAME --remove` ends it"
         return self._leave_to_others(queue, claimed, why)
 
     def _leave_to_others(self, queue: str, claimed: Claimed, why: str) -> Outcome | Awaitable[Outcome]:

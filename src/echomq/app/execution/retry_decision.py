@@ -1,4 +1,7 @@
-"""Decides whether a job that raised is retried, and after what delay, or is snoozed, discarded or cancelled."""
+"""Decides whether a job that raised is retried, and after what delay, or is snoozed, discarded or cancelled.
+
+The backoff policies, which compute the delays, are in protocol/backoff.py.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Watches Python files for `--reload`. Needs `watchfiles`: `pip install 'echomq[reload]'`."""
+"""Watches Python files for `--reload`. Needs `pip install watchfiles`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def watch(folder: Path, changed: Callable[[list[str]], None]) -> Callable[[], No
         from watchfiles import PythonFilter
         from watchfiles import watch as changes
     except ImportError:
-        raise InvalidInputError("--reload needs watchfiles: pip install 'echomq[reload]'") from None
+        raise InvalidInputError("--reload needs watchfiles: pip install watchfiles") from None
     end = threading.Event()
 
     def run() -> None:

@@ -29,7 +29,7 @@ def prometheus(
     """Serve the queues' metrics to Prometheus.
 
     One exporter covers all workers. It runs on while the server is away, and then reports echomq_up 0. It asks for no
-    password, and shows only counts, times and the names of queues and jobs. Needs echomq[prometheus].
+    password, and shows only counts, times and the names of queues and jobs. Needs the library prometheus-client.
 
     Exit codes: 0 stopped by Ctrl-C or SIGTERM; 1 cannot listen; 2 invalid arguments.
 
