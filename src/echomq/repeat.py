@@ -1,4 +1,4 @@
-"""Verbs for schedules with a plain period. Re-exports `echomq.protocol.verbs.repeat`."""
+"""Verbs for schedules with a plain period."""
 
 from echomq.protocol.verbs.repeat import *  # noqa: F403  (a re-export)
 from echomq.protocol.verbs.repeat import __all__ as __all__

@@ -149,4 +149,4 @@ minter: Final = Minter()
 """The process's own minter: connectors inject their leased node here."""
 
 mint: Final = minter.mint
-"""Return a new id from the process's minter."""
+"""Return a new job id, without contacting the server: `send.options(id=mint())`."""

@@ -66,23 +66,24 @@ class ConnectorOptionsDict(TypedDict, total=False):
 class ConnectorOptions:
     """Options for `connect` and `aconnect`. An invalid value raises `InvalidInputError`.
 
-    `fence`: the version string that the deployment must have (protocol §11).
-    `timeout`: seconds that each call waits for a server that is away, loading or busy.
-    `patience`: replaces `timeout` with seconds that count from when the server went away, so that later calls fail
-    after one try. It does not apply until a server has answered once.
-    `connect_timeout`: seconds of silence after which a connect fails. Defaults to the URL's, else to `timeout` if you
-    change that, else to 2.
-    `call_timeout`: seconds of silence after which a connection with an unanswered call is dropped. The URL's replaces
-    the default.
-    `primary_only`: refuse a replica from the start, instead of from the first write.
-    `replicas`: how many replicas must have a send or a completion before it returns. Defaults to the URL's.
-    `replica_patience`: seconds that they are waited for once they fall behind. Defaults to `patience`, else `timeout`.
-    `max_pending`: the number of unanswered calls above which the connector refuses new ones.
-    `name`: shown by CLIENT LIST after `echomq:`.
-    `lease_node`: whether to lease the minter's node from the server.
-    `tls`: your own context, which overrides the URL's TLS options.
-    `wire`: 4 runs scripts; 6 sends native commands and refuses a server without them; `"auto"` checks on every connect
-    and uses the commands the server has (protocol §5). Defaults to the URL's `wire`, or else 4.
+    Args:
+        fence: The version string that the deployment must have (protocol §11).
+        timeout: Seconds that each call waits for a server that is away, loading or busy.
+        patience: Replaces `timeout` with seconds that count from when the server went away, so that later calls fail
+            after one try. It does not apply until a server has answered once.
+        connect_timeout: Seconds of silence after which a connect fails. Default: the URL's, else `timeout` if you
+            change that, else 2.
+        call_timeout: Seconds of silence after which a connection with an unanswered call is dropped. The URL's replaces
+            the default.
+        primary_only: Refuse a replica from the start, instead of from the first write.
+        replicas: How many replicas must have a send or a completion before it returns. Default: the URL's.
+        replica_patience: Seconds that they are waited for once they fall behind. Default: `patience`, else `timeout`.
+        max_pending: The number of unanswered calls above which the connector refuses new ones.
+        name: Shown by CLIENT LIST after `echomq:`. Default: `python-` and the process id.
+        lease_node: Whether to lease the minter's node from the server.
+        tls: Your own context, which overrides the URL's TLS options.
+        wire: 4 runs scripts; 6 sends native commands and refuses a server without them; `"auto"` checks on every
+            connect and uses the commands the server has (protocol §5). Default: the URL's `wire`, or else 4.
     """
 
     fence: str = FENCE

@@ -53,6 +53,7 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         name: The job's name. It is empty in a handle from `mq.handle()` or `mq.find()`.
         queue: The job's queue.
         duplicate: Whether the send added nothing, because this job already had the deduplication key or the id.
+        mq: The app that the handle belongs to.
         keeps_result: False if the job was sent with a `result_ttl` of zero.
     """
 

@@ -68,8 +68,10 @@ class Retry(Instruction):
 class Discard(Instruction):
     """Raise this in a job that can never succeed: `raise Discard("no such customer")`.
 
-    The job is dead at once. Its error is the word `discarded` and the reason. `on_dead` is called, but `on_failure` is
-    not.
+    The job is dead at once. It calls `on_dead`, but not `on_failure`.
+
+    Args:
+        reason: Why. It is stored as the job's error, after the word `discarded`.
     """
 
     def __init__(self, reason: str, /) -> None:
@@ -82,6 +84,9 @@ class Cancelled(Instruction):
 
     `current_job().raise_if_cancelled()` raises it after a cancel request. A job can also cancel itself with `raise
     Cancel("the order is gone")`.
+
+    Args:
+        reason: Why. It becomes part of the job's error.
     """
 
     def __init__(self, reason: str = "cancelled", /) -> None:
