@@ -25,6 +25,8 @@ class Reference(griffe.Extension):
             if isinstance(each, griffe.Function):
                 for parameter in each.parameters:
                     parameter.default = _value(parameter.default, pkg)
+                    if (written := str(parameter.annotation)) in ("P.args", "P.kwargs"):
+                        parameter.annotation = written  # or it is shortened to `args`
         for each in objects:
             if each.docstring and {"Args:", "Raises:"}.intersection(each.docstring.lines):
                 _tidy(each.docstring.parsed, errors)
@@ -88,15 +90,16 @@ def _fields(owner: griffe.Class) -> list[griffe.Attribute]:
 
 
 def _list_fields(owner: griffe.Class, fields: list[griffe.Attribute]) -> None:
-    """Move the fields into the docstring, unless that lists its arguments or attributes itself."""
+    """Move the fields into the docstring, unless that lists its own, or the class only combines two others."""
     if owner.docstring is None or not fields:
         return
+    sections = owner.docstring.parsed  # while the fields are there, since it takes their types
+    only_combines = len(owner.bases) > 1 and not owner.members
     for each in fields:
         owner.members.pop(each.name, None)
-    if {"Args:", "Attributes:"}.intersection(owner.docstring.lines):
+    if only_combines or {"Args:", "Attributes:"}.intersection(owner.docstring.lines):
         return
     title = "Options:" if owner.name.endswith("Dict") else "Fields:" if fields[0].annotation else "Members:"
-    sections = owner.docstring.parsed
     bare = [
         f"`{each.name}: {each.annotation}`" if each.annotation else f"`{each.name}`"
         for each in fields

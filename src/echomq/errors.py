@@ -1,4 +1,4 @@
-"""Every error that EchoMQ raises. All derive from `EchoMQError`."""
+"""Every error and warning that EchoMQ raises. All errors derive from `EchoMQError`."""
 
 from typing import TYPE_CHECKING
 

@@ -1,4 +1,4 @@
-"""Subscribe to a queue's events with `events(conn, queue)`, on a blocking or an async connector (protocol §10)."""
+"""Subscribe to a queue's events with `events(conn, queue)`, on a blocking or an async connector."""
 
 from echomq.runtime.events.subscriber import AsyncEvents, Event, Events, events
 

@@ -18,4 +18,4 @@ class InvalidInputError(EchoMQError, ValueError):
 
 
 class IdError(InvalidInputError):
-    """A value is not a valid id of the expected kind (protocol §1)."""
+    """A value is not an id of the expected kind. A job's id looks like `JOB0NgWEfAEJfs`."""

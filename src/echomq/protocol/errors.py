@@ -107,7 +107,7 @@ _TEMPORARY: Final = NOT_NOW | HALF_MOVED | UNSERVED | {Refusal.PRIMARY_DOWN}
 
 
 class QueueNameError(InvalidInputError):
-    """A queue name that protocol §2 does not allow."""
+    """A queue's name is not valid. The message says which rule it breaks."""
 
 
 class PayloadTooLargeError(InvalidInputError):
@@ -115,7 +115,7 @@ class PayloadTooLargeError(InvalidInputError):
 
 
 class JobCancelledError(EchoMQError):
-    """Raised inside a job by `raise_if_cancelled`. The job ends and is not retried."""
+    """Ends a job as cancelled. A `CancelToken` raises it in the handler of a low-level `Consumer`."""
 
 
 class ServerError(EchoMQError):
@@ -148,11 +148,11 @@ class StateError(ServerError):
 
 
 class RateError(ServerError):
-    """`EMQRATE`: the queue is at a ceiling."""
+    """`EMQRATE`: the queue has reached its concurrency or rate limit."""
 
 
 class ServerFullError(ServerError):
-    """The server is at `maxmemory` and refused to add data (protocol §5)."""
+    """The server is at `maxmemory` and refused to add data."""
 
 
 class UnexpectedReplyError(ServerError):
@@ -168,10 +168,7 @@ class ConnectError(WireError):
 
 
 class NativeMissingError(ConnectError):
-    """The server does not answer the native commands that a connector on wire 6 sends (protocol §5).
-
-    Wire 4 needs none of them; `auto` uses those that a server has.
-    """
+    """The app or connector requires the native module, with `wire=6`, and the server does not have it."""
 
 
 class DisconnectedError(WireError):
@@ -201,7 +198,7 @@ class OverloadedError(WireError):
 
 
 class FenceError(WireError):
-    """The deployment speaks another version of the protocol (protocol §11)."""
+    """The server holds data of another version of the protocol."""
 
     def __init__(self, message: str, *, ours: str, theirs: str) -> None:
         super().__init__(message)

@@ -38,6 +38,7 @@ class Group(Generic[R_co]):
     """Calls that are sent together: independent ones, or the members of the group that a chain ends with."""
 
     members: tuple[Flow[R_co], ...]
+    """The calls and flows, in the order they were given."""
 
     def enqueue(self) -> list[Job[R_co]]:
         """Enqueue all members and return their handles in order. A flow's handle is that of its last job.

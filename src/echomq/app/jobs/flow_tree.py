@@ -37,11 +37,11 @@ class FlowJobs(Generic[R_co]):
             yield from child
 
     async def result(self, timeout: Seconds | None = None) -> R_co:  # noqa: ASYNC109  (as `Job.result`)
-        """Wait for the result of the flow's last job. See `Job.result`."""
+        """Async version of `get`."""
         return await self.job.result(timeout)
 
     def get(self, timeout: Seconds | None = None) -> R_co:
-        """Blocking version of `result`. See `Job.get`."""
+        """Wait for the flow's last job, and return its result. It waits and raises as that job's own `get` does."""
         return self.job.get(timeout)
 
 

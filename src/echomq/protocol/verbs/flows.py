@@ -80,6 +80,7 @@ __all__ = [
 ]
 
 MAX_LEVELS = 100
+"""How many levels deep a flow may be."""
 
 MOST_SHARING = 1_000
 """The most parents of one child. Its end leaves a notice for each, in one step of the server."""

@@ -122,6 +122,7 @@ class LimitHit(Step):
 
 
 Observer: TypeAlias = Callable[[Step], object]
+"""A function that is called with each `Step`."""
 
 
 class Telemetry:

@@ -20,11 +20,14 @@ S = TypeVar("S", bound=AsyncSubscription | Subscription)
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """An event about a job. `more` holds its other fields, all as strings."""
+    """An event about a job."""
 
     event: str
+    """What happened, such as `progress`, `completed` or `dead`."""
     job: str
+    """The job's id."""
     more: Mapping[str, str]
+    """The event's other fields, all as strings."""
 
     @property
     def error(self) -> str | None:
