@@ -313,7 +313,7 @@ class JobSearch:
         return await self._mq.arun(self._apply("retry"))
 
     def promote(self) -> int:
-        """Make all matching scheduled jobs due now, and return how many. A retrying job skips the rest of its backoff."""
+        """Make all matching scheduled jobs due now, and return how many. That cuts a backoff short."""
         self._mq.warn_on_a_loop("promote")
         return self._mq.run(self._apply("promote"))
 
