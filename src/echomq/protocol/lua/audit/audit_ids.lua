@@ -1,0 +1,140 @@
+#!lua flags=no-writes
+-- audit ids: check these ids against the invariants, atomically (protocol §12.1).
+-- KEYS[1] -> any key of the queue
+-- ARGV -> an id, the number of lanes that it was seen in, these lanes' groups; and so on
+-- returns three lists: id, breach pairs; id, outstanding children per waiting parent; and, per child still awaited, its
+--   parent in this queue. A set of the wrong type counts as empty; audit_types.lua reports it.
+-- @include collect_garbage
+-- @include lane_counts
+-- @include flow_conflict
+collect_garbage(12)
+local NAMES = { pending = 'pending', active = 'active', schedule = 'scheduled', dead = 'dead' }
+local SUBKEY_TYPES = { dependencies = 'string', processed = 'hash', failed = 'hash', unsuccessful = 'hash' }
+local out, waiting_parents, awaiting_parents = {}, {}, {}
+
+-- Run a command; nil if the key has the wrong type.
+local function read(...)
+  local value = redis.pcall(...)
+  if type(value) ~= 'table' or not value.err then return value end
+  if string.find(value.err, 'WRONGTYPE', 1, true) ~= 1 then error(value.err) end
+  return nil
+end
+
+local function recorded(parent, subkey, id) return read('HEXISTS', row_of(parent) .. ':' .. subkey, id) == 1 end
+
+-- Whether the parent still waits for this child. A death that failed the parent does not end the wait (protocol §8).
+local function awaited(id, parent)
+  return not recorded(parent, 'processed', id) and not recorded(parent, 'unsuccessful', id)
+end
+
+-- Whether the parent is waiting with no record of a death that should have killed it. A reprocessed parent has one.
+local function missed_death(id, parent)
+  if not awaited(id, parent) or recorded(parent, 'failed', id) then return false end
+  local row = read_row(parent, 'state')
+  return row and row[1] == 'awaiting_children'
+end
+
+local function breach(id, text)
+  out[#out + 1] = id
+  out[#out + 1] = text
+end
+
+-- Return the sets that contain an id, the state that the last one implies, and a wrong score with the right one.
+local function found(id, groups, priority)
+  local places, name, off, right = {}, nil, nil, nil
+  local function look(set, place, state, scored)
+    local score = read('ZSCORE', set, id)
+    if not score then return end
+    places[#places + 1], name = place, state
+    local wanted = state == 'pending' and 0 - (tonumber(priority or nil) or 0) or 0
+    if not scored and tonumber(score) ~= wanted then off, right = score, wanted end
+  end
+  for _, set in ipairs({ 'pending', 'active', 'schedule', 'dead' }) do
+    look(base .. set, set, NAMES[set], set == 'active' or set == 'schedule')
+  end
+  for _, group in ipairs(groups) do look(lane_of(group), 'lane ' .. group, 'pending', false) end
+  if #places == 0 then look(base .. 'flow:held', 'pending', 'pending', false) end
+  return places, name, off, right
+end
+
+-- Whether a parent's subkeys have the right types. Reports a breach for each that does not.
+local function parent_keys_readable(id)
+  local types_ok = true
+  for _, subkey in ipairs({ 'dependencies', 'processed', 'failed', 'unsuccessful' }) do
+    local is = redis.call('TYPE', row_of(id) .. ':' .. subkey).ok
+    if is ~= 'none' and is ~= SUBKEY_TYPES[subkey] then
+      breach(id, 'wrong type: its :' .. subkey .. ' is a ' .. is .. ', not a ' .. SUBKEY_TYPES[subkey])
+      types_ok = false
+    end
+  end
+  return types_ok
+end
+
+-- Whether a job's wait should be over, but it is not due (protocol §15). One that was delayed since then, or has failed
+-- before it loaded its memo, is due at another time for a reason.
+local function has_missed_news(id, waits)
+  local row = read_row(id, 'attempts', 'memo', 'child_news')
+  if string.match(row[2] or '', '^%d+') ~= row[1] then return false end
+  local has_come = read('HEXISTS', row_of(id), 'm:' .. waits) == 1
+  if string.sub(waits, 1, 7) == 'gather:' then has_come = row[3] == '1' end
+  -- @include now
+  return has_come and (tonumber(read('ZSCORE', base .. 'schedule', id) or nil) or 0) > now
+end
+
+local i = 1
+while i <= #ARGV do
+  local id, groups, seen = ARGV[i], {}, {}
+  local row = read_row(id, 'state', 'group', 'parent', 'parent_queue', 'parent_policy', 'priority', 'waits', 'reached')
+  local function note(group)
+    if not seen[group] then groups[#groups + 1] = group end
+    seen[group] = true
+  end
+  for n = i + 2, i + 1 + tonumber(ARGV[i + 1]) do note(ARGV[n]) end
+  if row and row[2] then note(row[2]) end
+  i = i + 2 + tonumber(ARGV[i + 1])
+  local places, name, off, right = found(id, groups, row and row[6])
+  local where = table.concat(places, ', ')
+  local state = row and row[1] or 'missing'
+  if not row then
+    local is = redis.call('TYPE', row_of(id)).ok
+    if #places > 0 then
+      breach(id, 'ghost: in ' .. where .. ' without a row')
+    elseif is ~= 'none' then
+      breach(id, 'wrong type: its row is a ' .. is .. ', not a hash')
+    end
+  elseif #places > 1 then
+    breach(id, 'in several places: ' .. where)
+  elseif #places == 0 then
+    local readable = state ~= 'awaiting_children' or parent_keys_readable(id)
+    local waits = readable and tonumber(read('GET', row_of(id) .. ':dependencies') or nil) or 0
+    if state ~= 'awaiting_children' then
+      breach(id, 'stray: a row in no place, its state is ' .. state)
+    elseif not readable then
+      waits = 0
+    elseif waits < 1 then
+      breach(id, 'held, and waits for no child')
+    end
+    -- While a large flow is being built, its parents lack children.
+    if state == 'awaiting_children' and waits > 0 and redis.call('EXISTS', base .. 'flow:adding') == 0 then
+      waiting_parents[#waiting_parents + 1] = id
+      waiting_parents[#waiting_parents + 1] = waits
+    end
+  elseif state ~= name then
+    breach(id, 'state ' .. state .. ' but in ' .. where)
+  elseif where == 'pending' and row[2] then
+    breach(id, 'carries group ' .. row[2] .. ' but lies in flat pending')
+  elseif name == 'pending' and where ~= 'pending' and where ~= 'lane ' .. (row[2] or '') then
+    breach(id, 'carries ' .. (row[2] and 'group ' .. row[2] or 'no group') .. ' but lies in ' .. where)
+  end
+  if row and row[3] and (row[4] or THIS_QUEUE) == THIS_QUEUE and awaited(id, row[3]) then awaiting_parents[#awaiting_parents + 1] = row[3] end
+  -- With a `parent_queue`, the notice goes through the outbox and may still be there.
+  if where == 'dead' and row and row[3] and not row[4] and row[5] ~= 'id' and missed_death(id, row[3]) then
+    breach(row[3], 'held, and was never told that its child ' .. id .. ' is dead')
+  end
+  if row and row[7] and row[7] ~= row[8] then breach(id, 'waits for ' .. row[7] .. ', which it has not reached') end
+  if row and row[7] and state == 'scheduled' and has_missed_news(id, row[7]) then
+    breach(id, 'waits for ' .. row[7] .. ', which has come')
+  end
+  if row and off then breach(id, 'scores ' .. off .. ' in ' .. where .. ', not ' .. right) end
+end
+return { out, waiting_parents, awaiting_parents }

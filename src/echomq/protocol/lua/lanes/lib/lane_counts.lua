@@ -1,0 +1,67 @@
+-- Lane bookkeeping (protocol §6). The ring lists, once each, exactly the lanes that have jobs, are neither paused nor
+-- resting and are below their limit; a long ring may also have stale entries. `gactive` counts each lane's
+-- active jobs.
+-- @include key_prefix
+-- @include best_effort
+-- @include stale_entries
+
+local function lane_of(group) return base .. 'g:' .. group .. ':pending' end
+
+-- For a script that reads many lanes: after this, a setting that no lane has is not read. What writes one sets its flag.
+local any_paused, any_limit, any_resting = true, true, true
+
+local function skip_absent_settings()
+  -- A key counts as often as it is named.
+  local found = redis.call('EXISTS', base .. 'paused', base .. 'glimit', base .. 'glimit')
+  any_paused, any_limit = found % 2 == 1, found >= 2
+  any_resting = any_limit and redis.call('EXISTS', base .. 'resting') == 1
+end
+
+-- Return how many of a lane's jobs could be claimed now, were it not for its rate. It never reads the clock, because
+-- update_ring trusts an earlier answer: a rest lasts until `promote` ends it. Every resting lane is in `glimit`.
+local function lane_claimable(group)
+  local depth = redis.call('ZCARD', lane_of(group))
+  if depth == 0 or (any_paused and redis.call('SISMEMBER', base .. 'paused', group) == 1) then return 0 end
+  local limit = any_limit and redis.call('HGET', base .. 'glimit', group)
+  if not limit then return depth end
+  if any_resting and best_effort('ZSCORE', base .. 'resting', group) then return 0 end
+  limit = tonumber(limit)
+  if not limit then return depth end
+  local active = tonumber(redis.call('HGET', base .. 'gactive', group) or nil) or 0
+  return math.max(math.min(depth, limit - active), 0)
+end
+
+local function lane_open(group) return lane_claimable(group) > 0 end
+
+-- Call after anything that may have opened or closed a lane. `before` is its earlier lane_claimable; without it, the
+-- whole ring may be searched. Returns how many more jobs are claimable now, which is the number of wakes to push
+-- (protocol §12.2).
+local function update_ring(group, before)
+  local served = lane_claimable(group)
+  if served > 0 and before ~= nil and before > 0 then return math.max(served - before, 0) end
+  local ring = base .. 'ring'
+  local length = redis.call('LLEN', ring)
+  if before == nil or length <= SHORT_RING then
+    if served > 0 then
+      if not redis.call('LPOS', ring, group) then redis.call('RPUSH', ring, group) end
+    elseif redis.call('LREM', ring, 0, group) > 0 then
+      stale_entries().write(group, 0)
+    end
+  elseif before > 0 then
+    stale_entries().close(group)
+  elseif served > 0 and best_effort('HEXISTS', base .. 'ring:stale', group) == 1 then
+    local stale = stale_entries()
+    redis.call('RPUSH', ring, group)
+    stale.write(group, (stale.read(group)), stale.head() + length)
+  elseif served > 0 and redis.call('LINDEX', ring, -1) ~= group then
+    -- The last entry is this lane's if a claim is just serving it.
+    redis.call('RPUSH', ring, group)
+  end
+  return math.max(served - (before or 0), 0)
+end
+
+-- For one job, or n. Call update_ring afterwards, once the lane's contents are final.
+local function decrement_lane_active(group, n)
+  local left = best_effort('HINCRBY', base .. 'gactive', group, (n or 1) == 1 and '-1' or -n) or 0
+  if left <= 0 then best_effort('HDEL', base .. 'gactive', group) end
+end

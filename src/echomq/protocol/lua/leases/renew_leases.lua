@@ -1,0 +1,43 @@
+#!lua flags=allow-oom
+-- renew leases: extend the leases of active jobs, lock them for two lease periods and return their cancel requests
+-- (protocol §2, §3, §7).
+-- Workers use this. extend.lua and extend_many.lua only move the deadlines.
+-- KEYS[1] -> active
+-- ARGV[1] -> base   ARGV[2] -> lease ms   ARGV[3] -> field: the row's `lock` field too, where the server knows
+--   hash-field
+-- TTL; or ''
+-- then id, token per job
+-- returns {ids that were not extended: stale, not active or gone}, {id, reason of each that is to be cancelled};
+--   ERR lease, ERR arity, before the first write
+-- @include lease
+-- @include check_shape
+-- @include read_row
+local wrong = check_list_shape('keep', 3, 2)
+if wrong then return wrong end
+local deadline, refused = lease_until('keep', ARGV[2])
+if not deadline then return refused end
+-- Servers accept no field expiry beyond 2^46 ms.
+local two_leases = string.format('%.0f', math.min(2 * (deadline - now), 70368744177664))
+local lost, cancelled = {}, {}
+for i = 4, #ARGV, 2 do
+  local id, token = ARGV[i], ARGV[i + 1]
+  local row = read_row(id, 'attempts', 'cancel')
+  if not row then redis.call('ZREM', KEYS[1], id) end
+  if row and row[1] == token and redis.call('ZSCORE', KEYS[1], id) then
+    redis.call('ZADD', KEYS[1], 'XX', deadline, id)
+    redis.call('SET', row_of(id) .. ':lock', token, 'PX', two_leases)
+    if ARGV[3] == 'field' then
+      redis.call('HSET', row_of(id), 'lock', token)
+      if redis.pcall('HPEXPIRE', row_of(id), two_leases, 'FIELDS', 1, 'lock').err then
+        redis.call('HDEL', row_of(id), 'lock')
+      end
+    end
+    if row[2] then
+      cancelled[#cancelled + 1] = id
+      cancelled[#cancelled + 1] = row[2]
+    end
+  else
+    lost[#lost + 1] = id
+  end
+end
+return { lost, cancelled }

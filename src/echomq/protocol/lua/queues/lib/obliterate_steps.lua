@@ -1,0 +1,41 @@
+-- Shared by both obliterate scripts (protocol §7). Only obliterate.lua deletes the keys listed here, with the rows they
+-- point to. Keys of the wrong type point to nothing and would fail the script, so they are deleted first.
+-- The caller of obliterate_job has removed the job from its set.
+-- @include lane_counts
+-- @include delete_job
+local PLACES = { 'active', 'pending', 'schedule', 'dead', 'flow:held' }
+local REGISTRIES = { 'repeat', 'cron', 'plans' }
+local LANE_HASHES = { 'glimit', 'gactive', 'gweight', 'lanes' }
+-- These concern parents in other queues, so the caller of the scripts empties them.
+local OUTBOX, COPIES = 'flow:outbox', 'flow:backup'
+local HINTS = {
+  'ring:stale', 'ring:mended', 'lanes:jobs', 'lanes:rules', 'resting', 'turn:lane', 'declared', 'flow:parents',
+  'completed', 'completed:ends',
+  'wake', 'limiter', 'turn', 'workers', 'workers:info', 'flow:rejected', 'owed', 'metrics:completed',
+  'metrics:failed', 'metrics:completed:data', 'metrics:failed:data', 'metrics:failing',
+}
+
+local function delete_unless_type(kind, name)
+  if redis.call('TYPE', base .. name).ok ~= kind then redis.call('UNLINK', base .. name) end
+end
+
+local function delete_broken_lane(group) delete_unless_type('zset', 'g:' .. group .. ':pending') end
+
+local function delete_wrong_types()
+  for _, name in ipairs(PLACES) do delete_unless_type('zset', name) end
+  for _, name in ipairs(REGISTRIES) do delete_unless_type('zset', name) end
+  for _, name in ipairs(LANE_HASHES) do delete_unless_type('hash', name) end
+  delete_unless_type('list', 'ring')
+  delete_unless_type('list', 'flow:adding')
+  delete_unless_type('list', OUTBOX)
+  delete_unless_type('list', 'flow:rejected')
+  delete_unless_type('zset', COPIES)
+  delete_unless_type('set', 'paused')
+end
+
+local function obliterate_job(id)
+  local link = read_row(id, 'parent_queue', 'also', 'parent_policy')
+  for queue, parent in further_parents(link and not link[1] and link[2]) do leave_death(id, queue, parent, link[3], 'obliterated') end
+  delete_job(id, link and link[1] and 'obliterated')
+  redis.call('UNLINK', row_of(id) .. ':result', row_of(id) .. ':info', row_of(id) .. ':expired')
+end

@@ -1,0 +1,57 @@
+-- allowed_claims returns how many jobs may be claimed now and, if fewer than wanted, why: paused, ceiling or rate
+-- (protocol §7). spend_rate counts a claim's jobs against the rate limit, and returns whether some had expired and did
+-- not count. A window starts with its first job.
+-- These are the limits of a whole queue. For a lane's, see spend_lane_rate.lua and lane_counts.lua.
+-- @include now
+-- @include ceiling
+local most, period
+
+local function allowed_claims(want)
+  local meta = redis.call('HMGET', base .. 'meta', 'paused', 'max', 'period_ms', 'concurrency')
+  if meta[1] then return 0, 'paused' end
+  local why = ''
+  local room = ceiling_room(meta[4])
+  if room and room < want then want, why = math.max(room, 0), 'ceiling' end
+  most, period = tonumber(meta[2] or nil), tonumber(meta[3] or nil)
+  if not most or most < 1 or not period or period < 1 or period > 2 ^ 46 or period % 1 ~= 0 then most = nil end
+  if most then
+    local left = most - (tonumber(redis.call('GET', base .. 'limiter') or nil) or 0)
+    if left < 1 and redis.call('PTTL', base .. 'limiter') == -1 then
+      -- Another client left it without an expiry, which would block the queue forever.
+      redis.call('DEL', base .. 'limiter')
+      left = most
+    end
+    if left < want then want, why = math.max(left, 0), 'rate' end
+  end
+  return want, why
+end
+
+local function spend_rate(claimed, has_expired)
+  if not most then return false end
+  local n = 0
+  for i = 1, claimed do n = n + (has_expired(i) and 0 or 1) end
+  if n == 0 then return claimed > 0 end
+  local spent = best_effort('INCRBY', base .. 'limiter', n)
+  if not spent then
+    redis.call('SET', base .. 'limiter', n, 'PX', period)
+  elseif spent == n then
+    redis.call('PEXPIRE', base .. 'limiter', period)
+  end
+  return n < claimed
+end
+
+-- Count claimable jobs, up to 64, to decide how many wakes to push. Returns 0 if a claim would fail, and all that the
+-- limits allow if a key of the wrong type prevents counting.
+local function claimable()
+  local gated, room = pcall(allowed_claims, 64)
+  if not gated then return 0 end
+  local counted, waiting = pcall(waiting_up_to, room)
+  return counted and waiting or room
+end
+
+-- When the rate window ends, on the server's clock. A key lives through the millisecond in which it expires.
+-- Not `now` + PTTL: on Redis 7.0 the clock runs on during a script.
+local function window_end()
+  local expires = redis.call('PEXPIRETIME', base .. 'limiter')
+  return expires < 0 and now or math.max(expires, now) + 1
+end
