@@ -37,17 +37,22 @@ class FlowJobs(Generic[R_co]):
             yield from child
 
     async def result(self, timeout: Seconds | None = None) -> R_co:  # noqa: ASYNC109  (as `Job.result`)
-        """Wait for the result of the flow's last job. See `Job.result`."""
+        """Async version of `get`."""
         return await self.job.result(timeout)
 
     def get(self, timeout: Seconds | None = None) -> R_co:
-        """Blocking version of `result`. See `Job.get`."""
+        """Wait for the flow's last job, and return its result. It waits and raises as that job's own `get` does."""
         return self.job.get(timeout)
 
 
 @dataclass(frozen=True, slots=True)
 class Flow(Generic[R_co]):
-    """A job and the children it waits for. `R_co` is the job's return type. Flows nest up to 100 levels deep."""
+    """A job and the children that it waits for, ready to be sent. `Flow[R]` has the return type of that job.
+
+    Attributes:
+        parent: The call that runs last.
+        children: The flows that it waits for. A single job is a flow without children.
+    """
 
     parent: Bound[R_co]
     children: tuple[Flow[Any], ...]
