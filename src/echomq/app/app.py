@@ -48,6 +48,9 @@ R = TypeVar("R")
 DEFAULT_MAX_PAYLOAD: Final = 1024 * 1024
 """The default payload limit, in bytes."""
 
+_SCHEDULES_VARIABLE: Final = "ECHOMQ_SCHEDULES"
+"""Set it to `0` so that workers neither store schedules nor create their jobs, say on a developer's machine."""
+
 
 class App(Client, HookMethods):
     """A client with registered jobs. See `EchoMQ` for the arguments."""
@@ -95,7 +98,7 @@ class App(Client, HookMethods):
             send_hooks=self.middleware_stack.send_hooks,
         )
         self.fires_schedules = (
-            is_switched_on("ECHOMQ_SCHEDULES", "schedules") if schedules is None else flag("schedules", schedules)
+            is_switched_on(_SCHEDULES_VARIABLE, "schedules") if schedules is None else flag("schedules", schedules)
         )
         self.tz = checked_zone(tz) or self.tz
         self.keeps_history = flag("history", history)

@@ -156,7 +156,7 @@ def period_ms(what: str, delta: Seconds | None, parts: SpanDict = _NO_PARTS) -> 
     return span // MS
 
 
-def first_ms(what: str, span: Seconds) -> int:
+def nonnegative_ms(what: str, span: Seconds) -> int:
     """Convert a duration of zero or more to ms, rounded up. `math.inf` gives the longest span."""
     if span == math.inf:
         return MAX_SPAN_MS

@@ -21,7 +21,7 @@ from echomq.app.client.planned import Send
 from echomq.app.client.sending import Chunk, Sent, send_batches
 from echomq.app.client.stored_call import load_call, store_call
 from echomq.app.jobs.flow_tree import CallOrFlow, as_one
-from echomq.app.times import Seconds, first_ms
+from echomq.app.times import Seconds, nonnegative_ms
 from echomq.identity.text import cut
 from echomq.protocol.errors import EchoMQError, InvalidInputError, ServerFullError, WireError
 from echomq.protocol.limits import MAX_ONCE_KEY
@@ -172,4 +172,4 @@ def once_key(key: str) -> str:
 
 def forget_before(now: datetime, older_than: Seconds) -> datetime:
     """Return the instant before which `forget` deletes keys."""
-    return now - timedelta(milliseconds=min(first_ms("older_than", older_than), int(now.timestamp() * 1_000)))
+    return now - timedelta(milliseconds=min(nonnegative_ms("older_than", older_than), int(now.timestamp() * 1_000)))

@@ -317,7 +317,7 @@ def history_of(fields: dict[bytes, bytes]) -> ScheduleHistory:
 
 
 def entry_of(kind: ScheduleKind, name: str, reply: Reply) -> ScheduleRecord | None:
-    """Decode the reply of lua/lib/schedule_record.lua; None if there is no such schedule."""
+    """Decode the reply of schedule_record.lua; None if there is no such schedule."""
     items = as_list(reply)
     if not items:
         return None

@@ -217,7 +217,7 @@ def test_one_that_went_from_the_code_is_named(server: Server, queue: str, caplog
         synced(mq)
     with app(server, queue, None, name="other") as mq:
         burst(mq)
-    assert f"`echomq schedules {queue} 'my digest' --cancel`" in caplog.text
+    assert f"`echomq schedules {queue} 'my digest' --remove`" in caplog.text
     assert "a schedule creates it" in caplog.text
     assert f"`echomq schedules {queue} NAME --remove` ends it" in caplog.text
 

@@ -144,6 +144,6 @@ def test_a_schedule_whose_whole_package_has_gone_is_named_and_pruned(
     old, new = site.version("a", []), site.version("a", [])
     old.job(queue="a", schedule=Every(hours=1))(namespace["hourly"])
     start(old), start(new)
-    assert "`echomq schedules a reports.hourly --cancel`" in caplog.text
+    assert "`echomq schedules a reports.hourly --remove`" in caplog.text
     start(new, prune=True)
     assert site.stored() == {}

@@ -22,7 +22,7 @@ from echomq.app.did_you_mean import check_keywords
 from echomq.app.errors import JobDefinitionError
 from echomq.app.payload.json_values import encode_value, why_not_json
 from echomq.app.payload.value_errors import full_reason
-from echomq.app.times import Seconds, first_ms, limit_ms
+from echomq.app.times import Seconds, limit_ms, nonnegative_ms
 from echomq.identity.errors import IdError, InvalidInputError
 from echomq.protocol.call import Call
 from echomq.protocol.fast_values import Cached, Record
@@ -252,7 +252,7 @@ OPTIONS: Final = (
     Option("max_attempts", partial(integer, least=1), "max_attempts", Place.ENVELOPE, Use.CODE | _ANY_JOB),
     Option("timeout", limit_ms, "timeout_ms", Place.ENVELOPE, Use.CODE | _ANY_JOB),
     Option("expires", limit_ms, "expires_ms", Place.ENVELOPE_END, Use.JOB | _ANYWHERE),
-    Option("result_ttl", first_ms, "result_ttl_ms", Place.ENVELOPE, Use.CODE | _ANY_JOB),
+    Option("result_ttl", nonnegative_ms, "result_ttl_ms", Place.ENVELOPE, Use.CODE | _ANY_JOB),
     Option("meta", _meta, "meta", Place.ENVELOPE, Use.JOB | _ANY_JOB),
     Option("on_success", _callback, "on_success", Place.ENVELOPE, _ANY_JOB),
     Option("on_failure", _callback, "on_failure", Place.ENVELOPE, _ANY_JOB),

@@ -19,7 +19,7 @@ from echomq.app.jobs.resumable import Resumable
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Snooze, Suspended
 from echomq.app.payload.encoding import Envelope
 from echomq.app.payload.placeholders import Child, read_children
-from echomq.app.times import Seconds, SpanDict, duration, first_ms, wait_ms
+from echomq.app.times import Seconds, SpanDict, duration, nonnegative_ms, wait_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.id_format import unix_ms
 from echomq.identity.times import utc_datetime
@@ -234,7 +234,7 @@ class JobContext(Resumable):
             InvalidInputError: The duration is negative.
             Cancelled: The job is already cancelled or has timed out.
         """
-        more_ms = first_ms("extend", duration("extend", more, parts))
+        more_ms = nonnegative_ms("extend", duration("extend", more, parts))
         self.raise_if_cancelled()
         if more_ms:
             self.grant(more_ms)

@@ -31,7 +31,7 @@ class Codec(Protocol):
         ...
 
     def decode(self, data: bytes, /) -> bytes:
-        """Reverse `encode`. If this raises, say for damaged or forged data, the job is dead."""
+        """Reverse `encode`. If this raises, say for damaged or altered data, the job is dead."""
         ...
 
 

@@ -6,7 +6,7 @@ from datetime import timedelta
 from typing import Protocol, Unpack
 
 from echomq.app.client.client import Client
-from echomq.app.times import Seconds, SpanDict, duration, first_ms
+from echomq.app.times import Seconds, SpanDict, duration, nonnegative_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.call import Plan
 from echomq.protocol.verbs.for_tests import MAX_SHIFT_MS, MovedTimes, keys_with_windows, make_due
@@ -69,7 +69,7 @@ class Clock:
             self._moving = False
 
     def _span_ms(self, span: Seconds | None, parts: SpanDict) -> int:
-        more_ms = first_ms("advance", duration("advance", span, parts))
+        more_ms = nonnegative_ms("advance", duration("advance", span, parts))
         if self._ahead_ms + more_ms > MAX_SHIFT_MS:
             raise InvalidInputError(f"advance: {self.ahead} and {timedelta(milliseconds=more_ms)} are beyond 20 years")
         return more_ms

@@ -17,7 +17,7 @@ from echomq.app.inspect.search import Query, Search, places_of
 from echomq.app.jobs.job_function import Bound, TimedJob
 from echomq.app.payload.encoding import decode, decode_body
 from echomq.app.testing import sent_options
-from echomq.app.times import Seconds, first_ms, instant_ms
+from echomq.app.times import Seconds, instant_ms, nonnegative_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.id_format import unix_ms
 from echomq.identity.times import utc_datetime
@@ -151,7 +151,7 @@ class ExpectedJob:
         within: Seconds,
     ) -> None:
         self._mq = mq
-        self._within_ms = first_ms("within", within)
+        self._within_ms = nonnegative_ms("within", within)
         self._queue = None if queue is None else mq.queue_name(queue)
         self._lane = None if lane is None else name_of("lane", lane)
         self._at_ms = None if at is None else instant_ms("at", at)

@@ -25,7 +25,7 @@ from echomq.app.app import App
 from echomq.app.did_you_mean import check_keywords
 from echomq.app.processes.app_loader import Address, address_of
 from echomq.app.processes.process_link import LinkClosedError, ProcessLink, exit_text, start
-from echomq.app.times import Seconds, first_ms
+from echomq.app.times import Seconds, nonnegative_ms
 from echomq.app.worker.cpus import usable_cpus
 from echomq.app.worker.main_guard import line_imported_by_child, missing_guard, unguarded_line
 from echomq.app.worker.own_process import MARGIN_S, leave_pid_1
@@ -90,7 +90,7 @@ class Supervisor:
         self._retiring: list[_WorkerPlace] = []
         """The places of workers that already have a successor."""
         self._options = options
-        self._grace_s = min(first_ms("grace", options.get("grace", GRACE)) / 1_000, _MAX_GRACE_S)
+        self._grace_s = min(nonnegative_ms("grace", options.get("grace", GRACE)) / 1_000, _MAX_GRACE_S)
         self._events: SimpleQueue[Callable[[], None]] = SimpleQueue()
         self._stopping = False
         self._served = False
@@ -402,7 +402,7 @@ class _SupervisorListener(threading.Thread):
     def __init__(self, link: ProcessLink, grace: Seconds) -> None:
         super().__init__(name="echomq supervisor", daemon=True)
         self._link = link
-        self._grace_s = min(first_ms("grace", grace) / 1_000, _MAX_GRACE_S)
+        self._grace_s = min(nonnegative_ms("grace", grace) / 1_000, _MAX_GRACE_S)
         self.worker: Worker | None = None
 
     def run(self) -> None:

@@ -60,7 +60,7 @@ def worker(
             *("--pool",),
             parser=integer(1, 100_000),
             metavar="N",
-            help="Job processes per worker, for jobs with process=True. Default: one per usable CPU.",
+            help="Processes per worker for jobs with process=True. Default: one per usable CPU, at most --concurrency.",
         ),
     ] = None,
     burst: Annotated[
