@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import re
 from collections.abc import Iterator
 from contextlib import suppress
@@ -14,16 +15,26 @@ _HIGH_LEVEL = ("echomq.app.", "echomq.dashboard.", "echomq.django.", "echomq.int
 
 
 class Reference(griffe.Extension):
-    """Links class names, shows defaults as values, and lists a class's fields instead of giving each a section."""
+    """Links class names, spells out defaults and private type aliases, and lists a class's fields in its docstring."""
 
     def on_package(self, *, pkg: griffe.Module, **_: Any) -> None:
         objects, errors = list(_objects(pkg)), pkg["errors"]
         classes = {name: f"{module.path}.{name}" for module in (pkg, errors) for name in map(str, module.exports or ())}
+        public = {name for module in pkg.modules.values() for name in map(str, module.exports or ())} | set(classes)
+        aliases = {
+            each.path: each.value
+            for each in objects
+            if isinstance(each, griffe.Attribute) and str(each.annotation) == "TypeAlias" and each.name not in public
+        }
         for each in objects:
             if each.docstring and each.path.startswith(_HIGH_LEVEL):
                 each.docstring.value = _with_links(each.docstring.value, classes)
+            if isinstance(each, griffe.Attribute):
+                each.annotation = _spelled_out(each.annotation, aliases)
             if isinstance(each, griffe.Function):
+                each.returns = _spelled_out(each.returns, aliases)
                 for parameter in each.parameters:
+                    parameter.annotation = _spelled_out(parameter.annotation, aliases)
                     parameter.default = _value(parameter.default, pkg)
                     if (written := str(parameter.annotation)) in ("P.args", "P.kwargs"):
                         parameter.annotation = written  # or it is shortened to `args`
@@ -46,6 +57,20 @@ def _with_links(text: str, classes: dict[str, str]) -> str:
     return re.sub(
         r"`([A-Z]\w+)`", lambda name: f"[{name[0]}][{classes[name[1]]}]" if name[1] in classes else name[0], text
     )
+
+
+def _spelled_out(annotation: Any, aliases: dict[str, Any]) -> Any:
+    """Return an annotation with each of these aliases, given by their paths, replaced by what it stands for."""
+    if isinstance(annotation, list):
+        return [_spelled_out(each, aliases) for each in annotation]
+    if isinstance(annotation, griffe.ExprName):
+        others = dict(aliases)  # without this one, in case it is recursive
+        meaning = others.pop(annotation.canonical_path, None)
+        return _spelled_out(meaning, others) if isinstance(meaning, griffe.Expr) else annotation
+    if isinstance(annotation, griffe.ExprSubscript | griffe.ExprBinOp | griffe.ExprTuple | griffe.ExprList):
+        parts = {each.name: getattr(annotation, each.name) for each in dataclasses.fields(annotation)}
+        return type(annotation)(**{name: _spelled_out(part, aliases) for name, part in parts.items()})
+    return annotation
 
 
 def _value(default: str | griffe.Expr | None, package: griffe.Module) -> str | griffe.Expr | None:
