@@ -287,7 +287,7 @@ class App(Client, HookMethods):
     def schedules(self, *, queue: str | None = None, resting: bool = False) -> list[ScheduleInfo]:
         """List the schedules of `queue`, or of all the app's queues, sorted by next run within each queue.
 
-        `resting` includes those that have moved to another queue or name, or wait to take over from one.
+        `resting=True` adds those that have moved to another queue or name, or wait to take over from one.
         """
         self.warn_on_a_loop("schedules")
         return self.run(self._list_schedules(None if queue is None else self._queue_or_default(queue), resting))

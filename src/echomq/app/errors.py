@@ -43,15 +43,15 @@ class EagerError(EchoMQError):
 
 
 class DrainTimeoutError(EchoMQError, TimeoutError):
-    """`mq.drain()` exceeded its `timeout`. Active jobs were released; the rest are still queued."""
+    """`mq.drain()` exceeded its `timeout`. Running jobs were handed back; the rest are still queued."""
 
 
 class BlockingCallWarning(RuntimeWarning):
-    """A blocking method such as `enqueue` was called on a running event loop, stalling it until the server replies."""
+    """A blocking method such as `enqueue` was called on a running event loop, and blocks it until the reply."""
 
 
 class UndeclaredQueueWarning(RuntimeWarning):
-    """No worker of this app serves the queue: none of the app's jobs uses it, and it is not declared."""
+    """No worker of this app serves the queue: none of its jobs uses it, and it is not in `EchoMQ(queues=...)`."""
 
 
 class ResultError(EchoMQError):
@@ -74,7 +74,7 @@ class ResultTimeoutError(ResultError, TimeoutError):
 
 
 class JobFailed(ResultError):  # noqa: N818  (the word that the field uses, as in `except JobFailed`)
-    """The job is dead: it ran out of attempts or was discarded.
+    """The job is dead: for example, it ran out of attempts, was discarded or expired.
 
     `id`, `name` and `queue` identify the job, and `attempt` is the number of its last attempt. `error` is the stored
     reason (an exception's type and message). `traceback` is the worker's traceback as text, with any causes and

@@ -180,8 +180,8 @@ class Inspect:
 
         Args:
             queue: The queue to search. Default: all.
-            state: A `State`, its text, or `"retrying"`. Default: active, pending, scheduled and dead jobs. Only their
-                own state finds `"completed"` jobs, which need `keep_info`, and parents that are `"awaiting_children"`.
+            state: A `State`, its text, or `"retrying"`. Default: active, pending, scheduled and dead jobs. To find
+                others, ask for `"completed"`, which needs `keep_info`, or for `"awaiting_children"`.
             name: A job, or its full name.
             error: A part of the type or message of the last error or its causes, but not of their source lines. Case is
                 ignored. The whole `error` of a `FailureInfo`, with its stars, finds the jobs of that group; elsewhere a

@@ -168,7 +168,7 @@ class Outbox:
         return await self._arun(partial(self._relay.flush, self._rows))
 
     def forget(self, older_than: Seconds) -> int:
-        """Delete the keys of `once` that are older than this, and return their number."""
+        """Delete the keys that `once` recorded more than `older_than` ago, and return how many."""
         return self._run("forget", partial(self._forget, older_than))
 
     async def aforget(self, older_than: Seconds) -> int:

@@ -74,7 +74,7 @@ class Jitter:
 
 
 Policy: TypeAlias = Fixed | Exponential | Jitter | Callable[[int], SupportsFloat | timedelta]
-"""A built-in policy, or any callable from the number of attempts (1, 2, ...) to milliseconds or a timedelta."""
+"""A built-in policy, or any callable from the number of failures (1, 2, ...) to **milliseconds** or a timedelta."""
 
 
 def check_policy(policy: Policy) -> Policy:

@@ -111,7 +111,7 @@ class QueueNameError(InvalidInputError):
 
 
 class PayloadTooLargeError(InvalidInputError):
-    """A payload larger than the longest string the server accepts."""
+    """The encoded job exceeds the app's `max_payload`, or the longest string that the server accepts."""
 
 
 class JobCancelledError(EchoMQError):
@@ -127,28 +127,28 @@ class ServerError(EchoMQError):
 
     @property
     def passes(self) -> bool:
-        """Whether the error is temporary: the server is loading or busy, or lacks disk, replicas or slots for now."""
+        """Whether the error is temporary: the server is loading or busy, or lacks disk, replicas or a hash slot."""
         return refusal_of(self) in _TEMPORARY
 
 
 class KindError(ServerError):
-    """`EMQKIND`: the id is not a job id."""
+    """The id is not a job id. The server's reply begins with `EMQKIND`."""
 
 
 class StaleTokenError(ServerError):
-    """`EMQSTALE`: the token is out of date, or the job no longer exists."""
+    """The job was claimed again, or no longer exists. The server's reply begins with `EMQSTALE`."""
 
 
 class LockedError(ServerError):
-    """`EMQLOCK`: a worker is running the job."""
+    """A worker is running the job. The server's reply begins with `EMQLOCK`."""
 
 
 class StateError(ServerError):
-    """`EMQSTATE`: the job, or the queue, is not in the state that the verb needs."""
+    """The job, or the queue, is in the wrong state for this call. The server's reply begins with `EMQSTATE`."""
 
 
 class RateError(ServerError):
-    """`EMQRATE`: the queue has reached its concurrency or rate limit."""
+    """The queue has reached its concurrency or rate limit. The server's reply begins with `EMQRATE`."""
 
 
 class ServerFullError(ServerError):
@@ -156,7 +156,7 @@ class ServerFullError(ServerError):
 
 
 class UnexpectedReplyError(ServerError):
-    """A reply has the wrong shape for its verb, because of another client's script or a bug."""
+    """The server's reply has the wrong shape, because of another client's script or a bug."""
 
 
 class WireError(EchoMQError):
@@ -198,7 +198,7 @@ class OverloadedError(WireError):
 
 
 class FenceError(WireError):
-    """The server holds data of another version of the protocol."""
+    """The server holds data of another version of the protocol. `theirs` is that version, and `ours` this client's."""
 
     def __init__(self, message: str, *, ours: str, theirs: str) -> None:
         super().__init__(message)

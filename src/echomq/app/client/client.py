@@ -100,7 +100,7 @@ class Client:
     def queue_name(self, queue: str) -> str:
         """Return a queue's name on the server, adding the app's prefix if it is missing.
 
-        Verbs know nothing of prefixes, so write `mq.run(metrics.counts(mq.queue_name("mail")))`. Raises
+        Low-level calls don't add the prefix, so write `mq.run(metrics.counts(mq.queue_name("mail")))`. Raises
         `QueueNameError` for an invalid name.
         """
         test_prefix = self._backend.test_prefix
@@ -171,9 +171,9 @@ class Client:
         return ConnectionFactory(connections.server.source, fence=connections.fence, wire=connections.wire)
 
     def use_server(self, url: str | None = None, *, wire: Wire | None = None) -> None:
-        """Switch to another server or wire version. Call this before sending anything.
+        """Replace the app's `url`, its `wire`, or both. Call this before sending anything.
 
-        Raises `InvalidInputError` if either is invalid. Open async connectors stay open until their loops end.
+        Raises `InvalidInputError` if either is invalid. Async connections stay open until their event loops end.
         """
         self._backend.connections.close()
         before = self.server_override or (None, None)
@@ -318,11 +318,14 @@ class Client:
         )
 
     def close(self) -> None:
-        """Close the blocking connector; the next use reopens it. A waiting `get` raises `DisconnectedError`."""
+        """Close the connection of blocking calls, as the end of `with mq:` does. The next call opens a new one.
+
+        A `get()` that is still waiting raises `DisconnectedError`.
+        """
         self._backend.connections.close()
 
     async def aclose(self) -> None:
-        """Close the running loop's connector and the blocking one."""
+        """Close the connections of this event loop and of blocking calls, as the end of `async with mq:` does."""
         await self._backend.connections.aclose()
 
     def __enter__(self) -> Self:

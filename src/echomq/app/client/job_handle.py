@@ -133,9 +133,9 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
     def events(self, timeout: Seconds | None = None) -> JobEvents:
         """Iterate over the job's events until it ends: `for event in job.events()`, or `async for`.
 
-        The last event is `completed`, `dead`, or `cancelled` with the `state` `dead`. It arrives even if you start
-        late, unless the job is gone. The others arrive at most once. `progress` is always published, and the rest only
-        with `events=True`.
+        The last event is `completed`, `dead`, or a `cancelled` whose `more["state"]` is `"dead"`. It arrives even if
+        you start late, unless the job is gone. The others arrive at most once. `progress` is always published, and the
+        rest only with `EchoMQ(events=True)`.
 
         Raises:
             ResultTimeoutError: The job has not ended after `timeout`. With None, there is no limit.
@@ -144,7 +144,7 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         return JobEvents(self, timeout)
 
     def state(self) -> State:
-        """Return the job's state: `COMPLETED` while its result is kept, then `ABSENT`, like one that was removed."""
+        """Return the job's state. A completed job is `COMPLETED` while its result is kept, and then `ABSENT`."""
         self.mq.warn_on_a_loop("state")
         return self.mq.run(handle_view.state(self._queue(), self.id))
 
@@ -153,7 +153,7 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         return await self.mq.arun(handle_view.state(await self._aqueue(), self.id))
 
     def progress(self) -> float | str | None:
-        """Return the last value given to `current_job().progress(...)`, or None if there is none or the job is gone."""
+        """Return the last value given to `current_job().progress(...)`, or None. Completion clears it."""
         self.mq.warn_on_a_loop("progress")
         return self.mq.run(handle_view.progress(self._queue(), self.id))
 
@@ -162,7 +162,10 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         return await self.mq.arun(handle_view.progress(await self._aqueue(), self.id))
 
     def cancel(self, reason: str = "cancelled") -> Cancellation:
-        """Cancel the job. It becomes a dead job and is not retried. A running job is asked to stop.
+        """Cancel the job. It becomes a dead job and is not retried.
+
+        If the job is running, a coroutine is interrupted, and a job process is killed after half a second. A plain
+        function has to check for itself, with `current_job().raise_if_cancelled()`.
 
         Example:
             ```python
@@ -185,7 +188,8 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         """Give the job a value that it can `receive`, now or later. Only the first value of each signal counts.
 
         Returns:
-            False if the job already has a value, has timed out waiting and not waited again, has completed or is gone.
+            Whether the job took the value. It doesn't if it already has one, has completed or is gone, or if its wait
+                has timed out and it has not waited again.
 
         Raises:
             InvalidInputError: The value does not have the signal's type.

@@ -54,7 +54,7 @@ class Lane:
         return lanes.pause_for(queue, self.id, wait_ms("pause", span, parts), name=self.name)
 
     def resume(self) -> None:
-        """End a pause of either kind. A spent rate stays spent."""
+        """End the lane's pause, timed or not. If the lane has used up its rate, it still waits for that."""
         self._mq.warn_on_a_loop("resume")
         self._mq.run(lanes.resume(self._mq.checked_queue(self.queue), self.id))
 

@@ -42,7 +42,7 @@ class Dedup:
     The key is released when its job ends, expires or is removed.
 
     Args:
-        key: Any text.
+        key: Any printable text.
         window: Release the key this long after the send, if the job has not ended by then.
         replace: Give a waiting job the new send's function, arguments and stored options, and the earlier of the two
             times. It keeps its id, lane and priority. If the job is running, one more run follows it.
@@ -93,7 +93,7 @@ class SendOptionsDict(TypedDict, total=False):
     queue: str | None
     """The queue to send it to."""
     lane: str | None
-    """The lane to send it to: any text. Lanes take turns, and the job's `lane_limit` and `lane_rate` apply to each."""
+    """The lane to send it to: any printable text. The job's `lane_limit` and `lane_rate` apply to each lane."""
     priority: int | None
     """From -100 to 100. Among the jobs of one lane, a larger one starts first."""
     dedup: str | Dedup | None
@@ -111,7 +111,7 @@ class SendOptionsDict(TypedDict, total=False):
     own_id: str | None
     """Your own id for the job. While the job or its result exists, another send with this id returns that job."""
     id: str | None
-    """An id from `mint()`, so that you know it before the send. A second send with it returns the first job."""
+    """An id from `mint()`, so that you know it before the send. A repeated send is treated as with `own_id`."""
     on_success: JobOrName
     """A job, with any options, or its name, to run with a `Success` after this one completes."""
     on_failure: JobOrName

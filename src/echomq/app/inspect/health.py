@@ -17,7 +17,7 @@ LAPSED_MS: Final = 5_000
 class QueueProblem(StrEnum):
     """Something that keeps a queue's jobs from starting until somebody acts. The members are also strings.
 
-    They decide the exit code of `echomq health`. A paused queue can have only the first and the last.
+    They decide the exit code of `echomq health`. A paused queue can only be `UNREADABLE` or `SERVER_FULL`.
     """
 
     UNREADABLE = "unreadable"

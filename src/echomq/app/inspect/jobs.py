@@ -79,7 +79,7 @@ class JobInfo:
     name: str | None = None
     """The job's name."""
     args: tuple[Any, ...] | None = field(default=None, repr=False)
-    """The positional arguments as plain JSON. Listings omit them above 4 kB. A codec's need `info(decode=True)`."""
+    """The positional arguments as plain JSON. Listings omit them above 4 kB. With a codec, use `info(decode=True)`."""
     kwargs: dict[str, Any] | None = field(default=None, repr=False)
     """The keyword arguments, like `args`."""
     meta: dict[str, Any] | None = field(default=None, repr=False)
@@ -107,9 +107,9 @@ class JobInfo:
     failures: int | None = None
     """How often it has failed."""
     stalled: int | None = None
-    """How often it has lost its worker."""
+    """How often it has stalled, that is, lost its worker."""
     failed_attempts: tuple[AttemptInfo, ...] | None = field(default=None, repr=False)
-    """The first and the latest 19, oldest first, including those before a `retry()`. None in listings."""
+    """Its first failed attempt and the latest 19, oldest first, even from before a `retry()`. None in listings."""
     result: Any = field(default=None, repr=False)
     """Its return value. Listings have it as plain JSON, unless it is over 4 kB or a codec has encoded it."""
     own_id: str | None = None

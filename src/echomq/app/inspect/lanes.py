@@ -49,11 +49,14 @@ class LaneInfo:
     rate: str | None = None
     """The rate in force, as `Lane.rate` takes it."""
     opens: datetime | None = None
-    """When its spent rate or its pause allows the next job. None if neither holds it back, or the pause has no end."""
+    """When its rate or its pause lets the next job start. None if neither holds it back, or the pause has no end."""
     limit_from: SetBy | None = None
-    """Who has set the limit: "code" or "operator". An operator's with `limit` None exempts the lane."""
+    """Where the limit comes from: `"code"` for a job's `lane_limit`, or `"operator"` for `Lane.limit` or a command.
+
+    If it is `"operator"` and `limit` is None, the lane is exempt from `lane_limit`.
+    """
     rate_from: SetBy | None = None
-    """The same for the rate."""
+    """Where the rate comes from, like `limit_from`."""
 
 
 def id_of_lane(lane: str) -> str:

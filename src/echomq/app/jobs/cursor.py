@@ -25,14 +25,14 @@ class Cursor(Generic[T]):
 
     @property
     def value(self) -> T:
-        """What was saved last, in this run or an earlier one, and not rolled back; at first, the start."""
+        """The last position saved in this run or an earlier one, unless it was rolled back. At first it is `start`."""
         raise NotImplementedError
 
     def save(self, value: T) -> None:
         """Record that all up to `value` is done. If the worker is stopping, the job goes on elsewhere from here.
 
         Inside a Django atomic block, or beside uncommitted writes of an injected SQLAlchemy session, the save counts
-        only with the commit, and the job stays.
+        only when that transaction commits, and the job does not leave a stopping worker here.
         """
         raise NotImplementedError
 

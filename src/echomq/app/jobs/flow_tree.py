@@ -113,6 +113,7 @@ class Flow(Generic[R_co]):
 
 
 CallOrFlow: TypeAlias = Bound[R] | Flow[R]
+"""A call such as `send.s(...)`, or a flow."""
 
 
 def shared_by(each: Flow[Any]) -> int:

@@ -204,7 +204,7 @@ class JobContext(Resumable):
 
     @property
     def meta(self) -> Mapping[str, object]:
-        """The mapping given to `options(meta=...)`."""
+        """The `meta` from `@mq.job` or `options(...)`, with whatever middleware has added."""
         return MappingProxyType(self._envelope.meta or {})
 
     @property
@@ -228,7 +228,8 @@ class JobContext(Resumable):
     def extend(self, more: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> datetime | None:
         """Postpone this attempt's timeout, and return the new `deadline`: `job.extend(minutes=5)`.
 
-        Each call adds to the current deadline. It works from any thread, and does not contact the server.
+        Each call adds to the current deadline. It works from any thread, and does not contact the server. If the job
+        has no timeout, it returns None.
 
         Raises:
             InvalidInputError: The duration is negative.
@@ -252,7 +253,7 @@ class JobContext(Resumable):
 
     @property
     def cancelled(self) -> bool:
-        """Whether the job should stop: it was cancelled, or another worker may have claimed it by now."""
+        """Whether the job should stop: it was cancelled, has timed out, or may be with another worker by now."""
         return self._token is not None and self._token.check()
 
     @property

@@ -48,7 +48,7 @@ class Bound(msgspec.Struct, Generic[R_co], frozen=True):
     """A call: a job with its options and arguments, as `send.s(...)` returns it.
 
     The arguments are already checked and encoded, so later changes to them are not sent. Each time you send the call,
-    it creates a new job.
+    it creates a new job, unless its options give a deduplication key or an id.
 
     Attributes:
         job: The job function.
@@ -169,7 +169,7 @@ def _check_key_and_span(method: str, key: str, wait: Seconds | None, parts: Span
 
 
 class TimedJob(Generic[P, R]):
-    """A job whose time is chosen, as `at`, `after`, `debounce` and `throttle` return it. It takes no second time."""
+    """A job whose time is chosen, as `at`, `after`, `debounce` and `throttle` return it. You can't set another."""
 
     def __init__(self, job: JobFunction[P, R], options: SendOptions) -> None:
         self._job = job

@@ -86,7 +86,10 @@ class Resumable:
 
     @checked("job.cursor('users', 0), with a name and a start")
     def cursor(self, name: str, start: T) -> Cursor[T]:
-        """Return a loop's saved position, or `start` at first. It has the type of `start`; with None, plain JSON."""
+        """Return a `Cursor` that holds a loop's saved position, or `start` if none was saved.
+
+        The position has the type of `start`. If that is None, it is plain JSON.
+        """
         memo = self._memo()
         entry = memo.take("cursor", name)
         memo.run(memo.ask, entry)
@@ -138,8 +141,8 @@ class Resumable:
     def gather(self, name: str, calls: Iterable[CallOrFlow[Any]]) -> list[Any]:
         """Send the calls as children and return their results in order, holding no worker meanwhile.
 
-        A later run does not send them again, and may give them in another order. If a child dies so does this job,
-        unless the call is wrapped in `may_fail`, whose result is then None.
+        A later run does not send them again, even if it lists the calls in another order. If a child dies so does this
+        job, unless the call is wrapped in `may_fail`, whose result is then None.
         """
         from echomq.app.jobs.gather import Gather
 

@@ -14,9 +14,9 @@ class Instruction(Exception):  # noqa: N818  (an instruction, not an error)
 
 
 class Suspended(BaseException):
-    """Unwinds a job that waits, or that leaves its worker at a step. Catching it does not change the outcome.
+    """Ends the current run when a job begins to wait, or leaves a stopping worker at a step. The job goes on later.
 
-    Middleware sees it as the run's error. It is no failure: the job goes on later.
+    Middleware sees it as the run's error, but it is not a failure. Catching it does not change the outcome.
     """
 
 

@@ -36,9 +36,9 @@ class Registered:
     verdict: Registration
     """Whether the schedule was created, updated or unchanged."""
     next_run: datetime | None
-    """The next run, in UTC. None if the schedule is paused or over."""
+    """The next run, in UTC. None if the schedule is paused or over, or waits for its last run to end."""
     kept: bool
-    """Whether the next run stayed. It moves if the times change, or if it no longer fits a new option such as `end`."""
+    """Whether an existing schedule kept its next run. That moves with new times, or a new option such as `end`."""
     caught_up: int = field(default=0, compare=False)
     """If runs were due when the times changed: how many were sent first, as `catch_up` says."""
     dropped: int = field(default=0, compare=False)

@@ -150,7 +150,7 @@ class Schedule:
         return await self.mq.arun(preview(self._store(), self.name, count))
 
     def last_runs(self) -> list[JobInfo]:
-        """Return its last five runs, the newest first and without results. One that has left nothing is `ABSENT`.
+        """Return its last five runs, the newest first and without results. One that is gone has the state `ABSENT`.
 
         Raises `InvalidInputError` if the schedule does not exist.
         """

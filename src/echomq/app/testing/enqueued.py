@@ -67,7 +67,7 @@ class Enqueued:
     failures: int = 0
     """How often it has failed."""
     options: Mapping[str, Any] = field(default_factory=dict[str, Any], compare=False)
-    """Those of `timeout`, `expires`, `result_ttl`, `max_attempts`, `priority` and `dedup` that it was sent with."""
+    """Its `timeout`, `expires`, `result_ttl` (as timedeltas), `max_attempts`, `priority` and `dedup`, if given."""
 
     def __str__(self) -> str:
         where = f" in {self.queue}" + (f", lane {self.lane}" if self.lane is not None else "")

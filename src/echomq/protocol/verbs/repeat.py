@@ -39,7 +39,7 @@ _FIRE = script("repeat_fire")
 
 
 class Registration(StrEnum):
-    """What registering did: it created the schedule, changed it, or found it as it should be."""
+    """What registering did: it created the schedule, updated it, or found nothing to change."""
 
     REGISTERED = "registered"
     UPDATED = "updated"

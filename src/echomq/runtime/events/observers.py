@@ -19,14 +19,14 @@ from echomq.runtime.periodic_loop import error_line, log
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """Something that has happened in a queue."""
+    """Something that has happened in a queue, and the base of all that observers get. It is not a step of a job."""
 
     queue: str
 
 
 @dataclass(frozen=True, slots=True)
 class JobStep(Step):
-    """Something that has happened to a job."""
+    """Something that has happened to a job. Here and in the subclasses, `job` is the job's id."""
 
     job: str
 
@@ -40,14 +40,14 @@ class Added(JobStep):
 
 @dataclass(frozen=True, slots=True)
 class Started(JobStep):
-    """The job's handler is about to run. `attempt` starts at 1 and grows with each failure."""
+    """The job is about to run. `attempt` starts at 1 and grows with each failure."""
 
     attempt: int
 
 
 @dataclass(frozen=True, slots=True)
 class Completed(JobStep):
-    """The job has completed and its row is deleted."""
+    """The job has completed."""
 
     attempt: int
 
@@ -70,7 +70,7 @@ class Retried(JobStep):
 
 @dataclass(frozen=True, slots=True)
 class Delayed(JobStep):
-    """The job was postponed without using up an attempt."""
+    """The job has snoozed or begun a wait, which does not use up an attempt."""
 
     delay_ms: int
 
@@ -84,7 +84,7 @@ class Dead(JobStep):
 
 @dataclass(frozen=True, slots=True)
 class Stalled(JobStep):
-    """The job's lease lapsed. If `dead` is true, that ended the job, and `Dead` or `Cancelled` follows."""
+    """The job's lease expired. If `dead` is true, that ended the job, and `Dead` or `Cancelled` follows."""
 
     dead: bool
 
@@ -94,7 +94,7 @@ class Cancelled(JobStep):
     """The job is dead because of a cancel request.
 
     Reported by the worker if the job was active, otherwise by the process that cancelled it. A worker that learns of
-    the request only when settling reports the reason `cancelled`; the job's row has the full reason.
+    the request only when the run ends reports the reason `cancelled`; the job's stored error has the full reason.
     """
 
     reason: str
@@ -102,21 +102,21 @@ class Cancelled(JobStep):
 
 @dataclass(frozen=True, slots=True)
 class WorkerStarted(Step):
-    """A consumer has started on the queue. `worker` is its name among the live workers."""
+    """A worker has begun to serve the queue. `worker` is its name among the live workers."""
 
     worker: str
 
 
 @dataclass(frozen=True, slots=True)
 class WorkerStopped(Step):
-    """A consumer of the queue has stopped."""
+    """A worker has stopped serving the queue."""
 
     worker: str
 
 
 @dataclass(frozen=True, slots=True)
 class LimitHit(Step):
-    """The queue's concurrency or rate limit held back jobs from a claim."""
+    """A limit of the queue kept jobs from starting. `limit` is `"ceiling"`, the concurrency limit, or `"rate"`."""
 
     limit: Idle
 
@@ -126,7 +126,7 @@ Observer: TypeAlias = Callable[[Step], object]
 
 
 class Telemetry:
-    """A set of observers. Check that `observers` is not empty before building a step."""
+    """A set of observers. Most programs need only the one in `hub`."""
 
     __slots__ = ("_faulty", "observers")
 
@@ -160,4 +160,4 @@ class Telemetry:
 
 
 hub: Final = Telemetry()
-"""The process-wide default for consumers."""
+"""The observers of this process. Add yours with `hub.observe(function)`."""

@@ -23,7 +23,9 @@ class Event:
     """An event about a job."""
 
     event: str
-    """What happened, such as `progress`, `completed` or `dead`."""
+    """What happened: `enqueued`, `scheduled`, `active`, `progress`, `completed`, `retried`, `delayed`, `stalled`,
+    `cancelled` or `dead`.
+    """
     job: str
     """The job's id."""
     more: Mapping[str, str]
@@ -160,6 +162,7 @@ def events(conn: Connector, queue: str) -> Events: ...
 def events(conn: AsyncConnector | Connector, queue: str) -> AsyncEvents | Events:
     """Subscribe to the events of `queue`. The subscription is restored after a lost connection.
 
+    `conn` is a connector, as `connect(url)` or `aconnect(url)` returns it, and `queue` must include the app's prefix.
     Delivery is at most once: events published while nobody is subscribed or connected are lost.
     """
     channel = keys(queue).events
