@@ -238,7 +238,8 @@ def test_every_link_and_anchor_leads_somewhere() -> None:
 
 
 def test_every_page_named_in_the_repository_exists() -> None:
-    named = {(path, page) for path, text in repository().items() for page in re.findall(r"docs/[\w/-]+\.md", text)}
+    ours = re.compile(r"(?<!\w/)docs/[\w/-]+\.md")  # not the end of a URL
+    named = {(path, page) for path, text in repository().items() for page in ours.findall(text)}
     assert named
     assert sorted(f"{path.relative_to(ROOT)}: {page}" for path, page in named if not (ROOT / page).exists()) == []
 
