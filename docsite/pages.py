@@ -20,7 +20,10 @@ _OUTSIDE = {
     ROOT / "CONTRIBUTING.md": "contributing.md",
     ROOT / "CHANGELOG.md": "changelog.md",
     ROOT / "bench" / "README.md": "benchmarks.md",
+    EXAMPLES / "README.md": "examples/index.md",
 }
+_NOT_SEARCHED = {"benchmarks.md", "protocol.md", "reference/low-level.md", "reference/runtime.md", "reference/verbs.md"}
+"""These use the words of the guides, and would be found first. Zensical's search can't rank a page lower."""
 _LANGUAGES = {
     ".py": "python",
     ".yaml": "yaml",
@@ -32,7 +35,7 @@ _LANGUAGES = {
     ".dockerignore": "text",
 }
 _CODE_OR_LINK = re.compile(
-    r"^```.*?^```$|`[^`\n]+`|(?P<start>!?)\[(?P<text>[^\]]*)\]\((?P<path>[^)#:]+)(?P<anchor>#[^)]*)?\)",
+    r"^```.*?^```$|`[^`\n]+`|(?P<picture>!?)\[(?P<text>[^\]]*)\]\((?P<path>[^)#:]+)(?P<anchor>#[^)]*)?\)",
     re.DOTALL | re.MULTILINE,
 )
 
@@ -43,16 +46,14 @@ def collect(folder: Path) -> None:
     shutil.copytree(DOCS, folder, ignore=shutil.ignore_patterns(".*"))
     shutil.copy(ROOT / "docsite" / "site.css", folder)
     pages = {page: page.relative_to(DOCS).as_posix() for page in DOCS.rglob("*.md")} | _OUTSIDE
-    for page, name in pages.items():
-        (folder / name).write_text(with_site_links(page.read_text(encoding="utf-8"), page, name), encoding="utf-8")
-
     (folder / "examples").mkdir()
-    index = ["# Examples\n\nThese are the files of the repository's `examples` folder.\n"]
-    for example in sorted(EXAMPLES.iterdir()):
+    for page, name in pages.items():
+        settings = "---\nsearch:\n  exclude: true\n---\n" if name in _NOT_SEARCHED else ""
+        text = with_site_links(page.read_text(encoding="utf-8"), page, name)
+        (folder / name).write_text(settings + text, encoding="utf-8")
+    for example in EXAMPLES.iterdir():
         if files := _files(example):
             (folder / "examples" / f"{example.stem}.md").write_text(_example_page(example, files), encoding="utf-8")
-            index.append(f"* [`{example.name}`]({example.stem}.md): {_summary(example, files)}")
-    (folder / "examples" / "index.md").write_text("\n".join(index) + "\n", encoding="utf-8")
 
 
 def with_site_links(text: str, page: Path, name: str) -> str:
@@ -67,7 +68,9 @@ def with_site_links(text: str, page: Path, name: str) -> str:
         if (place := _place(target)) is None:
             return found["text"]
         link = posixpath.relpath(place, posixpath.dirname(name) or ".")
-        return f"{found['start']}[{found['text']}]({link}{found['anchor'] or ''})"
+        if found["picture"]:
+            return f"[![{found['text']}]({link})]({link})"  # so that a reader on a phone can enlarge it
+        return f"[{found['text']}]({link}{found['anchor'] or ''})"
 
     return _CODE_OR_LINK.sub(rewrite, text)
 
@@ -76,9 +79,7 @@ def _place(path: Path) -> str | None:
     """Return where the site shows a file or folder of the repository, if it does."""
     if path.is_relative_to(DOCS):
         return path.relative_to(DOCS).as_posix()
-    if path == EXAMPLES:
-        return "examples/index.md"
-    if path.is_relative_to(EXAMPLES):
+    if path.is_relative_to(EXAMPLES) and path not in _OUTSIDE:
         example, *inner = path.relative_to(EXAMPLES).parts
         return f"examples/{Path(example).stem}.md" + (f"#{'/'.join(inner)}" if inner and path.is_file() else "")
     return _OUTSIDE.get(path)
@@ -92,17 +93,11 @@ def _files(example: Path) -> list[Path]:
 
 
 def _example_page(example: Path, files: list[Path]) -> str:
-    parts = [f"# `examples/{example.name}`"]
+    parts = [f"# {example.name}", f"This is `examples/{example.name}` in the repository."]
     for path in files:
         if path != example:
             inner = path.relative_to(example).as_posix()
             parts.append(f'## `{inner}` {{ id="{inner}" }}')
-        parts.append(f"````{_LANGUAGES[path.suffix or path.name]}\n{path.read_text(encoding='utf-8')}````")
+        language = _LANGUAGES[path.suffix or path.name]
+        parts.append(f"````{{ .{language} .example }}\n{path.read_text(encoding='utf-8')}````")
     return "\n\n".join(parts) + "\n"
-
-
-def _summary(example: Path, files: list[Path]) -> str:
-    """Return the first line of a file's docstring, or the names of a folder's files."""
-    if example.is_dir():
-        return ", ".join(f"`{path.relative_to(example).as_posix()}`" for path in files)
-    return example.read_text(encoding="utf-8").partition("\n")[0].strip('"')

@@ -207,6 +207,10 @@ def test_code_fits_the_width_of_the_site() -> None:
     assert [line for line in lines if len(line) > 80] == []
 
 
+def test_no_wrapped_line_turns_into_a_list_item() -> None:
+    assert [page.name for page in FOR_USERS if re.search(r"^ +(\d+\.|[*+-]) ", prose(page), re.MULTILINE)] == []
+
+
 def test_no_install_line_asks_an_index_for_echomq() -> None:
     wrong = re.compile(r"pip install (?:-\S+ )*['\"]?echomq\b")
     assert [str(path.relative_to(ROOT)) for path, text in repository().items() if wrong.search(text)] == []

@@ -43,14 +43,18 @@ def test_every_variable_that_the_code_reads_is_described(docsite):
     )
 
 
-def test_every_page_but_the_single_examples_is_in_the_navigation(docsite, tmp_path):
+def test_every_page_is_in_the_navigation(docsite, tmp_path):
     docsite("pages").collect(tmp_path)
     nav = tomllib.loads((ROOT / "docsite" / "zensical.toml").read_text(encoding="utf-8"))["project"]["nav"]
     assert [name for part in nav for name in part] == ["Learn", "Guides", "Production", "Reference", "Contributing"]
     pages = {page.relative_to(tmp_path).as_posix() for page in tmp_path.rglob("*.md")}
-    assert {page for page in pages if not page.startswith("examples/")} | {"examples/index.md"} == set(
-        re.findall(r"[\w/-]+\.md", str(nav))
-    )
+    assert pages == set(re.findall(r"[\w/-]+\.md", str(nav)))
+
+
+def test_every_example_is_in_their_list(docsite, tmp_path):
+    docsite("pages").collect(tmp_path)
+    linked = re.findall(r"\]\((\w+\.md)\)", (tmp_path / "examples" / "index.md").read_text(encoding="utf-8"))
+    assert {"index.md", *linked} == {page.name for page in (tmp_path / "examples").iterdir()}
 
 
 @pytest.mark.parametrize(
@@ -60,6 +64,7 @@ def test_every_page_but_the_single_examples_is_in_the_navigation(docsite, tmp_pa
         ("[a\nb](../../README.md#limits)", "[a\nb](../index.md#limits)"),
         ("[`a`](../../examples/order.py)", "[`a`](../examples/order.md)"),
         ("[a](../../examples/deploy/Dockerfile)", "[a](../examples/deploy.md#Dockerfile)"),
+        ("![a](../pictures/speed.svg)", "[![a](../pictures/speed.svg)](../pictures/speed.svg)"),
         ("[the scripts](../../src/echomq)", "the scripts"),
         ("[a](../../nothing.md)", "[a](../../nothing.md)"),
         ("`[a](../../README.md)` [b](https://example.org/)", "`[a](../../README.md)` [b](https://example.org/)"),

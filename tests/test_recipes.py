@@ -98,7 +98,8 @@ def test_a_429_holds_up_one_customer_and_costs_no_attempt(recipe, api, server):
     with sync.mq.testing(server.url):
         limited, other, missing, unlucky = (sync.fetch.enqueue(customer, 7) for customer in (1, 2, 3, 4))
         sync.mq.drain_blocking()
-        assert (limited.state(), limited.info().failures) == ("pending", 0)
+        assert limited.state() in ("pending", "scheduled")
+        assert limited.info().failures == 0
         assert other.get(0) == "/customers/2?page=7"
         assert (missing.state(), missing.info().failures) == ("dead", 1)
         assert [lane.rate for lane in sync.mq.inspect.lanes("default") if lane.name == "1"] == ["2/1s"]

@@ -112,5 +112,6 @@ def is_shown_as(line: str, shown: str) -> bool:
 
 def _words(line: str) -> list[str]:
     line = re.sub(r"\x1b\[[0-9;]*m|\.\.\.|,", " ", line)
-    line = re.sub(r"JOB\w{11}|\d+\.\d+s?|\d{4,}", "#", line)
+    line = re.sub(r"\d+ ms late", "", line)
+    line = re.sub(r"JOB\w{11}|process \d+|\d+\.\d+s?|\d{4,}", "#", line)
     return line.split()

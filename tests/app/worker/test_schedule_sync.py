@@ -125,8 +125,8 @@ async def test_workers_that_start_at_once_register_it_once(
         await asyncio.gather(*(worker.serve() for worker in workers))
     output = [each.getMessage() for each in caplog.records if "declared" in each.getMessage()]
     assert sorted(output) == [
-        *["1 schedules are declared, 0 new or changed"] * 2,
-        "1 schedules are declared, 1 new or changed",
+        *["1 schedule declared, 0 new or changed"] * 2,
+        "1 schedule declared, 1 new or changed",
     ]
     assert [each.name for each in await apps[0].aschedules()] == ["digest"]
     for mq in apps:

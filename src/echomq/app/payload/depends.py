@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from enum import Enum
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, TypeAlias, TypeVar, overload
 
 from echomq.app.errors import JobDefinitionError
 from echomq.identity.errors import InvalidInputError
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     )
 
 T = TypeVar("T")
-Scope = Literal["job", "worker"]
+Scope: TypeAlias = Literal["job", "worker"]
 
 _EMPTY: Final = inspect.Parameter.empty
 _KEYWORD: Final = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)

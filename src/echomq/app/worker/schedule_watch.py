@@ -13,6 +13,7 @@ from itertools import cycle, islice
 from typing import Final, TypeVar
 
 from echomq.app.worker.schedule_sync import Finding, ScheduleSync
+from echomq.identity.text import counted
 from echomq.protocol import queue_index
 from echomq.protocol.call import Call, Plan
 from echomq.protocol.composition import one
@@ -151,7 +152,7 @@ class ScheduleWatch:
             if not sync.created:
                 break
         if is_first and (sync.served or sync.prunes):
-            log.info("%d schedules are declared, %d new or changed", len(sync.served), sync.report.changed)
+            log.info("%s declared, %d new or changed", counted(len(sync.served), "schedule"), sync.report.changed)
 
     async def _queues_to_search(self, *, may_scan: bool) -> tuple[list[str], WireError | None]:
         """Return the readable queues with schedules, and why some may be missing.
