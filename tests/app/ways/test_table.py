@@ -29,9 +29,7 @@ from echomq import Dedup, EchoMQ, InvalidInputError, JobContext, State, mint
 from echomq.app.client.send_options import NO_OPTIONS, OPTIONS
 from echomq.app.inspect.lanes import lanes
 from echomq.app.jobs.decorator_options import JobOptionsDict
-from echomq.app.jobs.job_function import JobFunction
 from echomq.app.processes.app_loader import TARGETS
-from echomq.app.schedules.job_schedule import JobSchedule
 from echomq.app.testing.clock import Clock
 from echomq.integrations.sqlalchemy_outbox import Outbox
 from echomq.protocol.discovery import queues
@@ -349,9 +347,9 @@ def test_the_lists_name_only_what_is_in_the_table() -> None:
 
 
 WAY_OF = {
-    "JobFunction.enqueue": "enqueue",
+    "TimedJob.enqueue": "enqueue",
     "Bound.enqueue": "testing",
-    "EchoMQ.enqueue_many": "enqueue_many",
+    "App.enqueue_many": "enqueue_many",
     "Flow.enqueue": "flow parent",
     "Group.enqueue": "group",
     "Job.send_again": "send again",
@@ -360,14 +358,14 @@ WAY_OF = {
     "Schedule.run_now": "run_now",
     "Outbox.add": "outbox",
 }
-ONLY_LOOK = {"EchoMQ.find", "EchoMQ.handle", "JobFunction.handle"}
+ONLY_LOOK = {"App.find", "App.handle", "TimedJob.handle"}
 
 
 def test_every_method_that_returns_a_new_job_is_a_way() -> None:
     public = [each for name in echomq.__all__ if inspect.isclass(each := getattr(echomq, name))]
     found = {
-        f"{kind.__name__}.{name}"
-        for kind in (*public, JobFunction, JobSchedule, Outbox)
+        method.__qualname__  # with the class that defines it, so an inherited method counts once
+        for kind in (*public, Outbox)
         for name, method in inspect.getmembers(kind, inspect.isfunction)
         if not name.startswith("_") and not (name.startswith("a") and hasattr(kind, name[1:]))
         if re.search(r"\b(Job|FlowJobs)\[|^Registered$", str(method.__annotations__.get("return")))
