@@ -103,7 +103,7 @@ class JobInfo:
     why: str | None = None
     """Why it waits, in words."""
     attempts: int | None = None
-    """How often a worker has claimed it."""
+    """Its runs: how often a worker has claimed it, also after a wait. For what `max_attempts` counts, see `attempt`."""
     failures: int | None = None
     """How often it has failed."""
     stalled: int | None = None
@@ -120,6 +120,10 @@ class JobInfo:
     """What a job that resumes has recorded, oldest first. None in listings."""
     placeholders: tuple[tuple[int | str, str], ...] = field(default=(), repr=False)
     """The arguments that its children's results fill, such as `(0, "results()")`. They are None in `args`."""
+    attempt: int | None = None
+    """The number of its latest attempt, as `max_attempts` counts them, or 0. Waits, snoozes and stalls use up none."""
+    waits_for: str | None = None
+    """The wait that a job that resumes is in, such as `"signal:paid"`, `"sleep:trial"` or `"gather:pack"`."""
 
 
 @dataclass(slots=True)
@@ -236,4 +240,6 @@ def _info(job: JobView, around: _Surroundings) -> JobInfo:
         own_id=job.own_id,
         priority=job.priority,
         placeholders=() if envelope is None else placeholders_of(envelope),
+        attempt=job.attempt,
+        waits_for=job.waits,
     )

@@ -107,7 +107,7 @@ def job(
     if not (0 < len(job_id) <= MAX_OWN_ID and job_id.isprintable()):
         raise InvalidInputError(f"{job_id!r:.200} is neither a job's id nor an own id, which is short printable text")
     with connected(url, fence, wire, mints=send_again) as conn:
-        where, job_id = _locate(conn, job_id, queue)
+        where, job_id = locate(conn, job_id, queue)
         if send_again:
             copy = _send_again(conn, where, job_id)
             about: dict[str, object] = {
@@ -136,7 +136,7 @@ def job(
             show_details(info, seen, steps, payload=payload)
 
 
-def _locate(conn: Connector, text: str, queue: str | None) -> tuple[str, str]:
+def locate(conn: Connector, text: str, queue: str | None) -> tuple[str, str]:
     """Return the queue and the id of the job with this id, or else with this own id."""
     from echomq.app.inspect import own_ids
     from echomq.identity.id_format import check_job

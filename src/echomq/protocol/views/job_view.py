@@ -9,6 +9,7 @@ from typing import Final, NamedTuple, cast
 
 from echomq.identity.times import instant
 from echomq.protocol.call import Call, Reply
+from echomq.protocol.errors import last_attempt
 from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import State, as_int, as_list, text_of
@@ -74,6 +75,8 @@ class JobView(Record, frozen=True):
     """The entry of its memo that it waits for, such as `signal:paid`. None once that wait is over."""
     options: Options = NO_MAP
     """The options that its row keeps, by the names of `admit`."""
+    attempt: int = 0
+    """The attempts that it has begun, as `max_attempts` counts them. `attempts` counts every claim."""
 
     @property
     def due_ms(self) -> int | None:
@@ -128,6 +131,9 @@ def from_row(
     started_ms, worker = run_of(text_or_none(field(b"started")), attempts) if has_run else (None, None)
     progress = text_of(row[b"progress"]) if b"progress" in row else None
     options: Options = json.loads(text_of(row[b"options"])) if b"options" in row else NO_MAP
+    failures, stalled = number(field(b"failures")) or 0, number(field(b"stalled")) or 0
+    last_error = text_or_none(field(b"last_error"))
+    is_within_attempt = completed or state is State.ACTIVE or b"waits" in row
     at_ms = score_ms(at)
     is_ahead = state is State.SCHEDULED and (at_ms or 0) > now_ms
     return JobView(
@@ -139,10 +145,10 @@ def from_row(
         payload_bytes=payload_bytes,
         payload=field(b"payload", b""),
         attempts=attempts,
-        failures=number(field(b"failures")) or 0,
-        stalled=number(field(b"stalled")) or 0,
+        failures=failures,
+        stalled=stalled,
         lane_id=text_or_none(field(b"group")),
-        last_error=text_or_none(field(b"last_error")),
+        last_error=last_error,
         died_ms=number(field(b"died_ms")),
         cancel=text_or_none(field(b"cancel")),
         parent=text_or_none(field(b"parent")),
@@ -160,6 +166,9 @@ def from_row(
         result_bytes=(number(field(b"result_bytes")) or 0) if completed else 0,
         waits=text_or_none(field(b"waits")) if is_ahead else None,
         options=options,
+        attempt=failures + 1
+        if is_within_attempt
+        else last_attempt(last_error or "", failures=failures, stalled=stalled),
     )
 
 
