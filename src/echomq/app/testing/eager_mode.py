@@ -246,6 +246,7 @@ class Eager(Trial):
             progress=progress_value(job.progress, number=job.progress_is_number),
             error=job.ending.error or None,
             attempts=job.claims,
+            attempt=job.failures + (job.ending.state in (State.ACTIVE, State.COMPLETED)),
             failures=job.failures,
             stalled=0,
             failed_attempts=job.failed_attempts,
