@@ -311,3 +311,8 @@ def test_a_span_that_a_server_could_not_add_to_its_now_is_refused_here_with_the_
     ):
         with pytest.raises(InvalidInputError, match=f"_ms must be from . to {LAST - 2**42}, not {late}"):
             build()
+
+
+def test_a_number_that_is_too_long_to_write() -> None:
+    with pytest.raises(InvalidInputError, match="not a number of over 100 digits"):
+        validation.integer("lane_limit", 10**5_000, least=1)

@@ -29,9 +29,9 @@ def first_line(text: str | None) -> str:
     return (text or "").strip().partition("\n")[0].strip()
 
 
-def counted(count: int, noun: str) -> str:
-    """Format a count with its noun: `1 job`, `2 jobs`."""
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+def counted(count: int, noun: str, plural: str = "") -> str:
+    """Format a count with its noun: `1 job`, `2 jobs`. Give the `plural` if an s won't do, as for `job is`."""
+    return f"{count:,} {noun if count == 1 else plural or f'{noun}s'}"
 
 
 def escaped(text: str) -> str:
@@ -44,8 +44,20 @@ def escaped_json(document: str) -> str:
     return document if document.isprintable() else _CONTROL.sub(lambda found: f"\\u{ord(found[0]):04x}", document)
 
 
+def is_printable(text: str) -> bool:
+    """The rule for names and own ids: `str.isprintable`, and also the spaces, joiners and marks of other scripts."""
+    if text.isprintable():
+        return True
+    from unicodedata import category
+
+    return all(char.isprintable() or category(char) in ("Zs", "Cf") for char in text)
+
+
 def printable(text: str) -> str:
-    """Escape all that cannot be seen, newlines and tabs too, so that untrusted text stays on its line."""
+    """Escape what is not printable or reorders a line, so that untrusted text stays on its line.
+
+    All else stays as it is, so that a name can be copied from the output into a command.
+    """
     if text.isprintable():
         return text
-    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)
+    return "".join(char if is_printable(char) else char.encode("unicode_escape").decode() for char in escaped(text))

@@ -7,7 +7,7 @@ import re
 
 from echomq.identity.id_format import check
 from echomq.identity.id_format import check_job as check_job
-from echomq.identity.text import cut_to
+from echomq.identity.text import cut_to, is_printable
 from echomq.identity.times import MAX_MS as MAX_MS
 from echomq.identity.times import MAX_PERIOD_MS as MAX_PERIOD_MS
 from echomq.protocol.errors import IdError, InvalidInputError, PayloadTooLargeError
@@ -25,7 +25,8 @@ def integer(name: str, value: int, *, least: int, most: int = MAX_MS) -> int:
     if isinstance(value, bool) or not isinstance(value, int):
         raise InvalidInputError(f"{name} must be an integer, not {type(value).__name__}: {value!r}")
     if not least <= value <= most:
-        raise InvalidInputError(f"{name} must be from {least} to {most}, not {value}")
+        shown = value if abs(value) < 10**100 else "a number of over 100 digits"  # Python refuses to write the longest
+        raise InvalidInputError(f"{name} must be from {least} to {most}, not {shown}")
     return value
 
 
@@ -113,7 +114,7 @@ def name_of(what: str, value: str) -> str:
     """Check a name that becomes part of a key: it must be printable and not empty."""
     if not isinstance(value, str):
         raise InvalidInputError(f"{what} must be str, not {type(value).__name__}: {value!r}")
-    if not value or not (value.isprintable() or _is_printable(value)):
+    if not value or not is_printable(value):
         raise InvalidInputError(f"{what} {value!r:.200} must be printable text, at least one character")
     return value
 
@@ -129,13 +130,6 @@ def any_name(what: str, value: str) -> str:
         raise InvalidInputError(f"{what} must be text, at least one character, not {value!r}")
     encoded(what, value)
     return value
-
-
-def _is_printable(text: str) -> bool:
-    """Like `str.isprintable`, but also allow the spaces and joiners of other writing systems."""
-    from unicodedata import category
-
-    return all(char.isprintable() or category(char) in ("Zs", "Cf") for char in text)
 
 
 def flag(what: str, value: object) -> bool:

@@ -128,3 +128,9 @@ def test_what_cannot_work_is_refused_where_it_is_written(ship: Any, write: Calla
 def test_unconnected_processes_that_drew_one_node_still_mint_apart(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("echomq.identity.minter._random_node", lambda: 7)
     assert len({Minter(clock_ms=lambda: 1_800_000_000_000).mint() for _ in range(20)}) > 1
+
+
+@pytest.mark.parametrize("own_id", ["東京\u3000店", "می\u200cروم"])
+def test_an_own_id_takes_the_text_that_a_lane_takes(mq: EchoMQ, ship: Any, own_id: str) -> None:
+    job = ship.options(own_id=own_id, lane=own_id).enqueue(17)
+    assert (mq.find(own_id).id, job.info().own_id) == (job.id, own_id)

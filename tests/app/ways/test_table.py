@@ -170,7 +170,7 @@ def runs_the_newest_after_a_pause(cell: Cell) -> Steps:
 
 
 @probe("throttle", throttle=lambda cell: (cell.name, HOUR))
-@probe("own_id", own_id=OWN)
+@probe("own_id", own_id=lambda cell: f"{cell.name}\u3000\u200c")  # a space and a joiner of other scripts
 @probe("id", id=lambda cell: mint())
 def absorbs_a_send_after_its_end(cell: Cell) -> Steps:
     yield from cell.run()

@@ -171,9 +171,7 @@ def with_lane_rule(call: Call[Admitted], rule: str) -> Call[Admitted]:
 
 def check_own_id(what: str, text: str) -> str:
     """Return an own id. Raises `InvalidInputError` unless it is printable text within the limit."""
-    if not new_name(what, text, MAX_OWN_ID).isprintable():
-        raise InvalidInputError(f"{what} must be printable text, not {text!r}")
-    return text
+    return new_name(what, text, MAX_OWN_ID)
 
 
 def holder_of(queue: str, own_id: str) -> Call[str | None]:
