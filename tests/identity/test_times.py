@@ -50,3 +50,40 @@ def test_tables_show_utc_in_any_time_zone() -> None:
         shown = times.utc_text(1_704_067_200_000)
     time.tzset()
     assert shown == "2024-01-01 00:00:00 UTC"
+
+
+@pytest.mark.parametrize(
+    ("periods", "period_ms"),
+    [
+        ("ms, msec, millisecond", 1),
+        ("s, sec, second, 1000 milliseconds", 1_000),
+        ("m, min, minute, 60secs, 60 s", 60_000),
+        ("h, hr, hour, 60 minutes, 60mins", 3_600_000),
+        ("1h30m, 1hour30min, 1.5 hours", 5_400_000),
+        ("d, day, 24hrs", 86_400_000),
+        ("w, week, 7 days", 604_800_000),
+    ],
+)
+def test_a_rate_takes_units_as_people_type_them(periods: str, period_ms: int) -> None:
+    for period in periods.split(", "):
+        assert times.parse_rate(f"10/{period}") == times.parse_rate(f"010 / {period}") == (10, period_ms)
+
+
+@pytest.mark.parametrize(
+    ("rate", "why"),
+    [
+        ("10/month", "'month' is not a duration"),
+        ("10/M", "not a duration"),
+        ("10/m s", "not a duration"),
+        ("10/1 0s", "not a duration"),
+        ("10/", "not a duration"),
+        ("0/min", "not a rate"),
+        ("²/min", "not a rate"),
+        pytest.param("9" * 5_000 + "/s", "too many jobs", id="long count"),
+        pytest.param("1/" + "9" * 5_000 + "s", "too long", id="long period"),
+    ],
+)
+def test_a_wrong_rate_is_refused_in_a_short_message(rate: str, why: str) -> None:
+    with pytest.raises(InvalidInputError, match=why) as raised:
+        times.parse_rate(rate)
+    assert len(str(raised.value)) < 300

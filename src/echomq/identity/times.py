@@ -20,6 +20,7 @@ MAX_PERIOD_MS: Final = 2**46
 _UNITS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 _PART: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h|d|w)")
 _DURATION: Final = re.compile(rf"(?:{_PART.pattern})+")
+_UNIT_WORD: Final = re.compile(r"(?<![a-z])(msec|millisecond|sec|second|min|minute|hr|hour|day|week)s?(?![a-z])")
 
 
 def instant(ms: int | None) -> datetime | None:
@@ -67,32 +68,37 @@ def local_and_utc(ms: int | None) -> str:
 def parse_duration(what: str, text: str) -> int:
     """Parse a duration such as `90s`, `2h` or `1d12h` into milliseconds."""
     if not _DURATION.fullmatch(text):
-        raise InvalidInputError(f"{what} {text!r} is not a duration: write it as 500ms, 90s, 15m, 2h, 7d or 1d12h")
-    total = round(sum(float(number) * _UNITS[unit] for number, unit in _PART.findall(text)))
+        raise InvalidInputError(f"{what} {text!r:.100} is not a duration: write it as 500ms, 90s, 15m, 2h, 7d or 1d12h")
+    total = sum(float(number) * _UNITS[unit] for number, unit in _PART.findall(text))
     if total > MAX_MS:
-        raise InvalidInputError(f"{what} {text!r} is too long: at most {MAX_MS} ms")
-    return total
+        raise InvalidInputError(f"{what} {text!r:.100} is too long: at most {MAX_MS} ms")
+    return round(total)
 
 
 def parse_rate(text: str, what: str = "--rate") -> tuple[int, int] | None:
-    """Parse a rate such as `10/s` or `100/1m` into (jobs, period in ms); `none` gives None."""
+    """Parse a rate such as `10/s`, `10/min` or `100/5 minutes` into (jobs, period in ms); `none` gives None."""
     if text == "none":
         return None
-    number, slash, period = text.partition("/")
-    if not slash or not (number.isascii() and number.isdigit()) or int(number) < 1:
-        raise InvalidInputError(
-            f"{what} {text!r} is not a rate: write it as 10/s, 100/1m or 5000/1h, or none for no limit"
-        )
-    if not _DURATION.fullmatch(period if period[:1].isdigit() else f"1{period}"):
-        raise InvalidInputError(
-            f"{what} {text!r}: {period!r} is not a duration: write it as in 10/s, 100/1m or 10/500ms"
-        )
-    period_ms = parse_duration(f"the period of {what}", period if period[:1].isdigit() else f"1{period}")
+    given = f"{what} {text!r:.100}"
+    number, slash, written = (each.strip() for each in text.partition("/"))
+    if not slash or not (digits := re.fullmatch("0*([1-9][0-9]*)", number)):
+        raise InvalidInputError(f"{given} is not a rate: write it as 10/s, 100/1m or 5000/1h, or none for no limit")
+    if float(digits[1]) > MAX_MS:  # `int` refuses thousands of digits
+        raise InvalidInputError(f"{given} has too many jobs: at most {MAX_MS}, or none for no limit")
+    period = re.sub("(?<=[0-9]) (?=[a-z])", "", _UNIT_WORD.sub(_short_unit, written))
+    period = period if period[:1].isdigit() else f"1{period}"
+    if not _DURATION.fullmatch(period):
+        raise InvalidInputError(f"{given}: {written!r:.100} is not a duration: write it as in 10/s, 100/1m or 10/500ms")
+    period_ms = parse_duration(f"the period of {what}", period)
     if period_ms < 1:
-        raise InvalidInputError(f"{what} {text!r} has too short a period: at least 1ms")
+        raise InvalidInputError(f"{given} has too short a period: at least 1ms")
     if period_ms > MAX_PERIOD_MS:
-        raise InvalidInputError(f"{what} {text!r} has too long a period: at most {MAX_PERIOD_MS}ms")
-    return int(number), period_ms
+        raise InvalidInputError(f"{given} has too long a period: at most {MAX_PERIOD_MS}ms")
+    return int(digits[1]), period_ms
+
+
+def _short_unit(word: re.Match[str]) -> str:
+    return "ms" if word[1] in ("msec", "millisecond") else word[1][0]
 
 
 def format_duration(ms: int | None) -> str:

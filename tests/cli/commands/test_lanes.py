@@ -224,3 +224,11 @@ def test_the_listing_fits_a_terminal_of_80_columns(
     assert max(map(len, result.lines[:-1])) <= 80
     assert all(text in result.out for text in (name, "2*", "1/1h*", "paused "))
     assert (ACME in result.out) == with_id
+
+
+def test_a_listed_name_can_be_pasted_into_a_command(run_cli: Any, shop: Any) -> None:
+    shop.lane("東京\u3000店")
+    listed = run_cli("lanes", shop.queue).lines[1].partition(" ")[0]
+    assert run_cli("lanes", shop.queue, listed, "--rate", "10/min").code == 0
+    (lane,) = run_cli("lanes", shop.queue, "--json").json["lanes"]
+    assert (lane["text"], lane["rate"]) == ("東京\u3000店", "10/1m")
