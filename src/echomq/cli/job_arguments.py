@@ -2,52 +2,117 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final
 
 import msgspec
 
 from echomq.app.payload.signature import Arguments, Parameter
+from echomq.cli import output
 from echomq.identity.errors import InvalidInputError
+from echomq.protocol.validation import MAX_PAYLOAD
 
 _WORDS: Final = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False, "none": None}
 
 
-def parse_arguments(arguments: Arguments, words: Sequence[str]) -> tuple[tuple[object, ...], dict[str, object]]:
-    """Return `args` and `kwargs`. `name=value` is a keyword if the function takes one of that name."""
-    args: list[str] = []
-    kwargs: dict[str, str] = {}
-    for word in words:
+@dataclass(frozen=True)
+class _File:
+    """The file that holds an argument. The path `-` is standard input."""
+
+    path: str
+
+    def read(self) -> bytes:
+        try:
+            with open(0 if self.path == "-" else self.path, "rb", closefd=self.path != "-") as file:
+                data = file.read(MAX_PAYLOAD + 1)
+        except OSError as error:
+            raise InvalidInputError(f"--arg-file {self.path!r:.200} cannot be read: {error.strerror}") from None
+        if len(data) > MAX_PAYLOAD:
+            raise InvalidInputError(f"--arg-file {self.path!r:.200} has over {MAX_PAYLOAD:,} bytes: send where it is")
+        return data
+
+    def text(self) -> str:
+        try:
+            return self.read().decode("utf-8-sig")
+        except UnicodeDecodeError as error:
+            raise InvalidInputError(
+                f"--arg-file {self.path!r:.200} is not UTF-8 at byte {error.start:,}: convert it, or annotate the "
+                "argument as bytes"
+            ) from None
+
+
+def parse_arguments(
+    arguments: Arguments, words: Sequence[str], files: Sequence[str] = ()
+) -> tuple[tuple[object, ...], dict[str, object]]:
+    """Return `args` and `kwargs`. `name=value` is a keyword if the function takes one of that name.
+
+    `files` are further words, each with a path in the place of its value.
+    """
+    args: list[str | _File] = []
+    kwargs: dict[str, str | _File] = {}
+    for word, kind in (*((each, str) for each in words), *((each, _File) for each in files)):
         name, equals, value = word.partition("=")
         if not (equals and arguments.takes_keyword(name)):
-            args.append(word)
+            args.append(kind(word))
         elif name in kwargs:
             raise InvalidInputError(f"argument {name!r} is given twice: give it once")
         else:
-            kwargs[name] = value
+            kwargs[name] = kind(value)
+    if [*args, *kwargs.values()].count(_File("-")) > 1:
+        raise InvalidInputError("--arg-file names standard input twice: it holds one argument")
     try:
         arguments.named(tuple(args), dict(kwargs))
     except TypeError as error:
         raise InvalidInputError(f"{error}; it takes {arguments.usage or 'no arguments'}") from None
     return (
-        tuple(_value(arguments, place, text) for place, text in enumerate(args)),
-        {name: _value(arguments, name, text) for name, text in kwargs.items()},
+        tuple(_value(arguments, place, given) for place, given in enumerate(args)),
+        {name: _value(arguments, name, given) for name, given in kwargs.items()},
     )
 
 
-def _value(arguments: Arguments, place: int | str, text: str) -> object:
+def json_mistake(text: str) -> str:
+    """Return what is wrong, and where, with a text that begins like a JSON list or object. Empty if nothing is."""
+    if not text.lstrip().startswith(("[", "{")):
+        return ""
+    try:
+        json.loads(text)  # it tells the line and the column, and msgspec is stricter
+        msgspec.json.decode(text)
+    except json.JSONDecodeError as error:
+        return f"{error}, near {text[max(error.pos - 20, 0) : error.pos + 20]!r}"
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        return str(error)
+    return ""
+
+
+def _value(arguments: Arguments, place: int | str, given: str | _File) -> object:
     parameter, why = arguments.parameter_at(place), ""
-    for reading in _readings(parameter, text):
+    what = f"argument {arguments.name_of(place)!r} of job {arguments.job!r}"
+    if parameter.adapted.annotation in (bytes, bytes | None):  # a text would be read as base64
+        return parameter.decode(os.fsencode(given) if isinstance(given, str) else given.read())
+    text = given if isinstance(given, str) else given.text()
+    readings = _readings(parameter, text)
+    if isinstance(given, _File):
+        readings += _readings(parameter, text.strip())  # a date is followed by the end of its line
+    mistake = json_mistake(text)
+    for reading in readings:
         try:
-            return parameter.decode(reading)
+            value = parameter.decode(reading)
         except Exception as error:  # noqa: BLE001  (a model's own checks may raise anything)
             why = str(error) if not why or isinstance(reading, dict | list) else why
+            continue
+        if mistake and parameter.convert is None:
+            output.warn(f"{what} is sent as text, since it is not valid JSON: {mistake}")
+        return value
+    if mistake:
+        raise InvalidInputError(f"{what} does not fit its annotation as text, and is not valid JSON: {mistake}")
     raise InvalidInputError(
-        f"argument {arguments.name_of(place)!r} of job {arguments.job!r} is {text!r:.100}, which does not fit its "
-        f"annotation: {why:.300}; write lists and objects as JSON, and dates as 2027-01-04"
+        f"{what} is {text!r:.100}, which does not fit its annotation: {why:.300}; write lists and objects as JSON, "
+        "and dates as 2027-01-04"
     )
 
 
@@ -58,8 +123,6 @@ def _readings(parameter: Parameter, text: str) -> list[object]:
         found.append(msgspec.json.decode(text))
     if parameter.convert is None:
         return [*found, text]
-    if parameter.adapted.annotation in (bytes, bytes | None):
-        return [os.fsencode(text)]  # a text would be read as base64
     if re.fullmatch(r"[+-]?[0-9]{0,30}\.?[0-9]{1,30}", text):  # such as 007 and .5, which JSON lacks
         found.append(float(text) if "." in text else int(text))
     if text.lower() in _WORDS:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import subprocess
 import sys
 from datetime import UTC, date, datetime
 from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -102,6 +104,14 @@ def test_a_schedule_is_made_shown_and_changed(send: Any, run_cli: Any, shop: Any
         ("mail a --replace", "--replace needs --dedup or --throttle"),
         ("mail a --meta tenant", "write NAME=TEXT, or a JSON object"),
         ("mail a --meta [1]", "write NAME=TEXT, or a JSON object"),
+        ("mail a tags=[1,2,,3]", "not valid JSON: Expecting value: line 1 column 6 (char 5), near '[1,2,,3]'"),
+        ("mail a tags=[NaN]", "not valid JSON: JSON is malformed"),
+        ('mail a tags=["x"]', "Expected `int`, got `str`"),
+        ('mail a --meta {"a"}', "--meta is not valid JSON: Expecting ':' delimiter: line 1 column 5"),
+        ("mail --arg-file to=/no/such/file", "--arg-file '/no/such/file' cannot be read: No such file"),
+        ("mail --arg-file /", "cannot be read: Is a directory"),
+        ("mail to=a --arg-file to=-", "given twice"),
+        ("mail --arg-file - --arg-file tags=-", "standard input twice"),
         ("mail a --tz Berlin", "Europe/Berlin"),
     ],
 )
@@ -146,3 +156,37 @@ def test_a_job_gets_its_lane_and_its_limits(send: Any) -> None:
     ):
         result = send(*words.split())
         assert (result.code, why in result.err) == (2, True), result.err
+
+
+def sent(send: Any, shop: Any, *words: str) -> tuple[Any, Any]:
+    payload = json.loads(shop.row(send("--json", *words).json["id"])["payload"])
+    return payload["args"], payload["kwargs"]
+
+
+def test_broken_json_without_an_annotation_is_sent_as_text_with_a_warning(send: Any, shop: Any) -> None:
+    assert sent(send, shop, "anything", "raw", "[1") == (["cmF3", "[1"], {})
+    assert "is sent as text, since it is not valid JSON: Expecting ','" in send("anything", "raw", "[1").err
+    assert send("mail", "[1").err == send("anything", "raw", "[1]", "word").err == ""
+
+
+def test_arguments_from_files(send: Any, shop: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    files = {"text": " é\r\n".encode(), "list": b"\xef\xbb\xbf[1,\n 2]\n", "day": b"2027-01-04\n", "raw": b"\xff\n"}
+    for name, data in (files | {"broken": b"[1,\n 2 3]"}).items():
+        Path(name).write_bytes(data)
+    words = ("--arg-file", "text", "--arg-file", "tags=list", "--arg-file", "day=day")
+    assert sent(send, shop, "mail", *words) == ([" é\r\n"], {"tags": [1, 2], "day": "2027-01-04"})
+    assert sent(send, shop, "anything", "--arg-file", "raw", "--arg-file", "list") == (["/wo=", [1, 2]], {})
+    assert sent(send, shop, "anything", "raw", "@text", "-") == (["cmF3", "@text", "-"], {})
+    assert "line 2 column 4" in send("mail", "a", "--arg-file", "tags=broken").err
+    assert "'raw' is not UTF-8 at byte 0" in send("mail", "--arg-file", "raw").err
+    monkeypatch.setattr("echomq.cli.job_arguments.MAX_PAYLOAD", 4)
+    assert "'day' has over 4 bytes" in send("mail", "--arg-file", "day").err
+
+
+def test_an_argument_from_standard_input(server: Any, shop: Any, tmp_path: Path) -> None:
+    app = f"mq = echomq.EchoMQ({server.url!r}, default_queue={shop.queue!r})"
+    (tmp_path / "tasks.py").write_text(f"import echomq\n{app}\n@mq.job\ndef ship(order: dict[str, int]): ...\n")
+    command = [sys.executable, "-m", "echomq", "send", "tasks:mq", "ship", "--arg-file", "-", "--json"]
+    done = subprocess.run(command, input=b'{"tea": 2}\n', cwd=tmp_path, capture_output=True, check=True)
+    assert json.loads(shop.row(json.loads(done.stdout)["id"])["payload"])["args"] == [{"tea": 2}]

@@ -33,6 +33,10 @@ def send(
     target: Annotated[str | None, typer.Argument(metavar="[APP]", help="The app, as in tasks:mq.")] = None,
     job_name: Annotated[str | None, typer.Argument(metavar="JOB", help="The job's name, or its last part.")] = None,
     words: Annotated[list[str] | None, typer.Argument(metavar="ARG", help="Values, or name=value.")] = None,
+    arg_files: Annotated[
+        list[str] | None,
+        typer.Option("--arg-file", metavar="[NAME=]PATH", help="Read an argument from a file, or - for stdin."),
+    ] = None,
     at: Annotated[str | None, typer.Option("--at", metavar="TIME", help="Run once, at this time.")] = None,
     after: Annotated[float | None, _span("Run once, after this long.", "--after", "--in")] = None,
     cron: Annotated[
@@ -100,7 +104,7 @@ def send(
     """Send a job now, later or on a schedule.
 
     Arguments are converted by the function's annotations. Write lists and objects as JSON, and put -- before values
-    that begin with a dash. With --app or ECHOMQ_APP, APP is left out.
+    that begin with a dash. Each --arg-file gives one more argument. With --app or ECHOMQ_APP, APP is left out.
 
     A TIME is 18:00 (the next one), "tomorrow 9:00", "monday 9:00", "2027-01-04 9:00" or ISO 8601. Its zone is --tz,
     else the app's, else UTC. A SPAN is 90 (seconds), 5m or 1h30m.
@@ -112,6 +116,7 @@ def send(
     \b
     Examples:
       echomq send tasks:mq tasks.send ada@example.org subject=Hello
+      echomq send tasks:mq ship --arg-file order=order.json
       echomq send tasks:mq digest --after 5m
       echomq send tasks:mq digest --at "tomorrow 9:00" --tz Europe/Berlin
       echomq send tasks:mq digest --cron "0 9 * * mon-fri" --name mornings
@@ -143,7 +148,7 @@ def send(
     _check_flags(when, timing, period)
     with _load(target, url, wire, imports) as mq:
         function = _job_named(mq, job_name)
-        args, kwargs = parse_arguments(function.arguments, words)
+        args, kwargs = parse_arguments(function.arguments, words, arg_files or ())
         job = function.options(
             queue=queue,
             lane=lane,
@@ -209,12 +214,16 @@ def _check_flags(when: str, timing: dict[str, Any], period: dict[str, Any]) -> N
 
 
 def _meta(words: list[str]) -> dict[str, object]:
+    from echomq.cli.job_arguments import json_mistake
+
     found: dict[str, object] = {}
     for word in words:
         name, equals, text = word.partition("=")
         try:
             found |= {name: text} if name and equals and word[0] != "{" else dict(**loads(word))
-        except (ValueError, TypeError):
+        except (ValueError, TypeError, RecursionError):
+            if mistake := json_mistake(word):
+                raise InvalidInputError(f"--meta is not valid JSON: {mistake}") from None
             raise InvalidInputError(f"--meta is {word!r:.100}: write NAME=TEXT, or a JSON object") from None
     return found
 
