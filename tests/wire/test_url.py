@@ -202,3 +202,15 @@ def test_a_file_that_is_not_there_is_named() -> None:
         TLS(ca_certs="/no/such.pem").context()
     with pytest.raises(InvalidInputError, match=r"ssl_certfile='/no/such\.pem'"):
         TLS(certfile="/no/such.pem").context()
+
+
+@pytest.mark.parametrize(
+    "url", ["valkey://h", "valkey://:pw@h:7/2", "valkey://h?db=2", "valkey+sentinel://h/main", "unix:///a.sock?db=2"]
+)
+def test_spaces_around_a_url_are_ignored(url: str) -> None:
+    assert parse_url(f" {url}") == parse_url(f"{url} ") == parse_url(f"\t{url} \r\n") == parse_url(url)
+
+
+def test_a_password_or_a_path_may_end_in_a_space() -> None:
+    assert parse_url(" valkey://h?password=a=b ").password == "a=b "
+    assert parse_url(" unix:///a.sock ").path == "/a.sock "

@@ -57,6 +57,8 @@ _IGNORED: Final = (
 """None of them makes a connection safer. Those of redis-py that do, such as `ssl_min_version`, are refused."""
 _HOST: Final = r"(\[[\w:.%]*\]|[\w.%-]*)(:\d{1,5})?"
 _PLACE: Final = re.compile(rf"{_HOST}([,;] ?{_HOST})*(/[^:]*)?")
+_OPEN_END: Final = re.compile(r"(?i)(password|file|certs|path)=[^&]*$|^[\w+]*(unix|socket)://[^?]*$")
+"""A URL that ends in a password or a path, of which a last space may be a part."""
 _ENCODE: Final = "in a user or password, write the characters :/?#[]@&+ percent-encoded"
 _BOOLEANS: Final = {
     **dict.fromkeys(("true", "t", "yes", "y", "on", "1"), True),
@@ -174,9 +176,10 @@ class Target:
 
 
 def parse_url(url: str) -> Target:
-    """Parse a server URL. Raises `InvalidInputError` if it is invalid."""
+    """Parse a server URL, without the spaces around it. Raises `InvalidInputError` if it is invalid."""
     if not isinstance(url, str):
         raise InvalidInputError(f"a server's URL must be str, not {type(url).__name__}")
+    url = url.lstrip() if _OPEN_END.search(url.lstrip()) else url.strip()
     shown = redacted(url)
     scheme, mark, _ = url.lower().partition("://")
     if not mark or not re.fullmatch(_SCHEME, scheme):
@@ -280,7 +283,7 @@ def _behind_sentinels(
 
 def redacted(url: str) -> str:
     """Return the scheme, hosts and path of `url`, as far as they look like such. Anything else may be a secret."""
-    scheme, mark, rest = url.partition("://")
+    scheme, mark, rest = url.strip().partition("://")
     if not mark or not re.fullmatch(r"[\w\s'\"+.-]*", scheme):
         return url if re.fullmatch(r"[\w.-]*:\d{1,5}(/\d*)?|(/[\w.-]+){2,}|", url) else "***"
     credentials, _, place = rest.rpartition("@")
