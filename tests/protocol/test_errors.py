@@ -136,3 +136,10 @@ def test_one_file_reads_the_wording_of_errors() -> None:
     }
     # Python's own TimeoutError tells a TLS handshake from a connect by its text alone.
     assert found == {("wire/sockets.py", "'handshake' in str(error)")}
+
+
+def test_the_sender_of_a_signal_is_told_of_a_full_job_in_plain_words() -> None:
+    error = from_reply("EMQSTATE memo is full", verb="signal", subject="JOB1")
+    assert (type(error), error.reply) == (StateError, "EMQSTATE memo is full")
+    assert re.fullmatch("job JOB1 has no room for this signal: .*; send a smaller value.*", str(error))
+    assert "memo" not in str(error)

@@ -227,7 +227,7 @@ _ADVICE: dict[str, str] = {
     "not dead": "only a dead job can be reprocessed",
     "is a deleted child": "the job would wait for it forever, so it stays dead: remove it, and send a new flow",
     "has no copy": "each time, its first parts expired or were deleted before the rest arrived: add it again",
-    "memo is full": "the job has as many names or bytes as it may have: send fewer or smaller signals",
+    "memo is full": "the job has as many names or bytes as it may have: record fewer or smaller values",
     "not paused": "queue {subject!r} is not paused: pause it, then try again",
     "active jobs present": "queue {subject!r} has active jobs: wait until they have ended, or force it, and "
     "their work is lost",
@@ -242,6 +242,10 @@ _ADVICE: dict[str, str] = {
     "has other children": "the id has a parent that was added with other children; nothing of the call was written: "
     "give the parent an id of its own, or repeat the flow with the ids that it was added with",
 }
+_NO_ROOM_FOR_SIGNAL: Final = (
+    "job {subject} has no room for this signal: its steps and signals have as many names or bytes as it may have; "
+    "send a smaller value, such as the id of data that is kept elsewhere, or give the job fewer steps and signals"
+)
 
 
 def copy_of(error: EchoMQError) -> EchoMQError:
@@ -284,6 +288,8 @@ def from_reply(text: str, *, verb: str, subject: str = "", token: str = "") -> S
     `subject` is the job or queue that the call was about, and `token` the token it sent.
     """
     kind = _CLASSES.get(text.split(" ", 1)[0], ServerError)
+    if verb == "signal" and text.endswith("memo is full"):  # its sender has never heard of a memo
+        return kind(_NO_ROOM_FOR_SIGNAL.format(subject=subject), reply=text)
     where = f"{verb} {subject}".strip()
     token_note = f" (token {token})" if token else ""
     advice = next((a.format(subject=subject) for ending, a in _ADVICE.items() if text.endswith(ending)), "")
