@@ -234,7 +234,7 @@ def test_a_death_without_a_traceback_is_a_message(events: Events, name: str) -> 
 def test_so_is_the_death_of_a_job_that_crashes_or_cannot_be_read(events: Events) -> None:
     unreadable, stalled = sorted(each["message"] for each in events if name_of(each) is None)
     assert " of default is dead: " in unreadable
-    assert stalled.startswith("queue default: 1 stalled jobs are dead: JOB")
+    assert stalled.startswith("queue default: 1 stalled job is dead: JOB")
 
 
 def test_the_errors_that_a_job_logs_are_still_reported(events: Events) -> None:

@@ -126,7 +126,7 @@ def test_no_kind_of_send_is_confirmed_without_the_replicas(three: SentinelServer
             flow(send.s(), [send.s()] * 120).enqueue,
             lambda: asyncio.run(gathered()),
         ):
-            with pytest.raises(ReplicationError, match="of 2 replicas have confirmed") as raised:
+            with pytest.raises(ReplicationError, match="of 2 replicas confirmed") as raised:
                 way()
             assert has(three.primary, queue, pickle.loads(pickle.dumps(raised.value)).id)
         for _ in ("new", "unchanged"):

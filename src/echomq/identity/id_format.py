@@ -11,6 +11,7 @@ from typing import Final
 
 from echomq.identity import base62, snowflake
 from echomq.identity.errors import IdError
+from echomq.identity.text import counted
 
 JOB: Final = "JOB"
 """The namespace of jobs; a lane may be named by an id of any namespace."""
@@ -59,7 +60,7 @@ def _refusal(text: object, namespace: str = "") -> IdError:
     if not isinstance(text, str):
         return IdError(f"{kind} must be str, not {type(text).__name__}: {text!r}; allowed is {allowed}")
     if len(text) != LENGTH:
-        why = f"has {len(text)} characters"
+        why = f"has {counted(len(text), 'character')}"
     elif _NAMESPACE(text[:3]) is None:
         why = f"begins with {text[:3]!r}"
     elif _ANY(text) is None:

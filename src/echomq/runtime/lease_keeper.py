@@ -16,6 +16,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from echomq.identity.errors import EchoMQError, InvalidInputError
+from echomq.identity.text import counted
 from echomq.protocol.backoff import Exponential, delay_ms
 from echomq.protocol.call import Call
 from echomq.protocol.errors import ServerError
@@ -232,7 +233,7 @@ def _check_responsive(active_jobs: ActiveJobs) -> bool:
     is_responsive = active_jobs.is_responsive()
     if not is_responsive and not was_given_up:
         log.error(
-            "queue %s: the event loop has stood still for %d ms; its %d jobs are given up",
-            *(active_jobs.queue, active_jobs.stuck_ms, len(active_jobs.active)),
+            "queue %s: the event loop has stood still for %d ms; its %s given up",
+            *(active_jobs.queue, active_jobs.stuck_ms, counted(len(active_jobs.active), "job is", "jobs are")),
         )
     return is_responsive

@@ -15,6 +15,7 @@ from queue import SimpleQueue
 from typing import Any, TypeAlias, TypeVar
 
 from echomq.identity.errors import EchoMQError
+from echomq.identity.text import counted
 from echomq.runtime import fork_guard
 from echomq.runtime.periodic_loop import log
 
@@ -72,7 +73,9 @@ class ThreadPool:
                 raise ThreadShortageError(f"no thread can be started: {error}") from error
             if not self._shortage_logged:
                 self._shortage_logged = True
-                log.warning("%s: %d threads, and no more can be started: %s", self._name, self._threads, error)
+                log.warning(
+                    "%s: %s, and no more can be started: %s", self._name, counted(self._threads, "thread"), error
+                )
         else:
             self._threads += 1
             self._shortage_logged = False

@@ -20,6 +20,7 @@ from typing import Final
 
 from msgspec.structs import astuple, replace
 
+from echomq.identity.text import counted
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import DENIED, UNKNOWN, ReplicationError
 from echomq.protocol.keys import replicated_beside
@@ -109,9 +110,9 @@ class ReplicatedPipeline(Pipeline[S]):
         if count > wanted and not state.warned:
             state.warned = True
             _log.warning(
-                "%s has %d replicas, but replicas=%d: a failover may promote one that lacks confirmed jobs; "
+                "%s has %s, but replicas=%d: a failover may promote one that lacks confirmed jobs; "
                 "set replicas=%d, unless the others are never promoted",
-                *(self._address, count, wanted, count),
+                *(self._address, counted(count, "replica"), wanted, count),
             )
         return terms
 
@@ -223,7 +224,7 @@ class ReplicatedPipeline(Pipeline[S]):
         elif not self._state.seen:
             why = f"that server has no replica: give it {wanted}, or leave out replicas={wanted}"
         else:
-            why = f"only {answer!s} of {wanted} replicas have confirmed it, so a failover may lose it"
+            why = f"only {answer!s} of {counted(wanted, 'replica')} confirmed it, so a failover may lose it"
         job_id = call.subject if call.subject.startswith("JOB") else None
         return ReplicationError(f"{call.verb} {call.subject}: done on {self._address}, but {why}", job_id)
 

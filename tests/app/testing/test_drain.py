@@ -268,7 +268,7 @@ def test_one_that_does_not_end_is_given_up_and_its_jobs_handed_back(
     quick, stuck = forever.enqueue(1), forever.enqueue(0)
     patient = SimpleNamespace(**vars(asyncio) | {"wait": wait_from_then_on})
     monkeypatch.setattr("echomq.app.testing.drain.asyncio", patient)
-    with pytest.raises(DrainTimeoutError, match=r"after 0:00:01.*1 jobs were active.*forever attempt 1 done"):
+    with pytest.raises(DrainTimeoutError, match=r"after 0:00:01.*1 job was active.*forever attempt 1 done"):
         mq.drain_blocking(timeout=timedelta(seconds=1))
     assert stuck.state() is State.PENDING
     assert mq.enqueued()[0].failures == 0

@@ -15,6 +15,7 @@ from typing import Final
 
 from echomq.app.client.no_worker_warning import NoWorkerWarning
 from echomq.identity.errors import EchoMQError
+from echomq.identity.text import counted
 from echomq.protocol.errors import ConnectError, DisconnectedError, OverloadedError, ServerError
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import State
@@ -245,7 +246,7 @@ class QueueWaiter:
                         future.set_result(status)
 
     def _retry_poll(self, ids: list[str], error: EchoMQError) -> None:
-        log.debug("queue %s: could not poll %d awaited jobs: %s", self.queue, len(ids), error)
+        log.debug("queue %s: could not poll %s: %s", self.queue, counted(len(ids), "awaited job"), error)
         self._due.update(dict.fromkeys(each for each in ids if each in self._waits))
         self._retry_at = self._loop.time() + _PAUSES_S[min(self._failures, len(_PAUSES_S) - 1)]
         self._failures += 1

@@ -21,6 +21,7 @@ from echomq.app.payload.encoding import Envelope, decode
 from echomq.app.times import Seconds, limit_ms
 from echomq.app.worker.schedule_sync import ScheduleSync
 from echomq.app.worker.worker import Worker
+from echomq.identity.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import StateError
 from echomq.protocol.replies import Claimed, State
@@ -122,9 +123,9 @@ class Drained:
             raise BaseExceptionGroup(f"{len(errors)} jobs failed", errors)
 
     def __str__(self) -> str:
-        counted = Counter(run.end.value for run in self.runs)
-        counted.update(End.DEAD.value for run in self.runs if run.buried)
-        parts = [f"{number} {end}" for end, number in counted.items()] + [f"{self.scheduled} scheduled"]
+        ends = Counter(run.end.value for run in self.runs)
+        ends.update(End.DEAD.value for run in self.runs if run.buried)
+        parts = [f"{number} {end}" for end, number in ends.items()] + [f"{self.scheduled} scheduled"]
         return f"<drained: {', '.join(parts)}>"
 
 
@@ -270,8 +271,9 @@ async def _serve(worker: Worker, ends_at: float | None, limit_s: float | None, j
     await _stop_at_once(worker, serving)
     newest = "; the last that ended: " + ", ".join(map(str, job_log.runs[-3:])) if job_log.runs else ""
     raise DrainTimeoutError(
-        f"drain is not done after {timedelta(seconds=limit_s or 0)}: {len(job_log.runs)} runs have ended, "
-        f"{active} jobs were active and are "
+        f"drain is not done after {timedelta(seconds=limit_s or 0)}: "
+        f"{counted(len(job_log.runs), 'run has', 'runs have')} ended, "
+        f"{counted(active, 'job was active and is', 'jobs were active and are')} "
         f"handed back{newest}; give it another timeout=, or end what goes on for ever"
     )
 

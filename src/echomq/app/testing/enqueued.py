@@ -20,6 +20,7 @@ from echomq.app.testing import sent_options
 from echomq.app.times import Seconds, instant_ms, nonnegative_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.id_format import unix_ms
+from echomq.identity.text import counted
 from echomq.identity.times import utc_datetime
 from echomq.protocol.call import Plan
 from echomq.protocol.replies import State
@@ -277,7 +278,9 @@ def assert_found(expected: ExpectedJob, jobs: list[Enqueued], times: int | None)
     if matching and times in (None, len(matching)):
         return matching[0]
     if matching:
-        raise AssertionError(f"{expected} was enqueued {len(matching)} times, not {times}:{_listed(matching)}")
+        raise AssertionError(
+            f"{expected} was enqueued {counted(len(matching), 'time')}, not {times}:{_listed(matching)}"
+        )
     raise AssertionError(f"{expected} was not enqueued, or waits no longer;{_nearest_job(expected, jobs)}")
 
 

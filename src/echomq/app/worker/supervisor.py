@@ -33,6 +33,7 @@ from echomq.app.worker.reload import watch
 from echomq.app.worker.signals import ignore_stop_signals, supervisor_signals
 from echomq.app.worker.worker import CONCURRENCY, GRACE, Worker, WorkerOptionsDict, limit_grace
 from echomq.identity.errors import EchoMQError, InvalidInputError
+from echomq.identity.text import counted
 from echomq.protocol.backoff import Exponential, delay_ms
 from echomq.protocol.validation import flag, integer
 
@@ -125,7 +126,8 @@ class Supervisor:
         if self._refusal is not None:
             raise self._refusal
         if self._killed:
-            raise EchoMQError(f"{len(self._killed)} workers did not end within their grace and were killed")
+            killed = counted(len(self._killed), "worker was", "workers were")
+            raise EchoMQError(f"{killed} killed for not ending within the grace period")
 
     def stop(self) -> None:
         """Stop the workers gracefully, or at once on a second call. Safe in any thread and in signal handlers."""

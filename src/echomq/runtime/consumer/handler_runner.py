@@ -15,6 +15,7 @@ from typing import Any, Final, TypeAlias, TypeGuard, cast
 
 from echomq.identity.callables import is_async
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.text import counted
 from echomq.protocol.errors import JobCancelledError
 from echomq.protocol.replies import Claimed
 from echomq.runtime import fork_guard
@@ -247,8 +248,8 @@ class Runner:
         self._end(active, limits.late())
         active.cancel(f"not done after {limit_ms} ms")
         log.error(
-            "job %s goes on past its time, in a thread that nothing can stop; %d such jobs use up concurrency",
-            *(active.job.id, self.timed_out_threads.count),
+            "job %s goes on past its time, in a thread that nothing can stop; %s up concurrency",
+            *(active.job.id, counted(self.timed_out_threads.count, "such job uses", "such jobs use")),
             extra={"job_id": active.job.id},
         )
         if self.timed_out_threads.hold_every_slot:

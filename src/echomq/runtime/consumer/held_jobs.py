@@ -11,6 +11,7 @@ from contextlib import closing, suppress
 from typing import Final
 
 from echomq.identity.errors import EchoMQError
+from echomq.identity.text import counted
 from echomq.protocol.validation import MAX_SPAN_MS
 from echomq.protocol.verbs import jobs
 from echomq.runtime.active_jobs import ActiveJob, ActiveJobs
@@ -52,7 +53,8 @@ class HeldJobs:
             with closing(self._connections.connect("handing back")) as conn:
                 answers = conn.run_many(jobs.release(queue, job.id, job.attempts) for queue, job in held)
         except (EchoMQError, OSError) as error:
-            log.warning("%d jobs could not be handed back; their leases will lapse: %s", len(held), one_line(error))
+            lost, leases = counted(len(held), "job"), "its lease" if len(held) == 1 else "their leases"
+            log.warning("%s could not be handed back; %s will lapse: %s", lost, leases, one_line(error))
             return
         for (queue, job), answer in zip(held, answers, strict=True):
             if isinstance(answer, EchoMQError):

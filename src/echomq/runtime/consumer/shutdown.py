@@ -10,6 +10,7 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Final
 
+from echomq.identity.text import counted
 from echomq.runtime.active_jobs import ActiveJob, ActiveJobs
 from echomq.runtime.consumer.handler_runner import Runner
 from echomq.runtime.maintenance.chores import SIGN_OFF_S
@@ -64,9 +65,9 @@ class Shutdown:
             running = self._running()
             if running or self._runner.threaded:
                 log.info(
-                    "queue %s: the grace period is over; %d jobs are handed back",
+                    "queue %s: the grace period is over; %s handed back",
                     self._active_jobs.queue,
-                    len(running) + len(self._runner.threaded),
+                    counted(len(running) + len(self._runner.threaded), "job is", "jobs are"),
                 )
             self._runner.cancel(running, self._ended)
             self.phase, self.ends_at = ShutdownPhase.CANCELLED, now + self._cleanup_s
@@ -81,9 +82,10 @@ class Shutdown:
             self._end_if_settled(under_way)  # they may be held, and so need no settlement
         if self.phase is ShutdownPhase.SIGN_OFF and now >= self.ends_at:
             log.warning(
-                "queue %s: %d jobs could not be settled; their leases will lapse",
+                "queue %s: %s could not be settled; %s will lapse",
                 self._active_jobs.queue,
-                len(self._active_jobs.active),
+                counted(len(self._active_jobs.active), "job"),
+                "its lease" if len(self._active_jobs.active) == 1 else "their leases",
             )
             self.phase = ShutdownPhase.OVER
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from echomq.identity.text import counted
 from echomq.protocol.call import Call
 from echomq.protocol.keys import check_queue, keys
 from echomq.protocol.replies import as_int
@@ -51,5 +52,5 @@ class Retention:
                     break
         self._after = after
         if total:
-            log.info("queue %s: %d dead jobs purged, as its retention says", self._queue, total)
+            log.info("queue %s: %s purged, as its retention says", self._queue, counted(total, "dead job"))
         return total

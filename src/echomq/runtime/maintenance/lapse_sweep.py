@@ -10,6 +10,7 @@ from functools import partial
 from time import monotonic
 from typing import Final
 
+from echomq.identity.text import counted
 from echomq.protocol.call import Call
 from echomq.protocol.replies import Sweep
 from echomq.protocol.verbs.jobs import LEASE_MS
@@ -86,12 +87,15 @@ class LapseSweep:
         """Tell the log, the observers and `then`. Return whether more leases may have lapsed."""
         watch, queue = self._parent_deaths.watch, self._queue
         if swept.recovered:
-            log.warning("queue %s: %d lapsed leases recovered: %s", queue, len(swept.recovered), _some(swept.recovered))
+            what = counted(len(swept.recovered), "lapsed lease recovered", "lapsed leases recovered")
+            log.warning("queue %s: %s: %s", queue, what, _some(swept.recovered))
         if stalled := tuple(job_id for job_id in swept.dead if job_id not in swept.cancelled):
             fields = {"queue": queue, "outcome": "dead", "error": "stalled"}
-            log.error("queue %s: %d stalled jobs are dead: %s", queue, len(stalled), _some(stalled), extra=fields)
+            what = counted(len(stalled), "stalled job is dead", "stalled jobs are dead")
+            log.error("queue %s: %s: %s", queue, what, _some(stalled), extra=fields)
         if gone := tuple(swept.cancelled):
-            log.info("queue %s: %d cancelled jobs with lapsed leases are dead: %s", queue, len(gone), _some(gone))
+            what = counted(len(gone), "cancelled job with a lapsed lease is", "cancelled jobs with lapsed leases are")
+            log.info("queue %s: %s dead: %s", queue, what, _some(gone))
         if watch.observers:
             for job_id in swept.recovered:
                 watch.emit(Stalled(queue, job_id, dead=False))

@@ -11,6 +11,7 @@ from time import monotonic
 from typing import Final
 
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.schedule_records import ScheduleRecords
 from echomq.protocol.schedule_store import ScheduleClock, ScheduleStore
@@ -81,8 +82,8 @@ class ScheduleReview:
             self._cursor, self.is_due = found.cursor, found.cursor is not None
         if self._moved and not self.is_due:
             log.warning(
-                "queue %s: moved the next run of %d schedules, as time-zone data or the server's clock have changed",
-                *(self._queue, self._moved),
+                "queue %s: moved the next run of %s, as time-zone data or the server's clock have changed",
+                *(self._queue, counted(self._moved, "schedule")),
             )
             self._moved = 0
         return moved

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Final
 
 from echomq.identity.errors import EchoMQError
+from echomq.identity.text import counted
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import ServerError
 from echomq.protocol.many_queues import take_wakes
@@ -113,7 +114,8 @@ class JointWait(BundleWait):
             except EchoMQError as error:
                 was_refused, self._is_refused = self._is_refused, isinstance(error, ServerError)
                 if self._is_refused and not was_refused:
-                    log.info("%d queues are polled, since one wait for all fails: %s", len(lists), one_line(error))
+                    queues = counted(len(lists), "queue is", "queues are")
+                    log.info("%s polled, since one wait for all fails: %s", queues, one_line(error))
                 self._blocked = frozenset()
                 self._must_poll.set()
                 await asyncio.sleep(BLOCK_S if self._is_refused else _RETRY_S)  # polling covers this pause

@@ -20,6 +20,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from echomq.identity.text import counted
 from echomq.protocol.backoff import delay_ms
 from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import (
@@ -119,8 +120,8 @@ class Reconnector:
             waiting += len(connection.pipeline.sent) + len(connection.pipeline.to_resend)
         if waiting >= self._max_pending:
             raise OverloadedError(
-                f"{call.verb} {call.subject}: {waiting} calls already wait for {self._address}, max_pending is "
-                f"{self._max_pending}; the call was not sent"
+                f"{call.verb} {call.subject}: {counted(waiting, 'call already waits', 'calls already wait')} for "
+                f"{self._address}, max_pending is {self._max_pending}; the call was not sent"
             )
         if not self._scheduled:
             self._now = loop.time()

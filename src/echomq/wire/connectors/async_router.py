@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Final, TypeAlias, TypeVar
 
+from echomq.identity.text import counted
 from echomq.protocol.call import Call
 from echomq.protocol.errors import DisconnectedError, EchoMQError, OverloadedError
 from echomq.wire.cluster.node_state import NodeState, node_options
@@ -116,8 +117,8 @@ class AsyncRouter:
         connection, held = self._connection_for(entry.slot), self._held.get(entry.slot)
         if (waiting := connection.count() + len(held or ())) >= self._options.max_pending:
             raise OverloadedError(
-                f"{call.verb} {call.subject}: {waiting} calls already wait for {connection.node.target.address}, "
-                f"max_pending is {self._options.max_pending}; the call was not sent"
+                f"{call.verb} {call.subject}: {counted(waiting, 'call already waits', 'calls already wait')} for "
+                f"{connection.node.target.address}, max_pending is {self._options.max_pending}; the call was not sent"
             )
         self._enter(entry)
         return future

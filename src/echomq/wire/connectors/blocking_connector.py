@@ -24,6 +24,7 @@ from weakref import WeakSet
 
 from echomq.identity.forks import notice_fork, on_fork
 from echomq.identity.minter import minter
+from echomq.identity.text import counted
 from echomq.protocol.backoff import delay_ms
 from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.errors import (
@@ -313,9 +314,10 @@ class Connector:
         with self._count_lock:
             waiting = self._sending + self._waiting
             if waiting + len(entries) > self._options.max_pending:
+                others = counted(waiting, "call of another thread already waits", "calls of other threads already wait")
                 raise OverloadedError(
-                    f"{entries[0].call.verb}: {waiting} calls of other threads already wait, max_pending is "
-                    f"{self._options.max_pending}; the call was not sent"
+                    f"{entries[0].call.verb}: {others}, max_pending is {self._options.max_pending}; "
+                    "the call was not sent"
                 )
             self._waiting += len(entries)
         try:
