@@ -14,7 +14,7 @@ ON ?= server
 
 help:
 	@echo "make demo    run the demo: a server, a worker and a job for every file of the standard library"
-	@echo "make dash    open the dashboard on a made-up shop, with a server and a worker of its own"
+	@echo "make dash    open the dashboard on a made-up shop, with a server and a worker of its own; OUTAGE=1 lets its mail fail"
 	@echo "make docs    build the manual as a site, in build/site"
 	@echo "make test    the checks and the suite, on one Python and the embedded server; needs a C compiler"
 	@echo "make test-all   that, then kills, another Python, other servers, a browser, TLS, the wheel and the site"
@@ -35,7 +35,7 @@ demo:
 
 dash:
 	@PYTHON="$(PYTHON)" sh .ci/venv build/venv runtime
-	@PYTHONPATH=tests build/venv/bin/python -m support.shop
+	@PYTHONPATH=tests build/venv/bin/python -m support.shop $(if $(OUTAGE),--outage)
 
 docs:
 	@PYTHON="$(PYTHON)" sh .ci/venv build/venv docs

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import asyncio
 import itertools
 import logging
@@ -11,13 +12,13 @@ import signal
 import time
 import webbrowser
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from datetime import timedelta
 from threading import Event, Thread
 
 import msgspec
 
-from echomq import Cron, EchoMQ, Every, Exponential, Jitter, Snooze, Worker, current_job, flow, results
+from echomq import Cron, EchoMQ, Every, Exponential, Jitter, Retry, Snooze, Worker, current_job, flow, results
 from echomq.app.testing.throwaway_server import Throwaway
 from echomq.dashboard import dashboard_wsgi
 from echomq.dashboard.server import local_only, serving
@@ -30,9 +31,12 @@ SERVED = ("mail", "images", "billing", "reports", "imports")
 """Nobody serves the sixth queue, `webhooks`."""
 _SMTP_IS_BACK = Event()
 """Set by `make dash` once the shop is filled, so that running the dead mails again sends them."""
+_SMTP_IS_DOWN = Event()
 
 
 async def send_mail(to: str, subject: str = "Your order") -> None:
+    if _SMTP_IS_DOWN.is_set():
+        raise Retry("smtp.example.org refuses connections", minutes=15)
     if to.endswith("@slow.example") and not _SMTP_IS_BACK.is_set():
         raise TimeoutError("smtp.slow.example did not answer within 30 s")
 
@@ -120,6 +124,31 @@ def lively(url: str) -> Iterator[EchoMQ]:
             thread.join()
 
 
+@contextmanager
+def outage(mq: EchoMQ) -> Iterator[None]:
+    """Let all mail of a `lively` shop fail. Once the block has ended, it can be sent again.
+
+    mail: 8 more dead, and 50 retrying for 15 minutes. One of those is the run of the schedule `receipts`, which skips
+    its runs meanwhile.
+    """
+    mail, log = mq.jobs["shop.send_mail"], logging.getLogger("echomq")
+    level, dead = log.level, mq.queue("mail").info().dead + 8
+    log.setLevel(logging.CRITICAL)
+    _SMTP_IS_DOWN.set()
+    try:
+        _write_failed_minutes(mq, "mail", "shop.send_mail")
+        mail.every(seconds=1, name="receipts", overlap="skip", first_in=0).register("books@example.org")
+        receipts = mq.schedule("receipts")
+        mq.enqueue_many(mail.options(max_attempts=1).s(f"guest{n}@example.org", subject="Your code") for n in range(8))
+        mq.enqueue_many(mail.s(f"customer{n}@example.org", subject=f"Order {2040 + n}") for n in range(49))
+        while (seen := mq.queue("mail").info()).failing < 50 or seen.dead < dead or not receipts.info().skipped:
+            time.sleep(0.05)
+        yield
+    finally:
+        _SMTP_IS_DOWN.clear()
+        log.setLevel(level)
+
+
 def _send(mq: EchoMQ) -> None:
     mail, bill, imports, part = (mq.jobs[f"shop.{name}"] for name in ("send_mail", "charge", "import_catalog", "sales"))
     for n in range(17):
@@ -175,6 +204,16 @@ def _write_history(mq: EchoMQ) -> None:
         mq.run(history.add(job.queue, [(job.name, history.Totals())]))
 
 
+def _write_failed_minutes(mq: EchoMQ, queue: str, name: str) -> None:
+    """Rewrite a job's last minutes, as if no attempt had succeeded."""
+    ring, fields = history.RINGS["hour"], []
+    for ago in range(1, 7):
+        period = time.time_ns() // 1_000_000 // ring.period_ms - ago
+        totals = history.Totals(failed=260 - 9 * ago)
+        fields += [f"{ring.letter}{period % ring.size}", msgspec.msgpack.encode([period, *totals])]
+    mq.run(Call("history", (f"{keys(queue).base}history:{name}",), tuple(fields), int, command="HSET"))
+
+
 def _trade(mq: EchoMQ) -> None:
     """Send jobs for ever, at about the rates of the history."""
     for order in itertools.count(3_000):
@@ -187,9 +226,12 @@ def _trade(mq: EchoMQ) -> None:
 
 
 def main() -> None:
+    parser = argparse.ArgumentParser(description="Open the dashboard on a made-up shop.")
+    parser.add_argument("--outage", action="store_true", help="let all mail fail")
+    staged = outage if parser.parse_args().outage else nullcontext
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     logging.getLogger("echomq").setLevel(logging.CRITICAL)
-    with suppress(KeyboardInterrupt), Throwaway() as server, lively(server.url) as mq:
+    with suppress(KeyboardInterrupt), Throwaway() as server, lively(server.url) as mq, staged(mq):
         _SMTP_IS_BACK.set()
         pages = dashboard_wsgi(
             mq, allow=lambda _: "write", mask=lambda name, value: "****" if name == "card" else value
