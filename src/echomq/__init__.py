@@ -92,6 +92,7 @@ __all__ = [
     "Suspended",
     "TimedJob",
     "UntypedRemoteJob",
+    "WaitInfo",
     "Worker",
     "WorkerInfo",
     "WorkerOptionsDict",
@@ -153,6 +154,7 @@ if TYPE_CHECKING:
     from echomq.app.inspect.jobs import AttemptInfo, JobInfo, StepInfo
     from echomq.app.inspect.lanes import LaneInfo
     from echomq.app.inspect.queues import QueueInfo
+    from echomq.app.inspect.waits import WaitInfo
     from echomq.app.inspect.workers import WorkerInfo
     from echomq.app.inspector import Inspect, JobPage, JobSearch
     from echomq.app.jobs.callback_arguments import Failure, Success
@@ -273,6 +275,7 @@ else:
         "Suspended": "echomq.app.jobs.retry_snooze_discard",
         "TimedJob": "echomq.app.jobs.job_function",
         "UntypedRemoteJob": "echomq.app.jobs.remote",
+        "WaitInfo": "echomq.app.inspect.waits",
         "Worker": "echomq.app.worker.worker",
         "WorkerInfo": "echomq.app.inspect.workers",
         "WorkerOptionsDict": "echomq.app.worker.worker",

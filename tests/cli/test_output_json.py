@@ -18,6 +18,8 @@ APP.job(name="work")(lambda: None)
 ARGUMENTS: dict[str, tuple[str, ...]] = {
     "conformance": (NOWHERE,),
     "job": (mint(), "--url", NOWHERE),
+    "signal": (mint(), "paid", "1", "--url", NOWHERE),
+    "waits": ("q", "--url", NOWHERE),
     "demo": (),
     "cron": ("@daily",),
     "send": (f"{__name__}:APP", "work"),

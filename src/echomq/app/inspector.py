@@ -20,8 +20,10 @@ from echomq.app.inspect.queue_names import all_queues
 from echomq.app.inspect.queues import QueueInfo, queue_infos
 from echomq.app.inspect.search import SCAN, Query, Search, places_of
 from echomq.app.inspect.time_range import LAST_HOUR, time_range
+from echomq.app.inspect.waits import WaitInfo, checked_wait, waits
 from echomq.app.inspect.workers import WorkerInfo, workers
 from echomq.app.jobs.job_function import JobFunction
+from echomq.app.payload.memo_values import Signal
 from echomq.app.schedules.schedule_handle import ScheduleInfo, schedules
 from echomq.app.times import Seconds
 from echomq.identity.text import counted
@@ -115,6 +117,21 @@ class Inspect:
         """Async version of `failures`."""
         return await self._mq.arun(self._failures(queue, since, until, scan))
 
+    def waits(self, queue: str | None = None, *, scan: int = SCAN) -> list[WaitInfo]:
+        """Count the jobs that wait for a signal, sleep or gather, by name and wait. The largest group is first.
+
+        Args:
+            queue: The queue to read. Default: all.
+            scan: How many of each queue's scheduled jobs to read, beginning with those that are due last. If there are
+                more, the groups have `at_least` set. Default: 10,000.
+        """
+        self._mq.warn_on_a_loop("waits")
+        return self._mq.run(self._waits(queue, scan))
+
+    async def awaits(self, queue: str | None = None, *, scan: int = SCAN) -> list[WaitInfo]:
+        """Async version of `waits`."""
+        return await self._mq.arun(self._waits(queue, scan))
+
     def history(
         self,
         queue: str | None = None,
@@ -175,6 +192,7 @@ class Inspect:
         lane: str | None = None,
         since: datetime | Seconds | None = None,
         until: datetime | Seconds | None = None,
+        waits_for: str | Signal[Any] | None = None,
     ) -> JobSearch:
         """Return a search for the jobs that match everything you give. It contacts the server only when you use it.
 
@@ -186,14 +204,16 @@ class Inspect:
             error: A part of the type or message of the last error or its causes, but not of their source lines. Case is
                 ignored. The whole `error` of a `FailureInfo`, with its stars, finds the jobs of that group; elsewhere a
                 star is just a star.
-            text: A part of the id, own id, name, arguments, `meta`, result or whole error, as the dashboard writes
-                them. Case is ignored. `"order_id=17"` matches that whole name and value, so not 170, and the quotes
-                around a string may be left out. A positional argument has a name only if the app has the job's
+            text: A part of the id, own id, name, arguments, `meta`, result, wait or whole error, as the dashboard
+                writes them. Case is ignored. `"order_id=17"` matches that whole name and value, so not 170, and the
+                quotes around a string may be left out. A positional argument has a name only if the app has the job's
                 function. What a codec has encoded cannot be searched.
             lane: The name or id of a lane.
             since: Jobs that ended at or after this time or, if they have not ended, were sent then. It is an aware
                 datetime, or seconds or a `timedelta` before now.
             until: The latest such time, given like `since`.
+            waits_for: Jobs that are in a wait of this kind: `"signal"`, `"sleep"` or `"gather"`. Add the whole name for
+                one wait, as in `"signal:paid"`, or give a `Signal`.
 
         Example:
             ```python
@@ -210,8 +230,8 @@ class Inspect:
                 raise InvalidInputError(f"{what} must be the text to look for, not {value!r:.200}")
         places = places_of([] if state is None else [str(state)])
         lane_id, times = None if lane is None else id_of_lane(lane), time_range(since, until)
-        writer = ValueWriter(functions_of(self._mq))
-        query = Query(places, _names(name), error, text, lane_id, times, reverse=True, writer=writer)
+        writer, wait = ValueWriter(functions_of(self._mq)), checked_wait("waits_for", waits_for)
+        query = Query(places, _names(name), error, text, lane_id, times, reverse=True, writer=writer, waits_for=wait)
         return JobSearch(self._mq, None if queue is None else self._mq.queue_name(queue), query)
 
     def _over(self, queue: str | None, read: Callable[[Sequence[str]], Plan[T]]) -> Plan[T]:
@@ -223,6 +243,11 @@ class Inspect:
         times = time_range(since, until) or LAST_HOUR
         integer("scan", scan, least=1)
         found, _ = yield from failures((yield from _queues(self._mq, queue)), times, scan)
+        return found
+
+    def _waits(self, queue: str | None, scan: int) -> Plan[list[WaitInfo]]:
+        integer("scan", scan, least=1)
+        found, _ = yield from waits((yield from _queues(self._mq, queue)), scan)
         return found
 
     def _history(self, queue: str | None, names: Sequence[str], period: str, *, total: bool) -> Plan[list[JobHistory]]:

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from echomq.app.inspect import values
 from echomq.app.inspect.jobs import JobInfo, described
+from echomq.app.inspect.row_words import short_why, state_word
 from echomq.cli import output
 from echomq.identity.text import first_line
 from echomq.identity.times import format_duration, utc_text
@@ -45,22 +46,22 @@ def _cells(job: JobView, info: JobInfo) -> dict[str, str]:
         "queue": job.queue,
         "id": job.id,
         "name": info.name or "-",
-        "state": "no row" if job.state is State.ABSENT else job.state.value,
+        "state": "no row" if job.state is State.ABSENT else state_word(job),
         "died": utc_text(job.died_ms),
         "completed": utc_text(job.finished_ms),
         ">took": format_duration(job.finished_ms and job.started_ms and job.finished_ms - job.started_ms),
         "worker": info.worker or "-",
         "result": payload_text(job.result, job.result_bytes) or "-",
         ">age": format_duration(job.age_ms),
-        ">late": format_duration(job.late_ms or None),
+        ">due": "-" if job.due_ms is None else relative_time(job, job.due_ms),
         ">running for": format_duration(job.started_ms and max(0, job.now_ms - job.started_ms)),
         "progress": "-" if job.progress is None else first_line(str(job.progress)),
-        ">attempts": f"{job.attempts:,}",
+        ">attempts": f"{job.attempt:,}",
         ">failures": f"{job.failures:,}",
         ">stalled": f"{job.stalled:,}",
         "lane": info.lane or "-",
-        "why it waits": info.why or "-",
-        "last error": first_line(job.last_error) or "-",
+        "why it waits": short_why(job, info.why) or "-",
+        "last error": info.cause or "-",
         "payload": payload_text(job.payload, job.payload_bytes),
     }
 

@@ -28,6 +28,7 @@ _GROUPS: Final = {
     "Look": {
         "queues": "queues.queues",
         "failures": "failures.failures",
+        "waits": "waits.waits",
         "history": "history.history",
         "workers": "workers.workers",
         "health": "health.health",
@@ -35,6 +36,7 @@ _GROUPS: Final = {
     "Look and act": {
         "jobs": "jobs.jobs",
         "job": "job.job",
+        "signal": "signal.signal",
         "lanes": "lanes.lanes",
         "schedules": "schedules.schedules",
     },

@@ -4,20 +4,22 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final, NamedTuple
 from urllib.parse import parse_qsl
 
 from echomq.app.inspect import actions
 from echomq.app.inspect.actions import Action, FoundJob
+from echomq.app.inspect.error_parts import headline
 from echomq.app.inspect.lanes import id_of_lane
 from echomq.app.inspect.queue_names import all_queues
-from echomq.dashboard import edit_and_resend, lane_settings, queue_settings
+from echomq.dashboard import edit_and_resend, lane_settings, queue_settings, signal_form
 from echomq.dashboard.job_filter import FIELDS, chosen_times, job_filter
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import link, short
 from echomq.dashboard.routes import PAGES
-from echomq.identity.text import counted, cut, first_line
+from echomq.identity.text import counted, cut
 from echomq.protocol import discovery
 from echomq.protocol.composition import one, together
 from echomq.protocol.errors import EchoMQError, InvalidInputError
@@ -48,6 +50,7 @@ _DONE: Final = {
     "cancel": "Cancelled {}.",
     "resend": "Sent {} again.",
     "copy": "The copy is sent. This is its page.",
+    "signal": "The job has taken the signal.",
     "promote": "Made {} due now.",
     "pause-queue": "The queue is paused: none of its jobs starts until you resume it.",
     "resume-queue": "The queue is resumed.",
@@ -72,6 +75,8 @@ def ask(visit: Visit) -> Page:
         return _question(visit, f"Run {name} now?", text, "Run it now", "Wait for its time")
     if do == "copy":
         return _question(visit, "Run a changed copy", edit_and_resend.form(visit), "Run the copy", "Go back")
+    if do == signal_form.ACTION:
+        return _signal_question(visit)
     if do in lane_settings.ACTIONS:
         title, text, yes, other = lane_settings.question(visit, name)
         return _question(visit, title, text, yes, "Leave it", other=other)
@@ -97,7 +102,9 @@ def ask(visit: Visit) -> Page:
 
 
 def warning(visit: Visit) -> Page | None:
-    """Return a second question, if the answer to the first would delete jobs."""
+    """Return a second question, if the answer to the first would delete jobs, or the first again to correct it."""
+    if visit.param("do") == signal_form.ACTION and (mistake := signal_form.mistake(visit)):
+        return replace(_signal_question(visit, mistake), status=400)
     if visit.param("do") != queue_settings.ACTION or (found := queue_settings.warning(visit)) is None:
         return None
     jobs, text = found
@@ -110,7 +117,7 @@ def act(visit: Visit) -> str:
     do = visit.param("do")
     if do not in _DONE:
         raise InvalidInputError(f"there is no action {do!r:.60}; there are: {', '.join(_DONE)}")
-    names = (*FIELDS, *lane_settings.FIELDS, *queue_settings.FIELDS, "job", "id")
+    names = (*FIELDS, *lane_settings.FIELDS, *queue_settings.FIELDS, "job", "id", "signal")
     given = [(name, value) for name in names for value in visit.values(name) if value]
     what = " ".join([do, *(f"{name}={cut(value)!r}" for name, value in given)])
     try:
@@ -153,6 +160,9 @@ def _change(visit: Visit, do: str) -> int:
             raise InvalidInputError("a change to all matching jobs needs their count: use the button below the list")
         outcome = mq.run(actions.apply(do, _targets(visit, do)[:count], mq.scope(), functions=mq.names))
         return outcome.done + outcome.along
+    if do == signal_form.ACTION:
+        signal_form.send(visit)
+        return 1
     queue = mq.queue_name(visit.param("queue"))
     verb, _, kind = do.partition("-")
     if kind == "schedule":
@@ -197,15 +207,21 @@ def _which(visit: Visit, chosen: Sequence[FoundJob]) -> Html:
         "State": ", ".join(sorted({each.state.value for each in chosen})),
         "Queue": ", ".join(sorted({each.queue for each in chosen})),
         **{name.capitalize(): visit.param(name) for name in ("name", "lane", "text", "error", "parent")},
+        "Waits for": visit.param("waits_for"),
         "Time": str(chosen_times(visit)),
     }
     if visit.param("failure"):
-        facts["Error"] = first_line(visit.mq.run(details(chosen[0].queue, chosen[0].id)).job.last_error)
+        facts["Error"] = headline(visit.mq.run(details(chosen[0].queue, chosen[0].id)).job.last_error)
     if visit.param("job"):
         facts["Id"] = ", ".join(each.id for each in chosen)
     return html(
         "<dl>{}</dl>", join(html("<dt>{}</dt><dd>{}</dd>", name, cut(text)) for name, text in facts.items() if text)
     )
+
+
+def _signal_question(visit: Visit, mistake: str | None = None) -> Page:
+    title = f"Send the signal {short(visit.param('signal'))}"
+    return _question(visit, title, signal_form.form(visit, mistake), "Send the signal", "Go back")
 
 
 def _question(

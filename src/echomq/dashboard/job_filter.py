@@ -10,6 +10,7 @@ from echomq.app.inspect.failures import group_key
 from echomq.app.inspect.lanes import id_of_lane
 from echomq.app.inspect.search import Query, places_of
 from echomq.app.inspect.time_range import ANY_TIME, TimeRange, typed_range
+from echomq.app.inspect.waits import checked_wait
 from echomq.dashboard.arguments import writer
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
@@ -19,7 +20,20 @@ from echomq.protocol.replies import State
 from echomq.protocol.views.job_view import JobView
 from echomq.scheduling.time_zones import zone
 
-FIELDS: Final = ("state", "queue", "name", "lane", "text", "error", "failure", "since", "until", "tz", "parent")
+FIELDS: Final = (
+    "state",
+    "queue",
+    "name",
+    "lane",
+    "text",
+    "error",
+    "failure",
+    "since",
+    "until",
+    "tz",
+    "parent",
+    "waits_for",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +72,7 @@ def job_filter(visit: Visit) -> JobFilter:
         writer=writer(visit),
         lane_id=id_of_lane(lane) if lane else None,
         reverse=state not in ("pending", "scheduled"),
+        waits_for=checked_wait("the wait", visit.param("waits_for") or None),
         failure=visit.param("failure"),
         times=chosen_times(visit),
         parent=visit.param("parent"),

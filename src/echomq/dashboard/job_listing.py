@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from echomq.app.inspect.jobs import JobInfo, described
+from echomq.app.inspect.row_words import short_why, state_word
 from echomq.app.inspect.search import Search
 from echomq.dashboard.job_filter import JobFilter
 from echomq.dashboard.page_context import Visit
@@ -31,6 +32,8 @@ class Row(NamedTuple):
     job: JobInfo
     payload: Field
     result: Field
+    state: str
+    why: str
 
 
 class Listing(NamedTuple):
@@ -67,7 +70,7 @@ def listing(visit: Visit, query: JobFilter) -> Listing:
                 found = yield from search.take(ROWS - len(rows), _STEP)
                 for info, job in zip((yield from described(found)), found, strict=True):
                     values = Field(job.payload_bytes, job.payload[:LONG]), Field(job.result_bytes, job.result[:LONG])
-                    rows.append(Row(info, *values))
+                    rows.append(Row(info, *values, state_word(job), short_why(job, info.why)))
                 mine.so_far = Listing(tuple(rows), None, search.looked_at)
         finally:
             readings.under_way.pop(key, None)

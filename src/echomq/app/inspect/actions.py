@@ -9,7 +9,8 @@ from dataclasses import replace
 from itertools import compress, islice
 from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
-from echomq.app.inspect.dead_flows import Scope, revival
+from echomq.app.inspect.dead_flows import revival
+from echomq.app.inspect.queue_names import Scope
 from echomq.app.inspect.search import PLACES, SCAN, Progress, Query, Search
 from echomq.app.inspect.send_again import can_send_again, send_again
 from echomq.identity.text import counted

@@ -82,11 +82,13 @@ class Query:
     """`text` is looked for in values as this writes them."""
     whole: bool = False
     """Whether to read long values in full even if they are not searched."""
+    waits_for: str | None = None
+    """A kind of wait, such as `signal`, or a whole entry, such as `signal:paid`."""
 
     @property
     def filters(self) -> bool:
         """Whether it looks at what a job contains, and not only at where it is."""
-        return bool(self.names or self.times) or (self.error, self.text, self.lane_id) != (None,) * 3
+        return bool(self.names or self.times or self.waits_for) or (self.error, self.text, self.lane_id) != (None,) * 3
 
     @property
     def cut(self) -> Cut:
@@ -97,6 +99,8 @@ class Query:
         if (self.lane_id is not None and job.lane_id != self.lane_id) or (
             self.names and job_name(job) not in self.names
         ):
+            return False
+        if self.waits_for and self.waits_for not in (job.waits, (job.waits or "").partition(":")[0]):
             return False
         if self.times and not self.times.has(job.time_ms, job.now_ms):
             return False
@@ -203,6 +207,8 @@ class Search:
     def _occupied_in(self, queue: str) -> Plan[list[str]]:
         """Return the places worth reading. If the server refuses to say, reading them will show why."""
         places = [place for place in self._query.places if place != "pending" or self._query.lane_id is None]
+        if self._query.waits_for:  # only scheduled jobs are in a wait
+            places = [place for place in places if place == "scheduled"]
         with suppress(ServerError):
             for place in tuple(places):
                 if place not in ("awaiting_children", "completed") and not (yield job_walk.may_have_jobs(queue, place)):

@@ -46,6 +46,8 @@ def _finder(text: str) -> Callable[[str], object]:
 def _shown(job: JobView, writer: ValueWriter) -> Iterator[str]:
     """Yield the job's texts after the mask, so that a search tells no more than a page."""
     yield from (job.id, job.own_id or "", job.last_error or "")
+    if job.waits:
+        yield from (job.waits, job.waits.replace(":", " ", 1))
     if job.result and (writer.codecs or not job.result.startswith(CODED)):
         yield writer.result(Field(job.result_bytes, job.result))
     try:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
+from weakref import WeakValueDictionary
 
 from echomq.app.errors import ResultError, SerializationError
 from echomq.app.payload.return_values import NOT_KEPT, ReturnValue
@@ -15,6 +16,9 @@ from echomq.protocol.limits import MAX_STEP_NAME
 from echomq.protocol.validation import new_name
 
 T = TypeVar("T")
+
+_defined: Final[WeakValueDictionary[int, Signal[Any]]] = WeakValueDictionary()
+"""The signals of this process, by `id`, because equal ones may not live equally long."""
 
 
 @dataclass(frozen=True)
@@ -31,6 +35,14 @@ class Signal(Generic[T]):
         kind: object = self.kind
         if not (callable(kind) or hasattr(kind, "__args__") or hasattr(kind, "__value__")):
             raise InvalidInputError(f"signal {self.name!r} needs the type of its value, not {kind!r:.200}")
+        _defined[id(self)] = self
+
+
+def defined_signal(name: str) -> Signal[Any] | None:
+    """Return the signal of a name that this process holds, unless there are several with different types."""
+    signals = (each() for each in _defined.valuerefs())  # a copy, since other threads may define more
+    found = [each for each in signals if each is not None and each.name == name]
+    return found[0] if found and all(each == found[0] for each in found) else None
 
 
 def words(entry: str) -> str:

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from echomq.wire import Connector
 
 _COUNTS: Final = (">attempts", ">failures", ">stalled")
-HEADINGS: Final = ("id", "name", "state", ">age", ">late", *_COUNTS, "lane", "why it waits", "last error")
+HEADINGS: Final = ("id", "name", "state", ">age", ">due", *_COUNTS, "lane", "why it waits", "last error")
 DEAD_HEADINGS: Final = ("id", "name", "died", ">age", *_COUNTS, "lane", "last error")
 ACTIVE_HEADINGS: Final = ("id", "name", ">running for", ">attempts", "lane", "worker", "progress", "why it waits")
 COMPLETED_HEADINGS: Final = ("id", "name", "completed", ">took", "worker", "lane")
@@ -92,8 +92,12 @@ def jobs(
     text: Annotated[
         str | None,
         typer.Option(
-            "--text", metavar="TEXT", help="Only jobs with this in their id, arguments or error; or order_id=17."
+            "--text", metavar="TEXT", help="Only jobs with this in their id, arguments, wait or error; or order_id=17."
         ),
+    ] = None,
+    waits_for: Annotated[
+        str | None,
+        typer.Option("--waits-for", metavar="WAIT", help="Only jobs in a wait: signal, sleep, gather, or signal:paid."),
     ] = None,
     since: Since = None,
     until: Until = None,
@@ -148,11 +152,13 @@ def jobs(
       echomq jobs mail --lane acme --payload --json
       echomq jobs --name tasks.send --error timeout --retry
       echomq jobs --state retrying --now
+      echomq jobs --waits-for signal:paid
       echomq jobs --name tasks.send --cancel
     """
     from echomq.app.inspect.arguments import ValueWriter
     from echomq.app.inspect.lanes import id_of_lane
     from echomq.app.inspect.search import Query, Search, places_of
+    from echomq.app.inspect.waits import checked_wait
     from echomq.cli import output
 
     flags = {"--retry": retry, "--now": now, "--cancel": cancel, "--remove": remove, "--send-again": send_again}
@@ -165,8 +171,10 @@ def jobs(
     if action not in (None, "resend") and places == ("completed",):
         raise InvalidInputError(f"{flag} does not apply to completed jobs: they expire, and --send-again copies them")
     names, times = () if name is None else (name,), chosen_times(since, until, tz)
-    writer = ValueWriter(chosen_app.functions())
-    query = Query(places, names, error, text, lane_id, times, reverse=reverse, oldest_first=reverse, writer=writer)
+    writer, wait = ValueWriter(chosen_app.functions()), checked_wait("--waits-for", waits_for)
+    query = Query(
+        places, names, error, text, lane_id, times, reverse=reverse, oldest_first=reverse, writer=writer, waits_for=wait
+    )
     with connected(url, fence, wire, mints=send_again) as conn:
         queues = known_queues(conn, [queue] if queue else [])
         if action:
@@ -292,6 +300,7 @@ def _by_state(chosen: list[FoundJob], query: Query) -> str:
     states = ", ".join(f"{n:,} {state.value}" for state, n in Counter(job.state for job in chosen).items())
     queues = len({job.queue for job in chosen})
     where = f"queue {chosen[0].queue}" if queues == 1 else counted(queues, "queue")
+    states += f", waiting for {query.waits_for!r}" if query.waits_for else ""
     return f"{counted(len(chosen), 'job')} of {where} ({states}) {query.times}".rstrip()
 
 

@@ -55,6 +55,6 @@ def running(
 def _row(job: JobInfo, now_ms: int) -> list[str]:
     ran_ms = None if (started_ms := as_ms(job.started)) is None else max(0, now_ms - started_ms)
     arguments = [*map(repr, job.args or ()), *(f"{name}={value!r}" for name, value in (job.kwargs or {}).items())]
-    cells = (job.id, job.name, job.queue, job.worker, format_duration(ran_ms), str(job.attempts), job.lane)
+    cells = (job.id, job.name, job.queue, job.worker, format_duration(ran_ms), str(job.attempt), job.lane)
     progress = None if job.progress is None else first_line(str(job.progress))
     return [cell or "-" for cell in (*cells, progress, job.why, ", ".join(arguments))]

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import compress
 from typing import Final
 
 from echomq.app.inspect.completed import HOW_TO_KEEP, NONE_KEPT
-from echomq.dashboard import page_parts, shared_reads
+from echomq.app.inspect.waits import KINDS
+from echomq.app.inspect.why import without_utc
+from echomq.dashboard import job_leads, page_parts, shared_reads
 from echomq.dashboard.arguments import arguments, result
 from echomq.dashboard.job_filter import FIELDS, JobFilter, job_filter, time_fields
 from echomq.dashboard.job_listing import Listing, Row, listing
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import below, field, link, short
-from echomq.identity.text import counted, cut, first_line
+from echomq.identity.text import counted, cut
 from echomq.identity.times import instant
 from echomq.protocol.limits import listed
 from echomq.protocol.replies import State
@@ -42,7 +45,15 @@ _ACTIONS: Final = {
     "failing": ("promote", "cancel", "remove"),
     "completed": ("resend",),
 }
-_COLUMNS: Final = {"Job": "name", "Queue": "w label", "Lane": "w label", "Attempts": "n m", "State": "n", "Id": "w fit"}
+_COLUMNS: Final = {
+    "Pick": "fit",
+    "Job": "name",
+    "Queue": "w label",
+    "Lane": "w label",
+    "Attempts": "n m",
+    "State": "n",
+    "Id": "w fit",
+}
 
 
 def page(visit: Visit) -> Page:
@@ -54,14 +65,17 @@ def page(visit: Visit) -> Page:
         field(visit, "queue", "Queue", visit.queues()),
         field(visit, "name", "Job name", sorted(visit.mq.jobs)),
         field(visit, "lane", "Lane"),
+        field(visit, "waits_for", "Waits for", KINDS),
         time_fields(visit),
         keep=("state", "failure", "error", "parent"),
     )
-    body += join(_leads(visit, query, counts["completed"]))
+    body += join(_leads(visit, query, counts["completed"])) + job_leads.by_id(visit, query.text)
+    body += job_leads.waits(visit, counts["failing"]) if visit.param("state") == "scheduled" else Html()
     body += _how_far(visit, query, found, counts) if found.searching else Html()
-    skip = 0 if visit.request.may_write else 1
-    columns = dict([("Pick", "fit"), *_COLUMNS.items()][skip:])
-    rows = {(row.job.queue, row.job.id): _row(visit, row)[skip:] for row in found.rows}
+    needed = {"Pick": visit.request.may_write, "Lane": any(row.job.lane for row in found.rows)}
+    shown = [needed.get(name, True) for name in _COLUMNS]
+    columns = dict(compress(_COLUMNS.items(), shown))
+    rows = {(row.job.queue, row.job.id): list(compress(_row(visit, row), shown)) for row in found.rows}
     table = page_parts.table("Jobs", columns, rows) if rows else _nothing(query, found, counts["completed"])
     bar = _bar(visit, found) if rows or visit.param("after") else None
     body += html('<form id="jobs" class="pickable" method="post">{}{}</form>', table, bar)
@@ -85,17 +99,16 @@ def _leads(visit: Visit, query: JobFilter, completed: int) -> Iterator[Html]:
         )
         what = "Ended" if query.places in (("dead",), ("completed",)) else "Ended, or else sent,"
         yield html('<p class="lead soft">{} {}.</p>', what, join(said, " and "))
-    if completed and query.filters and not visit.param("state"):
+    if completed and query.filters and not query.waits_for and not visit.param("state"):
         others = link(visit.here(state="completed", after=""), "Search the completed jobs")
         yield html('<p class="lead soft">This leaves out what has completed. {}</p>', others)
-    if query.text and query.text.startswith("JOB") and query.text.isalnum():
-        yield html('<p class="lead">{}</p>', link(visit.url("job", id=query.text), "Open the job with this id"))
 
 
 def _how_far(visit: Visit, query: JobFilter, found: Listing, counts: dict[str, int]) -> Html:
     """The counts tell how long a search is, unless it covers only a part of its states."""
     total = sum(counts.get(place, 0) for place in query.places)
     is_part = visit.param("after") or query.lane_id or (query.times and "completed" in query.places)
+    total = counts["scheduled"] if query.waits_for else total
     if is_part or total <= found.looked_at:
         return html('<p id="searching" class="lead">Searching: {} so far.</p>', counted(found.looked_at, "job"))
     return html(
@@ -139,7 +152,8 @@ def _row(visit: Visit, row: Row) -> list[object]:
         value = cut(result(visit, row.result), 120)
         reasons = below(" ".join(filter(None, [f"returned {value}" if value else "ran", took, where])))
     else:
-        reasons = below(first_line(job.error)) + below(job.why or (None if job.error else where))
+        said = [cut(job.cause or ""), cut(without_utc(row.why) or "")] if job.error or row.why else [where]
+        reasons = html('<small class="typed">{}</small>', join(filter(None, said), " · ")) if any(said) else Html()
     return [
         html(
             '<input type="checkbox" name="job" value="{}" aria-label="Pick {}">',
@@ -154,10 +168,10 @@ def _row(visit: Visit, row: Row) -> list[object]:
         ),
         page_parts.queue_link(visit, job.queue),
         job.lane and short(job.lane),
-        page_parts.number(job.attempts or 0),
+        page_parts.number(job.attempt or 0),
         html(
             "{}<small>{}</small>{}",
-            page_parts.dot(job.state.value),
+            page_parts.dot("retrying bad", row.state) if row.state == "retrying" else page_parts.dot(row.state),
             page_parts.relative(visit, when),
             page_parts.progress(job) if job.state is State.ACTIVE else None,
         ),
@@ -167,7 +181,8 @@ def _row(visit: Visit, row: Row) -> list[object]:
 
 def _bar(visit: Visit, found: Listing) -> Html:
     def buttons(which: Html, **what: object) -> Html:
-        offered = _ACTIONS.get(visit.param("state"), ("cancel", "remove")) if visit.request.may_write else ()
+        state = visit.param("state", "scheduled" if visit.param("waits_for") else "")
+        offered = _ACTIONS.get(state, ("cancel", "remove")) if visit.request.may_write else ()
         return join(
             html(
                 '<button formaction="{0}">{2} {1}{3}</button>',

@@ -1,0 +1,57 @@
+"""`echomq waits`: what the jobs that resume are waiting for."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+import typer
+
+from echomq.cli.shared import AnyQueue, Fence, Json, Url, WireText, connected, integer, known_queues
+from echomq.identity.text import counted
+
+HEADINGS: Final = ("queue", "name", "waits for", ">jobs")
+
+
+def waits(
+    queue: AnyQueue = None,
+    limit: Annotated[int, typer.Option("--most", "-n", metavar="N", parser=integer(1), help="How many to list.")] = 20,
+    scan: Annotated[
+        int, typer.Option("--scan", metavar="N", parser=integer(1), help="Look at N scheduled jobs of each queue.")
+    ] = 10_000,
+    url: Url = None,
+    fence: Fence = None,
+    wire: WireText = None,
+    json: Json = False,
+) -> None:
+    """Count jobs by what they wait for.
+
+    Counts the jobs that wait for a signal, sleep, or wait for the children of a gather, the largest group first.
+    To list the jobs of a group, pass its wait to echomq jobs --waits-for.
+
+    Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue.
+
+    \b
+    Examples:
+      echomq waits
+      echomq waits mail --json
+    """
+    from echomq.app.inspect import values
+    from echomq.app.inspect import waits as reading
+    from echomq.cli import output
+
+    with connected(url, fence, wire) as conn:
+        found, unfinished = conn.run(reading.waits(known_queues(conn, [queue] if queue else []), scan))
+    warnings = [f"queue {name} has more than {scan:,} scheduled jobs: raise --scan" for name in unfinished]
+    shown = found[:limit]
+    if json:
+        output.document({"total": len(found), "waits": [values.as_json(each) for each in shown], "warnings": warnings})
+        return
+    if shown:
+        rows = [
+            [each.queue, each.name or "-", each.waits_for, f"{each.count:,}{'+' * each.at_least}"] for each in shown
+        ]
+        output.table(HEADINGS, rows)
+    kinds = (f"{kind}: {counted(names.total(), 'job')}" for kind, names in reading.by_kind(found).items())
+    output.line("; ".join([f"{len(shown):,} listed, of {counted(len(found), 'wait')}", *kinds]))
+    for warning in warnings:
+        output.warn(warning)

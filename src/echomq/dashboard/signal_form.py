@@ -1,0 +1,69 @@
+"""Send a job a signal, with a value that the visitor writes as JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from contextlib import contextmanager
+from typing import Final
+
+from echomq.app.inspect.signal_sending import NotTakenError, Sending, sending
+from echomq.dashboard.markup import Html, html, join
+from echomq.dashboard.page_context import Visit
+from echomq.dashboard.page_parts import note, sentence
+from echomq.identity.text import cut
+from echomq.protocol.errors import InvalidInputError
+
+ACTION: Final = "signal"
+
+
+def form(visit: Visit, mistake: str | None = None) -> Html:
+    """Return the field for the value, below what is wrong with the one that was given."""
+    found = _sending(visit)
+    parts = (
+        mistake and note("Nothing was sent.", sentence(mistake)),
+        found.unchecked and note("Unchecked.", found.unchecked, bad=False),
+        html("<p>Only the first value counts. {}</p>", found.not_awaited or "The job goes on with it at once."),
+        html("<p>Type: <code>{}</code></p>", cut(found.type_words, 600)) if found.is_checked else None,
+    )
+    return join(parts) + html(
+        '<label><span>Value, as JSON</span><textarea name="json" rows="6" spellcheck="false" required autofocus>{}'
+        "</textarea></label>",
+        _value(visit),
+    )
+
+
+def mistake(visit: Visit) -> str | None:
+    """Say what is wrong with the value, if anything."""
+    found = _sending(visit)
+    try:
+        found.encoded(_value(visit))
+    except InvalidInputError as error:
+        return cut(str(error), 600)
+    return None
+
+
+def send(visit: Visit) -> None:
+    """Send the signal, or raise `InvalidInputError` with the reason why the job does not take it."""
+    found = _sending(visit)
+    with _as_bad_request():
+        visit.mq.run(found.send(found.encoded(_value(visit))))
+
+
+def _value(visit: Visit) -> str:
+    """Only from the form, since addresses end up in logs. So does the field `value`, which settings use."""
+    return next(iter(visit.request.form.get("json", ())), "")
+
+
+def _sending(visit: Visit) -> Sending:
+    mq, queue = visit.mq, visit.mq.queue_name(visit.param("queue"))
+    with _as_bad_request():
+        return mq.run(sending(queue, visit.param("id"), visit.param("signal"), mq.codecs, mq.max_payload))
+
+
+@contextmanager
+def _as_bad_request() -> Generator[None]:
+    """Other errors are shown as the server's fault."""
+    try:
+        yield
+    except NotTakenError as error:
+        raise InvalidInputError(str(error)) from None

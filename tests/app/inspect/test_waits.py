@@ -1,0 +1,61 @@
+"""Jobs are found, counted and acted on by what they wait for."""
+
+from __future__ import annotations
+
+import gc
+
+import pytest
+
+from echomq import EchoMQ, InvalidInputError, Signal, WaitInfo
+from echomq.app.payload.memo_values import defined_signal
+from support.waiting_shop import NAME, SETTLED, orders
+
+
+@pytest.fixture
+def mq(server, queue):
+    with EchoMQ(server.url, default_queue=queue) as mq:
+        yield mq
+
+
+def test_a_search_finds_a_wait_by_its_kind_or_whole_name_and_changes_only_those(mq):
+    unpaid, nap, long_nap, packing, _ = orders(mq, "signal", "nap:1", "nap:17", "gather", "retry")
+
+    def found(**what):
+        return {job.id for job in mq.inspect.jobs(**what)}
+
+    assert found(text="SETTLED") == found(waits_for=SETTLED) == found(waits_for="signal") == {unpaid.id}
+    assert found(waits_for="sleep") == {nap.id, long_nap.id}
+    assert found(waits_for="sleep:nap:1") == {nap.id}
+    assert found(waits_for="gather:ship", state="scheduled") == {packing.id}
+    assert not found(waits_for="signal", state="retrying")
+    assert mq.inspect.jobs(waits_for="signal", state="retrying").promote() == 0
+    assert mq.inspect.jobs(waits_for="sleep:nap:1").promote() == 1
+    assert mq.inspect.jobs(waits_for=SETTLED).cancel() == 1
+    assert [mq.inspect.jobs(waits_for=kind).count() for kind in ("signal", "sleep", "gather")] == [0, 1, 1]
+
+
+@pytest.mark.parametrize("given", ["", " ", "paid", "signal:", ":paid", "step:bill", 17])
+def test_a_malformed_wait_is_refused_with_the_form_to_write(mq, given):
+    with pytest.raises(InvalidInputError, match="write signal, sleep or gather, or with a name, signal:paid"):
+        mq.inspect.jobs(waits_for=given)
+
+
+def test_waits_are_counted_up_to_the_scan(mq, queue):
+    assert mq.inspect.waits() == []
+    orders(mq, "signal", "nap", "signal", "retry")
+    assert mq.inspect.waits() == [
+        WaitInfo(queue, "order", f"signal:{NAME}", 2, at_least=False),
+        WaitInfo(queue, "order", "sleep:nap", 1, at_least=False),
+    ]
+    assert mq.inspect.waits(queue, scan=1) == [WaitInfo(queue, "order", "sleep:nap", 1, at_least=True)]
+
+
+def test_a_signals_type_is_known_while_the_process_holds_one_type_of_that_name():
+    first, equal = Signal("only here", int), Signal("only here", int)
+    del first
+    assert defined_signal("only here") is equal
+    other = Signal("only here", str)
+    assert defined_signal("only here") is None
+    del equal
+    gc.collect()
+    assert defined_signal("only here") is other

@@ -1,0 +1,55 @@
+"""What the form of a signal refuses, and what it keeps to itself."""
+
+from __future__ import annotations
+
+import logging
+from urllib.parse import urlencode
+
+import pytest
+
+from echomq import EchoMQ
+from echomq.dashboard.site import Site
+from support.pages import Seen, show
+from support.waiting_shop import NAME, PAYMENT, VALUE, Reversing, orders, result_of
+
+
+@pytest.fixture
+def mq(server, queue):
+    with EchoMQ(server.url, default_queue=queue, codec=Reversing()) as mq:
+        yield mq
+
+
+def post(mq, job, path="ask", form=None, *, may_write=True, **more):
+    query = urlencode({"do": "signal", "queue": job.queue, "id": job.id, "signal": NAME} | more)
+    return Seen(Site(mq), f"/q/{path}?{query}", form or {}, may_write=may_write)
+
+
+def test_a_wrong_value_can_be_corrected_and_no_value_is_logged(mq, caplog):
+    caplog.set_level(logging.INFO, "echomq.dashboard")
+    (job,) = orders(mq, "signal")
+    wrong = post(mq, job).press("Send the signal", json=['{"card": "<i>4111</i>"}'])
+    assert (wrong.status, "Nothing was sent" in wrong.text, "i" in wrong.names) == (400, True, False)
+    assert "<i>4111</i>" in wrong.text
+    assert not any("4111" in url for _, url, _ in wrong.controls)
+    assert "has taken the signal" in wrong.press("Send the signal", json=[VALUE]).text
+    again = wrong.press("Send the signal", json=[VALUE])
+    assert (again.status, "has one already" in again.text) == (400, True)
+    assert ("did signal" in caplog.text, "<i>4111" in caplog.text) == (True, False)
+    assert result_of(mq, job) == PAYMENT
+
+
+def test_nothing_is_sent_by_a_reader_from_an_address_or_without_the_codec(mq, server):
+    (job,) = orders(mq, "signal")
+    assert post(mq, job, "act", {"json": [VALUE]}, may_write=False).status == 403
+    assert post(mq, job, "act", json=VALUE).status == 400
+    with EchoMQ(server.url) as bare:
+        assert "codec 'reversed'" in post(bare, job, "act", {"json": [VALUE]}).text
+    assert "The value is not checked" in post(mq, job, signal="misspelt").text
+    assert job.info().waits_for == f"signal:{NAME}"
+
+
+def test_a_malformed_wait_is_refused_and_many_names_are_folded(mq):
+    orders(mq, *(f"nap:{n}" for n in range(6)))
+    page = show(mq, "jobs?waits_for=paid")
+    assert (page.status, "signal:paid" in page.text) == (400, True)
+    assert "nap:3 1, and 2 more)" in show(mq, "jobs?state=scheduled").text
