@@ -42,6 +42,7 @@ __all__ = [
     "Fixed",
     "Flow",
     "FlowJobs",
+    "FlowPart",
     "Group",
     "HistoryPoint",
     "Inspect",
@@ -85,6 +86,7 @@ __all__ = [
     "Signal",
     "Snooze",
     "SpanDict",
+    "SpanInfo",
     "State",
     "StepInfo",
     "Success",
@@ -149,11 +151,13 @@ if TYPE_CHECKING:
     from echomq.app.echomq import EchoMQ
     from echomq.app.errors import JobCancelled, JobFailed
     from echomq.app.inspect.failures import FailureInfo
+    from echomq.app.inspect.flow_picture import FlowPart
     from echomq.app.inspect.health import QueueProblem
     from echomq.app.inspect.history import HistoryPoint, JobHistory
     from echomq.app.inspect.jobs import AttemptInfo, JobInfo, StepInfo
     from echomq.app.inspect.lanes import LaneInfo
     from echomq.app.inspect.queues import QueueInfo
+    from echomq.app.inspect.timeline import SpanInfo
     from echomq.app.inspect.waits import WaitInfo
     from echomq.app.inspect.workers import WorkerInfo
     from echomq.app.inspector import Inspect, JobPage, JobSearch
@@ -275,6 +279,8 @@ else:
         "Suspended": "echomq.app.jobs.retry_snooze_discard",
         "TimedJob": "echomq.app.jobs.job_function",
         "UntypedRemoteJob": "echomq.app.jobs.remote",
+        "FlowPart": "echomq.app.inspect.flow_picture",
+        "SpanInfo": "echomq.app.inspect.timeline",
         "WaitInfo": "echomq.app.inspect.waits",
         "Worker": "echomq.app.worker.worker",
         "WorkerInfo": "echomq.app.inspect.workers",

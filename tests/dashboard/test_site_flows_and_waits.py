@@ -42,7 +42,7 @@ def test_a_flow_names_the_children_that_have_ended_in_another_queue(mq, total, i
 def test_a_waiting_child_is_in_its_own_flow_from_any_queue(mq, total, invert):
     _, middle, leaf = flow(total.s(results()), [flow(total.s(results()), [invert.s(1)])]).enqueue()
     assert "invert pending" in tree(mq, leaf)
-    assert tree(mq, middle).count("total awaiting children") == 3
+    assert tree(mq, middle).count("total awaiting children") == 2
 
 
 def test_the_question_counts_the_parents_that_cannot_be_sent_again(mq, total, invert):

@@ -6,13 +6,16 @@ import re
 from typing import Final
 
 from echomq.identity.errors import EchoMQError, InvalidInputError
-from echomq.identity.text import escaped
+from echomq.identity.text import cut, escaped
 from echomq.protocol.errors import is_cancellation, last_attempt
 from echomq.protocol.replies import State
 
 _FRAMES: Final = re.compile(
     r'\n(?=  File "|\.\.\.|  \.\.\. outer calls |(?:  \+ Exception Group )?Traceback \(most recent call last\):\n)'
 )
+_CHILD: Final = r"(?:discarded: )?child (JOB\w{11}) failed: "
+"""What is put before a child's error at each level of a flow. A job that gathers is discarded because of it."""
+_CHILDREN: Final = re.compile(f"(?:{_CHILD})*")
 
 
 class JobDefinitionError(InvalidInputError):
@@ -79,19 +82,24 @@ class JobFailed(ResultError):  # noqa: N818  (the word that the field uses, as i
     `id`, `name` and `queue` identify the job, and `attempt` is the number of its last attempt. `error` is the stored
     reason (an exception's type and message). `traceback` is the worker's traceback as text, with any causes and
     sub-exceptions. It is also attached as a note.
+
+    If it died because another job of its flow failed, the message begins with that job and its error.
     """
 
-    def __init__(self, job_id: str, name: str, queue: str, attempt: int, reason: str) -> None:
+    def __init__(self, job_id: str, name: str, queue: str, attempt: int, reason: str, _child_name: str = "") -> None:
         error, frames = split_traceback(reason)
         who = f"job {job_id} ({name})" if name else f"job {job_id}"
-        super().__init__(f"{who} of {queue} {self._ended(attempt)}: {escaped(error)}")
+        if failed_children(error):
+            super().__init__(f"{escaped(cause_first(error, _child_name))}; {who} of {queue} died with it")
+        else:
+            super().__init__(f"{who} of {queue} {self._ended(attempt)}: {escaped(error)}")
         self.id = job_id
         self.name = name
         self.queue = queue
         self.attempt = attempt
         self.error = error
         self.traceback = frames
-        self._reason = reason
+        self._reason, self._child_name = reason, _child_name
         if frames:
             self.add_note(f"In the worker, the innermost call last:\n{escaped(frames)}")
 
@@ -99,7 +107,7 @@ class JobFailed(ResultError):  # noqa: N818  (the word that the field uses, as i
         return f"failed at attempt {attempt}"
 
     def __reduce__(self) -> tuple[object, ...]:
-        return type(self), (self.id, self.name, self.queue, self.attempt, self._reason)
+        return type(self), (self.id, self.name, self.queue, self.attempt, self._reason, self._child_name)
 
 
 class JobCancelled(JobFailed):
@@ -110,10 +118,26 @@ class JobCancelled(JobFailed):
         return "was cancelled"
 
 
-def failure_of(job_id: str, name: str, queue: str, *, reason: str, failures: int, stalled: int) -> JobFailed:
-    """Build the exception for a dead job's row."""
+def failure_of(
+    job_id: str, name: str, queue: str, *, reason: str, failures: int, stalled: int, child_name: str = ""
+) -> JobFailed:
+    """Build the exception for a dead job's row. `child_name` is that of the last of its `failed_children`."""
     kind = JobCancelled if is_cancellation(reason) else JobFailed
-    return kind(job_id, name, queue, last_attempt(reason, failures=failures, stalled=stalled), reason)
+    return kind(job_id, name, queue, last_attempt(reason, failures=failures, stalled=stalled), reason, child_name)
+
+
+def failed_children(reason: str | None) -> list[str]:
+    """Return the ids from a dead parent's child down to the job whose error it has. Empty if the error is its own."""
+    found = _CHILDREN.match(reason or "")
+    return re.findall(_CHILD, found[0]) if found else []
+
+
+def cause_first(reason: str, child_name: str | None = None) -> str:
+    """Write a parent's error as that of the job that failed, without the levels in between. Others stay as they are."""
+    if not (found := _CHILDREN.match(reason)) or not found[1]:
+        return reason
+    who = f"{cut(child_name)} ({found[1]})" if child_name else f"job {found[1]}"
+    return f"{who} failed: {reason[found.end() :]}"
 
 
 def split_traceback(failure: str) -> tuple[str, str]:

@@ -9,10 +9,12 @@ from datetime import datetime
 from typing import Any, Final, TypeVar
 
 from echomq.app.client.client import Client
+from echomq.app.client.job_handle import Job
 from echomq.app.inspect import actions
 from echomq.app.inspect.arguments import ValueWriter, functions_of
 from echomq.app.inspect.completed import NONE_KEPT_HINT, any_kept
 from echomq.app.inspect.failures import FailureInfo, failures
+from echomq.app.inspect.flow_picture import FlowPart, flow_picture
 from echomq.app.inspect.history import JobHistory, Period, history, ring_of
 from echomq.app.inspect.jobs import JobInfo, described, running
 from echomq.app.inspect.lanes import LaneInfo, id_of_lane, lanes
@@ -132,6 +134,21 @@ class Inspect:
         """Async version of `waits`."""
         return await self._mq.arun(self._waits(queue, scan))
 
+    def flow(self, job: Job[Any] | str) -> list[FlowPart]:
+        """Return the whole flow of a job, as the dashboard draws it: from its first jobs to its last, by level.
+
+        Large groups and long chains are counted instead of listed. The list is empty if the job is in no flow.
+
+        Args:
+            job: The handle or the id of any job of the flow.
+        """
+        self._mq.warn_on_a_loop("flow")
+        return self._mq.run(self._flow(job))
+
+    async def aflow(self, job: Job[Any] | str) -> list[FlowPart]:
+        """Async version of `flow`."""
+        return await self._mq.arun(self._flow(job))
+
     def history(
         self,
         queue: str | None = None,
@@ -249,6 +266,11 @@ class Inspect:
         integer("scan", scan, least=1)
         found, _ = yield from waits((yield from _queues(self._mq, queue)), scan)
         return found
+
+    def _flow(self, job: Job[Any] | str) -> Plan[list[FlowPart]]:
+        job_id = job.id if isinstance(job, Job) else job
+        queue = job.queue if isinstance(job, Job) and job.name else (yield from self._mq.queue_of(job_id))
+        return (yield from flow_picture(queue or self._mq.default_queue, job_id, self._mq.scope()))
 
     def _history(self, queue: str | None, names: Sequence[str], period: str, *, total: bool) -> Plan[list[JobHistory]]:
         ring = ring_of("period", period)

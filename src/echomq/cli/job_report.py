@@ -7,16 +7,22 @@ from contextlib import suppress
 from typing import Any, Final
 
 from echomq.app.client.send_options import BY_KEYWORD, Option, Place
+from echomq.app.errors import cause_first
+from echomq.app.inspect.error_parts import headline
+from echomq.app.inspect.flow_picture import FlowPart
 from echomq.app.inspect.jobs import JobInfo
 from echomq.app.inspect.overview import envelope_of
+from echomq.app.inspect.timeline import RECORDED, SpanInfo
+from echomq.app.inspect.timeline_axis import Axis
+from echomq.app.inspect.values import as_json as inspected_json
 from echomq.app.payload.encoding import Envelope
 from echomq.cli import output
 from echomq.cli.job_rows import as_json, payload_json, payload_text, relative_time
-from echomq.identity.text import counted, first_line, printable
-from echomq.identity.times import format_duration, local_and_utc, utc_text
+from echomq.identity.text import counted, cut, printable
+from echomq.identity.times import as_ms, format_duration, local_and_utc, utc_text
 from echomq.protocol.lane_rules import written_rule
 from echomq.protocol.replies import State
-from echomq.protocol.views.job_details import Children, FailedAttempt, JobDetails, parents_of
+from echomq.protocol.views.job_details import Children, JobDetails, parents_of
 from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.memo_view import Recorded
 from echomq.protocol.views.queue_view import number
@@ -31,11 +37,12 @@ _FORMATTED_FIELDS: Final = frozenset(
         *("state", "attempts", "failures", "stalled", "payload", "group", "last_error", "died_ms", "cancel"),
         *("parent", "parent_policy", "parent_queue", "also", "progress", "progress_number", "dedup"),
         *("started", "tries", "finished_ms", "lane", "own_id", "priority"),
-        *("memo", "memo_size", "reached", "waits", "child_news", "due_ms"),
+        *("memo", "memo_size", "reached", "waits", "child_news", "due_ms", "runs"),
         *("in", "at", "expires_in", "lane_rule"),
     )
 )
 """Row fields with their own formatting. Any others are printed as stored."""
+_BAR: Final = 20
 _SHOWN: Final = ("priority", "own_id", "progress", "dedup", "cancel")
 
 
@@ -95,19 +102,25 @@ def _option_text(option: Option, value: Any, job: JobView) -> str:
     return f"{value:,}" if isinstance(value, int) else str(value)
 
 
-def show_details(info: JobInfo, details: JobDetails, steps: Sequence[Recorded], *, payload: bool) -> None:
+def show_details(
+    info: JobInfo, details: JobDetails, steps: Sequence[Recorded], flow: Sequence[FlowPart], *, payload: bool
+) -> None:
     job, row = details.job, details.row
     holder = info.worker if job.state is State.ACTIVE else None
     # If we know that it is claimed, the row's `lock` field adds nothing.
     claimed = holder is not None or details.lock_ms is not None
     fields = [("job", job.id), ("name", info.name or "-"), ("queue", job.queue), ("state", _state(details))]
+    if info.cause:
+        fields.append(("cause" if job.state is State.DEAD else "last failure", cut(info.cause, 400)))
     if info.why:
         fields.append(("why it waits", info.why))
     if job.lane_id:
         fields.append(("lane", job.lane_id if info.lane == job.lane_id else f"{info.lane} ({job.lane_id})"))
     fields += _times(details) + _kept_options(job)
     if row:
-        fields += [(name, row[name].text if name in row else "0") for name in ("attempts", "failures", "stalled")]
+        stored = {"runs": "attempts", "failures": "failures", "stalled": "stalled"}
+        fields.append(("attempts", str(job.attempt)))
+        fields += [(label, row[name].text if name in row else "0") for label, name in stored.items()]
     if details.lock_ms is not None:
         fields.append(
             ("claimed by", f"{holder or 'a worker'}, for {format_duration(details.lock_ms)} more unless renewed")
@@ -128,9 +141,9 @@ def show_details(info: JobInfo, details: JobDetails, steps: Sequence[Recorded], 
         result = details.result
         fields.append(("result", payload_text(result.value, result.size) if payload else f"{result.size:,} bytes"))
     output.fields(fields, whole=True)
-    _block("steps", [_step(each, payload=payload) for each in steps])
-    _block("failed attempts", [_attempt(each) for each in details.attempts])
-    _block("last error", (job.last_error or "").splitlines())
+    _block("timeline", _timeline(info.timeline or (), steps, payload=payload))
+    _block("flow", [_flow_line(each, job.id) for each in flow])
+    _block("last error", cause_first(job.last_error or "").splitlines())
     if details.log_lines:
         _block(f"log, the last {len(details.logs):,} of {details.log_lines:,} lines", details.logs)
 
@@ -150,16 +163,40 @@ def _times(details: JobDetails) -> list[tuple[str, str]]:
     return fields
 
 
-def _attempt(run: FailedAttempt) -> str:
-    ran = "" if run.started_ms is None else f", after {format_duration(run.failed_ms - run.started_ms)} on {run.worker}"
-    return f"{utc_text(run.failed_ms)}{ran}: {first_line(run.error)}"
+def _timeline(spans: Sequence[SpanInfo], steps: Sequence[Recorded], *, payload: bool) -> list[str]:
+    """Return a line for each span: its start, its bar, its length and what it was. Folded waits are dotted."""
+    axis, lines = Axis(spans), list[str]()
+    values = {(each.kind, each.name): each.value for each in steps if each.is_users}
+    for span in spans:
+        start, told = span.start or span.end, span.remark
+        if span.error:
+            told = ", ".join(filter(None, [told, f"failed: {span.error}"]))
+        elif span.ongoing:
+            told = ", ".join(filter(None, [told, "now"]))
+        elif not told and (value := values.get((span.kind, span.name))) is not None:
+            told = payload_text(value or b"null", 0) if payload else counted(len(value), "byte")
+        left, right = (round(axis.place(at) * (_BAR - 1)) for at in (start, span.end))
+        mark = "#" if span.kind in ("run", "step") else "." if axis.is_folded(span) else "-"
+        length = format_duration(as_ms(span.end - span.start)) if span.start else ""
+        what = f"{span.kind} {span.name}" if span.kind in RECORDED else span.name
+        bar = " " * left + mark * max(right - left, 1)
+        lines.append(f"{utc_text(as_ms(start))}  |{bar:<{_BAR}}| {length:>7}  {what}{': ' if told else ''}{told}")
+    return lines
 
 
-def _step(entry: Recorded, *, payload: bool) -> str:
-    told = entry.remark
-    if entry.is_users:
-        told = payload_text(entry.value or b"null", 0) if payload else counted(len(entry.value), "byte")
-    return f"{utc_text(entry.at_ms)}  {entry.kind} {entry.name}: {told}"
+def _flow_line(part: FlowPart, job_id: str) -> str:
+    if (job := part.job) is None:
+        return f"{part.level + 1:>3}  {'in a row' if part.example else 'and others'}: {part.words}"
+    error = f": {cut(job.cause)}" if job.cause and part.has_failed else ""
+    name = cut(job.name or "-") + " (this job)" * (job.id == job_id)
+    return f"{part.level + 1:>3}  {job.id}  {name}: {part.words}{error}"
+
+
+def _flow_json(part: FlowPart) -> dict[str, object]:
+    job = part.job and {name: getattr(part.job, name) for name in ("id", "queue", "name", "cause")} | {
+        "state": part.job.state.value
+    }
+    return inspected_json(part, ("job",)) | {"job": job}
 
 
 def _block(title: str, lines: Sequence[str]) -> None:
@@ -193,7 +230,7 @@ def _flow(details: JobDetails, *, payload: bool) -> list[tuple[str, str]]:
 
 
 def _child(child: str, value: bytes, *, shown: bool) -> str:
-    return f"{child} ({first_line(value.decode('utf-8', 'replace'))})" if shown and value else child
+    return f"{child} ({headline(value.decode('utf-8', 'replace'))})" if shown and value else child
 
 
 def _envelope_json(envelope: Envelope | str | None, *, payload: bool) -> object:
@@ -215,7 +252,9 @@ def _children_json(children: Children, *, values: bool) -> dict[str, object]:
     return {"total": children.total, "children": some}
 
 
-def details_json(info: JobInfo, details: JobDetails, steps: Sequence[Recorded], *, payload: bool) -> dict[str, object]:
+def details_json(
+    info: JobInfo, details: JobDetails, steps: Sequence[Recorded], flow: Sequence[FlowPart], *, payload: bool
+) -> dict[str, object]:
     """Return the job as JSON. Times are Unix ms or null."""
     job, field = details.job, details.payload
     document: dict[str, object] = {
@@ -237,6 +276,7 @@ def details_json(info: JobInfo, details: JobDetails, steps: Sequence[Recorded], 
             "done": _children_json(details.processed, values=payload),
             "failed": _children_json(details.failed, values=True),
             "ignored": _children_json(details.ignored, values=True),
+            "parts": [_flow_json(each) for each in flow],
         },
     }
     if payload and steps:

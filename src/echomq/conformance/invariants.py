@@ -26,7 +26,7 @@ HELD: Final = b"awaiting_children"
 _STATE_OF: Final = {"pending": b"pending", "active": b"active", "schedule": b"scheduled", "dead": b"dead"}
 _COMPLETED: Final = ("completed", "completed:ends")
 _NO_LIMIT: Final = (b"none", b"exempt")
-_ENTRY: Final = re.compile(rb"[0-9]+ ")
+_ENTRY: Final = re.compile(rb"[0-9]+(?:-[0-9]+-[0-9]+)? ")
 _COUNT: Final = re.compile(rb"0|[1-9][0-9]*")
 
 

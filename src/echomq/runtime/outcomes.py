@@ -48,6 +48,8 @@ class Retry(Outcome):
     then: Callback | None = None
     at_death: Callback | None = None
     error_class: str = field(default="", compare=False, repr=False)
+    _step: tuple[str, int, int] | None = field(default=None, compare=False, repr=False)
+    """The fields of a `FailedStep`."""
 
     def __post_init__(self) -> None:
         _text("Retry", self.error)
@@ -93,6 +95,7 @@ class Bury(Outcome):
     error: str
     at_death: Callback | None = None
     error_class: str = field(default="", compare=False, repr=False)
+    _step: tuple[str, int, int] | None = field(default=None, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         _text("Bury", self.error)

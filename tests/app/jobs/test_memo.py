@@ -237,6 +237,18 @@ def doomed() -> None:
         job.step("clean up", os.getpid)
 
 
+@in_processes.job(name="refused", process=True, max_attempts=1)
+def refused() -> None:
+    current_job().step("parse", int, "seven")
+
+
+def test_a_job_process_names_the_step_that_failed(server: Server) -> None:
+    with in_processes.testing(server.url):
+        job = refused.enqueue()
+        burst(in_processes)
+        assert job.info().cause.startswith("failed in step parse: ValueError")
+
+
 def test_a_job_process_waits_for_a_signal_again_and_cleans_up_after_a_death(server: Server) -> None:
     with in_processes.testing(server.url):
         job = doomed.enqueue()

@@ -36,7 +36,7 @@ def send_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
         nodes = _Numbering(tops, mint(), 0).nodes
         return nodes, eager._admit_flow(tops, nodes)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
     with WatchedSend(mq, (each.job for each in tops)):
-        return mq.run(flow_plan(mq.backend, tops, mint()))
+        return mq.run(flow_plan(mq.backend, tops))
 
 
 async def asend_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
@@ -45,11 +45,11 @@ async def asend_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
         nodes = _Numbering(tops, mint(), 0).nodes
         return nodes, await eager._aadmit_flow(tops, nodes)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
     with WatchedSend(mq, (each.job for each in tops)):
-        return await mq.arun(flow_plan(mq.backend, tops, mint()))
+        return await mq.arun(flow_plan(mq.backend, tops))
 
 
-def flow_plan(backend: Backend, tops: Sequence[Planned], minted: str, link: Options = NO_MAP) -> Plan[FlowSent]:
-    """Add a flow. Its last job gets the id `minted` unless it has one, and the `link` to a job that gathers it."""
+def flow_plan(backend: Backend, tops: Sequence[Planned], minted: str = "", link: Options = NO_MAP) -> Plan[FlowSent]:
+    """Add a flow. Its last job gets any id `minted` for it, unless it has one, and the `link` to a job that gathers."""
     clock, expires = backend.server_clock, any(each.job.options.expires_ms is not None for each in _all_of(tops))
     if expires and backend.test is None and clock.is_stale:
         yield from clock.read()
@@ -69,7 +69,9 @@ class _Numbering:
 
     def __init__(self, tops: Sequence[Planned], minted: str, now_ms: int, link: Options = NO_MAP) -> None:
         chosen = tops[0].job.options.id
-        self._ids: Iterator[str] = iter([chosen or minted, *minter.mint_many(len(_all_of(tops)) - 1)])
+        # Ids that are minted together are consecutive, by which the picture of a flow finds its jobs.
+        first, *others = minter.mint_many(len(_all_of(tops)))
+        self._ids: Iterator[str] = iter([chosen or minted or first, *others])
         self._now_ms = now_ms
         self._shared: dict[int, dict[str, str]] = {}
         """The options of each job that several wait for, by their number."""

@@ -14,12 +14,12 @@ from msgspec.structs import force_setattr
 from echomq.app import migration_hints
 from echomq.app.client.blocking_wait import ADVICE, awatched_ending, is_watched, time_left, watched_ending
 from echomq.app.client.client import Client
-from echomq.app.errors import NoResultError, ResultError, ResultTimeoutError, failure_of
+from echomq.app.errors import NoResultError, ResultError, ResultTimeoutError, failed_children, failure_of
 from echomq.app.payload.encoding import name_in
 from echomq.app.payload.memo_values import Signal, signal_value
 from echomq.app.times import Seconds, timeout_seconds
 from echomq.identity.id_format import unix_ms
-from echomq.protocol.call import Call
+from echomq.protocol.call import Call, Plan
 from echomq.protocol.errors import DisconnectedError, WireError, is_cancellation
 from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import keys
@@ -92,8 +92,8 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
 
         seconds = _timeout_seconds(self, timeout)
         status = await self._aending(seconds)
-        if status.state is State.DEAD and not self.name:
-            raise _failure(self, status, await self.mq.arun(handle_view.payload(self.queue, self.id)))
+        if _lacks_a_name(self, status):
+            raise await self.mq.arun(_failure_with_names(self, status))
         return cast("R_co", _result_of(self, status, seconds))
 
     def get(self, timeout: Seconds | None = None) -> R_co:
@@ -126,8 +126,8 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         seconds = _timeout_seconds(self, timeout)
         self.mq.warn_on_a_loop("get", "await result()")
         status = self._ending(seconds)
-        if status.state is State.DEAD and not self.name:
-            raise _failure(self, status, self.mq.run(handle_view.payload(self.queue, self.id)))
+        if _lacks_a_name(self, status):
+            raise self.mq.run(_failure_with_names(self, status))
         return cast("R_co", _result_of(self, status, seconds))
 
     def events(self, timeout: Seconds | None = None) -> JobEvents:
@@ -224,7 +224,8 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
             return eager.info(self.queue, self.id, decode=decode)
         self.mq.warn_on_a_loop("info")
         codecs = self.mq.codecs if decode else None
-        return self.mq.run(job_info(self._queue(), self.id, self.mq.return_value_of(self.name).value, codecs))
+        read = self.mq.return_value_of(self.name).value
+        return self.mq.run(job_info(self._queue(), self.id, read, codecs, self.mq.scope()))
 
     async def ainfo(self, *, decode: bool = False) -> JobInfo:
         """Async version of `info`."""
@@ -233,9 +234,8 @@ class Job(Record, Generic[R_co], frozen=True, eq=False):
         if eager := self.mq.backend.eager:
             return eager.info(self.queue, self.id, decode=decode)
         codecs = self.mq.codecs if decode else None
-        return await self.mq.arun(
-            job_info(await self._aqueue(), self.id, self.mq.return_value_of(self.name).value, codecs)
-        )
+        read = self.mq.return_value_of(self.name).value
+        return await self.mq.arun(job_info(await self._aqueue(), self.id, read, codecs, self.mq.scope()))
 
     def retry(self) -> bool:
         """Run a dead job again, with the dead children and parents of its flow. Return False if it is not dead.
@@ -405,9 +405,29 @@ def _result_of(job: Job[Any], status: JobStatus, waited_s: float | None) -> Any:
     )
 
 
-def _failure(job: Job[Any], status: JobStatus, payload: bytes = b"") -> ResultError:
-    name = job.name or name_in(payload, len(payload)) or ""
-    return failure_of(job.id, name, job.queue, reason=status.error, failures=status.failures, stalled=status.stalled)
+def _failure(job: Job[Any], status: JobStatus, payload: bytes = b"", child_name: str = "") -> ResultError:
+    name, counts = (
+        job.name or name_in(payload, len(payload)) or "",
+        {"failures": status.failures, "stalled": status.stalled},
+    )
+    return failure_of(job.id, name, job.queue, reason=status.error, child_name=child_name, **counts)
+
+
+def _lacks_a_name(job: Job[Any], status: JobStatus) -> bool:
+    """Whether the job is dead, and its error needs its own name or that of the child that failed."""
+    return status.state is State.DEAD and (not job.name or bool(failed_children(status.error)))
+
+
+def _failure_with_names(job: Job[Any], status: JobStatus) -> Plan[ResultError]:
+    from echomq.app.inspect.job_names import names_of
+
+    payload = b"" if job.name else (yield handle_view.payload(job.queue, job.id))
+    children = failed_children(status.error)[-1:]
+    if eager := job.mq.backend.eager:
+        names = {each: eager.info(job.queue, each).name for each in children}
+    else:
+        names = yield from names_of(children, job.queue, job.mq.scope())
+    return _failure(job, status, payload, next(iter(names.values()), None) or "")
 
 
 def _name_suffix(job: Job[Any]) -> str:

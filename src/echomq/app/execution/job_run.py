@@ -8,6 +8,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from functools import lru_cache
 from typing import Any, Final
 
@@ -25,7 +26,7 @@ from echomq.app.jobs.transactions import OpenTransaction
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken, current
 from echomq.runtime.consumer.handler_runner import is_awaitable
-from echomq.runtime.outcomes import DONE, Done, Outcome, Retry
+from echomq.runtime.outcomes import DONE, Bury, Done, Outcome, Retry
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -89,7 +90,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         """See `ContextSource`."""
         if self.memo_state is None:
             with _creating_memo:
-                self.memo_state = self.memo_state or MemoState(self._claimed.id)
+                self.memo_state = self.memo_state or MemoState(self._claimed.id, self._began)
         active = token if isinstance(token, ActiveJob) and token.run is self else None
         return Memo(self._job.mq, self.queue, self._claimed, active, self.memo_state, self.sessions)
 
@@ -203,6 +204,8 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         if state is not None and type(error) is Suspended and isinstance(state.ending, Outcome):
             return state.ending
         outcome = outcome_of_error(error, self._job, self._claimed, self._envelope)
+        if state is not None and isinstance(outcome, Retry | Bury):
+            outcome = replace(outcome, _step=state.failed_step(error))
         is_retried = isinstance(outcome, Retry) and self._claimed.failures + 1 < (outcome.max_attempts or 0)
         if is_retried and state is not None:
             state.warn_of_cleanups()

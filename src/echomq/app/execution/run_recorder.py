@@ -19,7 +19,7 @@ from echomq.app.execution.job_run import Run
 from echomq.app.payload.encoding import name_in
 from echomq.protocol.call import Call
 from echomq.protocol.verbs import history
-from echomq.protocol.verbs.run_notes import RunNote, record_run_info
+from echomq.protocol.verbs.run_notes import FailedStep, RunNote, record_run_info
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.outcomes import Bury, Done, Lapsed, Retry
 
@@ -49,6 +49,9 @@ class _Tally:
     def sample_wait(self, run: LogEntry, now_ms: int) -> None:
         weight, self.sample_gap = self.sample_gap, max(1, self.runs // 4)
         self.sample_at += self.sample_gap
+        self.add_wait(run, now_ms, weight)
+
+    def add_wait(self, run: LogEntry, now_ms: int, weight: int = 1) -> None:
         if (wait_ms := run.lateness_ms(now_ms, time.perf_counter())) is not None:
             self.waits += weight
             self.wait_ms += weight * wait_ms
@@ -101,9 +104,11 @@ class RunRecorder:
                 if outcome.result_ttl_ms and isinstance(run, Run) and run._job.name in self.kept:
                     notes.append(RunNote(active.job, age_ms, keep_ms=outcome.result_ttl_ms))
             elif isinstance(outcome, Retry | Bury | Lapsed):
-                error = split_traceback(outcome.error)[0].strip() or "failed"
-                error_class = "" if isinstance(outcome, Lapsed) else outcome.error_class
-                notes.append(RunNote(active.job, age_ms, error, error_class=error_class))
+                note = RunNote(active.job, age_ms, split_traceback(outcome.error)[0].strip() or "failed")
+                if not isinstance(outcome, Lapsed):
+                    step = FailedStep(*outcome._step) if outcome._step else None
+                    note = note._replace(error_class=outcome.error_class, step=step)
+                notes.append(note)
         return record_run_info(self._queue, self._worker, notes)
 
     def completed(self, done: list[ActiveJob]) -> None:
@@ -127,7 +132,12 @@ class RunRecorder:
 
     def settled(self, active: ActiveJob, verdict: object) -> None:
         end, run = end_of(active, verdict), active.run
-        if not self._counts or end not in (End.FAILED, End.DEAD, End.LAPSED):
+        if not self._counts or end in (None, End.DONE):
+            return
+        if end not in (End.FAILED, End.DEAD, End.LAPSED):
+            # Such a run is not counted, but only a job's first run knows how long the job has waited to start.
+            if isinstance(run, Run) and active.job.attempts == 1:
+                self._tallies[run._job.name].add_wait(run, self._now_ms(self._queue))
             return
         if isinstance(run, Run):
             run.stop_timer()

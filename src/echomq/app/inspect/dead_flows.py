@@ -9,15 +9,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
-from typing import TypeAlias
 
-from echomq.app.inspect.queue_names import others_listed, queues_with
+from echomq.app.inspect.queue_names import Scope, others_listed, queues_with
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
 from echomq.protocol.views.relatives import Place, Relatives, failed_children, relatives
-
-Scope: TypeAlias = tuple[str, Sequence[str]]
-"""The prefix of the queues that may be touched, and those of them that the index may lack: see `Client.scope`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection
 from typing import Final
 
-from echomq.app.errors import split_traceback
+from echomq.app.errors import cause_first, split_traceback
 from echomq.identity.text import first_line
 from echomq.protocol.views.job_view import LONG
 
@@ -36,6 +36,11 @@ def messages(error: str) -> str:
     """Return the type and message of an error, and of its causes and sub-exceptions."""
     message, traceback = split_traceback(error)
     return f"{message}\n{_CODE.sub('', traceback)}" if traceback else message
+
+
+def headline(error: str | None) -> str:
+    """Return the line that a list shows of an error."""
+    return first_line(cause_first(error or ""))
 
 
 def says(error: str, text: str, *, match_case: bool) -> bool:

@@ -8,17 +8,20 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any, Final
 
-from echomq.app.errors import EnvelopeError, ResultError
+from echomq.app.errors import EnvelopeError, ResultError, cause_first, failed_children
+from echomq.app.inspect.job_names import names_of
 from echomq.app.inspect.overview import envelope_of, job_name
+from echomq.app.inspect.queue_names import EVERY_QUEUE, Scope
 from echomq.app.inspect.search import Query, Search
 from echomq.app.inspect.server_memory import is_full
+from echomq.app.inspect.timeline import SpanInfo, timeline
 from echomq.app.inspect.why import why_job
 from echomq.app.inspect.workers import WorkerInfo, workers_of
 from echomq.app.payload.encoding import Envelope, decode_body
 from echomq.app.payload.placeholders import placeholders_of
 from echomq.app.payload.return_values import ReturnValue
 from echomq.app.payload.user_codecs import Codecs
-from echomq.identity.text import cut
+from echomq.identity.text import cut, first_line
 from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
@@ -26,10 +29,10 @@ from echomq.protocol.errors import ServerError
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import State
 from echomq.protocol.views import lane_view, queue_view
-from echomq.protocol.views.job_details import JobDetails, details
+from echomq.protocol.views.job_details import FailedAttempt, JobDetails, details
 from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.lane_view import LaneView
-from echomq.protocol.views.memo_view import recorded
+from echomq.protocol.views.memo_view import Recorded, recorded
 from echomq.protocol.views.queue_view import QueueView, minted_ms
 
 _PLAIN: Final = ReturnValue("", None, Codecs(None), 0)
@@ -49,6 +52,8 @@ class AttemptInfo:
     """Up to 500 characters of the error, without a traceback. It is `stalled` if the worker was lost."""
     error_class: str | None = None
     """The exception's class with its module, such as `builtins.KeyError`. None if the job raised nothing."""
+    step: str | None = None
+    """The name of the step in which it failed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +129,10 @@ class JobInfo:
     """The number of its latest attempt, as `max_attempts` counts them, or 0. Waits, snoozes and stalls use up none."""
     waits_for: str | None = None
     """The wait that a job that resumes is in, such as `"signal:paid"`, `"sleep:trial"` or `"gather:pack"`."""
+    cause: str | None = None
+    """Its `error` in one line, led by the step or the job of its flow that failed. Listings omit the step."""
+    timeline: tuple[SpanInfo, ...] | None = field(default=None, repr=False)
+    """Its waits, runs and steps in order, as far as they are recorded. None in listings and in eager mode."""
 
 
 @dataclass(slots=True)
@@ -134,6 +143,8 @@ class _Surroundings:
     lanes: dict[str, LaneView] = field(default_factory=dict)
     workers: list[WorkerInfo] = field(default_factory=list)
     server_full: bool = False
+    child_names: dict[str, str | None] = field(default_factory=dict)
+    """The names of the jobs that have failed these, by id."""
 
 
 def running(queues: Sequence[str]) -> Plan[list[JobInfo]]:
@@ -154,11 +165,15 @@ def described(found: Sequence[JobView]) -> Plan[list[JobInfo]]:
 
 
 def job_info(
-    queue: str, job_id: str, decode_result: Callable[[bytes], object], codecs: Codecs | None = None
+    queue: str,
+    job_id: str,
+    decode_result: Callable[[bytes], object],
+    codecs: Codecs | None = None,
+    scope: Scope = EVERY_QUEUE,
 ) -> Plan[JobInfo]:
     """Read everything about one job. With `codecs`, also arguments that one of them has encoded."""
     seen: JobDetails = yield details(queue, job_id, logs=1, children=1, whole=True)
-    info = with_arguments((yield from info_of_details(seen)), seen.job.payload, codecs)
+    info = with_arguments((yield from info_of_details(seen, scope)), seen.job.payload, codecs)
     return with_result(info, seen.result.value, decode_result) if info.state is State.COMPLETED else info
 
 
@@ -183,25 +198,41 @@ def with_result(info: JobInfo, stored: bytes, decode_result: Callable[[bytes], o
         return replace(info, error=str(error))
 
 
-def info_of_details(seen: JobDetails) -> Plan[JobInfo]:
-    """Describe a job that was read in full, except for its result."""
+def info_of_details(
+    seen: JobDetails, scope: Scope = EVERY_QUEUE, entries: Sequence[Recorded] | None = None
+) -> Plan[JobInfo]:
+    """Describe a job that was read in full, except for its result. Passing the `entries` of its memo saves calls."""
     job = seen.job
     if not seen.row:
         return JobInfo(job.id, job.queue, job.state)
-    info = _info(job, (yield from _surroundings(job.queue, [job])))
-    failed = (
-        AttemptInfo(instant(run.started_ms), instant(run.failed_ms), run.worker, run.error, run.error_class)
-        for run in seen.attempts
-    )
-    steps = (StepInfo(each.name, each.kind, instant(each.at_ms)) for each in (yield from recorded(seen)))
-    return replace(info, failed_attempts=tuple(failed), steps=tuple(steps))
+    info = _info(job, (yield from _surroundings(job.queue, [job], scope)))
+    entries = (yield from recorded(seen)) if entries is None else entries
+    failed = tuple(map(_attempt_info, seen.attempts))
+    # A job that was cancelled or has expired since has another error than its last attempt.
+    if failed and failed[-1].step and (job.last_error or "").lstrip().startswith(first_line(failed[-1].error)):
+        info = replace(info, cause=f"failed in step {failed[-1].step}: {info.cause}")
+    steps = tuple(StepInfo(each.name, each.kind, instant(each.at_ms)) for each in entries)
+    return replace(info, failed_attempts=failed, steps=steps, timeline=timeline(seen, entries))
 
 
-def _surroundings(queue: str, jobs: Sequence[JobView]) -> Plan[_Surroundings]:
+def info_of_row(job: JobView) -> JobInfo:
+    """Describe a job as far as its row does: without `why`, and without the name of its lane."""
+    return _info(job, _Surroundings())
+
+
+def _attempt_info(run: FailedAttempt) -> AttemptInfo:
+    times, step = (instant(run.started_ms), instant(run.failed_ms)), run.step.name if run.step else None
+    return AttemptInfo(*times, run.worker, run.error, run.error_class, step)
+
+
+def _surroundings(queue: str, jobs: Sequence[JobView], scope: Scope | None = None) -> Plan[_Surroundings]:
+    """Without a `scope`, a child that has failed one of the jobs is looked for only in their queue."""
     around = _Surroundings()
     lane_ids = sorted({job.lane_id for job in jobs if job.lane_id and minted_ms(job.lane_id) is not None})
     with suppress(ServerError):  # a job can be described even if another key of its queue is damaged
         around.lanes = {lane.id: lane for lane in (yield from lane_view.lanes(queue, lane_ids))}
+        children = {child for job in jobs for child in failed_children(job.last_error)[-1:]}
+        around.child_names = yield from names_of(children, queue, scope)
         if any(job.state not in (State.DEAD, State.COMPLETED) for job in jobs):
             seen: QueueView = yield queue_view.queue(queue)
             around.seen = seen
@@ -215,6 +246,7 @@ def _info(job: JobView, around: _Surroundings) -> JobInfo:
     read = envelope_of(job.payload)
     envelope = read if isinstance(read, Envelope) else None
     call = envelope if envelope is not None and envelope.codec is None else None
+    child_name = next(map(around.child_names.get, failed_children(job.last_error)[-1:]), None)
     holders = (worker.name for worker in around.workers if job.state is State.ACTIVE and job.id in worker.ids)
     return JobInfo(
         id=job.id,
@@ -242,4 +274,5 @@ def _info(job: JobView, around: _Surroundings) -> JobInfo:
         placeholders=() if envelope is None else placeholders_of(envelope),
         attempt=job.attempt,
         waits_for=job.waits,
+        cause=first_line(cause_first(job.last_error, child_name)) if job.last_error else None,
     )

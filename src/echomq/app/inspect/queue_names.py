@@ -4,12 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Final, TypeAlias
 
 from echomq.protocol import discovery, queue_index
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import InvalidInputError, ServerError
+
+Scope: TypeAlias = tuple[str, Sequence[str]]
+"""The prefix of the queues that may be touched, and those of them that the index may lack: see `Client.scope`."""
+
+EVERY_QUEUE: Final[Scope] = ("", ())
 
 _FEW: Final = 10
 

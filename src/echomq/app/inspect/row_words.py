@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from echomq.app.inspect.jobs import JobInfo
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_view import JobView
 
 
-def state_word(job: JobView) -> str:
+def state_word(job: JobView | JobInfo) -> str:
     """Return a job's state, or `retrying` for a scheduled job whose next run begins another attempt."""
-    is_retrying = job.state is State.SCHEDULED and 0 < job.attempt <= job.failures
+    is_retrying = job.state is State.SCHEDULED and 0 < (job.attempt or 0) <= (job.failures or 0)
     return "retrying" if is_retrying else job.state.value
 
 

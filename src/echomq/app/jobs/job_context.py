@@ -17,7 +17,7 @@ from echomq.app.client.client import Client
 from echomq.app.jobs.decorator_options import JobOptions, attempts_allowed
 from echomq.app.jobs.resumable import Resumable
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Discard, Snooze, Suspended
-from echomq.app.payload.encoding import Envelope
+from echomq.app.payload.encoding import Envelope, first_due_ms
 from echomq.app.payload.placeholders import Child, read_children
 from echomq.app.times import Seconds, SpanDict, duration, nonnegative_ms, wait_ms
 from echomq.identity.errors import InvalidInputError
@@ -377,18 +377,8 @@ class JobContext(Resumable):
 
 
 def due_ms(claimed: Claimed, sent: Envelope) -> int | None:
-    """Return when a job's first run was due: at its slot, its `at`, or when its id was minted plus its delay.
-
-    It is unknown after an earlier claim, or if the payload may have replaced that of a job due at another time.
-    """
-    if claimed.attempts != 1 or sent.at_ms is False:
-        return None
-    if isinstance(sent.slot_ms, int):
-        return sent.slot_ms
-    minted_ms = unix_ms(claimed.id)
-    if isinstance(sent.at_ms, int):
-        return max(minted_ms, sent.at_ms)
-    return minted_ms + sent.delay_ms if isinstance(sent.delay_ms, int) else minted_ms
+    """Return when a job's first run was due. It is unknown after an earlier claim."""
+    return first_due_ms(claimed.id, sent) if claimed.attempts == 1 else None
 
 
 def ending_of(job: JobContext) -> BaseException | None:

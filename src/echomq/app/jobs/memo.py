@@ -142,7 +142,10 @@ class Memo:
         state = self._state
         self.check_holds_job()
         if state.standing.is_stopping and not (
-            state.running - _enclosing_steps.get() or state.death or is_cleaning_up.get() or self.open_transactions()
+            state.running.keys() - _enclosing_steps.get()
+            or state.death
+            or is_cleaning_up.get()
+            or self.open_transactions()
         ):
             self.end(RELEASED)
 
@@ -213,14 +216,14 @@ class Memo:
             for each, enclosing in list(state.taken.items()):
                 if each == entry or entry in enclosing:
                     state.taken.pop(each, None)
-            state.raised.add(entry)
+            state.raised[entry] = state.step_so_far(entry)
             raise
         finally:
             _enclosing_steps.set(
                 outside
             )  # `reset` would raise for an abandoned coroutine, which ends in another context
             state.open.pop(entry, None)
-            state.running.discard(entry)
+            state.running.pop(entry, None)
 
     def must_ask(self, entry: str | None) -> bool:
         """Whether the memo is not loaded yet, or `entry` is not recorded and the standing is too old."""
@@ -235,7 +238,7 @@ class Memo:
         self.check_room(entry)
         if why := form.why_never_stored():
             self.die(f"{words(entry)} has not run, since what it returns cannot be kept: {why}")
-        self._state.running.add(entry)
+        self._state.running[entry] = self._state.age_ms
         return True
 
     # Waits
@@ -280,7 +283,7 @@ class Memo:
         self._check_not_ended()
         if self._may_have_run_elsewhere():
             self.end(RELEASED)
-        for each in sorted(self._state.raised - self.entries.keys()):
+        for each in sorted(self._state.raised.keys() - self.entries.keys()):
             _log.warning(
                 "%s: %s has raised, so it runs again after %s; catch the error inside the step to record it",
                 *(self.id, words(each), words(entry)),
@@ -320,7 +323,9 @@ class Memo:
         state = self._state
         if state.token is None:
             token, state.asked_at = self._token, time.monotonic()
-            state.standing, entries = yield from memo.load(self.queue, self.id, token, self._claimed.payload)
+            state.standing, entries = yield from memo.load(
+                self.queue, self.id, token, self._claimed.payload, state.age_ms
+            )
             self.entries.update(entries | self.entries)
             state.names.update(entry for entry in entries if not entry.startswith(memo.OWN_PREFIX))
             state.own_bytes = sum(len(data) for entry, data in entries.items() if entry.startswith(memo.OWN_PREFIX))
@@ -338,9 +343,17 @@ class Memo:
         if entry.startswith("cursor:") and self._may_have_run_elsewhere():
             self.end(RELEASED)
         own_bytes = state.own_bytes + (len(data) if entry.startswith(memo.OWN_PREFIX) else 0)
+        took_ms = state.age_ms - state.running[entry] if entry in state.running else None
         try:
             standing, was_there = yield memo.put(
-                self.queue, self.id, self._token, entry, data, max_bytes=most + own_bytes, children=children
+                self.queue,
+                self.id,
+                self._token,
+                entry,
+                data,
+                max_bytes=most + own_bytes,
+                children=children,
+                took_ms=took_ms,
             )
         except StateError:
             if state.death is None:

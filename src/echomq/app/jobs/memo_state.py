@@ -16,12 +16,14 @@ from contextvars import ContextVar
 from types import CoroutineType
 from typing import Any, Final, TypeAlias
 
+from echomq.app.jobs.failed_steps import steps_of
 from echomq.app.jobs.retry_snooze_discard import Discard, Suspended
 from echomq.app.jobs.step_types import is_unstarted
 from echomq.app.jobs.transactions import Transaction, end_transactions
 from echomq.app.payload.memo_values import Signal, words
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.verbs import memo
+from echomq.protocol.verbs.run_notes import FailedStep
 from echomq.runtime.outcomes import RELEASED, Outcome
 
 _log: Final = logging.getLogger("echomq.worker")
@@ -39,8 +41,9 @@ _Call: TypeAlias = "tuple[CoroutineType[Any, Any, object], object]"
 class MemoState:
     """The memo of one run. It must not refer to the `ActiveJob`: that refers to the run, which would make a cycle."""
 
-    def __init__(self, job_id: str) -> None:
+    def __init__(self, job_id: str, began: float) -> None:
         self._id = job_id
+        self._began = began
         self.entries: dict[str, bytes] = {}
         self.ending: Outcome | Exception | None = None
         """Once set, it decides how the run ends, whatever the job catches. No further step runs."""
@@ -61,9 +64,9 @@ class MemoState:
         """The size of the entries that are EchoMQ's own, and so don't count towards the limit."""
         self.open: dict[str, asyncio.Task[Any] | None] = {}
         """The steps that have been called and have not ended, each with its task if it has one."""
-        self.running = set[str]()
-        """The open steps whose functions have been called."""
-        self.raised = set[str]()
+        self.running: dict[str, int] = {}
+        """The open steps whose functions have been called, each with the run's `age_ms` at that call."""
+        self.raised: dict[str, FailedStep] = {}
         """The steps that have raised in this run."""
         self.cleanups: dict[str, frozenset[str]] = {}
         """Like `taken`, for the steps in `except` and `finally` blocks."""
@@ -76,6 +79,17 @@ class MemoState:
         self._failure: object = None
         self._new_calls: deque[_Call] = deque()
         self._kept_calls: list[_Call] = []
+
+    @property
+    def age_ms(self) -> int:
+        """How long ago the run began."""
+        return round((time.perf_counter() - self._began) * 1_000)
+
+    def step_so_far(self, entry: str) -> FailedStep:
+        """Describe an open step as if it failed now."""
+        now_ms = self.age_ms
+        after_ms = self.running.get(entry, now_ms)
+        return FailedStep(entry.partition(":")[2], after_ms, now_ms - after_ms)
 
     # A forgotten `await`
 
@@ -182,6 +196,13 @@ class MemoState:
         if isinstance(raised, Exception):
             _log.warning("a job raised an error on its way to a wait, which goes ahead", exc_info=raised)
         return Suspended()
+
+    def failed_step(self, error: BaseException) -> FailedStep | None:
+        """Return the step that the run's error or one of its causes came out of, or else one that is still running."""
+        for entry in steps_of(error):
+            if entry in self.raised and entry not in self.entries:
+                return self.raised[entry]
+        return next(map(self.step_so_far, reversed(list(self.running))), None)
 
     def warn_of_cleanups(self) -> None:
         """Before a retry, warn of recorded cleanup steps. They may have undone steps that the retry will skip."""

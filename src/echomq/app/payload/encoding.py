@@ -15,6 +15,7 @@ from echomq.app.payload.json_values import encode_value
 from echomq.app.payload.signature import Arguments
 from echomq.app.payload.user_codecs import Codec, decoded, encoded
 from echomq.app.payload.value_errors import reason_without_value
+from echomq.identity.id_format import unix_ms
 from echomq.identity.text import cut
 from echomq.protocol.errors import PayloadTooLargeError
 from echomq.protocol.validation import MAX_MS, MAX_PAYLOAD, MAX_SPAN_MS
@@ -170,6 +171,21 @@ _decode_text: Final = msgspec.json.Decoder(str).decode
 
 # The start of an envelope as this client writes it, to find the name in a truncated payload.
 _BEGINNING: Final = re.compile(rb'\s*\{\s*"v"\s*:\s*\d+\s*,\s*"job"\s*:\s*("(?:[^"\\]|\\.)*")')
+
+
+def first_due_ms(job_id: str, sent: Envelope) -> int | None:
+    """Return when a job was first due: at its slot, its `at`, or when its id was minted plus its delay.
+
+    It is unknown if the payload may have replaced that of a job due at another time.
+    """
+    if sent.at_ms is False:
+        return None
+    if isinstance(sent.slot_ms, int):
+        return sent.slot_ms
+    minted_ms = unix_ms(job_id)
+    if isinstance(sent.at_ms, int):
+        return max(minted_ms, sent.at_ms)
+    return minted_ms + sent.delay_ms if isinstance(sent.delay_ms, int) else minted_ms
 
 
 def name_in(payload: bytes, size: int) -> str | None:

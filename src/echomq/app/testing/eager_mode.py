@@ -24,6 +24,7 @@ from echomq.app.execution.dispatcher import Dispatcher
 from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.side_threads import ExecutorThreads
 from echomq.app.execution.unknown_jobs import UnknownJobs
+from echomq.app.inspect.error_parts import headline
 from echomq.app.inspect.jobs import AttemptInfo, JobInfo, StepInfo, with_arguments, with_result
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
@@ -253,6 +254,7 @@ class Eager(Trial):
             own_id=call.own_id,
             priority=sent.options.get("priority", 0),
             steps=job.steps(),
+            cause=headline(job.ending.error) or None,
         )
         info = with_arguments(info, job.payload, self.mq.codecs if decode else None)
         return info if result is None else with_result(info, result, self.mq.return_value_of(call.job).value)

@@ -23,7 +23,7 @@ from echomq.cli.shared import (
     report,
 )
 from echomq.identity.errors import IdError, InvalidInputError
-from echomq.identity.text import counted
+from echomq.identity.text import counted, is_printable
 from echomq.protocol.limits import MAX_OWN_ID, listed
 
 if TYPE_CHECKING:
@@ -77,8 +77,8 @@ def job(
 ) -> None:
     """Show a job, or act on it.
 
-    Shows the job's state, times, log and flow. --cancel makes a waiting job dead at once. An active job gets a cancel
-    request, and stops when its code checks `cancelled` on the job context.
+    Shows the job's state, timeline, log and flow. --cancel makes a waiting job dead at once. An active job gets a
+    cancel request, and stops when its code checks `cancelled` on the job context.
 
     Exit codes: 0 success; 1 the job is in the wrong state, or server unreachable; 2 invalid arguments or no such job.
 
@@ -92,6 +92,7 @@ def job(
       echomq job JOB0NgWEfAEJfs --cancel --reason "wrong address"
       echomq job JOB0NgWEfAEJfs --remove
     """
+    from echomq.app.inspect.flow_picture import flow_picture, may_be_in_a_flow
     from echomq.app.inspect.jobs import info_of_details
     from echomq.cli import output
     from echomq.cli.job_report import details_json, show_details
@@ -104,7 +105,7 @@ def job(
     )
     if reason is not None and action != "--cancel":
         raise InvalidInputError("--reason says why a job is cancelled: give --cancel, too")
-    if not (0 < len(job_id) <= MAX_OWN_ID and job_id.isprintable()):
+    if not (0 < len(job_id) <= MAX_OWN_ID and is_printable(job_id)):
         raise InvalidInputError(f"{job_id!r:.200} is neither a job's id nor an own id, which is short printable text")
     with connected(url, fence, wire, mints=send_again) as conn:
         where, job_id = locate(conn, job_id, queue)
@@ -127,13 +128,15 @@ def job(
         seen = conn.run(details(where, job_id, logs=logs, whole=payload))
         if seen.job.state is State.ABSENT:
             raise _not_found(where, job_id)
-        info, steps = conn.run(info_of_details(seen)), conn.run(recorded(seen))
+        steps, scope = conn.run(recorded(seen)), chosen_app.scope()
+        info = conn.run(info_of_details(seen, scope, steps))
+        flow = conn.run(flow_picture(where, job_id, scope)) if may_be_in_a_flow(seen) else []
         if not payload:
             info = replace(info, lane=info.lane and listed(info.lane), why=info.why and listed(info.why))
         if json:
-            output.document(details_json(info, seen, steps, payload=payload), whole=True)
+            output.document(details_json(info, seen, steps, flow, payload=payload), whole=True)
         else:
-            show_details(info, seen, steps, payload=payload)
+            show_details(info, seen, steps, flow, payload=payload)
 
 
 def locate(conn: Connector, text: str, queue: str | None) -> tuple[str, str]:

@@ -75,11 +75,16 @@ def digest_of(payload: bytes) -> str:
     return sha256(payload if expiry is None else payload[: expiry.start()] + b"}").hexdigest()[:32]
 
 
-def load(queue: str, job_id: str, token: int, payload: bytes) -> Plan[tuple[Standing, dict[str, bytes]]]:
-    """End the job's wait, if it had one, and return the values by entry. A timed-out signal's is empty."""
+def load(
+    queue: str, job_id: str, token: int, payload: bytes, age_ms: int = 0
+) -> Plan[tuple[Standing, dict[str, bytes]]]:
+    """End the job's wait, if it had one, and return the values by entry. A timed-out signal's is empty.
+
+    The run began `age_ms` ago.
+    """
     row = keys(queue).job(check_job(job_id))
     standing, *whole = yield Call(
-        "memo load", (row,), (job_id, token, digest_of(payload)), as_list, _LOAD, subject=job_id
+        "memo load", (row,), (job_id, token, digest_of(payload), age_ms), as_list, _LOAD, subject=job_id
     )
     stored = dict(zip(as_texts(whole[0]), whole[1], strict=True)) if whole else (yield from _read(row, FIELD_PREFIX))
     return _standing(standing), {field.removeprefix(FIELD_PREFIX): _value(each) for field, each in stored.items()}
@@ -96,10 +101,18 @@ def _written(reply: Reply) -> tuple[Standing, bool]:
 
 
 def put(
-    queue: str, job_id: str, token: int, entry: str, value: bytes, *, max_bytes: int, children: int = 0
+    queue: str,
+    job_id: str,
+    token: int,
+    entry: str,
+    value: bytes,
+    *,
+    max_bytes: int,
+    children: int = 0,
+    took_ms: int | None = None,
 ) -> Call[tuple[Standing, bool]]:
     """Record an entry, and return whether it had a value that stays. Raises `StateError` if the memo is full."""
-    args = (job_id, token, entry, value, max_bytes, children)
+    args = (job_id, token, entry, value, max_bytes, children, "" if took_ms is None else took_ms)
     return Call("memo put", (keys(queue).job(check_job(job_id)),), args, _written, _PUT, subject=job_id)
 
 
@@ -159,9 +172,10 @@ def of_child(packed: bytes, parent: str, parent_queue: str | None, on_death: OnD
     return msgspec.json.encode(msgspec.json.decode(packed) | link_to(parent, parent_queue, on_death))
 
 
-def gathered_ids(queue: str, job_id: str) -> Plan[set[str]]:
-    """Return the children of all the job's gathers."""
-    stored = yield from _read(keys(queue).job(check_job(job_id)), f"{FIELD_PREFIX}gather:")
+def gathered_ids(queue: str, job_id: str, *, completed: bool = False) -> Plan[set[str]]:
+    """Return the children of all the job's gathers. A `completed` job has them only with `keep_info`."""
+    key = keys(queue).subkey(job_id, "info") if completed else keys(queue).job(check_job(job_id))
+    stored = yield from _read(key, f"{FIELD_PREFIX}gather:")
     return {child for ids in stored.values() for child in _value(ids).decode().split()}
 
 

@@ -17,6 +17,14 @@ _PER_CALL: Final = 100
 _RECORD_RUN_INFO = script("record_run_info")
 
 
+class FailedStep(NamedTuple):
+    """The step in which a run has failed. It began `after_ms` after the run."""
+
+    name: str
+    after_ms: int
+    took_ms: int
+
+
 class RunNote(NamedTuple):
     """A run that began `age_ms` ago. It has failed with `error`, or its row is to be kept for `keep_ms`, or neither."""
 
@@ -25,6 +33,7 @@ class RunNote(NamedTuple):
     error: str = ""
     keep_ms: int = 0
     error_class: str = ""
+    step: FailedStep | None = None
 
 
 def record_run_info(queue: str, worker: str, notes: Sequence[RunNote]) -> list[Call[int]]:
@@ -32,8 +41,9 @@ def record_run_info(queue: str, worker: str, notes: Sequence[RunNote]) -> list[C
     calls: list[Call[int]] = []
     for first in range(0, len(notes), _PER_CALL):
         args: list[Arg] = [worker]
-        for job, age_ms, error, keep_ms, error_class in notes[first : first + _PER_CALL]:
-            args += (job.id, job.attempts, age_ms, _kept(error), _kept(error_class), keep_ms)
+        for job, age_ms, error, keep_ms, error_class, step in notes[first : first + _PER_CALL]:
+            in_step = _kept(f"{step.after_ms} {step.took_ms} {step.name}") if step else b""
+            args += (job.id, job.attempts, age_ms, _kept(error), _kept(error_class), in_step, keep_ms)
         calls.append(
             Call("record_run_info", (keys(queue).active,), tuple(args), as_int, _RECORD_RUN_INFO, subject=queue)
         )

@@ -12,6 +12,7 @@ from echomq.protocol.keys import keys
 from echomq.protocol.replies import State, as_bytes, as_int, as_list, text_of
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import MAX_PAYLOAD, check_job, integer
+from echomq.protocol.verbs.run_notes import FailedStep
 from echomq.protocol.views.job_view import JobView, from_row, run_of
 from echomq.protocol.views.queue_view import text_or_none
 
@@ -56,6 +57,7 @@ class FailedAttempt:
     worker: str | None
     error: str
     error_class: str | None = None
+    step: FailedStep | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,8 +124,14 @@ def _attempts(tries: Reply) -> tuple[FailedAttempt, ...]:
             run, failed_ms, error, *more = line.split("\t")
             started_ms, worker = run_of(run, int(run.partition(" ")[0]))
             error_class = str(json.loads(more[0])) if more else None
-            found.append(FailedAttempt(started_ms, int(failed_ms), worker, str(json.loads(error)), error_class))
+            step = _failed_step(str(json.loads(more[1]))) if more[1:] else None
+            found.append(FailedAttempt(started_ms, int(failed_ms), worker, str(json.loads(error)), error_class, step))
     return tuple(found)
+
+
+def _failed_step(text: str) -> FailedStep:
+    after_ms, took_ms, name = text.split(" ", 2)
+    return FailedStep(name, int(after_ms), int(took_ms))
 
 
 def _details(queue: str, job_id: str, reply: Reply) -> JobDetails:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+import re
+from typing import Final, NamedTuple
 
 from echomq.identity.text import counted
 from echomq.protocol.call import Plan
@@ -12,6 +13,8 @@ from echomq.protocol.verbs.memo import FIELD_PREFIX, OWN_PREFIX, read_in_steps, 
 from echomq.protocol.views.job_details import JobDetails
 from echomq.protocol.views.queue_view import number
 
+_EVENT: Final = re.compile(r"([DRW])([0-9a-z]{1,12})")
+
 
 class Recorded(NamedTuple):
     """One entry of a memo."""
@@ -20,6 +23,8 @@ class Recorded(NamedTuple):
     kind: str
     name: str
     value: bytes
+    took_ms: int | None = None
+    """Of a step, unless a worker before 0.4 has recorded it."""
 
     @property
     def is_users(self) -> bool:
@@ -27,11 +32,16 @@ class Recorded(NamedTuple):
         return self.kind in ("step", "cursor") or (self.kind == "signal" and bool(self.value))
 
     @property
+    def is_timeout(self) -> bool:
+        """Whether it is a wait for a signal that did not come."""
+        return self.kind == "signal" and not self.value
+
+    @property
     def remark(self) -> str:
         """What there is to say of an entry without a value of the user's."""
         if self.kind == "gather":
             return f"sent {counted(len(self.value.split()), 'job')}"
-        return "timed out" if self.kind == "signal" else "ended"
+        return "timed out" if self.is_timeout else "ended"
 
 
 def recorded(seen: JobDetails) -> Plan[list[Recorded]]:
@@ -39,11 +49,23 @@ def recorded(seen: JobDetails) -> Plan[list[Recorded]]:
     names, job = keys(seen.job.queue), seen.job
     key = names.subkey(job.id, "info") if job.state is State.COMPLETED else names.job(job.id)
     fields = [each for each in seen.memo_fields if not each.startswith(FIELD_PREFIX + OWN_PREFIX)]
-    found: list[Recorded] = []
+    found: list[tuple[tuple[int, int], Recorded]] = []
     for field, stored in (yield from read_in_steps(key, fields)).items():
         kind, _, name = field.removeprefix(FIELD_PREFIX).partition(":")
         if kind == "timeout":
             kind, name = "signal", name.rpartition(":")[0]
-        at, _, value = stored.partition(b" ")
-        found.append(Recorded(number(at), kind, name, split_type(value)[1]))
-    return sorted(found, key=lambda each: each.at_ms or 0)
+        stamp, _, value = stored.partition(b" ")
+        at_ms, took_ms, order = map(number, (stamp + b"--").split(b"-")[:3])
+        found.append(((at_ms or 0, order or 0), Recorded(at_ms, kind, name, split_type(value)[1], took_ms)))
+    return [entry for _, entry in sorted(found, key=lambda each: each[0])]
+
+
+def run_times(seen: JobDetails) -> list[tuple[str, int]]:
+    """Return when a job that resumes was due (D), began a run (R) and began a wait (W), oldest first."""
+    last, _, text = seen.row["runs"].text.partition(" ") if "runs" in seen.row else ("", "", "")
+    found: list[tuple[str, int]] = []
+    if (at_ms := number(last.encode())) is not None:
+        for letter, since_previous in reversed(_EVENT.findall(text)):
+            found.append((letter, at_ms))
+            at_ms -= int(since_previous, 36)
+    return found[::-1]

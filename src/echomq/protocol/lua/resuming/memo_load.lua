@@ -3,13 +3,14 @@
 -- is over, so this records that. If the payload has been replaced, the entries belong to other arguments, so this
 -- deletes them, except the signals that have arrived. Safe to repeat.
 -- KEYS[1] -> row
--- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> the digest of the payload
+-- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> the digest of the payload   ARGV[4] -> ms since the run began
 -- returns {the run's standing, the memo's fields, their values}, or only the first if the memo is too large for one step;
 --   EMQSTALE job gone, EMQSTALE step token mismatch, EMQSTALE step not active
 -- @include run_standing
 -- @include memo
+-- @include note_run_times
 local id, digest = ARGV[1], ARGV[3]
-local row, standing = run_standing(id, ARGV[2], 'state', 'memo', 'waits', 'child_news', 'memo_size')
+local row, standing = run_standing(id, ARGV[2], 'state', 'memo', 'waits', 'child_news', 'memo_size', 'due_ms')
 if not row then return standing end
 if row[4] ~= 'active' then return redis.error_reply('EMQSTALE step not active') end
 local waits, size = row[6], tonumber(row[8] or nil) or 0
@@ -26,6 +27,11 @@ if row[5] and string.match(row[5], '%S*$') ~= digest then
   redis.call('HSET', KEYS[1], 'memo_size', string.format('%.0f', size))
 elseif waits then
   close_wait(id, waits)
+end
+if string.match(row[5] or '', '^%d+') ~= ARGV[2] then
+  local due = tonumber(row[9] or nil)
+  due = due and math.min(due, now)
+  note_run_times(id, 'D', due, 'R', math.max(now - ARGV[4], due or 0))
 end
 redis.call('HSET', KEYS[1], 'memo', ARGV[2] .. ' ' .. digest)
 if row[7] == '1' then redis.call('HSET', KEYS[1], 'child_news', '0') end

@@ -4,7 +4,7 @@
 -- the job.
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> entry   ARGV[4] -> value   ARGV[5] -> the most bytes of all values
--- ARGV[6] -> for a gather, the number of its children; else 0
+-- ARGV[6] -> for a gather, the number of its children; else 0   ARGV[7] -> for a step, the ms that it took; else ''
 -- returns {the run's standing, 1 if the entry was there before}; EMQSTALE job gone, EMQSTALE step token mismatch;
 --   EMQSTATE memo is full
 -- @include run_standing
@@ -16,7 +16,7 @@ if not row then return standing end
 local kind, stalled = string.match(entry, '^%l+'), tonumber(row[4] or nil)
 if kind ~= 'cursor' and redis.call('HEXISTS', KEYS[1], 'm:' .. entry) == 1 then return { standing, 1 } end
 local advances = stalled and string.sub(redis.call('HGET', KEYS[1], 'm:' .. entry) or '', #STAMP) ~= ' ' .. ARGV[4]
-if not put_entry(id, entry, ARGV[4], ARGV[5]) then return redis.error_reply('EMQSTATE memo is full') end
+if not put_entry(id, entry, ARGV[4], ARGV[5], ARGV[7]) then return redis.error_reply('EMQSTATE memo is full') end
 if kind ~= 'sent' and not row[5] then note_reached(id, entry) end
 if ARGV[6] ~= '0' then
   redis.call('SET', KEYS[1] .. ':dependencies', ARGV[6])

@@ -7,6 +7,7 @@
 -- @include parse_due
 -- @include delay_job
 -- @include note_reached
+-- @include note_run_times
 local id, entry = ARGV[1], ARGV[5]
 local due, refused = parse_due('suspend', ARGV[3], ARGV[4])
 if not due then return refused end
@@ -19,6 +20,7 @@ end
 local reply = delay_job(id, ARGV[2], has_come and now or math.max(due, now))
 if reply then return reply end
 note_reached(id, entry)
+note_run_times(id, 'W', now)
 redis.call('HSET', KEYS[1], 'waits', entry)
 redis.call('HDEL', KEYS[1], 'stalled', 'stalled_alone')
 best_effort('ZREM', base .. 'metrics:failing', id)

@@ -3,13 +3,14 @@
 -- records a failed attempt, or copies the row to `:info` and lists the job as completed. A job that is settled or
 -- claimed again is skipped.
 -- KEYS[1] -> active
--- ARGV[1] -> worker   then id, token, ms since the start, error or '', its class or '', TTL ms of the copy or 0, per job
+-- ARGV[1] -> worker   then id, token, ms since the start, error or '', its class or '', its step or '',
+--   TTL ms of the copy or 0, per job
 -- returns how many were noted; ERR arity
 -- @include check_shape
 -- @include best_effort
 -- @include failed_attempts
 -- @include trim_completed
-local wrong = check_list_shape('record_run_info', 1, 6)
+local wrong = check_list_shape('record_run_info', 1, 7)
 if wrong then return wrong end
 local now_text, by_finish, by_end = string.format('%.0f', now), {}, {}
 local last_ttl, ends, last_end
@@ -34,8 +35,8 @@ local function keep_info(id, group, ttl, started)
 end
 
 local noted = 0
-for i = 2, #ARGV, 6 do
-  local id, token, age, reason, class, ttl = unpack(ARGV, i, i + 5)
+for i = 2, #ARGV, 7 do
+  local id, token, age, reason, class, step, ttl = unpack(ARGV, i, i + 6)
   local row = read_row(id, 'attempts', 'state', 'group', 'started')
   if row and row[1] == token and (row[2] == 'active' or row[2] == 'pending') then
     local started = row[4]
@@ -43,7 +44,7 @@ for i = 2, #ARGV, 6 do
       started = token .. string.format(' %.0f ', now - age) .. ARGV[1]
       if ttl == '0' or reason ~= '' then redis.call('HSET', row_of(id), 'started', started) end
     end
-    if reason ~= '' then add_failed_attempt(id, token, reason, class) end
+    if reason ~= '' then add_failed_attempt(id, token, reason, class, step) end
     if ttl ~= '0' then keep_info(id, row[3], ttl, started) end
     noted = noted + 1
   end

@@ -1,9 +1,10 @@
 -- Add a failed attempt to the row's `tries`, which keeps the first and the latest ones (protocol §3). A run has one
 -- entry however often it is reported. Without a `reason` its lease has lapsed, which replaces no earlier report.
+-- `step` is the step that raised, as run_notes.py writes it.
 -- @include now
 -- @include read_row
 
-local function add_failed_attempt(id, token, reason, class)
+local function add_failed_attempt(id, token, reason, class, step)
   local row, lines, most = read_row(id, 'tries', 'started'), {}, 20
   for line in string.gmatch(row[1] or '', '[^\n]+') do lines[#lines + 1] = line end
   if string.match(lines[#lines] or '', '^%d+') == token then
@@ -13,6 +14,9 @@ local function add_failed_attempt(id, token, reason, class)
   if #lines >= most then table.remove(lines, 2) end
   local run = string.match(row[2] or '', '^%d+') == token and row[2] or token
   lines[#lines + 1] = run .. '\t' .. string.format('%.0f', now) .. '\t' .. cjson.encode(reason or 'stalled')
-  if class and class ~= '' then lines[#lines] = lines[#lines] .. '\t' .. cjson.encode(class) end
+  for _, more in ipairs({ class, step }) do
+    if more == '' then break end
+    lines[#lines] = lines[#lines] .. '\t' .. cjson.encode(more)
+  end
   redis.call('HSET', row_of(id), 'tries', table.concat(lines, '\n'))
 end

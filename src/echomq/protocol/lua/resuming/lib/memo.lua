@@ -1,5 +1,6 @@
--- A job's memo is the fields `m:<kind>:<name>` of its row, each `<ms> <value>` (protocol §15). `memo_size` counts the
--- bytes of the values.
+-- A job's memo is the fields `m:<kind>:<name>` of its row, each `<ms> <value>` (protocol §15). A step has
+-- `<ms>-<ms that it took>-<fields in the row> <value>`; the last number orders the steps of one millisecond.
+-- `memo_size` counts the bytes of the values.
 -- @include read_row
 -- @include now
 local STAMP = string.format('%.0f ', now)
@@ -21,10 +22,11 @@ local function close_wait(id, entry)
 end
 
 -- Write an entry and return true, unless the values would then be over `most` bytes.
-local function put_entry(id, entry, value, most)
+local function put_entry(id, entry, value, most, took)
   local row, field = row_of(id), 'm:' .. entry
   local size = (tonumber(redis.call('HGET', row, 'memo_size') or nil) or 0) + #value - value_size(id, field)
   if #value > 0 and size > tonumber(most) then return false end
-  redis.call('HSET', row, field, STAMP .. value, 'memo_size', string.format('%.0f', size))
+  local stamp = (took or '') == '' and STAMP or string.format('%.0f-%s-%.0f ', now, took, redis.call('HLEN', row))
+  redis.call('HSET', row, field, stamp .. value, 'memo_size', string.format('%.0f', size))
   return true
 end

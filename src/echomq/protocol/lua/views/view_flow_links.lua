@@ -1,0 +1,36 @@
+#!lua flags=no-writes
+-- view flow links: read the parents and children of some jobs, to draw their flow (protocol §8). It reads no payload.
+-- For what a retry has to know, see view_relatives.lua.
+-- KEYS[1] -> any key of the queue
+-- ARGV[1] -> a child that is to be listed, however many its parent has   ARGV[2] -> how many others of each kind
+-- ARGV[3] ... -> ids
+-- returns for each job that has left anything: id; state; parent, parent_queue and also, or nil; 1 if it has gathered
+--   children (protocol §15), or 0; children outstanding, or nil; and if it has that count, for processed, failed and
+--   unsuccessful a list: how many, some ids
+-- @include read_row
+-- @include values_key
+local function ended(key)
+  local most, found = tonumber(ARGV[2]), { redis.call('HLEN', key) }
+  if found[1] <= most then return { found[1], unpack(redis.call('HKEYS', key)) } end
+  -- A scan brings the values too, and results may be large.
+  local page = redis.call('HSCAN', key, 0, 'COUNT', string.sub(key, -9) == 'processed' and 1 or most)[2]
+  for i = 1, math.min(#page / 2, most) do found[i + 1] = page[2 * i - 1] end
+  if redis.call('HEXISTS', key, ARGV[1]) == 1 then found[#found + 1] = ARGV[1] end
+  return found
+end
+
+local out = {}
+for i = 3, #ARGV do
+  local id, key = ARGV[i], row_of(ARGV[i])
+  if redis.call('EXISTS', key, key .. ':result', key .. ':dependencies') > 0 then
+    local fields = { 'state', 'parent', 'parent_queue', 'also', 'child_news' }
+    local row = read_row(id, unpack(fields)) or read_row(id .. ':info', unpack(fields)) or {}
+    local outstanding = redis.call('GET', key .. ':dependencies')
+    local job = { id, row[1] or 'completed', row[2] or false, row[3] or false, row[4] or false, row[5] and 1 or 0, outstanding }
+    if outstanding then
+      job[8], job[9], job[10] = ended(values_key(key)), ended(key .. ':failed'), ended(key .. ':unsuccessful')
+    end
+    out[#out + 1] = job
+  end
+end
+return out
