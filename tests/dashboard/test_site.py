@@ -176,7 +176,8 @@ def test_a_changed_copy_keeps_its_limits(mq: EchoMQ, server: Server, own: Any, k
 def test_the_menu_counts_dead_jobs_and_workers(mq: EchoMQ, queue: str) -> None:
     dead(mq, "Refused")
     mq.run(workers.beat(queue, "w", "{}"))
-    assert {"Failures 1 dead", "Workers 1 alive"} <= {text for _, _, text in show(mq, "lanes?queue=other").controls}
+    menu = {text for _, _, text in show(mq, "lanes?queue=other").controls}
+    assert {"Failures 1 dead or retrying", "Workers 1 alive"} <= menu
 
 
 def test_jobs_that_only_retry_have_a_first_and_last_failure(mq: EchoMQ) -> None:
@@ -254,11 +255,11 @@ def test_a_lane_says_when_it_opens(mq: EchoMQ) -> None:
     assert "opens" not in show(mq, "lanes").text
     mq.run(jobs.claim(mq.default_queue))
     page = show(mq, "lanes")
-    assert re.search("has spent its rate of 1 in 1h 30m, until .*opens in 1h", page.text)
+    assert "at its rate, opens in 1h" in page.text
     question = page.press("Pause for")
     assert {question.press("Pause it", span=[bad]).status for bad in ("", "0s", "-1s", "soon")} == {400}
     page = question.press("Pause it", span=["5h30m"])
-    assert re.search("is paused until .*opens in 5h", page.text)
+    assert "paused, opens in 5h" in page.text
     assert "opens in 1h" in page.press("Resume").text
 
 
@@ -288,7 +289,7 @@ def test_very_many_lanes_are_sampled_but_each_can_be_found(mq: EchoMQ, send: Any
     mq.enqueue_many(send.options(lane=f"t{n}").s() for n in range(1_001))
     mq.lane("t700").pause()
     sample = show(mq, "lanes")
-    assert "lane t700 is paused" in sample.text + sample.press("Next").text
+    assert f"t700 in {mq.default_queue}paused" in sample.text + sample.press("Next").text
     assert "t500 in" in show(mq, "lanes?lane=t500").text
     assert "1,001 lanes" in sample.press("Read them all").text
 

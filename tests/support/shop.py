@@ -128,8 +128,8 @@ def lively(url: str) -> Iterator[EchoMQ]:
 def outage(mq: EchoMQ) -> Iterator[None]:
     """Let all mail of a `lively` shop fail. Once the block has ended, it can be sent again.
 
-    mail: 8 more dead, and 50 retrying for 15 minutes. One of those is the run of the schedule `receipts`, which skips
-    its runs meanwhile.
+    mail: 8 more dead, and 50 retrying for about 15 minutes. One of those is the run of the schedule `receipts`, which
+    skips its runs meanwhile.
     """
     mail, log = mq.jobs["shop.send_mail"], logging.getLogger("echomq")
     level, dead = log.level, mq.queue("mail").info().dead + 8

@@ -9,6 +9,7 @@ from typing import Final
 from echomq.app.inspect import values
 from echomq.app.inspect.overview import Backlog, HoldReason, QueueOverview, job_name
 from echomq.app.inspect.queues import QueueInfo, counts, totals
+from echomq.app.inspect.trouble import count_text
 from echomq.app.inspect.why import rate_text
 from echomq.identity.text import counted, first_line
 from echomq.identity.times import format_duration, local_and_utc
@@ -77,7 +78,7 @@ def _blocked_by(hold: Backlog, seen: QueueView) -> str:
 
 def failing_note(each: QueueOverview) -> str:
     """Count the jobs that have failed and are being retried, and name the one that failed most often."""
-    count = f"{'at least ' if each.failing.at_least else ''}{each.failing.jobs:,} retrying"
+    count = f"{count_text(each.failing.jobs, at_least=each.failing.at_least)} retrying"
     if (job := each.failing.worst) is None:
         return count
     failures = counted(job.failures, "failure")
@@ -109,6 +110,10 @@ def total_row(overviews: Sequence[QueueOverview]) -> list[str]:
     return ["(all)", *(f"{sums[n]:,}" for n in _COUNTS), "", format_duration(oldest), format_duration(late or None), ""]
 
 
+def troubles(overviews: Sequence[QueueOverview]) -> list[str]:
+    return [f"jobs are failing in {each.queue}: {each.trouble}" for each in overviews if each.trouble]
+
+
 def unreadable(broken: Sequence[tuple[str, str]]) -> list[str]:
     return [f"queue {name} cannot be read: {why}" for name, why in broken]
 
@@ -129,6 +134,7 @@ def fields_of(each: QueueOverview) -> list[tuple[str, str]]:
         ("pending", f"{each.pending:,}{in_lanes}"),
         ("active", f"{seen.active:,}"),
         ("scheduled", f"{seen.scheduled:,}"),
+        ("retrying", count_text(each.failing.jobs, at_least=each.failing.at_least)),
         ("awaiting children", f"{seen.awaiting_children:,}"),
         ("dead", f"{seen.dead:,}"),
         ("completed", f"{seen.completed:,}"),
@@ -189,6 +195,7 @@ def as_json(each: QueueOverview, info: QueueInfo | None = None) -> dict[str, obj
             for hold in each.holds
         ],
         **failing_json(each),
+        "trouble": each.trouble,
         "repeats": seen.schedules,
         "paused": seen.paused,
         "workers": seen.workers_alive,

@@ -50,8 +50,10 @@ def run_fields(runs: Sequence[datetime], tz: tzinfo, now: datetime, *, otherwise
 def last_run_fields(info: ScheduleInfo, runs: Sequence[JobInfo], tz: tzinfo, now: datetime) -> list[tuple[str, str]]:
     """Return the lines of `output.fields` that say how the last runs went."""
     words = {State.DEAD: "died", State.ABSENT: "gone"}
+    retrying = info.last_id if info.last_retrying else None
     lines = [
-        f"{run_text(when, tz, now)}, {words.get(run.state, run.state.value)}: {run.id}"
+        f"{run_text(when, tz, now)}, {'retrying' if run.id == retrying else words.get(run.state, run.state.value)}: "
+        f"{run.id}"
         for run in runs
         if (when := info.last_run if run.id == info.last_id else run.enqueued)
     ]

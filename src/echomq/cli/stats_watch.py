@@ -75,6 +75,8 @@ def _print_table(found: list[QueueOverview], speeds: dict[str, _Speed], warnings
         output.table(HEADINGS, rows, spare=queue_rows.SPARE)
     elif not warnings:
         output.line("there are no queues on this server")
+    for trouble in queue_rows.troubles(found):
+        output.line(trouble)
     for warning in warnings:
         output.warn(warning)
     print(flush=True)

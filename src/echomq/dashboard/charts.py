@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
+from itertools import compress
 from typing import NamedTuple
 
 from echomq.dashboard.markup import Html, html, join
@@ -50,16 +51,21 @@ def bars(values: Sequence[Bar], ago: tuple[str, str], label: str, *, in_ms: bool
     )
 
 
-def spark(rates: Sequence[float]) -> Html:
-    """Draw an hour of completions per second, as high as a line of text."""
-    if not any(rates):
+def spark(rates: Sequence[float], failed: Sequence[float]) -> Html:
+    """Draw an hour of completions per second as a line, and of failed attempts as red bars, as high as a text."""
+    if not (top := max(*rates, *failed)):
         return Html()
+    step = 100 / len(failed)
+    red = (f"M{step * at:.1f} 100h{step:.1f}v-{100 * each / top:.0f}h-{step:.1f}" for at, each in enumerate(failed))
     return html(
         '<svg class="spark" viewBox="0 0 100 100" preserveAspectRatio="none" role="img" '
-        'aria-label="Between {:.1f} and {:.1f} jobs a second">{}</svg>',
+        'aria-label="Between {:.1f} and {:.1f} jobs a second, and up to {:.1f} failed attempts">'
+        '{}<path class="last" d="{}"/></svg>',
         min(rates),
         max(rates),
-        _line(rates, max(rates), "curve"),
+        max(failed),
+        _line(rates, top, "curve"),
+        "".join(compress(red, failed)),
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
+from echomq.app.inspect.trouble import count_text
 from echomq.dashboard import shared_reads
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
@@ -29,6 +30,7 @@ def framed(visit: Visit, page: Page, notes: Html, clock: Html) -> Html:
         )
         for place in _PLACES
     )
+    admin = visit.request.admin_url
     scripts = ("idiomorph.min.js", "dash.js", *page.scripts)
     return html(
         """<!doctype html>
@@ -46,7 +48,7 @@ def framed(visit: Visit, page: Page, notes: Html, clock: Html) -> Html:
 <a class="out" href="#main">Skip to the page</a>
 <p class="typed">EchoMQ <small>{about}</small></p>
 <ul id="places">{places}</ul>
-</nav>
+{admin}</nav>
 <main id="main"{live}>
 <div id="notes" role="status">{notes}</div>
 <div class="head"><h1 class="typed">{heading}</h1><small>{clock}</small></div>
@@ -62,6 +64,7 @@ def framed(visit: Visit, page: Page, notes: Html, clock: Html) -> Html:
         scripts=join(html('<script src="{}" defer></script>', visit.url(f"static/{name}")) for name in scripts),
         about=", ".join(filter(None, [visit.mq.scope()[0], "" if visit.request.may_write else "read-only"])),
         places=join(places),
+        admin=html('<a class="admin" href="{}">Back to the admin</a>\n', admin) if admin else None,
         live=html(" data-live" if page.live else ""),
         notes=notes,
         clock=clock,
@@ -77,12 +80,15 @@ def _reload(page: Page) -> Html:
 
 def _counts(visit: Visit) -> dict[str, Html]:
     """Return the numbers beside the menu's entries, as far as they are at hand."""
-    counts: dict[str, tuple[int, str]] = {}
+    counts: dict[str, Html] = {}
     with suppress(EchoMQError, StillReadingError, *AWAY):
-        counts["failures"] = sum(each.dead for each in shared_reads.queues(visit)), "dead"
-        counts["workers"] = sum(each.alive for each in shared_reads.serving(visit)), "alive"
-    return {
-        place: html(' <small>{:,}<span class="out"> {}</span></small>', count, what)
-        for place, (count, what) in counts.items()
-        if count and not visit.outdated
-    }
+        queues = shared_reads.queues(visit)
+        if failed := sum(each.dead + each.failing for each in queues):
+            counts["failures"] = html(
+                ' <small{}>{}<span class="out"> dead or retrying</span></small>',
+                html(' class="alarm"' if any(each.trouble for each in queues) else ""),
+                count_text(failed, at_least=any(each.failing_at_least for each in queues)),
+            )
+        if alive := sum(each.alive for each in shared_reads.serving(visit)):
+            counts["workers"] = html(' <small>{:,}<span class="out"> alive</span></small>', alive)
+    return {} if visit.outdated else counts

@@ -20,6 +20,8 @@ class Request:
     may_write: bool = False
     who: str = "somebody"
     """The visitor's name in the log."""
+    admin_url: str | None = None
+    """The address of the admin site that the dashboard is part of."""
 
 
 @dataclass(frozen=True, slots=True)

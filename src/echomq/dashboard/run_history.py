@@ -74,6 +74,23 @@ def _section(visit: Visit, title: str, period: str, found: Sequence[Summary] | N
     return html('<div id="runs">{}</div>', page_parts.section(title, page_parts.tabs("Periods", periods) + body, aside))
 
 
+def of_all(found: Sequence[Summary]) -> tuple[Html, str]:
+    """Draw the last hour's runs of several queues together. Return the chart, and its sum in words."""
+    minutes = zip(*(each.total.points for each in found), strict=True)
+    summary = _counts(*(each.total for each in found))
+    return charts.bars([_runs(*each) for each in minutes], _AGO["hour"], f"Runs: {summary}", in_ms=False), summary
+
+
+def _counts(*points: HistoryPoint) -> str:
+    completed, failed = sum(each.completed for each in points), sum(each.failed for each in points)
+    return f"{completed:,} completed, {counted(failed, 'failed attempt')}"
+
+
+def _runs(*points: HistoryPoint) -> Bar:
+    tip = f"{_start(points[0])}: {_counts(*points)}"
+    return Bar(sum(each.completed for each in points), sum(each.failed for each in points), tip)
+
+
 def _charts(runs: JobHistory, period: str) -> Html:
     def figure(title: str, summary: str, bars: Sequence[Bar], *, in_ms: bool) -> Html:
         chart = charts.bars(bars, _AGO[period], f"{title}: {summary}", in_ms=in_ms)
@@ -87,13 +104,9 @@ def _charts(runs: JobHistory, period: str) -> Html:
         bars = [Bar((of(each)[0] or timedelta()) / MS, 0, f"{_start(each)}: {words(each)}") for each in runs.points]
         return figure(title, words(runs), bars, in_ms=True)
 
-    def counts(point: HistoryPoint) -> str:
-        return f"{point.completed:,} completed, {counted(point.failed, 'failed attempt')}"
-
-    bars = [Bar(each.completed, each.failed, f"{_start(each)}: {counts(each)}") for each in runs.points]
     return html(
         '<div class="charts">{}{}{}</div>',
-        figure(f"Runs per {_STEPS[period]}", counts(runs), bars, in_ms=False),
+        figure(f"Runs per {_STEPS[period]}", _counts(runs), [_runs(each) for each in runs.points], in_ms=False),
         times("Waiting time", lambda each: (each.mean_wait, each.max_wait)),
         times("Run time", lambda each: (each.mean_run, each.max_run)),
     )

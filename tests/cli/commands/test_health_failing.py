@@ -62,5 +62,5 @@ def test_it_shows_while_it_runs_again_and_not_after_its_end(run_cli: Any, shop: 
 def test_a_queue_keeps_track_of_a_bounded_number(run_cli: Any, shop: Any) -> None:
     for _ in range(205):
         fail(shop, shop.hold())
-    assert "at least 200 retrying" in run_cli("health").out
+    assert "200+ retrying" in run_cli("health").out
     assert shop.raw.execute("ZCARD", shop.keys.base + "metrics:failing") == 200

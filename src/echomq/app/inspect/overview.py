@@ -12,6 +12,7 @@ from heapq import nsmallest
 from typing import Final
 
 from echomq.app.errors import EnvelopeError
+from echomq.app.inspect.trouble import trouble_in
 from echomq.app.payload.encoding import Envelope, decode, name_in
 from echomq.identity.times import instant
 from echomq.protocol.call import Plan
@@ -109,6 +110,7 @@ class QueueOverview:
     failing: FailingJobs
     server_full: bool = False
     """Whether its server is too full to take a job. `overview` leaves that to its caller."""
+    trouble: str | None = None
 
     @property
     def pending_in_lanes(self) -> int:
@@ -247,4 +249,5 @@ def overview(queue: str, *, seen: QueueView | None = None, sample: int | None = 
         samples = yield from _all_lanes(queue)
     in_lanes = yield from together(_backlog(queue, each) for each in samples)
     failing = yield from failing_jobs.summary(queue, found.failing_entries)
-    return QueueOverview(queue, found, tuple(in_lanes), estimated, failing)
+    trouble = yield from trouble_in(queue, failing, found.dead)
+    return QueueOverview(queue, found, tuple(in_lanes), estimated, failing, trouble=trouble)

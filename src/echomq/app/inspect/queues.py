@@ -89,6 +89,10 @@ class QueueInfo:
     """How many completed jobs with `keep_info` are kept."""
     held_age: timedelta | None = None
     """How long the oldest `held` job has been due. `oldest_age` covers only those that could start."""
+    failing_at_least: bool = False
+    """Whether more than `failing` jobs may be retrying, because a queue tracks only 200."""
+    trouble: str | None = None
+    """How many jobs fail, in words, if ten or more are retrying or have died in the last five minutes. Else None."""
 
 
 def overviews(
@@ -171,6 +175,8 @@ def explained(each: QueueOverview) -> Plan[QueueInfo]:
         scheduled=seen.scheduled,
         dead=seen.dead,
         failing=each.failing.jobs,
+        failing_at_least=each.failing.at_least,
+        trouble=each.trouble,
         completed=seen.completed,
         failed=seen.failed,
         schedules=seen.schedules,

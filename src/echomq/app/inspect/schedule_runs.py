@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import replace
 
 from echomq.app.inspect.jobs import JobInfo, info_of_details
 from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, or_refusal, together
+from echomq.protocol.errors import ServerError
 from echomq.protocol.replies import State
-from echomq.protocol.verbs import metrics
+from echomq.protocol.views import job_view
 from echomq.protocol.views.job_details import details
 from echomq.protocol.views.queue_view import minted_ms
 
@@ -25,7 +26,11 @@ def _run(queue: str, job_id: str) -> Plan[JobInfo]:
     return replace(info, enqueued=instant(minted_ms(job_id)))
 
 
-def dead_runs(runs: Sequence[tuple[str, str]]) -> Plan[set[str]]:
-    """Return the ids of those runs, given by queue and id, that are dead."""
-    states = yield from together(or_refusal(one(metrics.state(*run))) for run in runs)
-    return {job_id for (_, job_id), state in zip(runs, states, strict=True) if state is State.DEAD}
+def died_or_retrying(queue: str, job_id: str) -> Plan[tuple[bool, bool]]:
+    """Return whether a run is dead, and whether it is retrying. One that cannot be read is neither."""
+    found = yield from or_refusal(one(job_view.jobs(queue, [job_id], job_view.Cut(20, 0))))
+    if isinstance(found, ServerError):
+        return False, False
+    (run,) = found
+    is_under_way = run.state in (State.SCHEDULED, State.PENDING, State.ACTIVE)
+    return run.state is State.DEAD, is_under_way and run.failures > 0 and not run.waits

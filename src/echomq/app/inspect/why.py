@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
@@ -17,6 +18,7 @@ from echomq.protocol.views.queue_view import QueueSettings, QueueView, number
 WORKERS_STUCK: Final = "every slot of its workers is held by a thread that has timed out and still runs"
 SERVER_FULL: Final = "the server is full (maxmemory), so it takes no new job and schedules cannot fire"
 
+_EXACT_TIME: Final = re.compile(r",? (?:before|until) [0-9-]{10} [0-9:]{8} UTC(, in)?")
 _LANE_STATES: Final[dict[HoldReason | None, tuple[str, str]]] = {
     HoldReason.LANE_PAUSED: ("is paused", "are paused"),
     HoldReason.LANE_TIMED_PAUSE: ("is paused", "are paused for a while"),
@@ -92,6 +94,11 @@ def why_queue(each: QueueOverview, names: Iterable[str | None], workers: Sequenc
         else:
             reasons.append("its scheduled jobs wait without a time limit")
     return _joined(reasons or [_busy(workers) or "jobs are waiting for their turn"], server_full=each.server_full)
+
+
+def without_utc(why: str | None) -> str | None:
+    """Return reasons without their exact times, for a page in the reader's zone. How far off a time is stays."""
+    return why and _EXACT_TIME.sub(lambda found: " for" if found[1] else "", why)
 
 
 def unknown_names(names: Iterable[str | None], workers: Sequence[WorkerInfo]) -> list[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import MAXYEAR, datetime, timedelta
 from itertools import islice
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -16,6 +16,7 @@ from echomq.app.payload.encoding import Envelope, name_in
 from echomq.app.schedules.registration import datetime_of, pause, registered, resume, run_now
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.call import Plan
+from echomq.protocol.composition import together
 from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleKind, ScheduleRecord, ScheduleRecords
 from echomq.protocol.schedule_store import ScheduleClock, ScheduleStore, server_clock
 from echomq.protocol.validation import integer
@@ -76,6 +77,10 @@ class ScheduleInfo:
     """Whether it fires nothing because it has moved to another queue or name, or waits to take over from one."""
     earlier_ids: tuple[str, ...] = ()
     """The job ids of up to four runs before `last_id`, the newest first."""
+    last_died: bool = False
+    """Whether its last run is dead."""
+    last_retrying: bool = False
+    """Whether its last run is retrying. Unless `overlap` is `"allow"` or `"cancel"`, no other starts meanwhile."""
 
     @property
     def args(self) -> tuple[Any, ...] | None:
@@ -246,7 +251,17 @@ def schedule_info(store: ScheduleStore, name: str) -> Plan[ScheduleInfo | None]:
     if entry is None:
         return None
     template = b"" if entry.definition is None else entry.definition.template
-    return info_of(store.queue, entry, records.now_ms, name_in(template, len(template)))
+    return (yield from with_last_run(info_of(store.queue, entry, records.now_ms, name_in(template, len(template)))))
+
+
+def with_last_run(info: ScheduleInfo) -> Plan[ScheduleInfo]:
+    """Add what a schedule's record does not say: whether its last run has failed."""
+    from echomq.app.inspect.schedule_runs import died_or_retrying
+
+    if info.last_id is None:
+        return info
+    died, retrying = yield from died_or_retrying(info.queue, info.last_id)
+    return replace(info, last_died=died, last_retrying=retrying)
 
 
 def schedules(queues: Iterable[str], clock: ScheduleClock, *, resting: bool = True) -> Plan[list[ScheduleInfo]]:
@@ -255,7 +270,7 @@ def schedules(queues: Iterable[str], clock: ScheduleClock, *, resting: bool = Tr
     for queue in queues:
         own = [info_of_view(*each, clock) for each in (yield from listed_schedules(queue))]
         found += sorted((each for each in own if resting or not each.resting), key=by_next_run)
-    return found
+    return (yield from together(map(with_last_run, found)))
 
 
 def by_next_run(schedule: ScheduleInfo) -> tuple[bool, datetime | None, str]:

@@ -32,7 +32,8 @@ def queues(
 
     Shows the job counts and workers of each queue, or one queue with its settings. "oldest" is the age of the oldest
     job that could start. "late" is how overdue the earliest scheduled job or schedule is. "notes" says which jobs are
-    blocked, and why. With --watch and --json, each reading is one line of JSON.
+    blocked, and why. A line below names each queue in which ten or more jobs are retrying or have died in the last
+    five minutes. With --watch and --json, each reading is one line of JSON.
 
     Exit codes: 0 success; 1 server unreachable; 2 invalid arguments or no such queue.
 
@@ -104,6 +105,8 @@ def _show(
         output.table(queue_rows.HEADINGS, [*map(queue_rows.row, found), *total], spare=queue_rows.SPARE)
     elif not broken:
         output.line("there are no queues on this server")
+    for trouble in queue_rows.troubles(found):
+        output.line(trouble)
     for info in infos:
         if info.why:
             output.line(f"why jobs wait in {info.name}: {info.why}")

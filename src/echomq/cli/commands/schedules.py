@@ -80,11 +80,12 @@ def schedules(
       echomq schedules mail digest --resume
       echomq schedules mail digest --remove
     """
-    from echomq.app.inspect.schedule_runs import dead_runs, last_runs
-    from echomq.app.schedules.schedule_handle import by_next_run, info_of_view, preview
+    from echomq.app.inspect.schedule_runs import last_runs
+    from echomq.app.schedules.schedule_handle import by_next_run, info_of_view, preview, with_last_run
     from echomq.cli import output
     from echomq.cli.schedule_report import last_runs_json
     from echomq.protocol import discovery
+    from echomq.protocol.composition import together
     from echomq.protocol.schedule_store import ScheduleStore
 
     action = chosen_action({"--next": count, "--now": now, "--pause": pause, "--resume": resume, "--remove": remove})
@@ -106,25 +107,20 @@ def schedules(
             return
         now_ms = conn.run(discovery.clock(queue or ""))
         total, found = (1, [_named(conn, queue, name)]) if queue and name is not None else _first(conn, queues, limit)
-        listed = sorted(((each.view, info_of_view(*each)) for each in found), key=lambda each: by_next_run(each[1]))
-        dead = conn.run(dead_runs([(info.queue, info.last_id) for _, info in listed if info.last_id]))
+        infos = conn.run(together(with_last_run(info_of_view(*each)) for each in found))
+        listed = sorted(zip((each.view for each in found), infos, strict=True), key=lambda each: by_next_run(each[1]))
         runs = conn.run(preview(ScheduleStore(queue), name, count)) if queue and name and count else None
         ids = [(info.last_id, *info.earlier_ids) for _, info in listed]
         last = conn.run(last_runs(queue, ids[0])) if queue and name else None
     if json:
-        shown = [
-            _as_json(each, info, runs, payload=payload) | {"last_died": info.last_id in dead} for each, info in listed
-        ]
+        shown = [_as_json(each, info, runs, payload=payload) for each, info in listed]
         if last is not None:
             shown[0]["last_runs"] = last_runs_json(last)
         about = {"queue": queue, "now_ms": now_ms, "total": total}
         output.document({**about, "schedules": shown, "repeats": shown}, whole=name is not None)
     elif name is None:
         headings = ["queue"] * (queue is None) + [*HEADINGS] + ["template"] * payload
-        rows = [
-            [info.queue] * (queue is None) + _row(each, info, now_ms, died=info.last_id in dead, payload=payload)
-            for each, info in listed
-        ]
+        rows = [[info.queue] * (queue is None) + _row(each, info, now_ms, payload=payload) for each, info in listed]
         if rows:
             output.table(headings, rows, spare=_SPARE)
         where = f"queue {queue}" if queue else "all queues"
@@ -157,6 +153,7 @@ def _show(
         ("line", info.line),
         ("calendar", last_day and f"read until {last_day}"),
         *last_run_fields(info, last, zone, now),
+        ("skipped", counted(info.skipped, "run") if info.skipped else None),
         *run_fields(runs or ([info.next_run] if info.next_run else []), zone, now, otherwise=why_no_run(info)),
         ("template", payload_text(each.template, each.template_bytes) if payload else None),
     ]
@@ -258,19 +255,24 @@ def _when(info: ScheduleInfo) -> str:
     return why_no_run(info) if info.next_run is None else in_zone(info.next_run, zone)
 
 
-def _row(each: ScheduleView, info: ScheduleInfo, now_ms: int, *, died: bool, payload: bool) -> list[str]:
+def _row(each: ScheduleView, info: ScheduleInfo, now_ms: int, *, payload: bool) -> list[str]:
     from echomq.cli.job_rows import payload_text
 
     next_ms = as_ms(info.next_run)
     away = None if next_ms is None else next_ms - now_ms
     ran_ms = as_ms(info.last_run)
+    last = (
+        "-" if ran_ms is None else f"{format_duration(max(now_ms - ran_ms, 0))} ago",
+        "died" if info.last_died else "retrying" if info.last_retrying else None,
+        f"{counted(info.skipped, 'run')} skipped" if info.skipped else None,
+    )
     cells = [
         each.name,
         _timing(each, info),
         _when(info),
         format_duration(away) if away is not None and away > 0 else "-",
         format_duration(-away) if away is not None and away <= 0 else "-",
-        "-" if ran_ms is None else f"{format_duration(max(now_ms - ran_ms, 0))} ago" + ", died" * died,
+        ", ".join(filter(None, last)),
         info.job or "-",
         info.text or _timing(each, info),
     ]

@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from echomq.app.inspect.failures import FailureInfo, key_of
+from echomq.app.inspect.queues import QueueInfo
 from echomq.app.inspect.time_range import LAST_HOUR
+from echomq.app.inspect.trouble import count_text
 from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.job_filter import chosen_times, time_fields
 from echomq.dashboard.markup import Html, html
@@ -43,9 +45,9 @@ def page(visit: Visit) -> Page:
         nothing = html('<p class="empty">{}</p>', partly or "No failed job was found.")
         return Page("Failures", form + nothing, growing=growing)
     lead = html(
-        '<p class="lead">{} and {:,} being retried, in {} by name and error.{}</p>',
+        '<p class="lead">{} and {} being retried, in {} by name and error.{}</p>',
         counted(sum(each.dead for each in groups), "dead job"),
-        sum(each.retrying for each in groups),
+        count_text(sum(each.retrying for each in groups), at_least=any(each.at_least for each in groups)),
         counted(len(groups), "group"),
         partly,
     )
@@ -56,7 +58,7 @@ def page(visit: Visit) -> Page:
             page_parts.relative(visit, each.first_failure),
             page_parts.relative(visit, each.last_failure),
             link(visit.url("job", queue=each.queue, id=each.example), html("<code>{}</code>", each.example)),
-            _button(visit, "Run again", "retry", each, chosen) + _button(visit, "Delete", "remove", each, chosen),
+            _run_buttons(visit, each, chosen) + _button(visit, "Delete", "remove", each, chosen),
         ]
         for each in shown
     }
@@ -67,7 +69,7 @@ def brief(visit: Visit, most: int) -> Html:
     """Return the largest groups of the last hour, for the overview."""
     chosen, (groups, _, growing) = {"since": "1h"}, shared_reads.failed(visit, LAST_HOUR)
     rows = {
-        (each.queue, *key_of(each)): [*_cells(visit, each, chosen), _button(visit, "Run again", "retry", each, chosen)]
+        (each.queue, *key_of(each)): [*_cells(visit, each, chosen), _run_buttons(visit, each, chosen)]
         for each in groups[:most]
     }
     columns = {"Job and error": "name", "Dead": "n", "Retrying": "n m", "Actions": "acts"}
@@ -76,21 +78,52 @@ def brief(visit: Visit, most: int) -> Html:
     return table("Failures", columns, rows, "stack")
 
 
+def trouble_note(visit: Visit, queue: QueueInfo) -> Html:
+    """Return the headline for a queue that is in trouble."""
+    why = link(visit.url("failures", queue=queue.name), "See why")
+    return page_parts.note(f"Jobs are failing in {short(queue.name)}.", f"{queue.trouble}.", why)
+
+
+def retrying_in(visit: Visit, queue: QueueInfo) -> Html:
+    """Return how many of a queue's jobs are retrying, as a link to them."""
+    return _red(queue.failing, visit.url("jobs", state="failing", queue=queue.name), at_least=queue.failing_at_least)
+
+
+def _red(count: int, url: str, *, at_least: bool) -> Html:
+    return html('<span class="bad">{}</span>', link(url, count_text(count, at_least=at_least))) if count else number(0)
+
+
 def _filter(group: FailureInfo, chosen: dict[str, str]) -> dict[str, object]:
     return {"queue": group.queue, "failure": page_parts.digest(*key_of(group)), **chosen}
 
 
+def _retrying(group: FailureInfo, chosen: dict[str, str]) -> dict[str, object]:
+    """Jobs that are retrying count however long ago they were sent."""
+    return {"state": "failing", **_filter(group, chosen | {"since": ""})}
+
+
 def _cells(visit: Visit, group: FailureInfo, chosen: dict[str, str]) -> list[Html]:
     dead = visit.url("jobs", state="dead", **_filter(group, chosen))
-    failing = visit.url("jobs", state="failing", **_filter(group, chosen | {"since": ""}))
+    failing = visit.url("jobs", **_retrying(group, chosen))
     name = link(dead if group.dead else failing, short(group.name))
     queue = page_parts.queue_link(visit, group.queue)
-    retrying = f", {group.retrying:,} retrying" if group.retrying else ""
+    count = count_text(group.retrying, at_least=group.at_least)
     return [
         html('{} <span class="soft">in {}</span>{}', name, queue, page_parts.below(group.error)),
-        html('{}{}<span class="unit"> dead{}</span>', number(group.dead), "+" * group.at_least, retrying),
-        number(group.retrying, failing),
+        html(
+            '{}{}<span class="unit"> dead{}</span>',
+            number(group.dead),
+            "+" if group.dead and group.at_least else None,
+            html(', <span class="bad">{} retrying</span>', count) if group.retrying else None,
+        ),
+        _red(group.retrying, failing, at_least=group.at_least),
     ]
+
+
+def _run_buttons(visit: Visit, group: FailureInfo, chosen: dict[str, str]) -> Html:
+    subject = f"{counted(group.retrying, 'retrying job')} of {short(group.name)}"
+    now = page_parts.button(visit, "Run now", subject, "ask", "promote", **_retrying(group, chosen))
+    return (now if group.retrying else Html()) + _button(visit, "Run again", "retry", group, chosen)
 
 
 def _button(visit: Visit, text: str, do: str, group: FailureInfo, chosen: dict[str, str]) -> Html:

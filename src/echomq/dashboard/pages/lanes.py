@@ -106,12 +106,11 @@ def _row(visit: Visit, lane: LaneInfo, holders: Sequence[JobInfo], active: int) 
     )
     return [
         html(
-            '{} <span class="soft">in {}</span>{}{}{}{}',
+            '{} <span class="soft">in {}</span>{}{}{}',
             page_parts.link(jobs(""), short(name)),
             page_parts.queue_link(visit, lane.queue),
             page_parts.below("; ".join(filter(None, settings))),
-            page_parts.below(lane.why, "slow"),
-            _opens(visit, lane),
+            _held(visit, lane),
             join(held),
         ),
         number(lane.depth, jobs("pending")),
@@ -140,8 +139,10 @@ def _own(value: object, source: str | None) -> object:
     return value if source == "operator" else None
 
 
-def _opens(visit: Visit, lane: LaneInfo) -> Html:
+def _held(visit: Visit, lane: LaneInfo) -> Html:
+    """Say in one line what holds a lane back. Its row has the name, the limit and the rate already."""
     if lane.opens is None:
-        return Html()
+        return page_parts.below(lane.why and ("paused" if lane.paused else "full, at its limit"), "slow")
     soon = lane.opens.timestamp() * 1_000 < visit.now_ms + 1_000
-    return html('<small class="slow">opens {}</small>', "within 1s" if soon else page_parts.relative(visit, lane.opens))
+    when = "within 1s" if soon else page_parts.relative(visit, lane.opens)
+    return html('<small class="slow">{}, opens {}</small>', "paused" if lane.paused else "at its rate", when)

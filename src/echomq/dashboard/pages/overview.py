@@ -1,4 +1,4 @@
-"""The first page: does anything wait that nobody will take?"""
+"""The first page: does anything fail, or wait that nobody will take?"""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from echomq.app.inspect.health import QueueProblem
 from echomq.app.inspect.history import HistoryPoint
 from echomq.app.inspect.queues import QueueInfo
 from echomq.app.inspect.server_memory import any_is_full
-from echomq.app.inspect.why import WORKERS_STUCK
+from echomq.app.inspect.why import WORKERS_STUCK, without_utc
 from echomq.dashboard import charts, page_parts, run_history, shared_reads
 from echomq.dashboard.arguments import job_with_arguments
 from echomq.dashboard.markup import Html, html, join
@@ -26,6 +26,7 @@ _COLUMNS: Final = {
     "Pending": "n",
     "Active": "n m",
     "Scheduled": "n m",
+    "Retrying": "n",
     "Dead": "n",
     "Oldest": "n m",
     "Per second": "n w",
@@ -36,11 +37,12 @@ _COLUMNS: Final = {
 
 class _Hour(NamedTuple):
     rates: list[float]
+    failed: list[float]
     waits_ms: list[float]
 
 
 def page(visit: Visit) -> Page:
-    queues = sorted(shared_reads.queues(visit), key=lambda each: not _stuck(each))
+    queues = sorted(shared_reads.queues(visit), key=lambda each: (not each.trouble, not _stuck(each)))
     if not queues:
         first = empty("There is no queue yet. The first job makes one:", 'send.enqueue("ada@example.org")')
         return Page("Overview", _full_note(visit) + first if visit.read("full", any_is_full) else first)
@@ -51,8 +53,9 @@ def page(visit: Visit) -> Page:
     waits = {queue: hour.waits_ms for queue, hour in hours.items()}
     nothing = run_history.STILL_READING if history is None else empty("No run was recorded in the last hour.")
     chart = charts.waits(waits) if waits else nothing
+    runs, in_all = run_history.of_all(history) if history else (nothing, None)
     body = html(
-        '{}{}{}{}<div class="two">{}{}</div><div class="two">{}{}</div>',
+        '{}{}{}{}{}<div class="two">{}{}</div><div class="two">{}{}</div>',
         _verdict(visit, queues),
         page_parts.filter_form(visit, page_parts.field(visit, "queue", "Queue", visit.queues()))
         if pager or visit.queue
@@ -62,11 +65,12 @@ def page(visit: Visit) -> Page:
         section(
             "Failures in the last hour", _brief(visit, failures.brief), link(visit.url("failures"), "All failures")
         ),
+        section("Runs per minute", runs, in_all),
+        section("Waiting time, last hour", chart, "until a worker takes a job, mean"),
+        section("Schedules", _brief(visit, schedules.brief), link(visit.url("schedules"), "All schedules")),
         section(
             "Running the longest", _brief(visit, _running), link(visit.url("jobs", state="active"), "All active jobs")
         ),
-        section("Schedules", _brief(visit, schedules.brief), link(visit.url("schedules"), "All schedules")),
-        section("Waiting time, last hour", chart, "until a worker takes a job, mean"),
     )
     return Page("Overview", body)
 
@@ -88,19 +92,24 @@ def _full_note(visit: Visit) -> Html:
 
 def _verdict(visit: Visit, queues: Sequence[QueueInfo]) -> Html:
     stuck = sorted(filter(_stuck, queues), key=lambda each: -each.pending)
-    notes = [_stuck_note(visit, each) for each in stuck[:_NOTES]]
+    failing = sorted((each for each in queues if each.trouble), key=lambda each: -each.failing)
+    notes = [failures.trouble_note(visit, each) for each in failing[:_NOTES]]
+    if len(failing) > _NOTES:
+        notes.append(page_parts.note(f"Jobs are failing in {counted(len(failing) - _NOTES, 'more queue')}."))
+    notes += (_stuck_note(visit, each) for each in stuck[:_NOTES])
     if len(stuck) > _NOTES:
         notes.append(page_parts.note(f"Jobs are stuck in {counted(len(stuck) - _NOTES, 'more queue')}."))
     if any(QueueProblem.SERVER_FULL in each.problems for each in queues):
         notes.insert(0, _full_note(visit))
     if not notes and not visit.preview:
-        held = sum(each.held for each in queues)
+        held, retrying = sum(each.held for each in queues), sum(each.failing for each in queues)
         text = (
             f"Pauses or limits hold back {counted(held, 'job')}. Nothing else is stuck."
             if held
             else "Nothing is stuck."
         )
-        notes.append(html('<p class="lead">{}</p>', text))
+        few = html('<span class="bad">{} retrying.</span> ', counted(retrying, "job is", "jobs are"))
+        notes.append(html('<p class="lead">{}{}</p>', few if retrying else None, text))
     piles = [each.dead_warning for each in queues if each.dead_warning][:_NOTES]
     return join([*notes, *(page_parts.note("Dead jobs pile up.", cut(each, 400), bad=False) for each in piles)])
 
@@ -116,10 +125,10 @@ def _stuck_note(visit: Visit, queue: QueueInfo) -> Html:
         return page_parts.note(f"No job can start in {short(queue.name)}.", restart, show if queue.pending else None)
     jobs = counted(queue.pending, "job") if queue.pending and not queue.workers else "some jobs"
     age = f" The oldest has waited for {page_parts.duration(queue.oldest_age)}." if queue.oldest_age else ""
-    why = (
-        page_parts.sentence(cut(queue.why if queue.workers and queue.why else "no live worker serves this queue")) + age
+    why = (without_utc(queue.why) if queue.workers else None) or "no live worker serves this queue"
+    return page_parts.note(
+        f"Nobody will take {jobs} in {short(queue.name)}.", page_parts.sentence(cut(why)) + age, show
     )
-    return page_parts.note(f"Nobody will take {jobs} in {short(queue.name)}.", why, show)
 
 
 def _row(visit: Visit, queue: QueueInfo, hour: _Hour | None) -> list[object]:
@@ -128,14 +137,17 @@ def _row(visit: Visit, queue: QueueInfo, hour: _Hour | None) -> list[object]:
 
     tone = "bad" if queue.problems else "slow" if queue.held or queue.paused else ""
     return [
-        page_parts.queue_link(visit, queue.name) + below(queue.why if tone or queue.pending else None, tone),
+        page_parts.queue_link(visit, queue.name)
+        + below("jobs are failing" if queue.trouble else None, "bad trouble")
+        + below(without_utc(queue.why) if tone or queue.pending else None, tone),
         html("about " if queue.lanes_estimated else "") + jobs(queue.pending, "pending"),
         jobs(queue.active, "active"),
         jobs(queue.scheduled, "scheduled"),
+        failures.retrying_in(visit, queue),
         jobs(queue.dead, "dead"),
         page_parts.oldest(queue),
         hour and f"{hour.rates[-1]:,.1f}",
-        hour and charts.spark(hour.rates),
+        hour and charts.spark(hour.rates, hour.failed),
         page_parts.pause_button(visit, "queue", queue.name, paused=queue.paused, queue=queue.name),
     ]
 
@@ -157,4 +169,6 @@ def _hour(minutes: Sequence[HistoryPoint]) -> _Hour:
     # A minute that has just begun says little, so the one before fills it up.
     rates, begun = [each.rate for each in minutes], minutes[-1].length.total_seconds() / 60
     rates[-1] = rates[-1] * begun + rates[-2] * (1 - begun)
-    return _Hour(rates, [each.mean_wait / MS if each.mean_wait else 0 for each in minutes])
+    failed = [each.failed / 60 for each in minutes]
+    failed[-1] += failed[-2] * (1 - begun)
+    return _Hour(rates, failed, [each.mean_wait / MS if each.mean_wait else 0 for each in minutes])

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from echomq.app.inspect.queues import QueueInfo, queue_infos
+from echomq.app.inspect.why import without_utc
 from echomq.dashboard import page_parts, queue_settings, run_history
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import dot, link, short
+from echomq.dashboard.pages import failures
 from echomq.identity.text import cut
 from echomq.protocol import discovery
 from echomq.protocol.call import Plan
@@ -20,10 +22,11 @@ def page(visit: Visit) -> Page:
     if queue.error:
         return Page(short(name), page_parts.note("This queue cannot be read.", cut(queue.error)), place="")
     body = html(
-        '<div class="head"><p class="typed">{}</p><div class="acts">{}</div></div>{}{}{}{}',
+        '<div class="head"><p class="typed">{}</p><div class="acts">{}</div></div>{}{}{}{}{}',
         _verdict(queue),
         html('<a class="button" href="{}">Its jobs</a>', visit.url("jobs", queue=name))
         + page_parts.pause_button(visit, "queue", name, paused=queue.paused, queue=name),
+        failures.trouble_note(visit, queue) if queue.trouble else None,
         queue.dead_warning and page_parts.note("Dead jobs pile up.", cut(queue.dead_warning, 400), bad=False),
         _counts(visit, queue),
         run_history.of_queue(visit, name),
@@ -42,12 +45,14 @@ def _read(name: str) -> Plan[tuple[QueueInfo, bool]]:
 def _verdict(queue: QueueInfo) -> Html:
     if queue.problems:
         state = dot("dead", "stuck")
+    elif queue.trouble:
+        state = dot("dead", "failing")
     elif queue.paused or queue.held:
         state = dot("late", "paused" if queue.paused else "held back")
     else:
         state = dot("active", "working") if queue.active or queue.pending else dot("idle")
-    why = queue.why and page_parts.sentence(cut(queue.why, 600))
-    return html('{} <span class="soft">·</span> {}', state, why) if why else state
+    why = without_utc(queue.why)
+    return html('{} <span class="soft">·</span> {}', state, page_parts.sentence(cut(why, 600))) if why else state
 
 
 def _counts(visit: Visit, queue: QueueInfo) -> Html:
@@ -59,7 +64,7 @@ def _counts(visit: Visit, queue: QueueInfo) -> Html:
         "Oldest": page_parts.oldest(queue) or html('<span class="soft">none</span>'),
         "Active": count(queue.active, state="active"),
         "Scheduled": count(queue.scheduled, state="scheduled"),
-        "Retrying": count(queue.failing, state="failing"),
+        "Retrying": failures.retrying_in(visit, queue),
         "Parents waiting": queue.awaiting_children and count(queue.awaiting_children, state="awaiting_children"),
         "Dead": count(queue.dead, "failures"),
         "Schedules": count(queue.schedules, "schedules"),

@@ -8,14 +8,15 @@ from typing import Final, NamedTuple
 
 from echomq.app.inspect.jobs import JobInfo
 from echomq.app.inspect.schedule_runs import last_runs
+from echomq.app.inspect.why import without_utc
 from echomq.app.schedules.schedule_handle import ScheduleInfo, preview, schedule_info
 from echomq.dashboard import page_parts, run_history
 from echomq.dashboard.arguments import arguments
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
-from echomq.dashboard.page_parts import below, dot, duration, empty, link, moment, relative, section, short
+from echomq.dashboard.page_parts import below, dot, duration, empty, link, moment, section, short
 from echomq.dashboard.pages import schedules
-from echomq.identity.text import cut, first_line
+from echomq.identity.text import counted, cut, first_line
 from echomq.identity.times import format_duration, instant
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import InvalidInputError
@@ -56,12 +57,14 @@ def page(visit: Visit) -> Page:
     template = definition and Field(len(definition.template), definition.template[:LONG])
     given = "\n".join(arguments(visit, template)) if template else ""
     paused = page_parts.note("Its queue is paused.", "It makes no job until that is resumed.", bad=False)
+    skipped = f"So far it has skipped {counted(info.skipped, 'run')}." if info.skipped else None
     jobs = link(visit.url("jobs", queue=queue, name=info.job), "Its jobs")
     body = html(
-        '<div class="head"><p class="typed">{}</p><div class="acts">{}</div></div>{}'
+        '<div class="head"><p class="typed">{}</p><div class="acts">{}</div></div>{}{}'
         '<div class="job typed"><div>{}{}{}</div><div>{}</div></div>{}',
         page_parts.sentence(cut(info.text or "its record cannot be read", 600)),
         schedules.buttons(visit, info),
+        page_parts.note("Its last run is retrying.", skipped) if info.last_retrying else None,
         paused if found.queue_paused else None,
         section("Arguments", html('<pre class="box">{}</pre>', given) if given else empty("None.")),
         section("Next runs", _coming(visit, found), link(visit.url("time", queue=queue), "On the clock")),
@@ -86,11 +89,8 @@ def _coming(visit: Visit, found: _Details) -> Html:
     first = schedules.next_run(visit, found.info)
     if found.info.next_run is None:
         return html("<p>{}</p>", first)
-    rows = {
-        at: [moment(run.astimezone(UTC)), relative(visit, run.astimezone(UTC)) if at else first]
-        for at, run in enumerate(found.coming or [found.info.next_run])
-    }
-    return page_parts.table("Next runs", {"Time": "name", "Due": "n"}, rows)
+    rows = {at: [moment(run.astimezone(UTC))] for at, run in enumerate(found.coming or [found.info.next_run])}
+    return html('<p class="lead">Next run: {}</p>', first) + page_parts.table("Next runs", {"Time": "name"}, rows)
 
 
 def _last(visit: Visit, found: _Details) -> Html:
@@ -100,7 +100,8 @@ def _last(visit: Visit, found: _Details) -> Html:
             return [moment(run.enqueued) + below("It has completed or was deleted, and left nothing."), "", dot("gone")]
         remark = first_line(run.error) if run.state is not State.COMPLETED else None
         when = link(visit.url("job", queue=run.queue, id=run.id), moment(run.enqueued))
-        return [when + below(remark or run.why), took, dot(run.state.value) + page_parts.progress(run)]
+        state = "retrying" if found.info.last_retrying and run.id == found.info.last_id else run.state.value
+        return [when + below(remark or without_utc(run.why)), took, dot(state) + page_parts.progress(run)]
 
     rows = {run.id: row(run) for run in found.last}
     columns = {"Sent": "name", "Ran for": "n m", "State": "n"}

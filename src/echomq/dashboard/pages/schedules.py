@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import timedelta
 from typing import Final
 
-from echomq.app.inspect.schedule_runs import dead_runs
 from echomq.app.payload.encoding import name_in
-from echomq.app.schedules.schedule_handle import ListedSchedule, ScheduleInfo, by_next_run, info_of_view
+from echomq.app.schedules.schedule_handle import ListedSchedule, ScheduleInfo, by_next_run, info_of_view, with_last_run
 from echomq.dashboard import page_parts, shared_reads
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Page, Visit
@@ -40,8 +40,7 @@ def page(visit: Visit) -> Page:
         total = len(found)
     places, pager = page_parts.paged(visit, range(total))
     listed = [found[at] for at in places if at < len(found)]
-    shown = _parsed(_with_records(visit, listed) if is_brief else listed)
-    dead = _dead_runs(visit, shown)
+    shown = _infos(visit, _with_records(visit, listed) if is_brief else listed)
     rows = {
         (each.queue, each.kind, each.name): [
             html(
@@ -51,8 +50,8 @@ def page(visit: Visit) -> Page:
                 page_parts.queue_link(visit, each.queue),
             ),
             _when(each),
-            html("{}<small>{}</small>", next_run(visit, each), page_parts.moment(each.next_run)),
-            html('<span class="unit soft">Last run: </span>') + _last(visit, each, dead),
+            next_run(visit, each),
+            html('<span class="unit soft">Last run: </span>') + _last(visit, each),
             buttons(visit, each),
         ]
         for each in shown
@@ -68,16 +67,15 @@ def page(visit: Visit) -> Page:
 
 
 def brief(visit: Visit, most: int) -> Html:
-    """Return the next schedules for the overview, after those among them whose last run died."""
-    coming = _parsed(shared_reads.recurring(visit, page_parts.ROWS)[0][: page_parts.ROWS])
-    dead = _dead_runs(visit, coming)
+    """Return the next schedules for the overview, after those among them whose last run has failed."""
+    coming = _infos(visit, shared_reads.recurring(visit, page_parts.ROWS)[0][: page_parts.ROWS])
     rows = {
         (each.queue, each.kind, each.name): [
             page_parts.schedule_link(visit, each.queue, each.name),
-            _last(visit, each, dead),
+            _last(visit, each),
             next_run(visit, each),
         ]
-        for each in sorted(coming, key=lambda each: each.last_id not in dead)[:most]
+        for each in sorted(coming, key=lambda each: not (each.last_died or each.last_retrying))[:most]
     }
     columns = {"Schedule": "name", "Last run": "", "Next run": "n"}
     return page_parts.table("Schedules", columns, rows) if rows else page_parts.empty("There is no schedule.")
@@ -109,13 +107,15 @@ def _with_records(visit: Visit, schedules: Sequence[ListedSchedule]) -> list[Lis
     return visit.read(("schedule records", names), read)
 
 
-def _parsed(schedules: Sequence[ListedSchedule]) -> list[ScheduleInfo]:
-    return sorted((info_of_view(*each) for each in schedules), key=by_next_run)
-
-
-def _dead_runs(visit: Visit, schedules: Sequence[ScheduleInfo]) -> set[str]:
-    runs = tuple((each.queue, each.last_id) for each in schedules if each.last_id)
-    return visit.read(("last runs", runs), lambda: dead_runs(runs))
+def _infos(visit: Visit, schedules: Sequence[ListedSchedule]) -> list[ScheduleInfo]:
+    """Parse schedules, and add how their last runs went. The two readings may differ in age."""
+    infos = sorted((info_of_view(*each) for each in schedules), key=by_next_run)
+    runs = tuple((each.queue, each.last_id) for each in infos)
+    judged = visit.read(("last runs", runs), lambda: together(map(with_last_run, infos)))
+    return [
+        replace(each, last_died=then.last_died, last_retrying=then.last_retrying)
+        for each, then in zip(infos, judged, strict=True)
+    ]
 
 
 def _when(schedule: ScheduleInfo) -> Html:
@@ -140,11 +140,11 @@ def next_run(visit: Visit, schedule: ScheduleInfo) -> Html:
     )
 
 
-def _last(visit: Visit, schedule: ScheduleInfo, dead: set[str]) -> Html:
+def _last(visit: Visit, schedule: ScheduleInfo) -> Html:
     when = page_parts.relative(visit, schedule.last_run)
     if schedule.last_id:
         when = link(visit.url("job", queue=schedule.queue, id=schedule.last_id), when or schedule.last_id)
-    if schedule.last_id in dead:
-        when = html("{} {}", dot("dead"), when)
+    if schedule.last_died or schedule.last_retrying:
+        when = html('{} <span class="bad">{}</span>', when, dot("dead" if schedule.last_died else "retrying"))
     skipped = below(f"{counted(schedule.skipped, 'run')} skipped" if schedule.skipped else None)
     return (when or html('<span class="soft">none yet</span>')) + skipped

@@ -1,0 +1,108 @@
+"""Python, the terminal and the pages agree on which queues and schedules are failing."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from echomq import EchoMQ, jobs, mint, workers
+from echomq.app.inspect import trouble
+from support.pages import dead, kill_next, show
+
+
+@pytest.fixture
+def mq(server, queue):
+    with EchoMQ(server.url, default_queue=queue) as mq:
+        mq.run(workers.beat(queue, "w", "{}"))
+        yield mq
+
+
+def fail_next(mq: EchoMQ, error: str = "OSError: down") -> None:
+    job = mq.run(jobs.claim(mq.default_queue))
+    mq.run(jobs.retry(mq.default_queue, job.id, job.token, delay_ms=3_600_000, max_attempts=9, error=error))
+
+
+def retrying(mq: EchoMQ, count: int, error: str = "OSError: down") -> None:
+    for _ in range(count):
+        mq.run(jobs.enqueue(mq.default_queue, mint(), json.dumps({"v": 1, "job": "send"})))
+        fail_next(mq, error)
+
+
+def info(mq: EchoMQ):
+    return mq.queue(mq.default_queue).info()
+
+
+def test_ten_jobs_that_are_retrying_or_have_just_died_are_trouble(mq, queue, monkeypatch):
+    retrying(mq, 7)
+    for _ in range(2):
+        dead(mq, "OSError: down")
+    page = show(mq, "")
+    assert (info(mq).trouble, "are failing" in page.text, "alarm" in page.source) == (None, False, False)
+    assert "7 jobs are retrying." in page.text
+    assert "Failures 9 dead or retrying" in page.text
+
+    dead(mq, "OSError: down")
+    assert (info(mq).trouble, info(mq).problems) == ("7 retrying, 3 died in the last 5 minutes", ())
+    for page in (show(mq, ""), show(mq, "queue-info")):
+        assert f"Jobs are failing in {queue}. 7 retrying, 3 died in the last 5 minutes." in page.text
+        assert ("alarm" in page.source, "is stuck" in page.text) == (True, False)
+
+    monkeypatch.setattr(trouble, "_RECENT_MINUTES", 0)
+    assert info(mq).trouble is None
+
+
+def test_jobs_that_die_at_once_are_trouble_but_cancelled_ones_are_not(mq):
+    later = mq.job(name="send")(lambda: None).after(hours=1)
+    for _ in range(11):
+        later.enqueue().cancel()
+    assert (info(mq).dead, info(mq).trouble) == (11, None)
+    for _ in range(11):
+        dead(mq, "OSError: down")
+    assert info(mq).trouble == "10+ died in the last 5 minutes"
+
+
+def test_more_retrying_jobs_than_a_queue_tracks_are_never_a_wrong_number(mq):
+    retrying(mq, 205)
+    assert (info(mq).failing, info(mq).failing_at_least, info(mq).trouble) == (200, True, "200+ retrying")
+    for path in ("", "queue-info"):
+        assert show(mq, path).source.count(">200+<") >= 2, "in the menu and in the counts"
+    assert "Made 205 jobs due now" in show(mq, "failures").press("Run now").press("Run 205 jobs now").text
+
+
+def test_run_now_takes_the_retrying_jobs_of_one_group(mq):
+    retrying(mq, 3)
+    retrying(mq, 1, "KeyError: to")
+    dead(mq, "OSError: down")
+    show(mq, "failures?since=1h").press("Run now").press("Run 3 jobs now")
+    due = [job.error for job in mq.inspect.jobs(state="scheduled") if "not due" in (job.why or "")]
+    assert (due, info(mq).dead) == (["KeyError: to"], 1)
+
+
+def test_a_lane_at_its_rate_is_no_trouble_and_takes_few_words(mq):
+    send = mq.job(name="send", lane="acme", lane_rate="1/1h")(lambda: None)
+    mq.enqueue_many(send.s() for _ in range(50))
+    mq.run(jobs.claim(mq.default_queue, lease_ms=3_600_000))
+    assert (info(mq).trouble, " UTC" in info(mq).why) == (None, True)
+    for path, says in (("", ">lane acme has spent its rate<"), ("queue-info", "Lane acme has spent its rate.<")):
+        page = show(mq, path).source
+        assert (says in page, "bad" in page.replace(mq.default_queue, "").split('"')) == (True, False)
+
+
+def test_a_schedule_knows_that_its_last_run_is_retrying_or_dead(mq):
+    mq.job(name="send")(lambda: None).cron("0 3 * * *", name="nightly").register()
+    schedule = mq.schedule("nightly")
+
+    def verdicts() -> set[tuple[bool, bool]]:
+        infos = (schedule.info(), *mq.schedules(), *mq.inspect.schedules())
+        return {(each.last_retrying, each.last_died) for each in infos}
+
+    assert verdicts() == {(False, False)}
+    schedule.run_now()
+    assert verdicts() == {(False, False)}
+    fail_next(mq)
+    assert verdicts() == {(True, False)}
+    assert "Its last run is retrying." in show(mq, "schedule-info?name=nightly").text
+    schedule.run_now()
+    kill_next(mq, "OSError: down")
+    assert verdicts() == {(False, True)}

@@ -1,0 +1,24 @@
+"""What `echomq queues`, `schedules` and `health` say during an outage."""
+
+from __future__ import annotations
+
+import json
+import re
+
+from support import shop as made_up
+
+
+def test_the_terminal_shows_an_outage_and_health_keeps_its_exit_code(server, run_cli):
+    with made_up.lively(server.url) as mq, made_up.outage(mq):
+        trouble = mq.queue("mail").info().trouble
+        assert trouble.startswith("50 retrying, ")
+        for words in ((), ("mail",), ("--watch", "1", "--times", "1")):
+            said = re.findall("jobs are failing in (.*)", run_cli("queues", *words).out)
+            assert said == [f"mail: {trouble}"]
+        assert json.loads(run_cli("queues", "mail", "--json").out)["queues"][0]["trouble"] == trouble
+        assert run_cli("health", "mail").code == 0
+
+        assert re.search(r"receipts .* ago, retrying, \d+ runs? skipped", run_cli("schedules").out)
+        assert re.search(r", retrying: JOB\w+\nskipped: +\d+ run", run_cli("schedules", "mail", "receipts").out)
+        (receipts,) = json.loads(run_cli("schedules", "mail", "receipts", "--json").out)["schedules"]
+        assert (receipts["last_retrying"], receipts["last_died"]) == (True, False)
