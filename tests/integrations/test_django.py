@@ -237,6 +237,13 @@ def test_the_checks_warn_of_a_foreign_tasks_module_and_of_a_misplaced_option(tmp
     assert (done.returncode, done.stderr.splitlines()[-1][:19]) == (1, "ModuleNotFoundError")
 
 
+def test_the_mask_is_imported_late_and_a_wrong_one_fails_the_check(tmp_path: Path) -> None:
+    (tmp_path / "masks.py").write_text("from django.contrib.auth.models import User\ndef hide(name, value): ...")
+    done = in_project("-m", "django", "check", MORE_SETTINGS="TASKS['default']['OPTIONS']['mask'] = 'masks.hid'")
+    assert done.returncode == 1
+    assert re.search(r"E002\) TASKS\['default'\]: the mask 'masks.hid' cannot be imported: .*\"hid\"", done.stderr)
+
+
 @pytest.mark.parametrize("first", ["", "import backends"], ids=["the app first", "the subclass first"])
 def test_a_subclass_of_the_backend_has_its_queues_options_and_signals(first: str, tmp_path: Path) -> None:
     (tmp_path / "backends.py").write_text("from echomq.django import Backend\nclass Audited(Backend): ...")

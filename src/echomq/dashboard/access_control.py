@@ -98,7 +98,15 @@ class AccessControl:
         return None
 
     def answer(
-        self, visitor: Visitor, access: object, method: str, prefix: str, path: str, query: bytes, form: bytes
+        self,
+        visitor: Visitor,
+        access: object,
+        method: str,
+        prefix: str,
+        path: str,
+        query: bytes,
+        form: bytes,
+        admin_url: str | None = None,
     ) -> Answer:
         """Answer a request that was not refused. It blocks."""
         if len(form) > MAX_FORM_BYTES:
@@ -118,6 +126,7 @@ class AccessControl:
             prefix=_public_prefix(prefix, visitor.headers),
             may_write=access == "write",
             who=name_in_log(visitor),
+            admin_url=admin_url,
         )
         page = self._site.respond(request)
         return _answer(page.status, page.body, page.content_type, {"Location": page.location} if page.location else {})

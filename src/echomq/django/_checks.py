@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from django.core import checks
+from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 
-from echomq.django._app import ALIAS, ENTRY
+from echomq.django._app import ALIAS, ENTRY, OPTIONS
 from echomq.django._modules import skipped
-from echomq.django._settings import misplaced
+from echomq.django._settings import loaded_mask, misplaced
 
 
 def check_connections(**_: Any) -> list[checks.CheckMessage]:
@@ -25,6 +26,15 @@ def check_connections(**_: Any) -> list[checks.CheckMessage]:
         and not database["CONN_HEALTH_CHECKS"]
         and "sqlite" not in database["ENGINE"]
     ]
+
+
+def check_mask(**_: Any) -> list[checks.CheckMessage]:
+    """Report a mask that cannot be used."""
+    try:
+        loaded_mask(ALIAS, OPTIONS.mask)
+    except ImproperlyConfigured as error:
+        return [checks.Error(str(error), hint="Until it is mended, the admin shows no dashboard.", id="echomq.E002")]
+    return []
 
 
 def check_modules(**_: Any) -> list[checks.CheckMessage]:

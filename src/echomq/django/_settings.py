@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from importlib import import_module
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
+from django.utils.module_loading import import_string
 
 from echomq.app.did_you_mean import nearest
 from echomq.app.echomq import EchoMQ
@@ -17,8 +18,8 @@ from echomq.app.echomq import EchoMQ
 BACKEND: Final = "echomq.django.Backend"
 
 _SWITCHES: Final = {"enqueue_on_commit": True, "outbox": False, "eager": False}
-"""The options that are not those of `EchoMQ`, with their defaults."""
-_KNOWN: Final = (*inspect.signature(EchoMQ).parameters, *_SWITCHES)
+"""The options that are not those of `EchoMQ`, apart from `mask`, with their defaults."""
+_KNOWN: Final = (*inspect.signature(EchoMQ).parameters, *_SWITCHES, "mask")
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +31,8 @@ class Options:
     enqueue_on_commit: bool
     outbox: bool
     eager: bool
+    mask: object
+    """As it was given, for `loaded_mask`."""
 
 
 def own_entry() -> tuple[str | None, Mapping[str, Any]]:
@@ -71,7 +74,30 @@ def options_of(alias: str | None, entry: Mapping[str, Any]) -> Options:
     if given["outbox"] and not given["enqueue_on_commit"]:
         raise misconfigured(alias, "the outbox sends after the commit: leave out either it or enqueue_on_commit")
     switches = {word: given.pop(word) for word in _SWITCHES}
-    return Options(given, **switches)
+    mask = given.pop("mask", None)
+    return Options(given, mask=mask, **switches)
+
+
+def loaded_mask(alias: str | None, given: object) -> Callable[[str, Any], object] | None:
+    """Return the mask of the admin's dashboard. Its module may need models, so call this once Django is set up."""
+    if given is None:
+        return None
+    try:
+        mask = import_string(given) if isinstance(given, str) else given
+    except Exception as error:  # a module may raise anything
+        raise misconfigured(alias, f"the mask {given!r:.200} cannot be imported: {error}") from error
+    if not callable(mask) or inspect.iscoroutinefunction(mask) or not _takes_two(mask):
+        wanted = "a plain function of an argument's name and value, or its dotted path"
+        raise misconfigured(alias, f"mask must be {wanted}, not {given!r:.200}")
+    return cast("Callable[[str, Any], object]", mask)
+
+
+def _takes_two(function: Callable[..., object]) -> bool:
+    try:
+        inspect.signature(function).bind("name", "value")
+    except (TypeError, ValueError):
+        return False
+    return True
 
 
 def misplaced(entry: Mapping[str, Any]) -> dict[str, str]:

@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, Any
 
 from django.contrib import admin
 from django.http import HttpRequest, HttpResponse
-from django.urls import URLPattern, path
+from django.urls import URLPattern, path, reverse
 from django.views.decorators.csrf import csrf_exempt
 
-from echomq.django._app import mq
+from echomq.django._app import ALIAS, OPTIONS, mq
+from echomq.django._settings import loaded_mask
 from echomq.django.models import Dashboard
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ def _allow(user: Any) -> Access:
 def _control() -> AccessControl:
     from echomq.dashboard.access_control import AccessControl  # here: every process of the project loads this module
 
-    return AccessControl(mq, _allow, mask=None, decode=False, hosts=None, prefix=None)
+    return AccessControl(mq, _allow, mask=loaded_mask(ALIAS, OPTIONS.mask), decode=False, hosts=None, prefix=None)
 
 
 @csrf_exempt  # its forms have no token; it refuses the requests of other sites by their origin
@@ -42,8 +43,9 @@ def _view(request: HttpRequest, rest: str = "") -> HttpResponse:
     visitor = Visitor(Headers(request.headers.items()), request.META.get("REMOTE_ADDR", ""), scope)
     access, method = _allow(request.user), request.method or ""
     prefix, query = request.path.removesuffix(rest), request.GET.urlencode().encode()
+    home = reverse("admin:index", current_app=request.resolver_match.namespace if request.resolver_match else None)
     answer = _control().refusal(visitor, access, method) or _control().answer(
-        visitor, access, method, prefix, f"/{rest}", query, request.body
+        visitor, access, method, prefix, f"/{rest}", query, request.body, admin_url=home
     )
     return HttpResponse(answer.body, status=answer.status, headers=answer.headers)
 

@@ -1,16 +1,22 @@
 """The dashboard in the admin."""
 
+import asyncio
 import io
 import re
+from contextlib import contextmanager
+from dataclasses import replace
 from unittest import mock
 
+import pytest
 from django.contrib.auth.models import Permission, User
+from django.core import checks
+from django.core.exceptions import ImproperlyConfigured
 from django.core.management import call_command
 from django.test import Client
 from shop import tasks
 
 from cases.base import InTransaction
-from echomq.django import mq
+from echomq.django import _checks, admin, mq
 from support.patient_pages import patient_pages
 
 HOME = "/admin/echomq/dashboard/"
@@ -28,6 +34,22 @@ def pauses(client, site="same-origin"):
     address = f"{HOME}act?do=pause-queue&queue={mq.default_queue}"
     client.post(address, "a=1", "application/x-www-form-urlencoded", headers={"Sec-Fetch-Site": site})
     return mq.queue("default").info().paused
+
+
+def stars(name, value):
+    return "****"
+
+
+@contextmanager
+def masked_by(mask):
+    """A process reads its settings once, so they are changed where they were read to."""
+    options = replace(admin.OPTIONS, mask=mask)
+    admin._control.cache_clear()
+    try:
+        with mock.patch.object(admin, "OPTIONS", options), mock.patch.object(_checks, "OPTIONS", options):
+            yield
+    finally:
+        admin._control.cache_clear()
 
 
 class Dashboard(InTransaction):
@@ -73,6 +95,28 @@ class Dashboard(InTransaction):
         with mock.patch.object(User, "USERNAME_FIELD", "email"), self.assertLogs("echomq.dashboard") as logged:
             pauses(writer)
         assert "ada@example.org" in logged.output[0]
+
+    def test_every_page_links_back_to_the_admin(self):
+        reader = visitor("view")
+        for page in ("", "failures"):
+            assert '"/admin/">Back to the admin<' in reader.get(HOME + page).text
+
+    def test_a_mask_hides_arguments_and_a_wrong_one_hides_the_dashboard(self):
+        reader = visitor("view")
+        with self.captureOnCommitCallbacks(execute=True):
+            job = tasks.echo.enqueue("4242 4242")
+        address = f"{HOME}job?queue={mq.default_queue}&id={job.id}"
+        assert "4242 4242" in reader.get(address).text
+        for mask in (stars, f"{__name__}.stars"):
+            with masked_by(mask):
+                assert checks.run_checks(tags=["echomq"]) == []
+                page = reader.get(address).text
+            assert ("4242 4242" in page, "****" in page) == (False, True)
+        for mask in ("shop.nowhere.mask", "shop.tasks.nothing", "stars", "", True, lambda value: value, asyncio.sleep):
+            with masked_by(mask), pytest.raises(ImproperlyConfigured, match=r"TASKS\['default'\]: .*mask"):
+                reader.get(address)
+            with masked_by(mask):
+                assert [each.id for each in checks.run_checks(tags=["echomq"])] == ["echomq.E002"]
 
     def test_links_follow_the_sites_prefix(self):
         assert f'"/shop{HOME}static/dash.css' in visitor("view").get(f"{HOME}jobs", SCRIPT_NAME="/shop").text
