@@ -103,7 +103,12 @@ def test_a_job_shows_its_flow(mq: EchoMQ, send: Any) -> None:
     flow(send.s("parent"), [send.s("one"), send.s("two")]).enqueue()
     page = show(mq, f"job?id={(child := kill_next(mq, 'Refused: 550'))}")
     assert "after 1 attempt: Refused: 550" in page.text
-    assert page.text.split("Flow")[1].strip() == "send deadsend deadsend pending"
+    boxes = re.findall(r"<title>(send.*?)</title>", page.source.partition('id="flow"')[2].replace("&quot;", ""))
+    assert boxes == [
+        "send, to=one, dead, Refused: 550",
+        "send, to=two, pending",
+        "send, to=parent, dead, as a child failed",
+    ]
     page.press("Run again").press("Run 1 job again")
     assert child in left(mq, "pending")
 

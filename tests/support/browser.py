@@ -114,7 +114,8 @@ async def drag(element: Any, right: float, down: float = 0, *, finger: bool = Fa
         await page.mouse.up()
 
 
-async def picture(page: Any, name: str) -> None:
-    """Take a picture for the manual, if ECHOMQ_TEST_PICTURES names a folder."""
+async def picture(page: Any, name: str, height: int | None = None) -> None:
+    """Take a picture for the manual, or of its upper part, if ECHOMQ_TEST_PICTURES names a folder."""
     if folder := os.environ.get("ECHOMQ_TEST_PICTURES"):
-        await page.screenshot(path=Path(folder, f"{name}.png"))
+        clip = height and {"x": 0, "y": 0, "width": page.viewport_size["width"], "height": height}
+        await page.screenshot(path=Path(folder, f"{name}.png"), clip=clip)

@@ -25,6 +25,7 @@ from echomq.dashboard.server import local_only, serving
 from echomq.protocol.call import Call
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import history
+from support import shop_stories
 
 TENANTS = ("acme", "globex", "initech", "umbrella")
 SERVED = ("mail", "images", "billing", "reports", "imports")
@@ -233,6 +234,7 @@ def main() -> None:
     logging.getLogger("echomq").setLevel(logging.CRITICAL)
     with suppress(KeyboardInterrupt), Throwaway() as server, lively(server.url) as mq, staged(mq):
         _SMTP_IS_BACK.set()
+        shop_stories.tell(mq)
         pages = dashboard_wsgi(
             mq, allow=lambda _: "write", mask=lambda name, value: "****" if name == "card" else value
         )

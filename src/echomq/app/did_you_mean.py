@@ -6,14 +6,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from difflib import get_close_matches
 
 from echomq.app.migration_hints import keyword_advice
-from echomq.identity.text import MAX_CHARS
+from echomq.identity.text import MAX_CHARS, printable
 
 
 def nearest(name: str, known: Iterable[str]) -> str:
     """List the known names closest to `name`, for an error message. Only the start of a long name is compared."""
     names = sorted(known)
     close = get_close_matches(name[:MAX_CHARS], names, n=3, cutoff=0.5)
-    return ", ".join(map(repr, close or names[:6])) or "none at all"
+    return ", ".join(f"'{printable(each)}'" for each in close or names[:6]) or "none at all"
 
 
 def check_keywords(

@@ -170,7 +170,7 @@ def _timeline(spans: Sequence[SpanInfo], steps: Sequence[Recorded], *, payload: 
     for span in spans:
         start, told = span.start or span.end, span.remark
         if span.error:
-            told = ", ".join(filter(None, [told, f"failed: {span.error}"]))
+            told = f"failed{' ' * bool(told)}{told}: {span.error}"
         elif span.ongoing:
             told = ", ".join(filter(None, [told, "now"]))
         elif not told and (value := values.get((span.kind, span.name))) is not None:

@@ -7,11 +7,12 @@ from dataclasses import asdict
 from typing import Final
 
 from echomq.app.inspect import values
+from echomq.app.inspect.error_parts import headline
 from echomq.app.inspect.overview import Backlog, HoldReason, QueueOverview, job_name
 from echomq.app.inspect.queues import QueueInfo, counts, totals
 from echomq.app.inspect.trouble import count_text
 from echomq.app.inspect.why import rate_text
-from echomq.identity.text import counted, first_line
+from echomq.identity.text import counted
 from echomq.identity.times import format_duration, local_and_utc
 from echomq.protocol.views.queue_view import QueueSettings, QueueView
 
@@ -82,7 +83,7 @@ def failing_note(each: QueueOverview) -> str:
     if (job := each.failing.worst) is None:
         return count
     failures = counted(job.failures, "failure")
-    return f"{count} ({job_name(job) or 'job'} {job.id}, {failures}: {first_line(job.last_error)})"
+    return f"{count} ({job_name(job) or 'job'} {job.id}, {failures}: {headline(job.last_error)})"
 
 
 def failing_json(each: QueueOverview) -> dict[str, object]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from datetime import datetime
 from itertools import compress
 from typing import NamedTuple
 
@@ -98,24 +97,6 @@ def share(part: int, whole: int, of: str) -> Html:
         'height="8" rx="2"/><rect class="part" width="{0:.1%}" height="8" rx="2"/></svg>',
         min(1.0, part / max(whole, 1)),
         of,
-    )
-
-
-def attempts(runs: Sequence[tuple[datetime, datetime]]) -> Html:
-    """Draw runs, and the waits between them, on a line."""
-    if len(runs) < 2 or not (whole := runs[-1][1] - runs[0][0]):
-        return Html()
-    bars = (
-        html(
-            '<rect class="part" x="{:.2%}" y="2" width="{:.2%}" height="13" rx="2"/>',
-            (start - runs[0][0]) / whole * 0.99,
-            max((end - start) / whole * 0.99, 0.006),
-        )
-        for start, end in runs
-    )
-    return html(
-        '<svg class="tries" height="17" aria-hidden="true"><line class="zero" x2="100%" y1="8.5" y2="8.5"/>{}</svg>',
-        join(bars),
     )
 
 

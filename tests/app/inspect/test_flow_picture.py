@@ -65,13 +65,13 @@ def test_neighbours_are_not_members(jobs):
     assert jobs.parts(alone) == []
 
 
-@pytest.mark.parametrize("size", [3, 30])
+@pytest.mark.parametrize("size", [3, 300])
 def test_a_chain_that_ends_with_a_group_shows_its_dead_member(jobs, size):
     members = chain(
         jobs.extract.s(), group([jobs.crunch.s(n) for n in range(size - 1)], jobs.crunch.s("asia"))
     ).enqueue()
     jobs.run(members[-1])
-    rest = ["completed", "dead"] if size == 3 else ["dead", "28 completed"]
+    rest = ["completed", "dead"] if size == 3 else ["dead", "298 completed"]
     assert jobs.levels(members[0]) == [["completed"], ["completed", *rest]]
 
 

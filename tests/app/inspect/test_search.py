@@ -144,6 +144,7 @@ def test_a_since_that_is_still_to_come_is_refused(text: str) -> None:
         (["E: ch_3Nx at 10.0.0.7:443, -0.5", "E: ch_9 at 10.0.0.8:443, 1,200"], "E: * at *, *"),
         (["E: 'aaaaaaaa-bbbb-4ccc-8ddd-eeeeeeeeeeee'", "E: '12345678-1234-4abc-abcd-123456789012'"], "E: '*'"),
         ([f"child {mint()} failed: " * n + "S3Error: order-7" for n in (1, 2)], "child * failed: S3Error: order-7"),
+        ([f"discarded: child {mint()} failed: " * 9 + "S3Error: order-7"], "child * failed: S3Error: order-7"),
         (["E: 2 * 3"], "E: 2 * 3"),
     ],
 )

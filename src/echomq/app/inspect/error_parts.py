@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection
 from typing import Final
 
-from echomq.app.errors import cause_first, split_traceback
+from echomq.app.errors import cause_first, failed_children, split_traceback
 from echomq.identity.text import first_line
 from echomq.protocol.views.job_view import LONG
 
@@ -22,8 +22,8 @@ _CODE: Final = re.compile(
 )
 """A call with its source lines, and the words that Python puts between exceptions."""
 
-_CHILDREN: Final = re.compile(r"(?:child (?:JOB\w{11}|\*) failed: )+")
-"""What `tell_parent.lua` puts before a child's error, once for each generation."""
+_CHILDREN: Final = re.compile(r"(?:(?:discarded: )?child (?:JOB\w{11}|\*) failed: )+")
+"""What `tell_parent.lua` puts before a child's error, once for each generation, or else a job that gathers."""
 _TYPE: Final = re.compile(r"[^\W\d][\w.<>]*(?:: |$)|")
 _NUMBERED: Final = r"(?=[^\W\d]*\d)\w+"
 _VARIABLE: Final = re.compile(
@@ -73,8 +73,8 @@ def cause_of(line: str) -> str:
 
 def common_line(lines: Collection[str]) -> str:
     """Return one line for distinct lines of the same pattern: it keeps the ids and numbers that all of them have."""
-    if len(lines) == 1:
-        return next(iter(lines))
+    if len(lines) == 1 and len(failed_children(line := next(iter(lines)))) <= 1:
+        return line
     return "".join(each[0] if len(set(each)) == 1 else _ANY for each in zip(*map(_parts, lines), strict=True))
 
 

@@ -9,7 +9,7 @@ are still missing, as when the sender has chosen the ids, a short search of the 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from contextlib import suppress
 from typing import Final, TypeAlias
 
@@ -26,14 +26,20 @@ from echomq.protocol.views.flow_links import Links, links
 
 FEW: Final = 8
 """A group of more is large, and of a parent's children that have ended only so many of each kind are listed."""
+REACH: Final = 100
+"""How many ids are read at once in search of jobs that nothing names."""
 
-_BLOCK: Final = 50
-_MOST_CALLS: Final = 400
-_MOST_GUESSES: Final = 40
+_BLOCK: Final = 25
+_MOST_CALLS: Final = 600
+_MOST_GUESSES: Final = 60
 """How many blocks are read only because they are next to a job of the flow."""
+_MOST_READ_ON: Final = 24
+"""After so many, it no longer goes through the ids that follow. In a large flow that would take too long."""
 _MOST_QUEUES: Final = 50
 _SCAN: Final = 1_000
 
+Near: TypeAlias = tuple[str, int, int]
+"""A range of ids, from and to so many after a job's."""
 _Block: TypeAlias = tuple[int, int]
 """The node that has minted the ids, and the block's number among all that it can mint."""
 
@@ -51,7 +57,7 @@ class FlowGraph:
         self._other_queues: list[str] | None = None
         self._asked = set[tuple[str, _Block]]()
         self._guesses = set[_Block]()
-        self._gathers_read = set[str]()
+        self._listed = set[str]()
         self._has_searched = False
 
     def state(self, job_id: str) -> str:
@@ -64,28 +70,28 @@ class FlowGraph:
         counted = max(job.outstanding, job.failed.total) + job.processed.total + job.ignored.total if job else 0
         return max(counted, len(self.children[job_id]))
 
-    def read(self, wanted: Collection[str], near: Collection[str], lacking: Collection[str]) -> Plan[bool]:
-        """Look for the `wanted` jobs, for those `near` others, and for the children of the `lacking`.
+    def read(self, wanted: Collection[str], near: Collection[Near], last: str, *, may_search: bool) -> Plan[bool]:
+        """Look for the `wanted` jobs and those `near` others, or else go through the ids after the `last`, if given.
 
         Return False if there is nowhere left to look.
         """
-        gatherers = [job for each in wanted if (job := self.jobs.get(each)) and job.gathers]
-        if unread := [job for job in gatherers if job.id not in self._gathers_read]:
-            yield from together(map(self._read_gathers, unread))
+        known = [self.jobs[each] for each in wanted if each in self.jobs and each not in self._listed]
+        if unlisted := [job for job in known if job.gathers or self.count_children(job.id) > FEW]:
+            yield from together(map(self._list_children, unlisted))
             return True
-        blocks = _blocks_of(each for each in wanted if each not in self.jobs)
-        for node, number in sorted(_blocks_of(near)):
-            for block in ((node, number), (node, number + 1), (node, number - 1)):
-                if block in self._guesses or len(self._guesses) < _MOST_GUESSES:
+        blocks = {block for each in wanted if each not in self.jobs for block in _blocks_near(each, 0, 0)}
+        for ranges, most in ((near, _MOST_GUESSES), ([(last, 0, REACH)], _MOST_READ_ON)):
+            for block in sorted({block for each in ranges for block in _blocks_near(*each)}):
+                if block in self._guesses or len(self._guesses) < most:
                     self._guesses.add(block)
                     blocks.add(block)
-        if (yield from self._read_blocks(blocks, self._queues)):
-            return True
+            if (yield from self._read_blocks(blocks, self._queues)):
+                return True
         if blocks and self._other_queues is None:
             self._other_queues = [*self._scope[1], *(yield from others_listed(*self._scope))][:_MOST_QUEUES]
         if (yield from self._read_blocks(blocks, self._other_queues or ())):
             return True
-        return bool(lacking) and not self._has_searched and (yield from self._search())
+        return may_search and not self._has_searched and (yield from self._search())
 
     def _read_blocks(self, blocks: Collection[_Block], queues: Collection[str]) -> Plan[bool]:
         unasked = [(queue, block) for block in sorted(blocks) for queue in queues if (queue, block) not in self._asked]
@@ -99,12 +105,14 @@ class FlowGraph:
         return bool(unasked)
 
     def _add(self, job: Links) -> None:
+        if job.id not in self.jobs:
+            queues = {queue for queue, _ in job.parents if queue.startswith(self._scope[0])}
+            self._queues |= queues and {job.queue, *queues}
+            parents = {parent: None for queue, parent in job.parents if queue in queues}
+            self.parents[job.id] = parents | self.parents[job.id]
+            for parent in parents:
+                self.children[parent].add(job.id)
         self.jobs[job.id] = job
-        reachable = [(queue, parent) for queue, parent in job.parents if queue.startswith(self._scope[0])]
-        self.parents[job.id] = {parent: None for _, parent in reachable} | self.parents[job.id]
-        for queue, parent in reachable:
-            self.children[parent].add(job.id)
-            self._queues.update((queue, job.queue))
         for ended, state in ((job.failed, "dead"), (job.ignored, "dead"), (job.processed, "completed")):
             for child in ended.some:
                 self._link(child, job.id)
@@ -114,10 +122,13 @@ class FlowGraph:
         self.parents[child][parent] = None
         self.children[parent].add(child)
 
-    def _read_gathers(self, job: Links) -> Plan[None]:
-        self._gathers_read.add(job.id)
-        for child in (yield from gathered_ids(job.queue, job.id, completed=job.state == "completed")):
-            self._link(child, job.id)
+    def _list_children(self, job: Links) -> Plan[None]:
+        self._listed.add(job.id)
+        for again in (yield links(job.queue, [job.id], self._job_id, FEW)):
+            self._add(again)
+        if job.gathers:
+            for child in (yield from gathered_ids(job.queue, job.id, completed=job.state == "completed")):
+                self._link(child, job.id)
 
     def _search(self) -> Plan[bool]:
         self._has_searched = True
@@ -130,14 +141,13 @@ class FlowGraph:
         return True
 
 
-def _blocks_of(ids: Iterable[str]) -> set[_Block]:
-    blocks = set[_Block]()
-    for each in ids:
-        with suppress(IdError):
-            number = id_format.parse(each).snowflake
-            tick = (number >> TIME_SHIFT << SEQUENCE_BITS) | (number & MAX_SEQUENCE)
-            blocks.add((number >> SEQUENCE_BITS & MAX_NODE, tick // _BLOCK))
-    return blocks
+def _blocks_near(job_id: str, first: int, last: int) -> list[_Block]:
+    try:
+        number = id_format.parse(job_id).snowflake
+    except IdError:
+        return []
+    node, tick = number >> SEQUENCE_BITS & MAX_NODE, (number >> TIME_SHIFT << SEQUENCE_BITS) | (number & MAX_SEQUENCE)
+    return [(node, each) for each in range((tick + first) // _BLOCK, (tick + last) // _BLOCK + 1)]
 
 
 def _ids_in(block: _Block) -> list[str]:

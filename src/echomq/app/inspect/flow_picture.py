@@ -14,7 +14,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from echomq.app.errors import failed_children
-from echomq.app.inspect.flow_graph import FEW, FlowGraph
+from echomq.app.inspect.flow_graph import FEW, REACH, FlowGraph, Near
 from echomq.app.inspect.jobs import JobInfo, info_of_row
 from echomq.app.inspect.queue_names import Scope
 from echomq.app.inspect.row_words import state_word
@@ -82,7 +82,7 @@ def flow_picture(queue: str, job_id: str, scope: Scope) -> Plan[list[FlowPart]]:
     """Return the parts of a job's flow by level. It is empty if the job is in no flow."""
     graph = FlowGraph(queue, job_id, scope)
     shape = _Shape(graph, job_id)
-    while (yield from graph.read(shape.wanted, shape.near, shape.lacking)):
+    while (yield from graph.read(shape.wanted, shape.near, shape.last, may_search=shape.may_search)):
         shape = _Shape(graph, job_id)
     if len(shape.below) < 3:  # the job and `_TOP`
         return []
@@ -125,19 +125,21 @@ class _Shape:
         self.below: dict[str, list[str]] = {}
         self.counted: dict[str, Counter[str]] = {}
         self.examples: dict[str, str] = {}
-        self.wanted, self.near, self.lacking = {job_id}, set[str](), set[str]()
+        self.wanted, self.near = {job_id}, set[Near]()
+        self.may_search = self._lacks_children = False
         tops = set[str]()
         # A job below may have further parents, which are last jobs too.
         while more := self._tops_above([job_id, *filter(graph.jobs.__contains__, self.below)]) - tops:
             tops |= more
             self._descend(tops)
-        for top in tops:
-            if graph.state(top) == "completed" and not graph.parents[top] and len(tops) == 1:
-                self.near.add(top)  # it may have had a parent, whose id is lower
-                self.wanted.update(parent for job in graph.jobs.values() for _, parent in job.parents[:1])
-        if self.lacking:
-            members = [each for each in self.below if each in graph.jobs]
-            self.near.add(max(child for each in members for child in (each, *graph.children[each])))
+        # Without `keep_info`, a completed job has forgotten its parents. They have lower ids, and list it.
+        if len(tops) == 1 and graph.state(top := min(tops)) == "completed" and not graph.parents[top]:
+            self.near.add((top, -REACH, 0))
+            self.wanted.update(parent for job in graph.jobs.values() for _, parent in job.parents[:1])
+        reach = REACH if len(tops) > 1 else 1  # other last jobs are its siblings
+        self.near.update((each, -reach, reach) for each in sorted(tops)[:: REACH // 2])
+        members = [each for each in self.below if each in graph.jobs and self._lacks_children]
+        self.last = max((child for each in members for child in (each, *graph.children[each])), default="")
 
     def _tops_above(self, jobs: Iterable[str]) -> set[str]:
         graph, reached, tops = self._graph, list(jobs), set[str]()
@@ -172,8 +174,7 @@ class _Shape:
             if branches < _MOST_BRANCHES and len(order) < _MOST_JOBS:
                 chosen.update(members if total <= FEW else (*members[:1], *dead[:_DEAD_SHOWN]))
                 if len(members) < (total if total <= FEW else 1):
-                    self.lacking.add(parent)
-                    self.near.update((parent, *members))
+                    self._look_for_children(parent)
             branches += max(len(chosen) - 1, 0)
             self.below[parent] = sorted(chosen)
             order += (each for each in sorted(chosen) if each not in self.below)
@@ -186,6 +187,17 @@ class _Shape:
             shared = (child for each in siblings[:1] for child in self.below[each] if len(graph.parents[child]) > 1)
             self.below[key] = list(shared)
             siblings.append(key)
+
+    def _look_for_children(self, parent: str) -> None:
+        """Siblings have consecutive ids, and after them come the children of the first."""
+        graph = self._graph
+        self._lacks_children = True
+        self.near.update([(parent, 1, FEW)], ((each, -FEW, FEW) for each in graph.children[parent]))
+        if above := next(iter(graph.parents[parent]), _TOP):
+            siblings = graph.count_children(above)
+            self.near.add((min(graph.children[above]), siblings, siblings + FEW))
+        # The last job of a flow may have got its id beforehand, from its sender or from a job that gathers it.
+        self.may_search |= above not in graph.jobs or graph.jobs[above].gathers
 
     def _count_rest(self, parent: str, members: list[str], chosen: set[str], total: int) -> Counter[str]:
         graph, rest = self._graph, total - len(chosen)

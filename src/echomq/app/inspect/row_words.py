@@ -2,12 +2,24 @@
 
 from __future__ import annotations
 
-from echomq.app.inspect.jobs import JobInfo
+from typing import Protocol
+
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_view import JobView
 
 
-def state_word(job: JobView | JobInfo) -> str:
+class _Counts(Protocol):
+    """What a `JobView` and a `JobInfo` have in common."""
+
+    @property
+    def state(self) -> State: ...
+    @property
+    def attempt(self) -> int | None: ...
+    @property
+    def failures(self) -> int | None: ...
+
+
+def state_word(job: _Counts) -> str:
     """Return a job's state, or `retrying` for a scheduled job whose next run begins another attempt."""
     is_retrying = job.state is State.SCHEDULED and 0 < (job.attempt or 0) <= (job.failures or 0)
     return "retrying" if is_retrying else job.state.value

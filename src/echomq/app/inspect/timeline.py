@@ -60,7 +60,7 @@ class SpanInfo:
 @dataclass(slots=True)
 class _Run:
     start: int | None
-    end: int | None = None
+    end: int = 0
     then: str = "scheduled"
     """The kind of the wait after it. `memo` stands for a sleep, a signal or a gather."""
     name: str = "run"
@@ -71,12 +71,12 @@ class _Run:
 
     @property
     def first_ms(self) -> int:
-        return self.start or self.end or 0
+        return self.start or self.end
 
 
 def timeline(seen: JobDetails, entries: Sequence[Recorded]) -> tuple[SpanInfo, ...]:
     """Return a job's spans in order. A run is followed by its steps. `entries` are those of its memo."""
-    runs, waits = _runs(seen), _Waits(seen, entries)
+    runs, waits = _runs(seen, entries), _Waits(seen, entries)
     spans: list[SpanInfo] = []
     for before, run in zip([None, *runs], runs, strict=False):
         spans += waits.between(before, run)
@@ -96,11 +96,11 @@ def _span(kind: str, name: str, start: int | None, end: int, error: str | None =
 
 def _run_span(seen: JobDetails, run: _Run, *, is_last: bool) -> SpanInfo:
     error, remark = headline(run.failure.error) if run.failure else None, f"on {run.worker}" if run.worker else ""
-    span = _span("run", run.name, run.start if run.end else None, run.end or run.first_ms, error, remark)
+    span = _span("run", run.name, run.start, run.end, error, remark)
     return replace(span, ongoing=is_last and seen.job.state is State.ACTIVE)
 
 
-def _runs(seen: JobDetails) -> list[_Run]:
+def _runs(seen: JobDetails, entries: Sequence[Recorded]) -> list[_Run]:
     job, runs = seen.job, list[_Run]()
     for letter, at_ms in run_times(seen):
         if letter == "R":
@@ -125,7 +125,12 @@ def _runs(seen: JobDetails) -> list[_Run]:
         run.then = "queued" if failure.error == "stalled" else "backoff"
     if job.state in (State.ACTIVE, State.COMPLETED):
         ended(job.started_ms, job.finished_ms or job.now_ms, job.worker)
-    return sorted(runs, key=lambda each: (each.first_ms, each.end or inf))
+    runs.sort(key=lambda each: (each.first_ms, each.end or inf))
+    times = [0, *(each.at_ms or 0 for each in entries if each.kind != "signal")]
+    for run, limit in zip(runs, [*(each.first_ms for each in runs[1:]), inf], strict=False):
+        # Of a run that was snoozed or handed back, only its last record tells how long it went on.
+        run.end = run.end or max(run.first_ms, times[bisect_left(times, limit) - 1])
+    return runs
 
 
 def _names_of_attempts(seen: JobDetails) -> Iterator[tuple[str, int]]:
@@ -143,6 +148,7 @@ class _Waits:
 
     def __init__(self, seen: JobDetails, entries: Sequence[Recorded]) -> None:
         self._seen, self._entries = seen, [each for each in entries if each.at_ms]
+        self._times = [each.at_ms or 0 for each in self._entries]
         self.unused = dict.fromkeys(self._entries)
         self._run_times = run_times(seen)
         self._due_ms = number(seen.row["due_ms"].value) if "due_ms" in seen.row else None
@@ -152,7 +158,7 @@ class _Waits:
         job = self._seen.job
         is_dead = job.state is State.DEAD
         end = after.first_ms if after else (is_dead and job.died_ms) or job.now_ms
-        start = min((before.end or before.first_ms) if before else job.created_ms or end, end)
+        start = min(before.end if before else job.created_ms or end, end)
         kind = before.then if before else "children" if self._is_parent else "scheduled"
         if not after and is_dead and kind != "memo" and before and (self._due_ms or 0) <= start:
             return []  # it died of that run
@@ -182,7 +188,10 @@ class _Waits:
 
     def _has_run(self, start: int, end: int) -> bool:
         """Whether there were runs between these times, of which only what they have recorded is left."""
-        return any(each.kind != "signal" and start < (each.at_ms or 0) < end for each in self._entries)
+        return any(each.kind != "signal" for each in self._recorded(start + 1, end - 1))
+
+    def _recorded(self, first_ms: int, last_ms: float) -> list[Recorded]:
+        return self._entries[bisect_left(self._times, first_ms) : bisect_right(self._times, last_ms)]
 
     def _wait(
         self, kind: str, before: _Run | None, after: _Run | None, start: int, end: int, *, has_due: bool
@@ -205,14 +214,14 @@ class _Waits:
     def _waited_for(self, run: _Run, start: int, due: int) -> Recorded | None:
         """A signal makes the job due as it arrives. The next run records a sleep or a timeout, but not a gather."""
         next_wait = next((at_ms for letter, at_ms in self._run_times if letter == "W" and at_ms > start), inf)
-        for each in self.unused:
+        for each in filter(self.unused.__contains__, self._recorded(run.first_ms, next_wait)):
             at_ms = each.at_ms or 0
             if each.kind == "sleep" or each.is_timeout:
-                if due <= at_ms <= next_wait:
+                if due <= at_ms:
                     return each
-            elif each.kind == "signal" and (at_ms == due or run.first_ms <= at_ms <= due == start):
+            elif each.kind == "signal" and (at_ms == due or at_ms <= due == start):
                 return each
-        gathers = [each for each in self._entries if each.kind == "gather" and (each.at_ms or 0) <= start]
+        gathers = [each for each in self._recorded(0, start) if each.kind == "gather"]
         return gathers[-1] if gathers else None
 
     def _use(self, entry: Recorded) -> str:

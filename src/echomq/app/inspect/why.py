@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from echomq.app.inspect.overview import Backlog, HoldReason, QueueOverview, job_name, lane_hold, queue_holds
+from echomq.app.inspect.row_words import wait_words
 from echomq.app.inspect.workers import WorkerInfo
 from echomq.identity.text import cut
 from echomq.identity.times import format_duration, instant, utc_text
@@ -57,11 +58,8 @@ def why_job(
 
 
 def _wait(job: JobView, entry: str) -> str:
-    kind, _, name = entry.partition(":")
     until = f" until {utc_text(due)}, in {format_duration(due - job.now_ms)}" if (due := job.due_ms) else ""
-    if kind == "sleep":
-        return f"it sleeps ({name}){until}"
-    return f"it waits for the children of {name}" if kind == "gather" else f"it waits for {kind} {name}{until}"
+    return wait_words(entry) + until
 
 
 def why_lane(lane: LaneView) -> str | None:

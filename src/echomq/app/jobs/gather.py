@@ -25,6 +25,7 @@ from echomq.app.payload.memo_values import MemoValue, words
 from echomq.app.payload.return_values import NOT_KEPT
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import minter
+from echomq.identity.text import counted
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, together
 from echomq.protocol.errors import ServerError, ServerFullError
@@ -87,7 +88,9 @@ class Gather:
             minted = " ".join(minter.mint_many(count)).encode()
             recorded = yield from memo.write(entry, minted, count)
         if len(ids := recorded.decode().split()) != count:
-            why = f"had {len(ids):,} calls and now has {count:,}: build them from arguments and recorded values"
+            why = (
+                f"had {counted(len(ids), 'call')} and now has {count:,}: build them from arguments and recorded values"
+            )
             memo.die(f"{words(entry)} {why}")
         if not ids:
             return []

@@ -211,8 +211,10 @@ def _which_clock(job: JobView) -> str:
         return "none: it is pending already"
     if job.waits:
         return _WAITS.get(job.waits.partition(":")[0], "not known")
+    if job.failures:
+        return f"server: now + backoff, after attempt {job.attempt}"
     if job.attempts:
-        return f"server: now + {'backoff' if job.failures else 'a delay'}, after attempt {job.attempts}"
+        return f"server: now + a delay, after run {job.attempts}"
     envelope = envelope_of(job.payload)
     if isinstance(envelope, Envelope) and type(envelope.at_ms) is int:
         return "caller: sent as a time" if envelope.at_ms == job.at_ms else "moved since it was sent"

@@ -11,6 +11,7 @@ from echomq.app.inspect.flow_picture import flow_picture, may_be_in_a_flow
 from echomq.app.inspect.jobs import JobInfo, info_of_details
 from echomq.app.inspect.queue_names import Scope
 from echomq.app.inspect.row_words import state_word
+from echomq.app.inspect.why import without_utc
 from echomq.dashboard import edit_and_resend, flow_drawing, page_parts, timeline_drawing
 from echomq.dashboard.arguments import arguments, masked, result
 from echomq.dashboard.markup import Html, html, join
@@ -90,10 +91,10 @@ def _verdict(visit: Visit, job: JobInfo) -> Html:
         tried = f" after {counted(job.attempt, 'attempt')}" if job.attempt else ""
         when = page_parts.relative(visit, job.finished)
         return html('<span class="soft">{}{}:</span> {}', when, tried, _cause(visit, job))
-    if job.why:
-        why = html('<span class="soft">·</span> {}', page_parts.sentence(cut(job.why, 600)))
+    if why := without_utc(job.why):
+        waits = html('<span class="soft">·</span> {}', page_parts.sentence(cut(why, 600)))
         failed = html('<br><span class="bad">Attempt {}: {}</span>', job.attempt, _cause(visit, job))
-        return why + failed if state_word(job) == "retrying" else why
+        return waits + failed if state_word(job) == "retrying" else waits
     when = page_parts.relative(visit, job.finished or job.started)
     if job.state is State.COMPLETED and job.finished and job.started:
         return html('<span class="soft">{}, in {}</span>', when, duration(job.finished - job.started))

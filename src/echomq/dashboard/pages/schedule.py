@@ -16,7 +16,7 @@ from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import below, dot, duration, empty, link, moment, section, short
 from echomq.dashboard.pages import schedules
-from echomq.identity.text import counted, cut, first_line
+from echomq.identity.text import counted, cut
 from echomq.identity.times import format_duration, instant
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import InvalidInputError
@@ -98,7 +98,7 @@ def _last(visit: Visit, found: _Details) -> Html:
         took = run.started and run.finished and duration(run.finished - run.started)
         if run.state is State.ABSENT:
             return [moment(run.enqueued) + below("It has completed or was deleted, and left nothing."), "", dot("gone")]
-        remark = first_line(run.error) if run.state is not State.COMPLETED else None
+        remark = run.cause if run.state is not State.COMPLETED else None
         when = link(visit.url("job", queue=run.queue, id=run.id), moment(run.enqueued))
         state = "retrying" if found.info.last_retrying and run.id == found.info.last_id else run.state.value
         return [when + below(remark or without_utc(run.why)), took, dot(state) + page_parts.progress(run)]

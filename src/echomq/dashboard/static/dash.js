@@ -52,5 +52,8 @@
   // Times are typed as they are shown: in the reader's zone.
   for (const zone of main.querySelectorAll(".filter [name=tz]")) zone.value ||= Intl.DateTimeFormat().resolvedOptions().timeZone;
   localize(main);
+  // A long flow scrolls sideways, and should open at the job whose page this is.
+  const flow = document.getElementById("flow"), here = flow?.querySelector("[aria-current]");
+  if (here) flow.scrollLeft = here.getBoundingClientRect().right - flow.getBoundingClientRect().right + 24;
   if ("live" in main.dataset) setTimeout(tick, unfinished ? SOON_MS : EVERY_MS);
 })();

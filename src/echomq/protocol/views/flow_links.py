@@ -39,7 +39,10 @@ class Links(NamedTuple):
 
 
 def links(queue: str, ids: Sequence[str], child: str, most: int) -> Call[list[Links]]:
-    """Read those of the jobs that exist. Each lists `most` of the children that ended in each way, and `child`."""
+    """Read those of the jobs that exist. Each lists `child`, and the children that ended in one way if they are few.
+
+    A job that is read alone also lists some of those that are more than `most`.
+    """
     args: tuple[Arg, ...] = (child, most, *ids)
     return Call("survey flow", (keys(queue).pending,), args, partial(_links, queue), _VIEW_FLOW_LINKS, subject=queue)
 

@@ -6,19 +6,24 @@
 -- ARGV[3] ... -> ids
 -- returns for each job that has left anything: id; state; parent, parent_queue and also, or nil; 1 if it has gathered
 --   children (protocol §15), or 0; children outstanding, or nil; and if it has that count, for processed, failed and
---   unsuccessful a list: how many, some ids
+--   unsuccessful a list: how many, some ids. If there are too many to list, only a call for one job gives others than
+--   ARGV[1]
+-- @include collect_garbage
 -- @include read_row
 -- @include values_key
 local function ended(key)
   local most, found = tonumber(ARGV[2]), { redis.call('HLEN', key) }
+  if found[1] == 0 then return found end
   if found[1] <= most then return { found[1], unpack(redis.call('HKEYS', key)) } end
   -- A scan brings the values too, and results may be large.
-  local page = redis.call('HSCAN', key, 0, 'COUNT', string.sub(key, -9) == 'processed' and 1 or most)[2]
+  local count = string.sub(key, -9) == 'processed' and 1 or most
+  local page = #ARGV == 3 and redis.call('HSCAN', key, 0, 'COUNT', count)[2] or {}
   for i = 1, math.min(#page / 2, most) do found[i + 1] = page[2 * i - 1] end
   if redis.call('HEXISTS', key, ARGV[1]) == 1 then found[#found + 1] = ARGV[1] end
   return found
 end
 
+collect_garbage(4 * #ARGV)
 local out = {}
 for i = 3, #ARGV do
   local id, key = ARGV[i], row_of(ARGV[i])
