@@ -35,7 +35,7 @@ async def test_an_order_opens_by_its_own_id_and_a_flow_leads_to_its_cause(mq):
             wrong = await check_looks(page)
             await page.goto(f"job?id={export.id}")
             await expect(page.locator("#flow .count")).to_contain_text("40 completed")
-            await picture(page, "flow", 365)
+            await picture(page, "flow", 385)
             wrong += await check_looks(page)
             await page.locator("#flow .cause").click()
             await expect(page.locator("pre").first).to_have_text('region="asia"')

@@ -7,6 +7,7 @@ import pickle
 import pytest
 
 from echomq import EchoMQ, JobFailed, chain, current_job, flow, group, may_fail, mint
+from echomq.protocol.keys import keys
 from support.apps import burst
 from support.servers import wait_until
 
@@ -56,6 +57,18 @@ def test_a_flow_that_has_completed_is_still_whole(jobs):
     sent = jobs.etl("eu", "us").enqueue()
     jobs.run(sent.job)
     assert [jobs.levels(each) for each in sent] == [[["completed"], ["completed"] * 2, ["completed"]]] * 4
+
+
+def test_with_keep_info_a_flow_outlasts_what_its_parents_have_recorded(server, queue):
+    with EchoMQ(server.url, default_queue=queue, keep_info=True) as mq:
+        jobs = Jobs(mq)
+        sent = jobs.etl(*range(150)).enqueue()
+        jobs.run(sent.job)
+        for job in sent:
+            mq.connection().execute(
+                "DEL", *(keys(job.queue).subkey(job.id, each) for each in ("dependencies", "processed", "expired"))
+            )
+        assert jobs.levels(sent.job) == [["completed"], ["completed", "149 completed"], ["completed"]]
 
 
 def test_neighbours_are_not_members(jobs):

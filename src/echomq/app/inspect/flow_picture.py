@@ -26,6 +26,8 @@ from echomq.protocol.views.job_details import JobDetails, details
 _DEAD_SHOWN: Final = 3
 _MOST_BRANCHES: Final = 40
 _MOST_JOBS: Final = 250
+_CHILDREN_KEPT_MS: Final = 86_400_000
+"""How long a completed parent knows its children. `expire_parent_keys.lua` has the same number."""
 _TOP: Final = ""
 """Stands for the parent of a flow's last jobs. A chain that ends with a group has several."""
 _REST: Final = "+"
@@ -74,8 +76,10 @@ class FlowPart:
 
 
 def may_be_in_a_flow(seen: JobDetails) -> bool:
-    """Whether it is worth looking for a job's flow. A completed job may no longer know of its own."""
-    return bool(seen.job.parent) or seen.outstanding is not None or seen.job.state is State.COMPLETED
+    """Whether it is worth looking for a job's flow. Without `keep_info`, a completed job knows of no parent."""
+    job = seen.job
+    has_forgotten = job.state is State.COMPLETED and job.now_ms - (job.finished_ms or 0) >= _CHILDREN_KEPT_MS
+    return bool(job.parent) or seen.outstanding is not None or "child_news" in seen.row or has_forgotten
 
 
 def flow_picture(queue: str, job_id: str, scope: Scope) -> Plan[list[FlowPart]]:
@@ -136,6 +140,7 @@ class _Shape:
         if len(tops) == 1 and graph.state(top := min(tops)) == "completed" and not graph.parents[top]:
             self.near.add((top, -REACH, 0))
             self.wanted.update(parent for job in graph.jobs.values() for _, parent in job.parents[:1])
+            self._lacks_children |= not graph.jobs[top].processed.total  # after a day, only they know of it
         reach = REACH if len(tops) > 1 else 1  # other last jobs are its siblings
         self.near.update((each, -reach, reach) for each in sorted(tops)[:: REACH // 2])
         members = [each for each in self.below if each in graph.jobs and self._lacks_children]
