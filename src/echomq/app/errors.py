@@ -6,16 +6,13 @@ import re
 from typing import Final
 
 from echomq.identity.errors import EchoMQError, InvalidInputError
-from echomq.identity.text import cut, escaped
-from echomq.protocol.errors import is_cancellation, last_attempt
+from echomq.identity.text import escaped
+from echomq.protocol.errors import cause_first, failed_children, is_cancellation, last_attempt
 from echomq.protocol.replies import State
 
 _FRAMES: Final = re.compile(
     r'\n(?=  File "|\.\.\.|  \.\.\. outer calls |(?:  \+ Exception Group )?Traceback \(most recent call last\):\n)'
 )
-_CHILD: Final = r"(?:discarded: )?child (JOB\w{11}) failed: "
-"""What is put before a child's error at each level of a flow. A job that gathers is discarded because of it."""
-_CHILDREN: Final = re.compile(f"(?:{_CHILD})*")
 
 
 class JobDefinitionError(InvalidInputError):
@@ -124,20 +121,6 @@ def failure_of(
     """Build the exception for a dead job's row. `child_name` is that of the last of its `failed_children`."""
     kind = JobCancelled if is_cancellation(reason) else JobFailed
     return kind(job_id, name, queue, last_attempt(reason, failures=failures, stalled=stalled), reason, child_name)
-
-
-def failed_children(reason: str | None) -> list[str]:
-    """Return the ids from a dead parent's child down to the job whose error it has. Empty if the error is its own."""
-    found = _CHILDREN.match(reason or "")
-    return re.findall(_CHILD, found[0]) if found else []
-
-
-def cause_first(reason: str, child_name: str | None = None) -> str:
-    """Write a parent's error as that of the job that failed, without the levels in between. Others stay as they are."""
-    if not (found := _CHILDREN.match(reason)) or not found[1]:
-        return reason
-    who = f"{cut(child_name)} ({found[1]})" if child_name else f"job {found[1]}"
-    return f"{who} failed: {reason[found.end() :]}"
 
 
 def split_traceback(failure: str) -> tuple[str, str]:

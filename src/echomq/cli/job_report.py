@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import Any, Final
 
 from echomq.app.client.send_options import BY_KEYWORD, Option, Place
-from echomq.app.errors import cause_first
 from echomq.app.inspect.error_parts import headline
 from echomq.app.inspect.flow_picture import FlowPart
 from echomq.app.inspect.jobs import JobInfo
@@ -20,6 +19,7 @@ from echomq.cli import output
 from echomq.cli.job_rows import as_json, payload_json, payload_text, relative_time
 from echomq.identity.text import counted, cut, printable
 from echomq.identity.times import as_ms, format_duration, local_and_utc, utc_text
+from echomq.protocol.errors import cause_first
 from echomq.protocol.lane_rules import written_rule
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_details import Children, JobDetails, parents_of

@@ -11,6 +11,7 @@ from functools import cache
 from typing import Final
 
 from echomq.identity.errors import EchoMQError, IdError, InvalidInputError
+from echomq.identity.text import cut
 
 __all__ = [
     "ConnectError",
@@ -318,6 +319,30 @@ def reason_of_child(reason: bytes, child: str) -> bytes | None:
     """Return why the child died, if a dead parent's `last_error` says that it died of this child."""
     start = f"child {child} failed: ".encode()
     return reason[len(start) :] if reason.startswith(start) else None
+
+
+_CHILD: Final = r"(?:discarded: )?child (JOB\w{11}) failed: "
+"""What is put before a child's error at each level of a flow. A job that gathers is discarded because of it."""
+_CHILDREN: Final = re.compile(f"(?:{_CHILD})*")
+
+
+def failed_children(reason: str | None) -> list[str]:
+    """Return the ids from a dead parent's child down to the job whose error it has. Empty if the error is its own."""
+    found = _CHILDREN.match(reason or "")
+    return re.findall(_CHILD, found[0]) if found else []
+
+
+def cause_first(reason: str, child_name: str | None = None) -> str:
+    """Write a parent's error as that of the job that failed, without the levels in between. Others stay as they are."""
+    if not (found := _CHILDREN.match(reason)) or not found[1]:
+        return reason
+    who = f"{cut(child_name)} ({found[1]})" if child_name else f"job {found[1]}"
+    return f"{who} failed: {reason[found.end() :]}"
+
+
+def is_stall(reason: str, error_class: str | None) -> bool:
+    """Whether a failed run has lost its worker or its job process, which uses up no attempt."""
+    return error_class is None and reason.startswith(("stalled", "its process "))
 
 
 def last_attempt(reason: str, *, failures: int, stalled: int) -> int:

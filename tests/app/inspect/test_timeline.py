@@ -116,7 +116,7 @@ def test_the_times_of_runs_stay_short_however_many_there_are(mq):
 
     job = loop.enqueue()
     wait_until(lambda: burst(mq) or job.info().attempts == 150)
-    assert len(row(job)["runs"]) <= 14 + 16 * len(row(job))
+    assert len(row(job)["runs"]) < 400
     assert story(job)[-1] == "scheduled..."
 
 
@@ -158,6 +158,22 @@ def test_a_job_of_an_earlier_version_is_drawn_with_what_it_has(mq):
     spans = job.info().timeline
     assert {each.name for each in spans} == {"paid", BILL, "card", "rows", "late", "pack", "delivery"}
     assert ({each.start for each in spans}, spans[-1].name, spans[-1].ongoing) == ({None}, "delivery", True)
+
+
+def test_a_wait_that_an_earlier_version_has_begun_has_no_length(mq):
+    @mq.job(name="naps")
+    def naps() -> None:
+        current_job().sleep("first", days=1)
+        current_job().step("between", int)
+        current_job().sleep("second", days=1)
+
+    job = naps.enqueue()
+    burst(mq)
+    noted = row(job)["runs"]
+    job.promote()
+    burst(mq)
+    mq.connection().execute("HSET", keys(job.queue).job(job.id), "runs", noted)
+    wait_until(lambda: [(each.name, each.start) for each in job.info().timeline if each.ongoing] == [("second", None)])
 
 
 def caught(job):

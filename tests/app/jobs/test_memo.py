@@ -239,13 +239,17 @@ def doomed() -> None:
 
 @in_processes.job(name="refused", process=True, max_attempts=1)
 def refused() -> None:
+    if not (deaths := current_job().cursor("deaths", 0)).value:
+        deaths.save(1)
+        os._exit(1)
     current_job().step("parse", int, "seven")
 
 
 def test_a_job_process_names_the_step_that_failed(server: Server) -> None:
     with in_processes.testing(server.url):
         job = refused.enqueue()
-        burst(in_processes)
+        wait_until(lambda: burst(in_processes) or job.state() == "dead")
+        assert [each.name for each in job.info().timeline if each.error] == ["run", "attempt 1", "parse"]
         assert job.info().cause.startswith("failed in step parse: ValueError")
 
 

@@ -14,13 +14,13 @@ from msgspec.structs import force_setattr
 from echomq.app import migration_hints
 from echomq.app.client.blocking_wait import ADVICE, awatched_ending, is_watched, time_left, watched_ending
 from echomq.app.client.client import Client
-from echomq.app.errors import NoResultError, ResultError, ResultTimeoutError, failed_children, failure_of
+from echomq.app.errors import NoResultError, ResultError, ResultTimeoutError, failure_of
 from echomq.app.payload.encoding import name_in
 from echomq.app.payload.memo_values import Signal, signal_value
 from echomq.app.times import Seconds, timeout_seconds
 from echomq.identity.id_format import unix_ms
 from echomq.protocol.call import Call, Plan
-from echomq.protocol.errors import DisconnectedError, WireError, is_cancellation
+from echomq.protocol.errors import DisconnectedError, WireError, failed_children, is_cancellation
 from echomq.protocol.fast_values import Record
 from echomq.protocol.keys import keys
 from echomq.protocol.limits import MAX_MEMO_PAYLOADS

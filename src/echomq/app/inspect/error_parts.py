@@ -6,8 +6,9 @@ import re
 from collections.abc import Collection
 from typing import Final
 
-from echomq.app.errors import cause_first, failed_children, split_traceback
+from echomq.app.errors import split_traceback
 from echomq.identity.text import first_line
+from echomq.protocol.errors import cause_first, failed_children
 from echomq.protocol.views.job_view import LONG
 
 _ANY: Final = "*"

@@ -13,13 +13,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from echomq.app.errors import failed_children
 from echomq.app.inspect.flow_graph import FEW, REACH, FlowGraph, Near
 from echomq.app.inspect.jobs import JobInfo, info_of_row
 from echomq.app.inspect.queue_names import Scope
 from echomq.app.inspect.row_words import state_word
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
+from echomq.protocol.errors import failed_children
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_details import JobDetails, details
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any, Final
 
-from echomq.app.errors import EnvelopeError, ResultError, cause_first, failed_children
+from echomq.app.errors import EnvelopeError, ResultError
 from echomq.app.inspect.job_names import names_of
 from echomq.app.inspect.overview import envelope_of, job_name
 from echomq.app.inspect.queue_names import EVERY_QUEUE, Scope
@@ -25,7 +25,7 @@ from echomq.identity.text import cut, first_line
 from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
-from echomq.protocol.errors import ServerError
+from echomq.protocol.errors import ServerError, cause_first, failed_children
 from echomq.protocol.keys import keys
 from echomq.protocol.replies import State
 from echomq.protocol.views import lane_view, queue_view

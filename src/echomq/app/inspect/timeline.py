@@ -19,6 +19,7 @@ from echomq.app.inspect.overview import envelope_of
 from echomq.app.payload.encoding import Envelope, first_due_ms
 from echomq.identity.text import counted
 from echomq.identity.times import instant, utc_datetime
+from echomq.protocol.errors import is_stall
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_details import FailedAttempt, JobDetails
 from echomq.protocol.views.memo_view import Recorded, run_times
@@ -27,8 +28,8 @@ from echomq.protocol.views.queue_view import number
 RECORDED: Final = ("step", "cursor", "sleep", "signal", "gather")
 """The kinds whose names the job has chosen."""
 
-_SAME_START_MS: Final = 100
-"""A run's start is reported twice, with its first step and with its end, and each report takes a moment to arrive."""
+_SAME_START_MS: Final = 5_000
+"""A run's start is reported twice, with its first step and with its end, and either report may arrive late."""
 _WORDS: Final = {
     "scheduled": "scheduled",
     "children": "waits for its children",
@@ -122,7 +123,7 @@ def _runs(seen: JobDetails, entries: Sequence[Recorded]) -> list[_Run]:
     for failure, (name, left_out) in zip(seen.attempts, _names_of_attempts(seen), strict=True):
         run = ended(failure.started_ms, failure.failed_ms, failure.worker)
         run.failure, run.name, run.left_out = failure, name, left_out
-        run.then = "queued" if failure.error == "stalled" else "backoff"
+        run.then = "queued" if is_stall(failure.error, failure.error_class) else "backoff"
     if job.state in (State.ACTIVE, State.COMPLETED):
         ended(job.started_ms, job.finished_ms or job.now_ms, job.worker)
     runs.sort(key=lambda each: (each.first_ms, each.end or inf))
@@ -135,7 +136,7 @@ def _runs(seen: JobDetails, entries: Sequence[Recorded]) -> list[_Run]:
 
 def _names_of_attempts(seen: JobDetails) -> Iterator[tuple[str, int]]:
     """Number the failed attempts as `max_attempts` does. Stalls don't count, nor do those from before a `retry()`."""
-    counts = [each.error != "stalled" for each in seen.attempts]
+    counts = [not is_stall(each.error, each.error_class) for each in seen.attempts]
     missing = seen.job.failures - sum(counts)
     for at, is_counted in enumerate(counts):
         attempt = sum(counts[: at + 1]) + (missing if at else min(missing, 0))
@@ -164,6 +165,8 @@ class _Waits:
             return []  # it died of that run
         is_due = bool(after) or not (job.state is State.AWAITING_CHILDREN or (job.at_ms or 0) > job.now_ms)
         due = self._due(start, end, is_first=kind == "scheduled" and not before) if is_due else None
+        if kind == "memo" and self._has_run(start, due or end):
+            kind = "scheduled"  # a worker before 0.4 has run it since, and has noted no times
         spans = self._wait(kind, before, after, start, due or end, has_due=due is not None)
         if due is not None and (due < end or not after):
             spans.append(_span("queued", _WORDS["queued"], due, end))

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from echomq.app.errors import cause_first, failed_children
 from echomq.app.inspect import own_ids, send_again
 from echomq.app.inspect.flow_picture import flow_picture, may_be_in_a_flow
 from echomq.app.inspect.jobs import JobInfo, info_of_details
@@ -21,6 +20,7 @@ from echomq.identity.errors import IdError
 from echomq.identity.id_format import check_job
 from echomq.identity.text import counted, cut, cut_to
 from echomq.protocol.call import Plan
+from echomq.protocol.errors import cause_first, failed_children
 from echomq.protocol.limits import MAX_LOG_LINE, MAX_TEXT, listed
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_details import LONG, JobDetails, details
