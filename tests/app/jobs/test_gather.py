@@ -124,7 +124,7 @@ def test_another_number_of_calls_is_dead(mq: EchoMQ) -> None:
     page = pages(mq, ran)
     job = gatherer(mq, lambda: [page.s(n) for n in range(1 + len(ran))]).enqueue()
     burst(mq)
-    assert "gather 'pages' had 1 calls and now has 2" in death(job)
+    assert "gather 'pages' had 1 call and now has 2" in death(job)
 
 
 @pytest.mark.parametrize(

@@ -158,12 +158,14 @@ async def test_a_job_that_comes_back_goes_on_under_its_new_token(
 
     async def lapse() -> None:
         job = current_job()
-        await asyncio.sleep(0.06)  # a younger job is not thought to come back
+        # The first renewal sets the lock. If it came while the lease is gone, the run would end as lost.
+        conn = await mq.aconnection()
+        await until(lambda: conn.execute("EXISTS", keys(queue).subkey(job.id, "lock")))
         await mq.arun(admin.pause_queue(queue))
         await asyncio.to_thread(lose_lease, mq)
         await mq.arun(jobs.reap(queue))
         if was_elsewhere:
-            await (await mq.aconnection()).execute("HINCRBY", keys(queue).job(job.id), "attempts", 1)
+            await conn.execute("HINCRBY", keys(queue).job(job.id), "attempts", 1)
             await mq.arun(memo.put(queue, job.id, 2, "step:second", b"", max_bytes=9))
         await mq.arun(admin.resume_queue(queue))
         await until(lambda: sum(each.tally.claimed for each in worker.consumers) == 2)
@@ -177,7 +179,7 @@ async def test_a_job_that_comes_back_goes_on_under_its_new_token(
         await current_job().astep("first", lapse)
         await current_job().astep("second", note, "second")
 
-    async with working() as worker:
+    async with working(lease=3_600) as worker:
         await state_is(await work.aenqueue(), State.COMPLETED)
     assert ran == (["top", "top"] if was_elsewhere else ["top", "second"])
 
