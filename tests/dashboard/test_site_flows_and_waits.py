@@ -8,8 +8,9 @@ import pytest
 
 from echomq import EchoMQ, current_job, flow, results
 from support.apps import burst
-from support.pages import show
+from support.pages import Seen, show
 from support.resuming_order import waiting_order
+from support.servers import wait_until
 
 
 @pytest.fixture
@@ -43,6 +44,13 @@ def test_a_waiting_child_is_in_its_own_flow_from_any_queue(mq, total, invert):
     _, middle, leaf = flow(total.s(results()), [flow(total.s(results()), [invert.s(1)])]).enqueue()
     assert "invert pending" in tree(mq, leaf)
     assert tree(mq, middle).count("total awaiting children") == 2
+
+
+def test_an_own_id_is_searched_for_and_then_opened(mq, invert):
+    job = invert.options(own_id="order-17").enqueue(1)
+    site = show(mq, "jobs?text=order-17").site
+    wait_until(lambda: "Open the job with this own id" in Seen(site, "/q/jobs?text=order-17").text)
+    assert job.id in Seen(site, "/q/job?id=order-17").text
 
 
 def test_the_question_counts_the_parents_that_cannot_be_sent_again(mq, total, invert):

@@ -16,7 +16,7 @@ def tell(mq: EchoMQ) -> tuple[Job[Any], Job[Any]]:
     job, refusals = (lambda name, **more: mq.job(name=f"shop.{name}", queue="orders", **more)), ["once"]
 
     def invoice(order: int) -> str:
-        time.sleep(0.25)
+        time.sleep(0.25)  # so that the manual's picture has bars; no test depends on it
         if refusals and refusals.pop():
             raise ConnectionError("the tax service did not answer")
         return f"INV-{order}"

@@ -31,7 +31,8 @@ def by_id(visit: Visit, text: str | None) -> Html:
     queues = visit.chosen_queues()
     with suppress(InvalidInputError):  # not every text can be an own id
         found = visit.read_in_a_moment(
-            ("own id", visit.queue, text), lambda: together(or_refusal(own_ids.find(text, [each])) for each in queues)
+            ("own id by queue", visit.queue, text),
+            lambda: together(or_refusal(own_ids.find(text, [each])) for each in queues),
         )
         for queue, job_id in (each for each in found or () if isinstance(each, tuple)):
             links.append(

@@ -10,11 +10,11 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from echomq import Discard, Signal, Snooze, SpanInfo, current_job, flow
+from echomq import Discard, EchoMQ, Signal, Snooze, SpanInfo, Worker, current_job, flow
 from echomq.app.inspect.timeline_axis import Axis
 from echomq.protocol.keys import keys
 from support.apps import burst
-from support.resuming import row
+from support.resuming import row, stop_now
 from support.resuming_order import BILL, waiting_order
 from support.servers import wait_until
 
@@ -174,6 +174,36 @@ def test_a_wait_that_an_earlier_version_has_begun_has_no_length(mq):
     burst(mq)
     mq.connection().execute("HSET", keys(job.queue).job(job.id), "runs", noted)
     wait_until(lambda: [(each.name, each.start) for each in job.info().timeline if each.ongoing] == [("second", None)])
+
+
+def test_a_run_that_a_stop_hands_back_is_no_attempt(mq):
+    @mq.job(name="work", keep_info=True)
+    def work() -> None:
+        current_job().step("stop", stop_now, mq, worker)
+        current_job().step("rest", int)
+
+    job, worker = work.enqueue(), Worker(mq)
+    worker.run()
+    assert (story(job)[:2], job.info().timeline[-1].ongoing, job.info().attempt) == (["run", "stop"], True, 0)
+    assert job.info().timeline[-1].kind == "queued"
+    burst(mq)
+    assert (story(job), job.info().attempt) == (["run", "stop", "run", "rest"], 1)
+
+
+def test_a_timeline_on_a_cluster(cluster, queue):
+    with EchoMQ(cluster.url, default_queue=queue) as mq:
+
+        @mq.job(name="work", max_attempts=1)
+        def work() -> None:
+            current_job().sleep("nap", days=1)
+            current_job().step("charge", refuse)
+
+        job = work.enqueue()
+        burst(mq)
+        assert [each.waits_for for each in mq.inspect.waits(queue)] == ["sleep:nap"]
+        job.promote()
+        burst(mq)
+        assert story(job) == ["run", "nap", "attempt 1!", "charge!"]
 
 
 def caught(job):

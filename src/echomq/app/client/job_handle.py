@@ -406,11 +406,10 @@ def _result_of(job: Job[Any], status: JobStatus, waited_s: float | None) -> Any:
 
 
 def _failure(job: Job[Any], status: JobStatus, payload: bytes = b"", child_name: str = "") -> ResultError:
-    name, counts = (
-        job.name or name_in(payload, len(payload)) or "",
-        {"failures": status.failures, "stalled": status.stalled},
+    name, reason = job.name or name_in(payload, len(payload)) or "", status.error
+    return failure_of(
+        job.id, name, job.queue, reason=reason, failures=status.failures, stalled=status.stalled, child_name=child_name
     )
-    return failure_of(job.id, name, job.queue, reason=status.error, child_name=child_name, **counts)
 
 
 def _lacks_a_name(job: Job[Any], status: JobStatus) -> bool:

@@ -163,9 +163,11 @@ class _Waits:
         kind = before.then if before else "children" if self._is_parent else "scheduled"
         if not after and is_dead and kind != "memo" and before and (self._due_ms or 0) <= start:
             return []  # it died of that run
-        is_due = bool(after) or not (job.state is State.AWAITING_CHILDREN or (job.at_ms or 0) > job.now_ms)
+        is_due = bool(after) or not (job.state is State.AWAITING_CHILDREN or (job.at_ms or self._due_ms or 0) > end)
         due = self._due(start, end, is_first=kind == "scheduled" and not before) if is_due else None
-        if kind == "memo" and self._has_run(start, due or end):
+        if kind == "scheduled" and before and is_due and due is None:
+            kind = "queued"  # a snooze would have set a time, so the run was handed back
+        elif kind == "memo" and self._has_run(start, due or end):
             kind = "scheduled"  # a worker before 0.4 has run it since, and has noted no times
         spans = self._wait(kind, before, after, start, due or end, has_due=due is not None)
         if due is not None and (due < end or not after):

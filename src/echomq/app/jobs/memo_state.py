@@ -13,10 +13,11 @@ import weakref
 from collections import deque
 from contextlib import suppress
 from contextvars import ContextVar
+from itertools import islice
+from traceback import walk_tb
 from types import CoroutineType
 from typing import Any, Final, TypeAlias
 
-from echomq.app.jobs.failed_steps import steps_of
 from echomq.app.jobs.retry_snooze_discard import Discard, Suspended
 from echomq.app.jobs.step_types import is_unstarted
 from echomq.app.jobs.transactions import Transaction, end_transactions
@@ -30,6 +31,8 @@ _log: Final = logging.getLogger("echomq.worker")
 
 _POLL_S: Final = 0.01
 """How often a failing run looks whether its steps have ended."""
+_STEPS_MODULE: Final = "echomq.app.jobs.resumable"
+_MOST_ERRORS: Final = 100
 
 _has_failed: Final[ContextVar[object]] = ContextVar("echomq_has_failed", default=None)
 """Set when a job's function raises. Its hooks and dependencies then see the value, but tasks that it started do not."""
@@ -199,7 +202,7 @@ class MemoState:
 
     def failed_step(self, error: BaseException) -> FailedStep | None:
         """Return the step that the run's error or one of its causes came out of, or else one that is still running."""
-        for entry in steps_of(error):
+        for entry in _steps_of(error):
             if entry in self.raised and entry not in self.entries:
                 return self.raised[entry]
         return next(map(self.step_so_far, reversed(list(self.running))), None)
@@ -213,3 +216,20 @@ class MemoState:
                     "what it has undone: undo work only `if not job.will_retry(error)`",
                     *(self._id, words(entry)),
                 )
+
+
+def _steps_of(error: BaseException) -> list[str]:
+    """Return the entries of the steps that an error has passed through, innermost first; then those of its causes.
+
+    Its traceback says so. Keeping each step's exception instead would keep the frames of all that the job has caught.
+    """
+    errors: list[BaseException] = [error]
+    found: list[str] = []
+    with suppress(BaseException):  # inspecting a user's exception may raise anything
+        for each in islice(errors, _MOST_ERRORS):
+            frames = [
+                frame for frame, _ in walk_tb(each.__traceback__) if frame.f_globals.get("__name__") == _STEPS_MODULE
+            ]
+            found += (frame.f_locals.get("entry", "") for frame in reversed(frames))
+            errors += filter(None, (*getattr(each, "exceptions", ()), each.__cause__ or each.__context__))
+    return found

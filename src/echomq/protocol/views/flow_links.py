@@ -11,7 +11,7 @@ from echomq.protocol.keys import keys
 from echomq.protocol.replies import as_int, as_list, text_of
 from echomq.protocol.scripts import script
 from echomq.protocol.views.queue_view import number, text_or_none
-from echomq.protocol.views.relatives import Place
+from echomq.protocol.views.relatives import Place, parents_in
 
 _VIEW_FLOW_LINKS: Final = script("view_flow_links")
 
@@ -50,9 +50,7 @@ def links(queue: str, ids: Sequence[str], child: str, most: int) -> Call[list[Li
 def _links(queue: str, reply: Reply) -> list[Links]:
     found: list[Links] = []
     for job_id, state, parent, parent_queue, also, gathers, outstanding, *lists in map(as_list, as_list(reply)):
-        others = (text_or_none(also) or "").split("\0")
-        first = [(text_or_none(parent_queue) or queue, text_of(parent))] if parent else []
-        parents = (*first, *zip(others[::2], others[1::2], strict=False))
+        parents = parents_in(queue, *map(text_or_none, (parent, parent_queue, also)))
         ended = [Ended(as_int(total), tuple(map(text_of, some))) for total, *some in map(as_list, lists)]
         left = number(outstanding) or 0
         found.append(Links(queue, text_of(job_id), text_of(state), parents, bool(gathers), left, *ended))

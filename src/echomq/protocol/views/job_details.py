@@ -15,6 +15,7 @@ from echomq.protocol.validation import MAX_PAYLOAD, check_job, integer
 from echomq.protocol.verbs.run_notes import FailedStep
 from echomq.protocol.views.job_view import JobView, from_row, run_of
 from echomq.protocol.views.queue_view import text_or_none
+from echomq.protocol.views.relatives import parents_in
 
 LONG = 65_536
 """How many bytes of a long value are read by default."""
@@ -96,11 +97,8 @@ class JobDetails:
 
 def parents_of(seen: JobDetails) -> list[tuple[str, str]]:
     """Return the queue and id of each job that waits for this one: its parent, then those that share it."""
-    job = seen.job
-    also = seen.row["also"].text.split("\0") if "also" in seen.row else []
-    return (
-        [(job.parent_queue or job.queue, job.parent), *zip(also[::2], also[1::2], strict=False)] if job.parent else []
-    )
+    job, also = seen.job, seen.row["also"].text if "also" in seen.row else None
+    return list(parents_in(job.queue, job.parent, job.parent_queue, also))
 
 
 def _ttl(reply: Reply) -> int | None:

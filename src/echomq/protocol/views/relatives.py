@@ -37,6 +37,12 @@ class Relatives(NamedTuple):
     gathers: bool
 
 
+def parents_in(queue: str, parent: str | None, parent_queue: str | None, also: str | None) -> tuple[Place, ...]:
+    """Return each job that waits for one in `queue`, by the fields of its row: its parent, then those that share it."""
+    others = (also or "").split("\0")
+    return ((parent_queue or queue, parent), *zip(others[::2], others[1::2], strict=False)) if parent else ()
+
+
 def relatives(queue: str, ids: Sequence[str]) -> Plan[dict[Place, Relatives]]:
     """Read any number of jobs of a queue. Those without a row are left out."""
     decode, dead = partial(_relatives, queue), (keys(queue).dead,)
@@ -50,11 +56,7 @@ def relatives(queue: str, ids: Sequence[str]) -> Plan[dict[Place, Relatives]]:
 def _relatives(queue: str, reply: Reply) -> dict[Place, Relatives]:
     found: dict[Place, Relatives] = {}
     for job_id, dead, error, parent, parent_queue, policy, also, failed, lacks, gathers in map(as_list, as_list(reply)):
-        parents: tuple[Place, ...] = ()
-        if parent and policy != b"id":
-            others = (text_or_none(also) or "").split("\0")
-            first = (text_or_none(parent_queue) or queue, text_of(parent))
-            parents = (first, *zip(others[::2], others[1::2], strict=False))
+        parents = () if policy == b"id" else parents_in(queue, *map(text_or_none, (parent, parent_queue, also)))
         cancelled = bool(dead) and is_cancellation(text_of(error))
         found[queue, text_of(job_id)] = Relatives(
             bool(dead), cancelled, parents, bool(failed), bool(lacks), bool(gathers)
