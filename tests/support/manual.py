@@ -41,6 +41,8 @@ def follow(page: Path, folder: Path, changes: dict[str, str] | None = None) -> l
     the page's end. `changes` replaces text in commands, such as a port.
     """
     files, typed, environment = {}, [], {**os.environ, "NO_COLOR": "1", "TERM": "xterm"}
+    # With it, `print` writes a text and its newline apart, and another process's line may come between them.
+    environment.pop("PYTHONUNBUFFERED", None)
     with contextlib.ExitStack() as running:
         for language, block in _BLOCK.findall(page.read_text(encoding="utf-8")):
             if language == "python":
