@@ -38,11 +38,16 @@ class Envelope(msgspec.Struct, frozen=True):
     expires_ms: Annotated[int, msgspec.Meta(ge=0, le=MAX_MS)] | None = None
     result_ttl_ms: Annotated[int, msgspec.Meta(ge=0, le=MAX_MS)] | None = None
     slot_ms: int | None = None
+    since_ms: int | None = None
+    """The slot before `slot_ms`."""
     codec: str | None = None
     body: str | None = None
     """`args` and `kwargs` as encoded by the codec, in base64."""
     meta: dict[str, Any] | None = None
     own_id: str | None = None
+    during: str | None = None
+    """The hours of this one send, as `scheduling/hours.py` writes them."""
+    lane_ordered: bool | None = None
     on_success: str | None = None
     on_failure: str | None = None
     send_on_dead: str | None = None
