@@ -45,6 +45,7 @@ __all__ = [
     "FlowPart",
     "Group",
     "HistoryPoint",
+    "Hours",
     "Inspect",
     "InvalidInputError",
     "Jitter",
@@ -143,6 +144,7 @@ if TYPE_CHECKING:
         workers,
     )
     from echomq.app.client.client import Client
+    from echomq.app.client.hours import Hours
     from echomq.app.client.job_handle import Job, JobEvents
     from echomq.app.client.lane_handle import Lane
     from echomq.app.client.queue_handle import Queue, QueueSettingsDict
@@ -234,6 +236,7 @@ else:
         "Inspect": "echomq.app.inspector",
         "InvalidInputError": "echomq.identity.errors",
         "Jitter": "echomq.protocol.backoff",
+        "Hours": "echomq.app.client.hours",
         "Job": "echomq.app.client.job_handle",
         "JobCancelled": "echomq.app.errors",
         "JobContext": "echomq.app.jobs.job_context",

@@ -184,6 +184,7 @@ class App(Client, HookMethods):
         lane_by: str | None = None,
         lane_limit: float | None = None,
         lane_rate: str | float | None = None,
+        lane_ordered: bool | None = None,
     ) -> UntypedRemoteJob:
         """Return a job whose code is in another program, so that this one can send it.
 
@@ -198,6 +199,7 @@ class App(Client, HookMethods):
             lane_by: The parameter whose value names its lane.
             lane_limit: How many jobs of its lane may run at once.
             lane_rate: How many jobs of its lane may start in a period, such as `"10/s"`.
+            lane_ordered: Run the jobs of its lane one at a time and in order, through retries.
 
         Raises:
             InvalidInputError: The name is invalid.
@@ -211,7 +213,8 @@ class App(Client, HookMethods):
         """
         queue = self.own_default_queue if queue is None else self.app_queue_name(queue)
         job = UntypedRemoteJob(self, name_of("the name of a job", name), queue, self._registry.add_remote)
-        set_lanes(job, {"lane": lane, "lane_by": lane_by, "lane_limit": lane_limit, "lane_rate": lane_rate})
+        limits = {"lane_limit": lane_limit, "lane_rate": lane_rate, "lane_ordered": lane_ordered}
+        set_lanes(job, {"lane": lane, "lane_by": lane_by, **limits})
         self._registry.add_remote(job)
         return job
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from datetime import date, datetime, timedelta
 from numbers import Real
-from typing import Any, Final, TypeAlias, TypedDict
+from typing import Any, Final, Protocol, TypeAlias, TypedDict
 
 from echomq.app.did_you_mean import check_keywords
 from echomq.identity.errors import InvalidInputError
@@ -18,6 +19,15 @@ _MAX_SPAN: Final = timedelta(milliseconds=MAX_SPAN_MS)
 
 Seconds: TypeAlias = float | timedelta
 """A duration: a number of seconds or a timedelta."""
+
+
+class Days(Protocol):
+    """Anything that can say `day in it`, such as a calendar of holidays."""
+
+    def __contains__(self, day: Any, /) -> bool: ...
+
+
+DaysOff: TypeAlias = date | tuple[date, date] | str | Days | Callable[[date], bool]
 
 
 class SpanDict(TypedDict, total=False):

@@ -26,6 +26,7 @@ from echomq.protocol.views.job_details import Children, JobDetails, parents_of
 from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.memo_view import Recorded
 from echomq.protocol.views.queue_view import number
+from echomq.scheduling.hours_text import hours_words
 
 _SHOWN_OPTIONS: Final = [
     each for each in BY_KEYWORD.values() if each.place in (Place.ENVELOPE, Place.ENVELOPE_END) and each.name != "meta"
@@ -37,7 +38,7 @@ _FORMATTED_FIELDS: Final = frozenset(
         *("state", "attempts", "failures", "stalled", "payload", "group", "last_error", "died_ms", "cancel"),
         *("parent", "parent_policy", "parent_queue", "also", "progress", "progress_number", "dedup"),
         *("started", "tries", "finished_ms", "lane", "own_id", "priority"),
-        *("memo", "memo_size", "reached", "waits", "child_news", "due_ms", "runs"),
+        *("memo", "memo_size", "reached", "waits", "child_news", "due_ms", "runs", "hours"),
         *("in", "at", "expires_in", "lane_rule"),
     )
 )
@@ -75,6 +76,8 @@ def _envelope_fields(envelope: Envelope | str | None, job: JobView) -> list[tupl
         for option in _SHOWN_OPTIONS
         if option.name not in _SHOWN and (value := getattr(envelope, option.name)) is not None
     ]
+    if envelope.lane_ordered:
+        fields.append(("lane ordered", "yes"))
     if envelope.slot_ms is not None:
         fields.append(("slot", local_and_utc(envelope.slot_ms)))
     if envelope.meta:
@@ -97,6 +100,8 @@ def _option_text(option: Option, value: Any, job: JobView) -> str:
         if is_held and (span_ms := number(job.options.get("expires_in", "").encode())):
             return f"{format_duration(span_ms)} after it is due"
         return local_and_utc(value)
+    if option.name == "during":
+        return hours_words(value)
     if option.is_span:
         return format_duration(value)
     return f"{value:,}" if isinstance(value, int) else str(value)
@@ -156,7 +161,7 @@ def _times(details: JobDetails) -> list[tuple[str, str]]:
     if job.state is State.COMPLETED and job.finished_ms:
         fields.append(("finished", local_and_utc(job.finished_ms)))
     if job.at_ms is not None and (job.due_ms or not job.waits):
-        label = "run-at" if job.state is State.SCHEDULED else "lease ends"
+        label = "lease ends" if job.state is State.ACTIVE else "run-at"
         fields.append((label, f"{local_and_utc(job.at_ms)}, {relative_time(job, job.at_ms)}"))
     if job.died_ms:
         fields.append(("died", f"{local_and_utc(job.died_ms)}, {format_duration(job.now_ms - job.died_ms)} ago"))

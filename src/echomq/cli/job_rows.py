@@ -99,7 +99,7 @@ def as_json(job: JobView, info: JobInfo, *, payload: bool) -> dict[str, object]:
     return {
         **info_json(info, payload=payload),
         "minted_ms": job.created_ms,
-        "run_at_ms": job.at_ms if job.state is State.SCHEDULED else None,
+        "run_at_ms": None if job.state is State.ACTIVE else job.at_ms,
         "lease_ends_ms": job.at_ms if job.state is State.ACTIVE else None,
         "lane": job.lane_id,
         "lane_text": None if info.lane == job.lane_id else info.lane,

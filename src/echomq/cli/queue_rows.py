@@ -70,6 +70,8 @@ def _blocked_by(hold: Backlog, seen: QueueView) -> str:
         return f"in {counted(hold.lanes, 'lane')} at {'its' if hold.lanes == 1 else 'their'} limit"
     if hold.why is HoldReason.LANE_RATE:
         return f"in {counted(hold.lanes, 'lane')} at {'its' if hold.lanes == 1 else 'their'} rate"
+    if hold.why in (HoldReason.LANE_RETRY, HoldReason.LANE_ORDER):
+        return f"in {counted(hold.lanes, 'ordered lane')}"
     if hold.why is HoldReason.CEILING:
         return f"by the ceiling of {seen.settings.ceiling:,}"
     if hold.why is HoldReason.RATE:

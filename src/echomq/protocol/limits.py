@@ -23,6 +23,8 @@ MAX_KEY: Final = 16_384
 """A deduplication, debounce or throttle key. Refused."""
 MAX_CALENDAR: Final = 262_144
 """A schedule's lines together, and its `exclude` as stored. Refused."""
+MAX_HOURS: Final = 1_000
+"""The hours of an `Hours`, and its days. Refused."""
 MAX_TEXT: Final = 65_536
 """Progress, the reason for cancelling, and an error given to the verb `retry`. Cut."""
 MAX_LOG_LINE: Final = 16_384

@@ -86,6 +86,17 @@ class Waiting(Later):
 
 
 @dataclass(frozen=True, slots=True)
+class OutsideHours(Later):
+    """The job has not run, and waits for its `hours`, given in words. They open at `at_ms`, in about `delay_ms`.
+
+    Jobs that wait for the same instant keep their order, which equal delays would not ensure.
+    """
+
+    hours: str = ""
+    at_ms: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class Bury(Outcome):
     """The job can never succeed: it becomes a dead job with this error, even if it has attempts left.
 

@@ -1,4 +1,4 @@
-"""`lane_by`, `lane_limit` and `lane_rate`: their checks, and the lane that a call's arguments name.
+"""`lane_by`, `lane_limit`, `lane_rate` and `lane_ordered`: their checks, and the lane that a call's arguments name.
 
 For how they are stored, see `protocol/lane_rules.py`.
 """
@@ -20,17 +20,23 @@ from echomq.app.payload.json_values import Placeholder
 from echomq.app.payload.signature import Arguments
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.lane_rules import rule_of
-from echomq.protocol.validation import name_of, new_name
+from echomq.protocol.validation import flag, name_of, new_name
 
 
 def with_lane_options(sends: SendOptions, given: Mapping[str, Any]) -> SendOptions:
-    """Add a job's three keywords to the options of its sends, which have its `lane` already."""
-    by, rule = given.get("lane_by"), rule_of(given.get("lane_limit"), given.get("lane_rate"))
+    """Add a job's four keywords to the options of its sends, which have its `lane` already."""
+    limit, ordered = given.get("lane_limit"), given.get("lane_ordered")
+    if ordered is not None and flag("lane_ordered", ordered):
+        if limit not in (None, 1):
+            raise JobDefinitionError(f"an ordered lane runs one job at a time: leave out lane_limit={limit!r:.80}")
+        sends, limit = replace(sends, lane_ordered=True), limit or 1
+    by, rule = given.get("lane_by"), rule_of(limit, given.get("lane_rate"))
     if by is not None:
         return replace(sends, lane_by=name_of("lane_by, the name of a parameter,", by), lane_rule=rule)
     if rule is not None and sends.lane is None:
+        what = "lane_ordered is the order" if ordered else "lane_limit and lane_rate are limits"
         raise JobDefinitionError(
-            "lane_limit and lane_rate are limits of a lane, and the job has none: add lane='name' for one lane, "
+            f"{what} of a lane, and the job has none: add lane='name' for one lane, "
             "or lane_by='parameter' for one for each value of that parameter"
         )
     return sends if rule is None else replace(sends, lane_rule=rule)

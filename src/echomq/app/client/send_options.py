@@ -16,6 +16,7 @@ from typing import Any, Final, Protocol, TypeAlias, TypedDict, cast, get_type_hi
 import msgspec
 from msgspec.structs import replace
 
+from echomq.app.client.hours import Hours, stored_text
 from echomq.app.client.send_hooks import SendHook, Sending
 from echomq.app.client.shared_key_warning import warning_of_sharer
 from echomq.app.did_you_mean import check_keywords
@@ -102,6 +103,8 @@ class SendOptionsDict(TypedDict, total=False):
     """How often the job may fail before it is dead."""
     expires: Seconds | None
     """How long after it was first due the job may still start. `math.inf` means no limit."""
+    during: Hours | None
+    """The hours in which the job may start. Outside them, it waits."""
     timeout: Seconds | None
     """How long one attempt may take. `math.inf` means no limit."""
     result_ttl: Seconds | None
@@ -244,6 +247,7 @@ OPTIONS: Final = (
     Option("queue", _queue, "queue", Place.KEYS, Use.CODE | _ANY_JOB),
     Option("", None, "lane_by", Place.ROW, Use.CHILD | Use.SCHEDULE, "lane_by", "lane_by=... in @mq.job(...)"),
     Option("", None, "lane_rule", Place.ROW, _ANYWHERE, methods="lane, lane_limit and lane_rate in @mq.job(...)"),
+    Option("", None, "lane_ordered", Place.ENVELOPE, _ANY_JOB, methods="lane_ordered=... in @mq.job(...)"),
     Option("lane", new_name, "lane", Place.ROW, Use.JOB | _ANY_JOB),
     Option("priority", priority_of, "priority", Place.ROW, Use.JOB | _ANY_JOB),
     Option("dedup", _dedup, "dedup", Place.ROW, Use.CALLBACK | Use.SCHEDULE, "a deduplication key"),
@@ -252,6 +256,7 @@ OPTIONS: Final = (
     Option("max_attempts", partial(integer, least=1), "max_attempts", Place.ENVELOPE, Use.CODE | _ANY_JOB),
     Option("timeout", limit_ms, "timeout_ms", Place.ENVELOPE, Use.CODE | _ANY_JOB),
     Option("expires", limit_ms, "expires_ms", Place.ENVELOPE_END, Use.JOB | _ANYWHERE),
+    Option("during", stored_text, "during", Place.ENVELOPE, Use.CODE | _ANY_JOB),
     Option("result_ttl", nonnegative_ms, "result_ttl_ms", Place.ENVELOPE, Use.CODE | _ANY_JOB),
     Option("meta", _meta, "meta", Place.ENVELOPE, Use.JOB | _ANY_JOB),
     Option("on_success", _callback, "on_success", Place.ENVELOPE, _ANY_JOB),
@@ -333,6 +338,9 @@ class SendOptions(Record, frozen=True, dict=True):
     before_hooks: SendOptions | None = None
     """The options as the sender gave them, if middleware has seen to `meta` since."""
     callbacks: CallbackOptions | None = None
+    lane_ordered: bool | None = None
+    during: str | None = None
+    """The stored text of its `Hours`."""
 
     def updated(self, options: SendOptionsDict) -> SendOptions:
         """Return a copy with the given options applied. Raises `InvalidInputError` for an invalid one."""

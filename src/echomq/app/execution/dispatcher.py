@@ -31,6 +31,7 @@ from echomq.app.payload.encoding import Envelope, decode, decode_body
 from echomq.app.payload.signature import MismatchError
 from echomq.app.payload.user_codecs import missing
 from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUnavailableError, ProcessPool
+from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import cut
 from echomq.identity.times import utc_text
 from echomq.protocol.errors import WireError
@@ -39,7 +40,9 @@ from echomq.protocol.verbs import memo
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import current
 from echomq.runtime.consumer.handler_runner import InThread
-from echomq.runtime.outcomes import Bury, Lapsed, Later, Mismatched, Outcome
+from echomq.runtime.outcomes import Bury, Lapsed, Later, Mismatched, Outcome, OutsideHours
+from echomq.scheduling.hours_opening import opening_ms
+from echomq.scheduling.hours_text import hours_words
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -49,8 +52,8 @@ Work: TypeAlias = Outcome | InThread | Awaitable[Outcome | InThread]
 class Dispatcher:
     """The handler of a worker's consumers. `route` is called on the loop and never blocks it.
 
-    `layers` is the middleware around every job. With `in_job_process`, expiry, callbacks and the timeouts of plain
-    functions are left to the parent worker.
+    `layers` is the middleware around every job. With `in_job_process`, expiry, hours, callbacks and the timeouts of
+    plain functions are left to the parent worker.
     """
 
     def __init__(
@@ -65,6 +68,8 @@ class Dispatcher:
     ) -> None:
         self.start_ms = now_ms
         """The time at which a job counts as starting, for its expiry."""
+        self.hours_ms: QueueClock | None = None
+        """The time by which hours are open or closed. Without it they are ignored, as in eager mode."""
         self._jobs = jobs
         self._unknown_jobs = unknown_jobs
         self._lifespan = lifespan or Lifespan()
@@ -94,10 +99,12 @@ class Dispatcher:
             if envelope.job != job.name:
                 envelope = replace(envelope, job=job.name)  # it was sent under an alias
             token = current.get(None)
-            if envelope.expires_ms is not None and (expired := self._expired(queue, envelope)) is not None:
-                if isinstance(token, ActiveJob):
+            if (envelope.expires_ms is not None or envelope.during or job.defaults.during) and (
+                not_now := self._not_now(queue, claimed, job, envelope)
+            ) is not None:
+                if isinstance(token, ActiveJob) and isinstance(not_now, Bury | OutsideHours):
                     token.run = LogEntry(claimed, job, envelope)
-                return expired
+                return not_now
             if (
                 (claimed.stalled or job.defaults.process)
                 and not runs_here
@@ -148,10 +155,24 @@ class Dispatcher:
         work = self.route(queue, claimed, runs_here=True)
         return work if isinstance(work, Outcome | InThread) else await work
 
-    def _expired(self, queue: str, envelope: Envelope) -> Bury | None:
-        if envelope.expires_ms is None or self._in_job_process or self.start_ms(queue) <= envelope.expires_ms:
+    def _not_now(
+        self, queue: str, claimed: Claimed, job: JobFunction[..., Any], envelope: Envelope
+    ) -> Outcome | Awaitable[Outcome] | None:
+        """Return the outcome of a job that has expired or is outside its hours. None if it may start."""
+        if envelope.expires_ms is not None and not self._in_job_process and self.start_ms(queue) > envelope.expires_ms:
+            return Bury(f"expired: it was not to start after {utc_text(envelope.expires_ms)}")
+        if not (hours := envelope.during or job.defaults.during) or self.hours_ms is None:
             return None
-        return Bury(f"expired: it was not to start after {utc_text(envelope.expires_ms)}")
+        if (ahead_ms := job.mq.ahead_ms()) is None:
+            return Later(0)  # a test is moving its clock
+        now_ms = self.hours_ms(queue) + ahead_ms
+        try:
+            opens_ms = opening_ms(hours, now_ms)
+        except InvalidInputError as error:
+            return self._leave_to_others(queue, claimed, f"this worker cannot read its hours: {error}")
+        if opens_ms == now_ms:
+            return None
+        return OutsideHours(opens_ms - now_ms, hours=cut(hours_words(hours)), at_ms=opens_ms - ahead_ms)
 
     def _route_elsewhere(
         self, queue: str, claimed: Claimed, job: JobFunction[..., Any], envelope: Envelope
@@ -176,7 +197,8 @@ class Dispatcher:
         limit_s = timeouts.start_for_process(context, run.timeout_ms, is_coroutine=job.is_coroutine)
 
         async def check() -> Outcome | None:
-            return self._expired(queue, envelope) or await check_before_process(job, queue, token)
+            not_now = self._not_now(queue, claimed, job, envelope) or check_before_process(job, queue, token)
+            return not_now if isinstance(not_now, Outcome) else await not_now
 
         try:
             needs_of = job.name if job.arguments.needs else None

@@ -33,7 +33,7 @@ from echomq.protocol.replies import Claimed, RetryReply
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer.settlement import BatchReporter
 from echomq.runtime.error_text import one_line
-from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Outcome, Released, Retry, Waiting
+from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Outcome, OutsideHours, Released, Retry, Waiting
 
 log: Final = logging.getLogger("echomq.worker.jobs")
 
@@ -61,6 +61,8 @@ class End(StrEnum):
     """The job went back to its queue without a failure."""
     LAPSED = "lapsed"
     """The job stalled."""
+    PUT_OFF = "put off"
+    """The job did not run, because it was outside its hours."""
 
 
 _LEVELS: Final = {End.FAILED: logging.WARNING, End.DEAD: logging.ERROR, End.LAPSED: logging.ERROR}
@@ -135,6 +137,8 @@ def _describe_outcome(fields: dict[str, object], end: End, outcome: Outcome | No
     if isinstance(outcome, Later) or (end is End.FAILED and isinstance(outcome, Retry)):
         fields["retry_in_ms"] = outcome.delay_ms
         text = f", again in {outcome.delay_ms} ms"
+    if isinstance(outcome, OutsideHours):
+        text += f": it is outside its hours ({escaped(outcome.hours)})"
     if isinstance(outcome, Retry | Bury | Lapsed):
         error, frames = split_traceback(outcome.error)
         fields["error"] = one_line(error, MAX_ARGUMENTS)
@@ -208,6 +212,8 @@ def end_of(active: ActiveJob, verdict: object) -> End | None:
             return End.DONE
         case Waiting():
             return End.WAITS
+        case OutsideHours():
+            return End.PUT_OFF
         case Later():
             return End.SNOOZED
         case Released():

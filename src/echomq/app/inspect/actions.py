@@ -18,7 +18,7 @@ from echomq.protocol.call import Plan
 from echomq.protocol.composition import one, together
 from echomq.protocol.errors import InvalidInputError, LockedError, Refusal, StateError, refusal_of
 from echomq.protocol.replies import Rescheduling, State
-from echomq.protocol.verbs import admin, jobs
+from echomq.protocol.verbs import admin, jobs, lanes
 from echomq.protocol.verbs.admin import Cancellation
 from echomq.protocol.verbs.flow_notices import deliver_outbox
 from echomq.protocol.views.handle_view import sleeps_or_receives
@@ -83,13 +83,15 @@ def targets(
         state = query.places[0].replace("failing", "retrying")
         raise InvalidInputError(f"cannot {action} {state} jobs: {why_not}")
     only_retrying = action == "promote" and places == ("failing",)
-    if action == "promote":  # a queue tracks only 200 retrying jobs, and an outage makes more
-        places = ("scheduled",) if places else ()
+    if only_retrying:  # a queue tracks only 200 retrying jobs, and an outage makes more
+        places = ("scheduled", "failing")
     search = Search(queues, replace(query, places=places), progress=progress)
     found: dict[tuple[str, str], State] = {}
     while search.next and len(found) < most:
         for job in (yield from search.take(most - len(found), SCAN)):
             if only_retrying and (job.waits or not job.failures):
+                continue
+            if action == "promote" and job.state is not State.SCHEDULED and job.due_ms is None:
                 continue
             if job.id.startswith("JOB") and job.created_ms is not None:
                 found[job.queue, job.id] = job.state
@@ -203,8 +205,8 @@ def _remove(queue: str, job_id: str) -> Plan[bool]:
 
 
 def promote(queue: str, job_id: str) -> Plan[bool]:
-    """Make a scheduled job due now. Return False if it is not scheduled."""
+    """Make a job due now. Return False unless it is scheduled, or its ordered lane waits for it."""
     try:
         return (yield jobs.reschedule(queue, job_id, delay_ms=0)) is not Rescheduling.GONE
     except StateError:
-        return False
+        return bool((yield lanes.end_wait(queue, job_id)))

@@ -94,7 +94,7 @@ class JobInfo:
     enqueued: datetime | None = None
     """When it was sent."""
     due: datetime | None = None
-    """When a scheduled job may start."""
+    """When a scheduled job may start, or a pending one that its ordered lane waits for."""
     started: datetime | None = None
     """When its latest attempt started. This and `worker` appear within 0.35 seconds of the start."""
     finished: datetime | None = None

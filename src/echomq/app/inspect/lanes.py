@@ -49,7 +49,7 @@ class LaneInfo:
     rate: str | None = None
     """The rate in force, as `Lane.rate` takes it."""
     opens: datetime | None = None
-    """When its rate or its pause lets the next job start. None if neither holds it back, or the pause has no end."""
+    """When its rate, pause or order lets the next job start. None if none holds it back, or the pause has no end."""
     limit_from: SetBy | None = None
     """Where the limit comes from: `"code"` for a job's `lane_limit`, or `"operator"` for `Lane.limit` or a command.
 
@@ -57,6 +57,8 @@ class LaneInfo:
     """
     rate_from: SetBy | None = None
     """Where the rate comes from, like `limit_from`."""
+    waits_for: str | None = None
+    """The id of the job that an ordered lane waits for, until `opens`."""
 
 
 def id_of_lane(lane: str) -> str:
@@ -94,4 +96,5 @@ def _info(queue: str, lane: LaneView, now_ms: int) -> LaneInfo:
         opens=None if lane.paused else instant(lane.opens_ms),
         limit_from=lane.limit_from,
         rate_from=lane.rate_from,
+        waits_for=lane.waits_for,
     )

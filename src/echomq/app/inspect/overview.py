@@ -53,6 +53,9 @@ class HoldReason(Enum):
     LANE_LIMIT = "lane_limit"
     LANE_RATE = "lane_rate"
     LANE_TIMED_PAUSE = "lane_timed_pause"
+    LANE_RETRY = "lane_retry"
+    LANE_ORDER = "lane_order"
+    """An ordered lane waits for a job that has not failed, but is delayed."""
 
 
 def room(seen: QueueView) -> dict[HoldReason, int]:
@@ -75,6 +78,8 @@ def lane_hold(lane: LaneView) -> HoldReason | None:
     """Return what keeps a lane from starting a job now."""
     if lane.paused:
         return HoldReason.LANE_PAUSED
+    if lane.waits_for is not None:
+        return HoldReason.LANE_RETRY if lane.waits_for_retry else HoldReason.LANE_ORDER
     if lane.opens_ms is not None:
         return HoldReason.LANE_TIMED_PAUSE if lane.opens_after_pause else HoldReason.LANE_RATE
     full = not lane.servable if lane.depth else lane.limit is not None and lane.active >= lane.limit
@@ -207,8 +212,7 @@ class QueueOverview:
 def _all_lanes(queue: str) -> Plan[list[LaneSample]]:
     """Read all lanes with pending jobs, as samples that stand only for themselves."""
     found = yield from lane_view.depths(queue, (yield from lane_view.lane_ids(queue, waiting=True)))
-    reasons = (None, HoldReason.LANE_PAUSED, HoldReason.LANE_LIMIT, HoldReason.LANE_RATE, HoldReason.LANE_TIMED_PAUSE)
-    kinds = (tuple(lane for lane in found if lane_hold(lane) is why) for why in reasons)
+    kinds = (tuple(lane for lane in found if lane_hold(lane) is why) for why in (None, *HoldReason))
     return [LaneSample(lanes, len(lanes)) for lanes in kinds if lanes]
 
 

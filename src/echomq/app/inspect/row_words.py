@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import Protocol
 
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_view import JobView
 
 
-class _Counts(Protocol):
-    """What a `JobView` and a `JobInfo` have in common."""
+class _Info(Protocol):
+    """The part of a `JobInfo` that is needed here."""
 
     @property
     def state(self) -> State: ...
@@ -17,11 +18,14 @@ class _Counts(Protocol):
     def attempt(self) -> int | None: ...
     @property
     def failures(self) -> int | None: ...
+    @property
+    def due(self) -> datetime | None: ...
 
 
-def state_word(job: _Counts) -> str:
-    """Return a job's state, or `retrying` for a scheduled job whose next run begins another attempt."""
-    is_retrying = job.state is State.SCHEDULED and 0 < (job.attempt or 0) <= (job.failures or 0)
+def state_word(job: JobView | _Info) -> str:
+    """Return a job's state, or `retrying` for one that waits for a time at which it begins another attempt."""
+    has_time = job.state is State.SCHEDULED or (job.due_ms if isinstance(job, JobView) else job.due) is not None
+    is_retrying = has_time and 0 < (job.attempt or 0) <= (job.failures or 0)
     return "retrying" if is_retrying else job.state.value
 
 
@@ -33,11 +37,15 @@ def wait_words(entry: str) -> str:
     return f"it waits for the children of {name}" if kind == "gather" else f"it waits for {kind} {name}"
 
 
+def hours_wait_words(hours: str) -> str:
+    return f"it is outside its hours ({hours})"
+
+
 def short_why(job: JobView, why: str | None) -> str:
     """Return `why` without the due time, which is in the first reason of a job that is not due yet."""
-    is_ahead = job.state is State.SCHEDULED and (job.at_ms or 0) > job.now_ms
+    is_ahead = job.state in (State.SCHEDULED, State.PENDING) and (job.at_ms or 0) > job.now_ms
     if not is_ahead or (job.behind and not job.waits):
         return why or ""
-    first = [wait_words(job.waits)] if job.waits else []
+    first = [wait_words(job.waits)] if job.waits else [hours_wait_words(job.hours)] if job.hours else []
     others = (why or "").split("; ")[1 + "".join(first).count("; ") :]
     return "; ".join(first + others)

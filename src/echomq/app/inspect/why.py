@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from echomq.app.inspect.overview import Backlog, HoldReason, QueueOverview, job_name, lane_hold, queue_holds
-from echomq.app.inspect.row_words import wait_words
+from echomq.app.inspect.row_words import hours_wait_words, wait_words
 from echomq.app.inspect.workers import WorkerInfo
 from echomq.identity.text import cut
 from echomq.identity.times import format_duration, instant, utc_text
@@ -25,6 +25,8 @@ _LANE_STATES: Final[dict[HoldReason | None, tuple[str, str]]] = {
     HoldReason.LANE_TIMED_PAUSE: ("is paused", "are paused for a while"),
     HoldReason.LANE_LIMIT: ("is full", "are full"),
     HoldReason.LANE_RATE: ("has spent its rate,", "have spent their rates"),
+    HoldReason.LANE_RETRY: ("waits for a retry", "wait for a retry"),
+    HoldReason.LANE_ORDER: ("waits for a delayed job", "wait for a delayed job"),
 }
 
 
@@ -42,19 +44,28 @@ def why_job(
         reasons.append("its worker has stopped renewing the lease")
     elif job.state not in (State.PENDING, State.SCHEDULED):
         return None
-    elif job.waits:
-        reasons.append(_wait(job, job.waits))
-    elif job.behind and ahead:
-        reasons.append(f"job {job.behind}, which has the same key, must end first")
-    elif job.at_ms is not None and ahead:
-        reasons.append(f"{'its retry is ' if job.failures else ''}not due {_before(job.at_ms, seen)}")
+    elif first := _own_reason(job, seen):
+        reasons.append(first)
     reasons += _stopped(seen, [job_name(job)], workers)
-    outlasts = lane is not None and (lane.paused or (lane.opens_ms or 0) > (job.at_ms or 0))
-    if lane is not None and (outlasts or not ahead) and (held := why_lane(lane)):
+    outlasts = lane is not None and (lane.paused or lane.waits_for == job.id or (lane.opens_ms or 0) > (job.at_ms or 0))
+    if lane is not None and (outlasts or not ahead) and (held := why_lane(lane, job.id)):
         reasons.append(held)
     if not ahead:
         reasons += _limited(seen)
     return _joined(reasons or [_busy(workers) or "it is waiting for its turn"], server_full=server_full)
+
+
+def _own_reason(job: JobView, seen: QueueView) -> str | None:
+    """Say what a job waits for by itself. `short_why` relies on its due time being in this reason."""
+    if job.waits:
+        return _wait(job, job.waits)
+    if job.at_ms is None or job.at_ms <= seen.now_ms:
+        return None
+    if job.behind:
+        return f"job {job.behind}, which has the same key, must end first"
+    if job.hours:
+        return f"{hours_wait_words(job.hours)}, and not due {_before(job.at_ms, seen)}"
+    return f"{'its retry is ' if job.failures else ''}not due {_before(job.at_ms, seen)}"
 
 
 def _wait(job: JobView, entry: str) -> str:
@@ -62,11 +73,16 @@ def _wait(job: JobView, entry: str) -> str:
     return wait_words(entry) + until
 
 
-def why_lane(lane: LaneView) -> str | None:
-    """Return what the lane itself does to hold its jobs back."""
+def why_lane(lane: LaneView, job_id: str | None = None) -> str | None:
+    """Return what the lane itself does to hold its jobs back, or one of them."""
     name = lane.name or lane.id
     if (why := lane_hold(lane)) is HoldReason.LANE_LIMIT:
         return f"lane {name} is full, at its limit of {lane.limit or 0:,}"
+    if why in (HoldReason.LANE_RETRY, HoldReason.LANE_ORDER):
+        if lane.waits_for == job_id:
+            return f"lane {name} is ordered, and waits for it"
+        job = f"{'the retry of ' if lane.waits_for_retry else ''}job {lane.waits_for}"
+        return f"lane {name} is ordered, and waits for {job} until {utc_text(lane.opens_ms or 0)}"
     if why is HoldReason.LANE_TIMED_PAUSE:
         return f"lane {name} is paused until {utc_text(lane.opens_ms or 0)}"
     if why is HoldReason.LANE_RATE:

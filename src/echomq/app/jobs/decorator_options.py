@@ -10,6 +10,7 @@ from datetime import timedelta
 from typing import Final, TypeAlias, TypedDict, cast
 
 from echomq.app.client.client import Client
+from echomq.app.client.hours import Hours
 from echomq.app.client.lane_options import with_lane_options
 from echomq.app.client.send_options import (
     BY_KEYWORD,
@@ -79,6 +80,8 @@ class JobOptionsDict(TypedDict, total=False):
     """How many jobs of its lane may run at once, across all workers. `math.inf` removes an earlier limit."""
     lane_rate: str | float | None
     """How many jobs of its lane may start in a period, across all workers: `"10/s"`, `"100/1m"` or `math.inf`."""
+    lane_ordered: bool | None
+    """Run the jobs of its lane one at a time and in order: while one waits for a retry, so does the lane."""
     priority: int | None
     """From -100 to 100. Among the jobs of one lane, a larger one starts first. Default: 0."""
     max_attempts: int | None
@@ -106,6 +109,8 @@ class JobOptionsDict(TypedDict, total=False):
     """Run this plain function in a separate process, which a timeout or a cancel can kill. Default: False."""
     expires: Seconds | None
     """How long after it was first due the job may still start. After that it is dead. Default: no limit."""
+    during: Hours | None
+    """The hours in which the job may start. Outside them, it waits. Default: at any time."""
     meta: Mapping[str, object] | None
     """A mapping of JSON values, which the job reads as `current_job().meta`. Default: empty."""
     schedule: ScheduleOption | None
@@ -139,6 +144,8 @@ class JobOptions:
     """The schedules declared with `schedule=`."""
     callbacks: Callbacks = NO_CALLBACKS
     keep_info: bool | None = None
+    during: str | None = None
+    """The stored text of its `Hours`."""
 
     def retries(self, error: BaseException) -> bool:
         """Whether a failure is worth another attempt."""
@@ -185,6 +192,7 @@ def checked_options(mq: Client, options: JobOptionsDict) -> JobOptions:
         keep_info=None if (keep := options.get("keep_info")) is None else flag("keep_info", keep),
         process=(process := options.get("process")) is not None and flag("process", process),
         schedules=declared(options.get("schedule")),
+        during=own.during,
         retry_on=retry_on,
         discard_on=discard_on,
         sends=with_lane_options(_send_options(options, Use.JOB), options),

@@ -114,16 +114,26 @@ class Registry:
         )
 
     def _check_limits(self, job: JobFunction[..., Any]) -> None:
-        if not (rule := job.defaults.sends.lane_rule):
+        own = job.defaults.sends
+        if own.lane is None and own.lane_by is None:
             return
         for other in (*self._jobs.values(), *self.remotes.values()):
-            theirs = other.defaults.sends.lane_rule or rule
-            if theirs != rule and other.name != job.name and _lanes_of(other) == _lanes_of(job):
-                raise JobDefinitionError(
-                    f"the jobs {other.name!r} ({written_rule(theirs)}) and {job.name!r} ({written_rule(rule)}) share "
-                    f"lanes in queue {job.defaults.queue!r}, and a lane has one limit and one rate: give both the "
-                    "same, or give one of them another lane=..., which with lane_by goes before each lane's name"
-                )
+            if other.name == job.name or _lanes_of(other) != _lanes_of(job):
+                continue
+            theirs = other.defaults.sends
+            if own.lane_ordered != theirs.lane_ordered:
+                first, second = ("ordered" if each.lane_ordered else "not ordered" for each in (theirs, own))
+                why = "a lane keeps its order only if all its jobs have lane_ordered=True"
+            elif own.lane_rule and theirs.lane_rule and own.lane_rule != theirs.lane_rule:
+                first, second = written_rule(theirs.lane_rule), written_rule(own.lane_rule)
+                why = "a lane has one limit and one rate"
+            else:
+                continue
+            raise JobDefinitionError(
+                f"the jobs {other.name!r} ({first}) and {job.name!r} ({second}) share lanes in queue "
+                f"{job.defaults.queue!r}, and {why}: give both the same, or give one of them another lane=..., which "
+                "with lane_by goes before each lane's name"
+            )
 
     def _check_schedules(self, job: JobFunction[..., Any]) -> None:
         others = [each for each in self._jobs.values() if each.name != job.name]

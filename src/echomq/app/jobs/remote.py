@@ -60,7 +60,7 @@ class UntypedRemoteJob(JobFunction[..., Any]):
 
 
 def set_lanes(job: UntypedRemoteJob, given: Mapping[str, Any]) -> None:
-    """Give a new remote job its `lane`, `lane_by`, `lane_limit` and `lane_rate`."""
+    """Give a new remote job its `lane`, `lane_by`, `lane_limit`, `lane_rate` and `lane_ordered`."""
     sends = with_lane_options(NO_OPTIONS.updated({"lane": given["lane"]}), given)
     job.defaults = replace(job.defaults, sends=sends)
     job._options = sends  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]

@@ -46,7 +46,7 @@ class Envelope(msgspec.Struct, frozen=True):
     meta: dict[str, Any] | None = None
     own_id: str | None = None
     during: str | None = None
-    """The hours of this one send, as `scheduling/hours.py` writes them."""
+    """The hours of this one send, as `scheduling/hours_text.py` writes them."""
     lane_ordered: bool | None = None
     on_success: str | None = None
     on_failure: str | None = None

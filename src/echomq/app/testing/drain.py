@@ -15,6 +15,7 @@ from echomq.app.errors import DrainTimeoutError, EnvelopeError, failure_of
 from echomq.app.execution.dispatcher import Dispatcher
 from echomq.app.execution.job_log import End, JobLog, end_of
 from echomq.app.execution.unknown_jobs import UnknownJobs
+from echomq.app.inspect.actions import promote
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.encoding import Envelope, decode
@@ -23,10 +24,9 @@ from echomq.app.worker.schedule_sync import ScheduleSync
 from echomq.app.worker.worker import Worker
 from echomq.identity.text import counted
 from echomq.protocol.call import Plan
-from echomq.protocol.errors import StateError
 from echomq.protocol.replies import Claimed, State
 from echomq.protocol.validation import flag
-from echomq.protocol.verbs import jobs, metrics
+from echomq.protocol.verbs import metrics
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.maintenance.heartbeat import WorkerIdentity
 from echomq.runtime.outcomes import Bury, Lapsed, Later, Outcome, Retry
@@ -165,7 +165,9 @@ class _RecordingLog(JobLog):
             return True
         end = end_of(active, verdict)
         raised = self._raised.pop(active.job.id, None)
-        if end is not None:
+        if end is End.PUT_OFF:
+            self.awaiting_retry.discard((queue, active.job.id))
+        elif end is not None:
             error = (raised or _failure(queue, active)) if end in _FAILED else None
             self.runs.append(Ran(active.job.id, _name(active), queue, active.job.failures + 1, end, error))
             place = (queue, active.job.id)
@@ -210,7 +212,7 @@ class _DrainWorker(Worker):
         self._periodic_tasks = []  # an outbox's database may be the real one, whose jobs a test must not take
         layers = [*mq.middleware_stack.around, job_log.layer]
         dispatcher = _DrainDispatcher(mq.names, UnknownJobs(0), self._lifespan, layers)
-        dispatcher.elsewhere = elsewhere
+        dispatcher.elsewhere, dispatcher.hours_ms = elsewhere, self._hours_ms
         self._dispatcher = dispatcher
 
     async def _sync_schedules(self, stack: AsyncExitStack, schedules: ScheduleSync, who: WorkerIdentity) -> None:
@@ -291,9 +293,7 @@ async def _make_due(mq: App, places: set[tuple[str, str]]) -> int:
     """Make these jobs due now, forget them, and return their number."""
     count = 0
     for queue, job_id in sorted(places):
-        with suppress(StateError):
-            await mq.arun(jobs.reschedule(queue, job_id, delay_ms=0))
-            count += 1
+        count += await mq.arun(promote(queue, job_id))
     places.clear()
     return count
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from contextlib import redirect_stdout
 from datetime import UTC, datetime
+from functools import partial
 from json import loads
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -72,6 +73,12 @@ def send(
     ] = None,
     timeout: Annotated[float | None, _span("How long one run may take.", "--timeout")] = None,
     expires: Annotated[float | None, _span("How late it may still start.", "--expires")] = None,
+    during: Annotated[
+        str | None, typer.Option(metavar="HOURS", help="Start only in these hours, such as 09:00-17:00.")
+    ] = None,
+    days: Annotated[
+        str | None, typer.Option("--days", metavar="DAYS", help="The weekdays of --during, such as mon-fri.")
+    ] = None,
     result_ttl: Annotated[float | None, _span("How long its result is kept.", "--result-ttl")] = None,
     on_success: Annotated[str | None, typer.Option(metavar="JOB", help="Run this job after it completes.")] = None,
     on_failure: Annotated[str | None, typer.Option(metavar="JOB", help="Run this job after each failure.")] = None,
@@ -119,9 +126,11 @@ def send(
       echomq send tasks:mq ship --arg-file order=order.json
       echomq send tasks:mq digest --after 5m
       echomq send tasks:mq digest --at "tomorrow 9:00" --tz Europe/Berlin
+      echomq send tasks:mq digest --during 09:00-17:00 --days mon-fri
       echomq send tasks:mq digest --cron "0 9 * * mon-fri" --name mornings
       echomq send tasks:mq poll --every 30s --name poll --overlap skip
     """
+    from echomq.app.client.hours import Hours
     from echomq.app.client.send_options import Dedup
     from echomq.cli import output
     from echomq.cli.job_arguments import parse_arguments
@@ -133,6 +142,8 @@ def send(
         raise InvalidInputError("--max-wait needs --debounce: use that, or leave --max-wait out")
     if replace and dedup is None and not throttle:
         raise InvalidInputError("--replace needs --dedup or --throttle: use one, or leave --replace out")
+    if days is not None and during is None:
+        raise InvalidInputError("--days needs --during: use that, or leave --days out")
     timing: dict[str, Any] = {
         "name": name,
         "start": start,
@@ -149,6 +160,7 @@ def send(
     with _load(target, url, wire, imports) as mq:
         function = _job_named(mq, job_name)
         args, kwargs = parse_arguments(function.arguments, words, arg_files or ())
+        where = zone_of(cron, tz, mq.tz)
         job = function.options(
             queue=queue,
             lane=lane,
@@ -160,14 +172,15 @@ def send(
             max_attempts=max_attempts,
             timeout=timeout,
             expires=expires,
+            during=None if during is None else Hours(during, days="*" if days is None else days, tz=where),
             result_ttl=result_ttl,
             on_success=on_success and _job_named(mq, on_success),
             on_failure=on_failure and _job_named(mq, on_failure),
             on_dead=on_dead and _job_named(mq, on_dead),
         )
         held = "id" if id or own_id else "key"
-        where = zone_of(cron, tz, mq.tz)
         now = utc_datetime(mq.server_ms()).astimezone(where)
+        report = partial(_report_job, now=now, hours=job.send_options.during or function.defaults.during, json=json)
         timing |= calendar_options(now, start=start, end=end, exclude=exclude)
         if cron:
             _register(job.cron(cron, tz=tz, **timing), args, kwargs, now, json=json)
@@ -180,17 +193,17 @@ def send(
                 output.warn("--every counts days of 24 hours: to keep a time of day when the clocks change, use --cron")
         elif throttle:
             sent = job.throttle(throttle[0], seconds(0)(throttle[1]), replace=replace).enqueue(*args, **kwargs)
-            _report_job(sent, sent.info().due or now, now, held="key", json=json, replaced=replace)
+            report(sent, sent.info().due or now, held="key", replaced=replace)
         elif debounce:
             sent = job.debounce(debounce[0], seconds(0)(debounce[1]), max_wait=max_wait).enqueue(*args, **kwargs)
-            _report_job(sent, sent.info().due or now, now, held="key", json=json, replaced=True)
+            report(sent, sent.info().due or now, held="key", replaced=True)
         elif at is not None:
             due = parse_instant("--at", at, now)
-            _report_job(job.at(due).enqueue(*args, **kwargs), due, now, held=held, json=json, replaced=replace)
+            report(job.at(due).enqueue(*args, **kwargs), due, held=held, replaced=replace)
         else:
             sent = job.after(after or 0).enqueue(*args, **kwargs)
             due = utc_datetime(round((now.timestamp() + (after or 0)) * 1_000))
-            _report_job(sent, due, now, held=held, json=json, replaced=replace)
+            report(sent, due, held=held, replaced=replace)
 
 
 def _split(words: list[str]) -> tuple[str, str, list[str]]:
@@ -263,12 +276,18 @@ def _job_named(mq: App, name: str) -> JobFunction[..., Any]:
     return names[fitting[0]]
 
 
-def _report_job(job: Job[Any], due: datetime, now: datetime, *, held: str, json: bool, replaced: bool) -> None:
+def _report_job(
+    job: Job[Any], due: datetime, *, now: datetime, hours: str | None, held: str, json: bool, replaced: bool
+) -> None:
     from echomq.app.times import instant_ms
     from echomq.cli import output
     from echomq.cli.schedule_report import run_text
+    from echomq.scheduling.hours_opening import opening_ms
 
     where = now.tzinfo or UTC
+    earliest_ms = instant_ms("due", max(due, now))
+    if hours and (opens_ms := opening_ms(hours, earliest_ms)) > earliest_ms:
+        due = utc_datetime(opens_ms)
     if json:
         due_ms = None if job.duplicate else instant_ms("due", due)
         output.document(

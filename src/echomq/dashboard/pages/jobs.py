@@ -145,7 +145,7 @@ def _tabs(visit: Visit, counts: dict[str, int]) -> Html:
 
 def _row(visit: Visit, row: Row) -> list[object]:
     job = row.job
-    when = job.due if job.state is State.SCHEDULED else job.finished or job.started or job.enqueued
+    when = job.due if job.state is State.SCHEDULED else job.due or job.finished or job.started or job.enqueued
     where = job.worker and f"on {job.worker}"
     if job.state is State.COMPLETED:
         took = f"in {page_parts.duration(job.finished - job.started)}" if job.started and job.finished else None

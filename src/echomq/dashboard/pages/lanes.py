@@ -145,4 +145,8 @@ def _held(visit: Visit, lane: LaneInfo) -> Html:
         return page_parts.below(lane.why and ("paused" if lane.paused else "full, at its limit"), "slow")
     soon = lane.opens.timestamp() * 1_000 < visit.now_ms + 1_000
     when = "within 1s" if soon else page_parts.relative(visit, lane.opens)
-    return html('<small class="slow">{}, opens {}</small>', "paused" if lane.paused else "at its rate", when)
+    why: object = "paused" if lane.paused else "at its rate"
+    if lane.waits_for:
+        job = page_parts.link(visit.url("job", queue=lane.queue, id=lane.waits_for), lane.waits_for)
+        why = html("ordered, waits for {}", job)
+    return html('<small class="slow">{}, opens {}</small>', why, when)

@@ -92,6 +92,7 @@ _COMPLETE_MANY = script("complete_many")
 _COMPLETE_AND_CLAIM = script("complete_and_claim")
 _RETRY = script("retry")
 _DELAY = script("delay")
+_PUT_OFF = script("put_off")
 _RELEASE = script("release")
 _PROMOTE = script("promote")
 _LAPSED_REQUEUE_UNCOUNTED = script("lapsed_requeue_uncounted")
@@ -307,15 +308,19 @@ def retry(
     error: str,
     then: Callback | None = None,
     at_death: Callback | None = None,
+    in_order: bool = False,
 ) -> Call[RetryReply]:
     """Settle a failed attempt: store `error`, and run the job again after `delay_ms` or make it dead.
 
     The job dies once its attempts reach `max_attempts`. Pass the token to make it dead now, or the token + 1 to retry
     regardless (protocol §3). A job that would be retried but was cancelled while active dies as cancelled. `then` is
     enqueued in the same step. If the job dies, so is `at_death`, instead of the callback in its envelope.
+
+    With `in_order`, a job that has a lane is pending again at once, and the lane waits out its delay (protocol §6).
     """
     k = keys(queue)
     text = token_of(token)
+    callbacks = callback_args(then, at_death)
     return Call(
         "retry",
         (k.active, k.schedule, k.dead, k.job(check_job(job_id))),
@@ -326,7 +331,7 @@ def retry(
             integer("max_attempts", max_attempts, least=0),
             error_of(error),
             k.base,
-            *callback_args(then, at_death),
+            *((*(callbacks or ("",) * 6), 1) if in_order else callbacks),
         ),
         _retried,
         _RETRY,
@@ -353,6 +358,22 @@ def delay(
         subject=job_id,
         token=text,
     )
+
+
+def put_off(
+    queue: str,
+    job_id: str,
+    token: Token,
+    *,
+    at_ms: int | None = None,
+    delay_ms: int | None = None,
+    in_order: bool = False,
+    hours: str = "",
+) -> Call[RetryReply | None]:
+    """Like `delay`, with the `in_order` of `retry`. `hours` are noted in the row as the reason, for people."""
+    call = delay(queue, job_id, token, at_ms=at_ms, delay_ms=delay_ms)
+    args = (*call.args, int(in_order), payload_of(hours))
+    return Call("put off", call.keys, args, _put_back, _PUT_OFF, subject=job_id, token=call.token)
 
 
 def release(queue: str, job_id: str, token: Token) -> Call[RetryReply | None]:

@@ -16,7 +16,17 @@ from echomq.protocol.call import Arg, Call, Plan
 from echomq.protocol.keys import keys, keys_for_adding
 from echomq.protocol.lane_rules import stored_rate
 from echomq.protocol.limits import MAX_NAME
-from echomq.protocol.replies import Admission, Claimed, Claims, admitted, as_done, as_int, claims_of, first_claim
+from echomq.protocol.replies import (
+    Admission,
+    Claimed,
+    Claims,
+    admitted,
+    as_done,
+    as_flag,
+    as_int,
+    claims_of,
+    first_claim,
+)
 from echomq.protocol.scanning import DELETE_STEP, repeat_until_empty
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import check_job, group_of, integer, name_of, payload_of, span
@@ -41,6 +51,7 @@ _ADMIT = script("admit")
 _CLAIM = script("low_level_lane_claim")
 _PAUSE = script("lane_pause")
 _PAUSE_FOR = script("lane_pause_for")
+_END_WAIT = script("lane_end_wait")
 _RESUME = script("lane_resume")
 _LIMIT = script("lane_limit")
 _SET_RATE = script("lane_set_rate")
@@ -92,6 +103,11 @@ def pause_for(queue: str, group: str, span_ms: int, *, name: str | None = None) 
     """Stop claims from a lane for a span. Of two such pauses, the later end counts."""
     args: tuple[Arg, ...] = (group_of(group), span("a pause", span_ms), *_name(name))
     return Call("pause lane for", (keys(queue).resting,), args, as_done, _PAUSE_FOR, subject=group)
+
+
+def end_wait(queue: str, job_id: str) -> Call[bool]:
+    """Make a job due now if its ordered lane waits for it. Return whether it did."""
+    return Call("end lane wait", (keys(queue).job(check_job(job_id)),), (job_id,), as_flag, _END_WAIT, subject=job_id)
 
 
 def resume(queue: str, group: str) -> Call[None]:

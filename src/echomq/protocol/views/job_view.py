@@ -39,7 +39,10 @@ WHOLE: Final = Cut(MAX_PAYLOAD, MAX_PAYLOAD)
 
 
 class JobView(Record, frozen=True):
-    """A job at the server's time `now_ms`. `at_ms` is its lease deadline or run-at time; values may be truncated."""
+    """A job at the server's time `now_ms`. Values may be truncated.
+
+    `at_ms` is its lease deadline or run-at time. A pending job has one only while its ordered lane waits for it.
+    """
 
     queue: str
     id: str
@@ -77,11 +80,13 @@ class JobView(Record, frozen=True):
     """The options that its row keeps, by the names of `admit`."""
     attempt: int = 0
     """The attempts that it has begun, as `max_attempts` counts them. `attempts` counts every claim."""
+    hours: str | None = None
+    """The hours that it waits for, in words."""
 
     @property
     def due_ms(self) -> int | None:
-        """When a scheduled job may start. None for a wait that only children or a signal can end."""
-        if self.state is not State.SCHEDULED:
+        """When a job that waits for a time may start. None for a wait that only children or a signal can end."""
+        if self.state not in (State.SCHEDULED, State.PENDING):
             return None
         is_open = self.waits is not None and (self.waits.startswith("gather:") or instant(self.at_ms) is None)
         return None if is_open else self.at_ms
@@ -135,7 +140,9 @@ def from_row(
     last_error = text_or_none(field(b"last_error"))
     is_within_attempt = completed or state is State.ACTIVE or b"waits" in row
     at_ms = score_ms(at)
-    is_ahead = state is State.SCHEDULED and (at_ms or 0) > now_ms
+    is_ahead = state in (State.SCHEDULED, State.PENDING) and (at_ms or 0) > now_ms
+    token, _, hours = (text_or_none(field(b"hours")) or "").partition(" ")
+    is_closed = is_ahead and token == str(attempts)  # otherwise the note is from an earlier claim
     return JobView(
         queue=queue,
         id=job_id,
@@ -164,7 +171,8 @@ def from_row(
         lane_name=text_or_none(field(b"lane")) if completed else None,
         result=field(b"result", b"") if completed else b"",
         result_bytes=(number(field(b"result_bytes")) or 0) if completed else 0,
-        waits=text_or_none(field(b"waits")) if is_ahead else None,
+        waits=text_or_none(field(b"waits")) if is_ahead and not is_closed and state is State.SCHEDULED else None,
+        hours=hours if is_closed else None,
         options=options,
         attempt=failures + 1
         if is_within_attempt

@@ -46,6 +46,9 @@ class LaneView:
     """So many claims in so many ms. `depths` reads neither this nor who has set what."""
     limit_from: SetBy | None = None
     rate_from: SetBy | None = None
+    waits_for: str | None = None
+    """The job that an ordered lane waits for until `opens_ms`. That is not `opens_after_pause`."""
+    waits_for_retry: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +60,8 @@ class LaneSample:
 
 
 def _lane(reply: Reply) -> LaneView:
-    lane_id, depth, oldest, active, limit, weight, text, paused, servable, opens, is_pause, *more = as_list(reply)
+    lane_id, depth, oldest, active, limit, weight, text, paused, servable, opens, pause, *more = as_list(reply)
+    job_id, *wait = (text_or_none(pause if opens else None) or "").split(" ")
     lane = LaneView(
         text_of(lane_id),
         as_int(depth),
@@ -69,7 +73,9 @@ def _lane(reply: Reply) -> LaneView:
         as_int(paused) == 1,
         as_int(servable),
         opens_ms=None if opens is None else as_int(opens),
-        opens_after_pause=opens is not None and is_pause == 1,
+        opens_after_pause=bool(job_id) and not wait,
+        waits_for=job_id if wait else None,
+        waits_for_retry="retry" in wait,
     )
     if not more:
         return lane
@@ -145,10 +151,11 @@ def samples(name: str, size: int) -> Plan[tuple[LaneSample, ...]]:
 
 
 def _by_kind(resting: LaneSample) -> list[LaneSample]:
-    """Split resting lanes into those with a spent rate, with a pause, and whose rest is over."""
-    kinds: dict[tuple[bool, bool], list[LaneView]] = {}
+    """Split resting lanes into those with a spent rate, with a pause, with a wait for a job, and whose rest is over."""
+    kinds: dict[tuple[bool, ...], list[LaneView]] = {}
     for lane in resting.lanes:
-        kinds.setdefault((lane.opens_ms is None, lane.opens_after_pause), []).append(lane)
+        kind = lane.opens_ms is None, lane.opens_after_pause, lane.waits_for is None, lane.waits_for_retry
+        kinds.setdefault(kind, []).append(lane)
     return [LaneSample(tuple(some), resting.of * len(some) // len(resting.lanes)) for some in kinds.values()]
 
 

@@ -19,12 +19,13 @@ from echomq.protocol.replies import Claimed, Completion, RetryReply
 from echomq.protocol.validation import MAX_SPAN_MS, check_job, integer, payload_of
 from echomq.protocol.verbs import admin, jobs, lapses, memo
 from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.consumer.lane_order import is_ordered
 from echomq.runtime.consumer.recording import Recording
 from echomq.runtime.error_text import LINE, one_line, shortened
 from echomq.runtime.events.observers import Cancelled, Completed, Dead, Delayed, Failed, Telemetry, hub
 from echomq.runtime.events.observers import Retried as RetriedStep
 from echomq.runtime.maintenance.parent_deaths import ParentDeaths, read_fields
-from echomq.runtime.outcomes import RELEASED, Bury, Done, Lapsed, Later, Outcome, Released, Retry, Waiting
+from echomq.runtime.outcomes import RELEASED, Bury, Done, Lapsed, Later, Outcome, OutsideHours, Released, Retry, Waiting
 from echomq.runtime.periodic_loop import log
 from echomq.wire import AsyncConnector
 
@@ -249,6 +250,11 @@ class Settler:
             case Waiting(delay, _, entry, at_ms):
                 span_ms = delay if at_ms is None else None
                 return memo.suspend(self._queue, job.id, job.attempts, entry, at_ms=at_ms, delay_ms=span_ms)
+            case OutsideHours(_, _, hours, at_ms):
+                in_order = is_ordered(job)
+                return jobs.put_off(self._queue, job.id, job.attempts, at_ms=at_ms, in_order=in_order, hours=hours)
+            case Later(delay) if is_ordered(job):
+                return jobs.put_off(self._queue, job.id, job.attempts, delay_ms=delay, in_order=True)
             case Later(delay):
                 return jobs.delay(self._queue, job.id, job.attempts, delay_ms=delay)
             case Released():
@@ -269,6 +275,7 @@ class Settler:
                     error=shortened(error),
                     then=then,
                     at_death=at_death if last else None,
+                    in_order=not last and is_ordered(job),
                 )
             case Done(result, ttl, then):
                 return jobs.complete(self._queue, job.id, job.attempts, result=result, result_ttl_ms=ttl, then=then)

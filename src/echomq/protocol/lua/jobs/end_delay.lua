@@ -8,11 +8,12 @@
 -- @include make_pending
 -- @include check_types
 -- @include wake
+-- @include lane_wait
 local id = ARGV[1]
 local row = read_row(id, 'attempts', 'state', 'group', 'behind')
 if not row or row[1] ~= ARGV[2] then return 1 end
 if row[2] == 'active' then return 0 end
-if row[2] ~= 'scheduled' or row[4] then return 1 end
+if move_lane_wait(row[3], id, now) or row[2] ~= 'scheduled' or row[4] then return 1 end
 check_types('pending')
 check_lane_types(row[3])
 if redis.call('ZREM', KEYS[1], id) == 1 then

@@ -9,9 +9,11 @@
 -- @include lane_names
 -- @include delete_waiting
 -- @include check_types
+-- @include lane_wait
 collect_garbage(12)
 local before = check_lane_types(ARGV[1])
 local drained = delete_waiting(lane_of(ARGV[1]), tonumber(ARGV[2]))
+end_wait_for_gone_job(ARGV[1])
 update_ring(ARGV[1], before)
 if drained > 0 then forget_lane_if_unused(ARGV[1]) end
 return drained

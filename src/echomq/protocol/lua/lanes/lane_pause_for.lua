@@ -5,18 +5,12 @@
 -- returns 1
 -- @include now
 -- @include lane_names
--- @include lane_rules
 -- @include check_types
--- @include wake
+-- @include pause_lane
 local group = ARGV[1]
-local before = check_lane_types(group)
+check_lane_types(group)
 redis.call('HGET', base .. 'gactive', group)
 check_rule_types()
--- The first pause replaces the rest of a spent rate, which the next claim finds again.
-local is_first = redis.call('HSET', rules, group .. ':pause', '1') == 1
-redis.call('ZADD', base .. 'resting', is_first and 'CH' or 'GT', string.format('%.0f', now + ARGV[2]), group)
-list_lane(group)
+pause_lane(group, now + ARGV[2])
 name_lane(group, ARGV[3])
-update_ring(group, before)
-wake_if_first(base .. 'resting', group)
 return 1

@@ -6,6 +6,7 @@
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> delay ms   ARGV[4] -> max   ARGV[5] -> error   ARGV[6] -> base
 -- ARGV[7] -> id of the on_failure callback   ARGV[8] -> its payload   ARGV[9] -> its options   ARGV[10...] -> the same
 --   for on_dead; these six optional, an empty id for none
+-- ARGV[13] -> optional: if it has a lane, it is pending again at once, and the lane waits for it (protocol §6)
 -- returns scheduled (attempts < max, not cancelled) or dead; EMQSTALE job gone; EMQSTALE retry token mismatch;
 --   EMQSTATE retry not active; ERR arity, ERR for a delay or max that is no integer; EMQKIND for a callback
 -- @include check_shape
@@ -18,7 +19,7 @@
 -- @include enqueue_callback
 -- @include dedup_follower
 -- @include record_failing
-local wrong = check_shape('retry', 4, #ARGV == 12 and 12 or 6)
+local wrong = check_shape('retry', 4, (#ARGV == 12 or #ARGV == 13) and #ARGV or 6)
 if wrong then return wrong end
 local delay, max = parse_number(ARGV[3]), parse_number(ARGV[4])
 if not delay or now + delay > MAX_INTEGER then
@@ -39,6 +40,13 @@ local again, cancel_reason = (tonumber(row[1]) or 0) < max, nil
 if again and row[4] then
   again, cancel_reason = false, row[4]
 end
+local stay_in_lane
+if again and group and ARGV[13] then
+  -- Included here so that other jobs do not create these functions.
+  -- @include keep_place
+  check_rule_types()
+  stay_in_lane = keep_place
+end
 local has_parent = not again and check_parent_types(id)
 local opened = leave_place(id, group, place)
 local failures = string.format('%.0f', (tonumber(row[3] or nil) or 0) + 1)
@@ -48,7 +56,11 @@ if row[6] then
   -- @include memo
   close_wait(id, row[6])
 end
-if again then
+if stay_in_lane then
+  redis.call('HSET', row_of(id), 'last_error', ARGV[5])
+  opened = stay_in_lane(id, group, now + delay, ' retry')
+  record_failing(id, now + delay)
+elseif again then
   redis.call('HSET', row_of(id), 'state', 'scheduled', 'last_error', ARGV[5], 'due_ms', string.format('%.0f', now + delay))
   redis.call('ZADD', base .. 'schedule', now + delay, id)
   record_failing(id, now + delay)

@@ -17,10 +17,10 @@ for i, group in ipairs(ARGV) do
   if depth > 0 then
     local room = (tonumber(limits[i] or nil) or math.huge) - (tonumber(active[i] or nil) or 0)
     local opens = rests[i] and tonumber(rests[i]) > now and tonumber(rests[i])
-    local is_pause = opens and redis.call('HEXISTS', base .. 'lanes:rules', group .. ':pause') or 0
+    local pause = opens and redis.call('HGET', base .. 'lanes:rules', group .. ':pause')
     local claimable = (paused[i] == 1 or opens) and 0 or math.max(math.min(depth, room), 0)
     local _, oldest = priority_runs(lane, depth)
-    out[#out + 1] = { group, depth, oldest, active[i], limits[i], false, false, paused[i], claimable, opens, is_pause }
+    out[#out + 1] = { group, depth, oldest, active[i], limits[i], false, false, paused[i], claimable, opens, pause }
   end
 end
 return out

@@ -3,8 +3,8 @@
 -- KEYS[1] -> any key of the queue
 -- ARGV -> group ...
 -- returns a list per lane: group, depth, its oldest id or '', active, limit, weight, text (nil when absent), 1 paused or
---   0, how many could be claimed now, when it opens or nil, 1 if that is the end of a pause or 0, its head_times, its
---   rate's n and period ms, and who has set its limit and its rate: code or operator (nil when absent)
+--   0, how many could be claimed now, when it opens or nil, its `:pause` if that is the end of one, its
+--   head_times, its rate's n and period ms, and who has set its limit and its rate: code or operator (nil if absent)
 -- A rest that is over does not count, so that the jobs are seen to wait for a worker.
 -- @include lane_rules
 -- @include lane_rate
@@ -24,7 +24,7 @@ for i, group in ipairs(ARGV) do
     redis.call('HGET', base .. 'gactive', group), limit,
     redis.call('HGET', base .. 'gweight', group), redis.call('HGET', base .. 'lanes', group),
     redis.call('SISMEMBER', base .. 'paused', group), opens > now and 0 or lane_claimable(group),
-    opens > now and opens, said[4] and rest == opens and 1 or 0, times,
+    opens > now and opens, rest == opens and said[4], times,
     rate and rate.most or false, rate and rate.period or false,
     is_operators(limit, said[2]) and 'operator' or tonumber(limit or nil) and 'code' or false,
     said[3] and 'operator' or rate and 'code' or false,

@@ -4,6 +4,7 @@
 -- @include dedup_follower
 -- @include make_pending
 -- @include check_types
+-- @include lane_wait
 
 local function ms_text(ms) return string.format('%.0f', ms) end
 
@@ -24,12 +25,14 @@ local function update_waiting(id, payload, due, max_wait, throttled)
   local row = read_row(id, 'state', 'group', 'attempts', 'due')
   local pending, group = row[1] == 'pending', row[2]
   check_lane_types(group)
-  local was = tonumber(row[4] or redis.call('ZSCORE', base .. 'schedule', id) or nil) or now
+  local awaited, wait_ends = lane_wait(group)
+  local was = awaited == id and wait_ends or tonumber(row[4] or redis.call('ZSCORE', base .. 'schedule', id) or nil) or now
   replace_payload(id, throttled and expiring_later(payload, was - due) or payload)
   if row[4] then hold_expiry(id, payload, due) end
   -- A worker whose lease lapsed could still complete the job, having run the old payload. Make its token stale.
   if pending and row[3] ~= '0' then best_effort('HINCRBY', row_of(id), 'attempts', 1) end
   due = throttled and was or max_wait and debounced(id, due, max_wait) or math.min(due, was)
+  if awaited == id then return move_lane_wait(group, id, due) end
   if row[4] and not pending then
     redis.call('HSET', row_of(id), 'due', ms_text(due))
     redis.call('HDEL', row_of(id), 'passed')

@@ -24,19 +24,24 @@ local function hold_follower(id)
   local own = read_row(id, 'behind', 'due')
   if not own or not own[1] then return false end
   local before, due = own[1], tonumber(own[2] or nil) or now
-  local row = read_row(before, 'state', 'dedup', 'reached')
+  local row = read_row(before, 'state', 'dedup', 'reached', 'group')
   if not row or row[1] == 'dead' then
     redis.call('HDEL', row_of(id), 'behind', 'due', 'passed')
     restart_expiry(id, math.max(due, now))
     return false
   end
-  local takes_over = row[1] == 'scheduled' and not row[3] and redis.call('EXISTS', row_of(before) .. ':dependencies') == 0
+  -- Included here so that other jobs do not create these functions.
+  -- @include lane_wait
+  local awaited, wait_ends = lane_wait(row[4])
+  local waits = row[1] == 'scheduled' or awaited == before
+  local takes_over = waits and not row[3] and redis.call('EXISTS', row_of(before) .. ':dependencies') == 0
   -- Once for each send, and for equal arguments too: they may name something that has changed.
   if takes_over and redis.call('HEXISTS', row_of(id), 'payload') == 1 and redis.call('HSETNX', row_of(id), 'passed', '1') == 1 then
     restart_expiry(id, math.max(due, now))
     replace_payload(before, redis.call('HGET', row_of(id), 'payload'))
     redis.call('ZADD', base .. 'schedule', 'XX', 'LT', math.max(due, now), before)
     wake_if_first(base .. 'schedule', before)
+    if awaited == before then move_lane_wait(row[4], before, math.min(due, wait_ends)) end
   end
   local busy_until = best_effort('ZSCORE', base .. (row[1] == 'active' and 'active' or 'schedule'), before)
   set_follower_time(id, row[2], math.max(due, tonumber(busy_until or nil) or 0, now + 5000))

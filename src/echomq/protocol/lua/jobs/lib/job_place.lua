@@ -21,7 +21,12 @@ local function leave_place(id, group, place)
     if group then decrement_lane_active(group) end
   else
     if redis.call('ZREM', base .. 'pending', id) == 0 and not group then best_effort('ZREM', base .. 'flow:held', id) end
-    if group then redis.call('ZREM', lane_of(group), id) end
+    if group then
+      redis.call('ZREM', lane_of(group), id)
+      -- Included here so that other jobs do not create these functions.
+      -- @include lane_wait
+      end_wait_for_gone_job(group)
+    end
   end
   return group and update_ring(group, before) or 0
 end

@@ -28,12 +28,12 @@ local function former(record, last)
   return unfinished_runs(record, last)[1] or ((tonumber(record.left_until_ms) or 0) > now and record.left_id)
 end
 
--- A paused lane collects one occurrence, unless every missed slot is wanted.
+-- A paused lane collects one occurrence, unless every missed slot is wanted. An ordered lane that waits takes all.
 local function is_held_in_lane(record, last)
   if not last or not record.group or string.find(record.catch_up or '', '^all') then return false end
   if not best_effort('ZSCORE', lane_of(record.group), last) then return false end
   return redis.call('SISMEMBER', base .. 'paused', record.group) == 1
-    or best_effort('HEXISTS', base .. 'lanes:rules', record.group .. ':pause') == 1
+    or best_effort('HGET', base .. 'lanes:rules', record.group .. ':pause') == '1'
 end
 
 local function admit(id, payload, record)

@@ -1,13 +1,18 @@
 -- Read the fields of a job that a listing shows (protocol §7).
 -- @include job_place
 -- @include kept_options
+-- @include lane_wait
 
+-- A pending job has a time only while its ordered lane waits for it.
 local function state_of(id, group, stored)
   local at = redis.call('ZSCORE', base .. 'active', id)
   if at then return 'active', at end
   at = redis.call('ZSCORE', base .. 'schedule', id)
   if at then return 'scheduled', at end
-  if place_of(id, group) then return 'pending', '' end
+  if place_of(id, group) then
+    local awaited, ends = lane_wait(group)
+    return 'pending', awaited == id and ends > now and string.format('%.0f', ends) or ''
+  end
   if redis.call('ZSCORE', base .. 'dead', id) then return 'dead', '' end
   return stored == 'awaiting_children' and stored or 'unknown', ''
 end
@@ -15,6 +20,7 @@ end
 local LISTED = {
   'state', 'group', 'payload', 'last_error', 'attempts', 'failures', 'stalled', 'died_ms', 'cancel', 'parent',
   'parent_queue', 'dedup', 'progress', 'progress_number', 'behind', 'started', 'own_id', 'waits', 'finished_ms', 'lane',
+  'hours',
 }
 local FIRST_OPTION = #LISTED + 1
 for _, name in ipairs({ 'lane_rule', 'in', 'at', 'expires_in', unpack(KEPT) }) do LISTED[#LISTED + 1] = name end

@@ -1,0 +1,74 @@
+"""`Hours`: the hours in which a job may start. `scheduling/` does the work, and is loaded when the first are made."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime, tzinfo
+
+from echomq.app.times import DaysOff, instant_ms
+from echomq.identity.errors import InvalidInputError
+from echomq.identity.minter import wall_clock_ms
+from echomq.identity.times import utc_datetime
+
+
+class Hours:
+    """The hours in which a job may start, for `during=`. They follow the local clock, and their end is not in them.
+
+    Args:
+        hours: Times of the 24-hour clock, such as `"09:00-17:00"` or `"09:00-12:00,13:00-17:00"`. Hours that pass
+            midnight, such as `"22:00-06:00"`, belong to the weekday on which they open.
+        tz: The time zone, as an IANA name or a `ZoneInfo`.
+        days: The weekday field of a cron line, such as `"mon-fri"`. Default: every day.
+        exclude: What to leave out, as for a schedule: dates, cron lines, or a calendar such as `holidays.US()`.
+            A calendar is read at once, for two years.
+
+    Raises:
+        InvalidInputError: They cannot be read, or do not open within two years.
+
+    Example:
+        ```python
+        from echomq import Hours
+        from tasks import send
+
+        office = Hours("09:00-17:00", days="mon-fri", tz="Asia/Tokyo")
+        send.options(during=office).enqueue("ada@example.org")
+        print("It goes out at", office.next_open())
+        ```
+    """
+
+    __slots__ = ("_stored",)
+
+    def __init__(
+        self, hours: str, /, *, tz: str | tzinfo, days: str = "*", exclude: DaysOff | Sequence[DaysOff] = ()
+    ) -> None:
+        from echomq.scheduling.hours_text import stored_hours
+
+        self._stored = stored_hours(hours, days, tz, exclude)
+        self.next_open()
+
+    def __repr__(self) -> str:
+        from echomq.scheduling.hours_text import hours_words
+
+        return f"<hours {hours_words(self._stored)}>"
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Hours) and self._stored == other._stored
+
+    def __hash__(self) -> int:
+        return hash(self._stored)
+
+    def next_open(self, at: datetime | None = None) -> datetime:
+        """Return `at` if they are open then, and otherwise when they next open, in their zone. Default: now."""
+        from echomq.scheduling.hours_opening import opening_ms
+        from echomq.scheduling.hours_text import parts_of
+        from echomq.scheduling.time_zones import zone
+
+        at_ms = wall_clock_ms() if at is None else instant_ms("at", at)
+        return utc_datetime(opening_ms(self._stored, at_ms)).astimezone(zone(parts_of(self._stored)[2]))
+
+
+def stored_text(keyword: str, value: Hours) -> str:
+    """Check the option `during`, and return its text for the envelope."""
+    if not isinstance(value, Hours):
+        raise InvalidInputError(f"{keyword} must be like Hours('09:00-17:00', tz='Asia/Tokyo'), not {value!r:.200}")
+    return value._stored  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (no name for users)

@@ -1,0 +1,39 @@
+-- An ordered lane waits for a job that is to run again (protocol §6). The job is pending, and the lane has a pause
+-- whose field is `<id> <ms that the job adds to any other pause>`, and then ` retry` if the job has failed.
+-- pause_lane.lua begins such a wait.
+-- @include now
+-- @include key_prefix
+-- @include best_effort
+-- @include wake
+
+-- Return the job that a lane waits for, when the wait ends, and the other two parts of the field; or nil.
+local function lane_wait(group)
+  local field = group and best_effort('HGET', base .. 'lanes:rules', group .. ':pause')
+  local id, added, kind = string.match(field or '', '^(%w+) (%d+)(.*)$')
+  local ends = id and tonumber(best_effort('ZSCORE', base .. 'resting', group) or nil)
+  if ends then return id, ends, tonumber(added), kind end
+end
+
+local function write_pause(group, ends, id, added, kind)
+  local field = id and added > 0 and string.format('%s %.0f%s', id, added, kind) or '1'
+  redis.call('HSET', base .. 'lanes:rules', group .. ':pause', field)
+  redis.call('ZADD', base .. 'resting', string.format('%.0f', ends), group)
+  wake_if_first(base .. 'resting', group)
+end
+
+-- If the lane waits for this job, let it wait until `due` instead, and return true. Another pause keeps its end.
+-- As after any pause, it is `promote` that opens the lane.
+local function move_lane_wait(group, id, due)
+  local awaited, ends, added, kind = lane_wait(group)
+  if awaited ~= id then return false end
+  local without_job = math.max(ends - added, now)
+  write_pause(group, math.max(due, without_job), id, due - without_job, kind)
+  best_effort('HSET', base .. 'job:' .. id, 'due_ms', string.format('%.0f', math.max(due, now)))
+  return true
+end
+
+-- Call when jobs have left a lane: it does not wait for one that is gone.
+local function end_wait_for_gone_job(group)
+  local id, ends, added = lane_wait(group)
+  if id and not redis.call('ZSCORE', base .. 'g:' .. group .. ':pending', id) then write_pause(group, ends - added) end
+end

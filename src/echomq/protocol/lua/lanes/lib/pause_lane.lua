@@ -1,0 +1,20 @@
+-- Stop claims from a lane until a time (protocol §6). Of two such pauses, the later end counts. The caller has called
+-- check_lane_types and check_rule_types. For a pause without an end, see lane_pause.lua.
+-- @include lane_rules
+-- @include lane_wait
+
+-- With an `id` and a `kind`, the lane waits for that job, as lane_wait.lua describes.
+local function pause_lane(group, ends, id, kind)
+  local before = lane_claimable(group)
+  -- The first pause replaces the rest of a spent rate, which the next claim finds again.
+  local is_paused = redis.call('HEXISTS', rules, group .. ':pause') == 1
+  local was = math.max(is_paused and tonumber(redis.call('ZSCORE', base .. 'resting', group) or nil) or 0, now)
+  if ends > was then
+    write_pause(group, ends, id, ends - was, kind)
+  else
+    local awaited, _, added, its_kind = lane_wait(group)
+    write_pause(group, was, awaited, math.min(added or 0, was - ends), its_kind)
+  end
+  list_lane(group)
+  update_ring(group, before)
+end

@@ -1,0 +1,43 @@
+"""Finds when hours are next open. They follow the local clock. For their stored text, see `hours_text.py`."""
+
+from __future__ import annotations
+
+from functools import lru_cache, partial
+from typing import Final
+
+from echomq.identity.errors import InvalidInputError
+from echomq.scheduling.cron_matching import CronLine, cron_line
+from echomq.scheduling.cron_syntax import parse_cron
+from echomq.scheduling.exclusions import exclusions
+from echomq.scheduling.hours_text import hours_words, parts_of, span_of
+from echomq.scheduling.time_zones import zone
+from echomq.scheduling.wall_clock import DAY, first_reading
+
+_SEARCH_DAYS: Final = 2 * 366
+
+
+def opening_ms(stored: str, at_ms: int) -> int:
+    """Return `at_ms` if the hours are open then, and otherwise when they open. Raises `InvalidInputError`."""
+    return max(at_ms, _opening(stored, at_ms // 1_000) * 1_000)
+
+
+@lru_cache(maxsize=1_024)
+def _opening(stored: str, at: int) -> int:
+    """Cached, because the jobs of a backlog share their hours and the second in which they are claimed."""
+    hours, days, tz, days_off = parts_of(stored)
+    spans, line = sorted(map(span_of, hours.split(","))), cron_line(parse_cron(f"0 0 * * {days}"))
+    last_day = at // DAY + _SEARCH_DAYS
+    if (found := first_reading(zone(tz), at, partial(_first_wall, spans, line, days_off, last_day))) is None:
+        raise InvalidInputError(f"the hours {hours_words(stored):.200} do not open within two years: exclude less")
+    return found
+
+
+def _first_wall(spans: list[tuple[int, int]], line: CronLine, days_off: str, last_day: int, wall: int) -> int | None:
+    for day in range(wall // DAY - 1, last_day):  # yesterday's hours may last into today
+        for opens, closes in spans if line.times_on(day) else ():
+            first = max(wall, day * DAY + opens)
+            allowed = exclusions(days_off).first_allowed(first) if days_off else first
+            if allowed is None or allowed < day * DAY + closes:
+                return allowed
+            wall = allowed
+    return None

@@ -1,0 +1,108 @@
+"""Turns the hours and days that people type into stored text: `09:00-17:00;mon-fri;Europe/Berlin;<exclusions>`.
+
+`hours_opening.py` finds when they are open. For the class that users see, see `app/client/hours.py`.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from typing import Final
+
+from echomq.identity.errors import InvalidInputError
+from echomq.identity.minter import wall_clock_ms
+from echomq.protocol.limits import MAX_HOURS, within
+from echomq.scheduling.cron_syntax import parse_new_cron
+from echomq.scheduling.exclude_option import parse_exclude, with_calendars
+from echomq.scheduling.time_zones import zone_name
+from echomq.scheduling.wall_clock import DAY
+
+_HOUR: Final = 3_600
+_DASHES: Final = re.compile("[\u2010-\u2015\u2212]")
+_SPAN: Final = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])-([01]?[0-9]|2[0-3]|24(?=:00)):([0-5][0-9])")
+
+
+def stored_hours(hours: object, days: object, tz: object, exclude: object) -> str:
+    """Check the arguments of `Hours`, and return their stored text. Raises `InvalidInputError`."""
+    if not isinstance(hours, str):
+        raise InvalidInputError(f"hours must be a text such as '09:00-17:00', not {hours!r:.80}")
+    if not isinstance(days, str):
+        raise InvalidInputError(f"days must be a text such as 'mon-fri' or 'sat,sun', not {days!r:.80}")
+    typed = _spans(within("hours", hours, MAX_HOURS)), _days(within("days", days, MAX_HOURS))
+    days_off, calendars = parse_exclude(exclude)
+    if calendars:
+        days_off = with_calendars(days_off, calendars, wall_clock_ms())
+    return ";".join((*typed, zone_name(tz), days_off))
+
+
+def parts_of(stored: str) -> list[str]:
+    """Return the hours, days, zone and exclusions of a stored text. What it lacks is empty."""
+    return [*stored.split(";", 3), "", "", ""][:4]
+
+
+def hours_words(stored: str) -> str:
+    """Write stored hours for people: `09:00-17:00 on mon-fri in Europe/Berlin`."""
+    hours, days, tz, days_off = parts_of(stored)
+    return f"{hours}{'' if days == '*' else f' on {days}'} in {tz}{', with exclusions' if days_off else ''}"
+
+
+def span_of(text: str) -> tuple[int, int]:
+    """Return when one span opens and closes, in seconds from the midnight before it opens."""
+    if (match := _SPAN.fullmatch(text)) is None:
+        raise InvalidInputError(
+            f"hours has {text!r:.80}: write two times of the 24-hour clock with their minutes, as in '09:00-17:00', "
+            "'22:00-06:00' or '09:00-12:00,13:00-17:00'"
+        )
+    opens, closes = (int(match[at]) * _HOUR + int(match[at + 1]) * 60 for at in (1, 3))
+    if opens == closes:
+        raise InvalidInputError(f"hours has {text!r}, which ends as it begins: the whole day is '00:00-24:00'")
+    return opens, closes if closes > opens else closes + DAY
+
+
+@lru_cache(maxsize=1_024)
+def _spans(typed: str) -> str:
+    spans = {text: span_of(text) for text in _tidied(typed).split(",")}
+    for text, (opens, closes) in spans.items():
+        _refuse_twelve_hour_clock(text, opens, closes)
+    return ",".join(_written(*each) for each in sorted(set(spans.values())))
+
+
+def _refuse_twelve_hour_clock(text: str, opens: int, closes: int) -> None:
+    """Refuse `9:00-5:00` and `1:00-5:00`. Only a 24-hour clock has a zero before the hour, or an hour over 12."""
+    first, last = (time.partition(":")[0] for time in text.split("-"))
+    if not (1 <= int(first) <= 12 and 1 <= int(last) <= 12):
+        return
+    noon = 12 * _HOUR
+    if closes > DAY and not last.startswith("0"):
+        by_day = _written(opens, closes % noon + noon)
+        as_typed = _written(opens, closes) if int(last) < 10 else f"{_written(opens, DAY)},{_written(0, closes)}"
+    elif closes < DAY and opens < 7 * _HOUR and not first.startswith("0"):
+        by_day, as_typed = _written(opens + noon, closes + noon), _written(opens, closes)
+    else:
+        return
+    raise InvalidInputError(
+        f"hours has {text!r}, which may be of a twelve-hour clock: write {by_day!r} if it is, and {as_typed!r} if not"
+    )
+
+
+def _written(opens: int, closes: int) -> str:
+    ends = (opens, closes if closes == DAY else closes % DAY)
+    return "-".join(f"{each // _HOUR:02}:{each // 60 % 60:02}" for each in ends)
+
+
+@lru_cache(maxsize=1_024)
+def _days(typed: str) -> str:
+    field = _tidied(typed)
+    try:
+        if len(field.split()) == 1:
+            return parse_new_cron(f"0 0 * * {field}").split()[-1].lower()
+    except InvalidInputError:
+        pass  # its message is about a whole line
+    raise InvalidInputError(
+        f"days is {typed!r:.80}: write the weekday field of a cron line, as in 'mon-fri', 'sat,sun' or '*'"
+    )
+
+
+def _tidied(typed: str) -> str:
+    """Make every dash a hyphen, and drop the blanks around hyphens and commas."""
+    return re.sub(" ?([-,]) ?", r"\1", " ".join(_DASHES.sub("-", typed).split()))
