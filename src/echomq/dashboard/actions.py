@@ -13,7 +13,7 @@ from echomq.app.inspect.actions import Action, FoundJob
 from echomq.app.inspect.error_parts import headline
 from echomq.app.inspect.lanes import id_of_lane
 from echomq.app.inspect.queue_names import all_queues
-from echomq.dashboard import edit_and_resend, lane_settings, queue_settings, signal_form
+from echomq.dashboard import backfill_form, edit_and_resend, lane_settings, queue_settings, signal_form
 from echomq.dashboard.job_filter import FIELDS, chosen_times, job_filter
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
@@ -63,6 +63,7 @@ _DONE: Final = {
     "pause-schedule": "The schedule is paused.",
     "resume-schedule": "The schedule goes on at its next slot.",
     "run-schedule": "Sent {} from the schedule.",
+    "backfill-schedule": "Sent {} for past slots.",
 }
 
 
@@ -73,6 +74,8 @@ def ask(visit: Visit) -> Page:
     if do == "run-schedule":
         text = html("<p>This sends one extra job now. The next run stays as it is.</p>")
         return _question(visit, f"Run {name} now?", text, "Run it now", "Wait for its time")
+    if do == backfill_form.ACTION:
+        return _backfill_question(visit)
     if do == "copy":
         return _question(visit, "Run a changed copy", edit_and_resend.form(visit), "Run the copy", "Go back")
     if do == signal_form.ACTION:
@@ -102,7 +105,14 @@ def ask(visit: Visit) -> Page:
 
 
 def warning(visit: Visit) -> Page | None:
-    """Return a second question, if the answer to the first would delete jobs, or the first again to correct it."""
+    """Return a second question, if the answer to the first would send or delete jobs, or the first to correct it."""
+    if visit.param("do") == backfill_form.ACTION and not visit.param("sure"):
+        try:
+            chosen = backfill_form.chosen(visit)
+        except InvalidInputError as error:
+            return replace(_backfill_question(visit, error), status=400)
+        yes = f"Send {counted(len(chosen.intervals), 'job')}"
+        return _question(visit, f"{yes} of {short(chosen.name)}?", backfill_form.summary(chosen), yes, "Send none")
     if visit.param("do") == signal_form.ACTION and (mistake := signal_form.mistake(visit)):
         return replace(_signal_question(visit, mistake), status=400)
     if visit.param("do") != queue_settings.ACTION or (found := queue_settings.warning(visit)) is None:
@@ -117,7 +127,7 @@ def act(visit: Visit) -> str:
     do = visit.param("do")
     if do not in _DONE:
         raise InvalidInputError(f"there is no action {do!r:.60}; there are: {', '.join(_DONE)}")
-    names = (*FIELDS, *lane_settings.FIELDS, *queue_settings.FIELDS, "job", "id", "signal")
+    names = (*FIELDS, *lane_settings.FIELDS, *queue_settings.FIELDS, *backfill_form.FIELDS, "job", "id", "signal")
     given = [(name, value) for name in names for value in visit.values(name) if value]
     what = " ".join([do, *(f"{name}={cut(value)!r}" for name, value in given)])
     try:
@@ -163,6 +173,8 @@ def _change(visit: Visit, do: str) -> int:
     if do == signal_form.ACTION:
         signal_form.send(visit)
         return 1
+    if do == backfill_form.ACTION:
+        return backfill_form.send(visit)
     queue = mq.queue_name(visit.param("queue"))
     verb, _, kind = do.partition("-")
     if kind == "schedule":
@@ -217,6 +229,11 @@ def _which(visit: Visit, chosen: Sequence[FoundJob]) -> Html:
     return html(
         "<dl>{}</dl>", join(html("<dt>{}</dt><dd>{}</dd>", name, cut(text)) for name, text in facts.items() if text)
     )
+
+
+def _backfill_question(visit: Visit, mistake: InvalidInputError | None = None) -> Page:
+    title = f"Backfill {short(visit.param('name'))}"
+    return _question(visit, title, backfill_form.form(visit, mistake), "Count the slots", "Go back")
 
 
 def _signal_question(visit: Visit, mistake: str | None = None) -> Page:

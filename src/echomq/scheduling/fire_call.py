@@ -13,7 +13,7 @@ from echomq.protocol.validation import MAX_MS
 from echomq.protocol.verbs.cron import CronFired, Occurrence
 from echomq.scheduling.missed_runs import DueRun, due_run, schedule_times
 from echomq.scheduling.occurrence_payload import payload_for_slot
-from echomq.scheduling.outdated_slots import current_slot, stored_slot, utc_offset_ms
+from echomq.scheduling.outdated_slots import current_slot, slot_before, stored_slot, utc_offset_ms
 
 _SLOTS_PER_CALL: Final = 25
 
@@ -38,15 +38,11 @@ def fire_call(
     slots, rest = step.slots[:_SLOTS_PER_CALL], step.slots[_SLOTS_PER_CALL:]
     # The rest stays due, unless the first occurrence would overlap it anyway.
     next_ms, skipped = (rest[0], 0) if rest and definition.overlap == "allow" else (step.next_ms, len(rest))
-    occurrences = tuple(
-        Occurrence(
-            mint(),
-            slot,
-            due_ms if slot == slot_ms else times.due_ms(slot),
-            payload_for_slot(definition.template, slot, definition.expires_in_ms) or definition.template,
-        )
-        for slot in slots
-    )
+    occurrences: list[Occurrence] = []
+    for slot in slots:
+        since_ms = slot_before(entry, definition, times.slots, slot)
+        payload = payload_for_slot(definition.template, since_ms, slot, definition.expires_in_ms) or definition.template
+        occurrences.append(Occurrence(mint(), slot, due_ms if slot == slot_ms else times.due_ms(slot), payload))
     return store.fire(
         entry,
         occurrences,

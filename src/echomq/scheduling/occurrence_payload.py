@@ -1,4 +1,4 @@
-"""Builds an occurrence's payload by adding its slot to the schedule's template (protocol §13)."""
+"""Builds an occurrence's payload by adding its interval to the schedule's template (protocol §13)."""
 
 from __future__ import annotations
 
@@ -15,8 +15,10 @@ class _Envelope(msgspec.Struct):
 _decode: Final = msgspec.json.Decoder(_Envelope).decode
 
 
-def payload_for_slot(template: bytes, slot_ms: int, expires_in_ms: int | None = None) -> bytes | None:
-    """Return the template with `slot_ms` added, and `expires_ms` if `expires_in_ms` is given.
+def payload_for_slot(
+    template: bytes, since_ms: int | None, slot_ms: int, expires_in_ms: int | None = None, *, backfilled: bool = False
+) -> bytes | None:
+    """Return the template with `slot_ms` added, and `since_ms` and `expires_ms` if there are any.
 
     Returns None if the template is not in our format: those registered by other clients are enqueued unchanged.
     """
@@ -25,6 +27,8 @@ def payload_for_slot(template: bytes, slot_ms: int, expires_in_ms: int | None = 
             return None
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return None
+    due = ',"at_ms":null,"delay_ms":0' if backfilled else ""  # it is due when it is sent, and not at its slot
+    since = "" if since_ms is None else f',"since_ms":{since_ms}'
     expires = "" if expires_in_ms is None else f',"expires_ms":{slot_ms + expires_in_ms}'
     # Append at the end, because the last of two duplicate JSON keys wins.
-    return template.rstrip()[:-1] + f',"slot_ms":{slot_ms}{expires}}}'.encode()
+    return template.rstrip()[:-1] + f'{due}{since},"slot_ms":{slot_ms}{expires}}}'.encode()

@@ -10,6 +10,7 @@ from echomq.identity.times import utc_datetime
 from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleHistory, ScheduleKind, ScheduleRecord
 from echomq.scheduling.missed_runs import ScheduleTimes, schedule_times
 from echomq.scheduling.time_zones import zone
+from echomq.scheduling.timetable import Timetable
 
 CLOCK_SLACK_MS: Final = 2_000
 """A clock that goes back by less than this is simply waited for."""
@@ -64,6 +65,19 @@ def stored_slot(entry: ScheduleRecord) -> int | None:
     if entry.kind is ScheduleKind.REPEAT or (history.slot_ms is None and not history.waits_for):
         return entry.next_ms
     return history.slot_ms
+
+
+def timetable_of(entry: ScheduleRecord, definition: ScheduleDefinition) -> Timetable:
+    """Return a record's timetable, even if it has no next slot for a period to be counted from."""
+    return Timetable.of(definition, stored_slot(entry) or entry.history.last_slot_ms or definition.start_ms or 0)
+
+
+def slot_before(entry: ScheduleRecord, definition: ScheduleDefinition, table: Timetable, slot_ms: int) -> int:
+    """Return where a slot's interval starts. With `after_end` no slot is fixed, so it is that of the last run."""
+    if not definition.after_end:
+        return table.before(slot_ms)
+    last_ms = entry.history.last_slot_ms
+    return max(slot_ms - table.shortest_ms(), 0) if last_ms is None else min(last_ms, slot_ms)
 
 
 def corrected(entry: ScheduleRecord, now_ms: int) -> ScheduleRecord:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import MAXYEAR, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
+from typing import Final
 
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.times import utc_datetime
@@ -15,6 +16,8 @@ from echomq.scheduling.in_words import exclusion_words, line_words, period_words
 from echomq.scheduling.next_run import CronSlots, ParsedLine, PeriodSlots, parsed_lines
 from echomq.scheduling.time_zones import offsets_of, zone
 from echomq.scheduling.wall_clock import DAY, SEARCH_DAYS, first_reading, instant_of, next_clock_change, offset_at
+
+_LOOK_BACK_MS: Final = 3_600_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +64,13 @@ class Timetable:
         """Return the first slot after `at_ms`, or None if there is none within fifty years."""
         slot_ms = self._slots.after(at_ms)
         return self._past_exclusions(slot_ms) if self.exclude and slot_ms is not None else slot_ms
+
+    def before(self, at_ms: int) -> int:
+        """Return the last slot before `at_ms`, or `at_ms` itself if there is none since 1970."""
+        if self.every_ms is None or self.exclude:
+            return _slot_before(self, at_ms)
+        slot_ms = at_ms - 1 - (at_ms - 1 - self.base_ms) % self.every_ms
+        return slot_ms if slot_ms > 0 else at_ms
 
     def is_slot(self, at_ms: int) -> bool:
         return self._slots.after(at_ms - 1) == at_ms and self.first_allowed(at_ms) == at_ms
@@ -130,6 +140,26 @@ class Timetable:
                     searched[time_ms].append(kind)
             slot_ms, last_day = slots.after(allowed_ms - 1), day
         return None
+
+
+@lru_cache(maxsize=256)
+def _slot_before(table: Timetable, at_ms: int) -> int:
+    """Look back in doubling steps, then halve what is left. Cached, because many schedules share a line and a slot."""
+
+    def first_after(after_ms: int) -> int:
+        return min(table.after(max(after_ms, 0)) or at_ms, at_ms)
+
+    step_ms = table.every_ms or _LOOK_BACK_MS
+    while (found_ms := first_after(at_ms - step_ms - 1)) == at_ms:
+        if step_ms > at_ms:
+            return at_ms
+        step_ms *= 2
+    latest_ms = at_ms - 1  # the slot is from `found_ms` to `latest_ms`
+    while (following_ms := first_after(found_ms)) < at_ms:
+        middle_ms = (following_ms + latest_ms) // 2
+        later_ms = first_after(middle_ms)
+        found_ms, latest_ms = (later_ms, latest_ms) if later_ms < at_ms else (following_ms, middle_ms)
+    return found_ms
 
 
 @lru_cache(maxsize=4_096)

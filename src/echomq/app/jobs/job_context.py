@@ -170,6 +170,24 @@ class JobContext(Resumable):
         return utc_datetime(self._envelope.slot_ms)
 
     @property
+    def interval(self) -> tuple[datetime, datetime]:
+        """The schedule's slot before this run's, and this run's `slot`, in UTC: the time that the run should cover.
+
+        Raises `InvalidInputError` if no schedule created the job.
+        """
+        since_ms, slot_ms = self._envelope.since_ms, self._envelope.slot_ms
+        if slot_ms is None:
+            raise InvalidInputError(
+                f"job {self.id} has no interval, since no schedule made it: use run_now or backfill"
+            )
+        if since_ms is None:
+            raise InvalidInputError(
+                f"job {self.id} has no interval, since the process that made it has an older EchoMQ or lacks the "
+                "schedule's time zone: upgrade that, and backfill the slot"
+            )
+        return utc_datetime(since_ms), utc_datetime(slot_ms)
+
+    @property
     def enqueued(self) -> datetime:
         """When the job was sent, or made by its schedule, in UTC."""
         return utc_datetime(unix_ms(self._claimed.id))

@@ -181,11 +181,12 @@ _BEGINNING: Final = re.compile(rb'\s*\{\s*"v"\s*:\s*\d+\s*,\s*"job"\s*:\s*("(?:[
 def first_due_ms(job_id: str, sent: Envelope) -> int | None:
     """Return when a job was first due: at its slot, its `at`, or when its id was minted plus its delay.
 
-    It is unknown if the payload may have replaced that of a job due at another time.
+    It is unknown if the payload may have replaced that of a job due at another time. A backfilled job has both a slot
+    and a delay, and the delay counts.
     """
     if sent.at_ms is False:
         return None
-    if isinstance(sent.slot_ms, int):
+    if isinstance(sent.slot_ms, int) and sent.delay_ms is None:
         return sent.slot_ms
     minted_ms = unix_ms(job_id)
     if isinstance(sent.at_ms, int):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import cached_property
@@ -105,6 +106,16 @@ class JobSchedule(Schedule, Generic[P, R]):
         """Async version of `run_now`."""
         self.mq.checked_queue(self.queue)
         return cast("Job[R]", await super().arun_now())
+
+    def backfill(self, start: datetime, end: datetime, *, at_once: int = 1) -> Sequence[Job[R]]:
+        """Send a job for each past slot, with the registered arguments: see `Schedule.backfill`."""
+        self.mq.checked_queue(self.queue)
+        return cast("Sequence[Job[R]]", super().backfill(start, end, at_once=at_once))
+
+    async def abackfill(self, start: datetime, end: datetime, *, at_once: int = 1) -> Sequence[Job[R]]:
+        """Async version of `backfill`."""
+        self.mq.checked_queue(self.queue)
+        return cast("Sequence[Job[R]]", await super().abackfill(start, end, at_once=at_once))
 
     def plan(self, args: tuple[object, ...], kwargs: dict[str, object], owner: str = "") -> Plan[Registered]:
         """Return the plan that registers the schedule. `owner` is the package that declares it."""

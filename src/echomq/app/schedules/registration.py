@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Final
@@ -150,6 +151,7 @@ def _catch_up(
     """Return the call that fires the old timing's due slots by the new rules, or None if those allow no run."""
     from echomq.scheduling.fire_call import fire_call
     from echomq.scheduling.occurrence_payload import payload_for_slot
+    from echomq.scheduling.outdated_slots import timetable_of
 
     before = old.definition
     assert before is not None
@@ -158,7 +160,8 @@ def _catch_up(
     if old.kind is ScheduleKind.REPEAT:
         if new.catch_up == "skip":
             return None
-        payload = payload_for_slot(new.template, newest_ms, new.expires_in_ms) or new.template
+        since_ms = timetable_of(old, before).before(newest_ms)
+        payload = payload_for_slot(new.template, since_ms, newest_ms, new.expires_in_ms) or new.template
         return store.fire_plain(old.name, old.score or "", mint(), payload, before.template)
     rules = replace(
         before,
@@ -206,14 +209,18 @@ def resume(store: ScheduleStore, name: str) -> Plan[bool]:
 def run_now(store: ScheduleStore, name: str) -> Plan[tuple[str, str, bool]]:
     """Enqueue an extra occurrence. Return its id, its job's name, and whether an existing job held the dedup key."""
     from echomq.scheduling.occurrence_payload import payload_for_slot
+    from echomq.scheduling.outdated_slots import slot_before, timetable_of
 
     for _ in range(_TRIES):
         records: ScheduleRecords = yield store.look(name)
         entry, definition = registered(store.queue, name, records)
-        payload = payload_for_slot(definition.template, records.now_ms, definition.expires_in_ms) or definition.template
+        template, since_ms = definition.template, None
+        with suppress(InvalidInputError):  # a host that cannot read the timing still runs the job, without an interval
+            since_ms = slot_before(entry, definition, timetable_of(entry, definition), records.now_ms)
+        payload = payload_for_slot(template, since_ms, records.now_ms, definition.expires_in_ms) or template
         verdict, job_id = yield cron.run(store.queue, entry, mint(), payload)
         if verdict in (cron.ManualRun.ADMITTED, cron.ManualRun.HELD):
-            return job_id, name_in(definition.template, len(definition.template)) or "", verdict is cron.ManualRun.HELD
+            return job_id, name_in(template, len(template)) or "", verdict is cron.ManualRun.HELD
     raise _kept_changing(name)
 
 

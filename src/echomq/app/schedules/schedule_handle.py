@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import MAXYEAR, datetime, timedelta
@@ -14,9 +14,11 @@ from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
 from echomq.app.payload.encoding import Envelope, name_in
 from echomq.app.schedules.registration import datetime_of, pause, registered, resume, run_now
+from echomq.app.times import instant_ms
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
+from echomq.protocol.replies import Admission
 from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleKind, ScheduleRecord, ScheduleRecords
 from echomq.protocol.schedule_store import ScheduleClock, ScheduleStore, server_clock
 from echomq.protocol.validation import integer
@@ -25,6 +27,7 @@ from echomq.protocol.views import schedule_view
 
 if TYPE_CHECKING:
     from echomq.app.inspect.jobs import JobInfo
+    from echomq.app.schedules.backfill import Backfill
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,6 +226,35 @@ class Schedule:
         """Async version of `run_now`."""
         job_id, job, duplicate = await self.mq.arun(run_now(self._store(), self.name))
         return Job(job_id, job, self.queue, duplicate, self.mq)
+
+    def backfill(self, start: datetime, end: datetime, *, at_once: int = 1) -> Sequence[Job[object]]:
+        """Send a job for each past slot from `start` up to but without `end`, and return their handles.
+
+        They start oldest first, `at_once` at a time, in the lane `backfill:<name>`. If the schedule has a lane, they go
+        there instead, under its limits and with the lowest priority. For a slot that still waits or runs from an
+        earlier backfill, that job is returned, with `duplicate` set. The next run and the run count do not change.
+
+        Raises:
+            InvalidInputError: A time is naive, `end` is not after `start`, there are more than 10,000 slots, or the
+                schedule has `after_end` or does not exist.
+        """
+        self.mq.warn_on_a_loop("backfill")
+        return self.mq.run(self._sent(_backfill(self._store(), self.name, start, end, at_once)))
+
+    async def abackfill(self, start: datetime, end: datetime, *, at_once: int = 1) -> Sequence[Job[object]]:
+        """Async version of `backfill`."""
+        return await self.mq.arun(self._sent(_backfill(self._store(), self.name, start, end, at_once)))
+
+    def _sent(self, plan: Plan[Backfill]) -> Plan[list[Job[object]]]:
+        found = yield from plan
+        job, answers = found.job, (yield from found.send(events=self.mq.events))
+        return [Job(each.id, job, found.queue, each.verdict is Admission.DUPLICATE, self.mq) for each in answers]
+
+
+def _backfill(store: ScheduleStore, name: str, start: datetime, end: datetime, at_once: int) -> Plan[Backfill]:
+    from echomq.app.schedules.backfill import planned
+
+    return planned(store, name, instant_ms("start", start), instant_ms("end", end), at_once)
 
 
 def preview(store: ScheduleStore, name: str, count: int) -> Plan[list[datetime]]:

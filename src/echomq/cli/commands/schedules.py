@@ -1,4 +1,4 @@
-"""`echomq schedules`: list schedules, or run, pause, resume or remove one."""
+"""`echomq schedules`: list schedules, or run, backfill, pause, resume or remove one."""
 
 from __future__ import annotations
 
@@ -47,6 +47,12 @@ def schedules(
     ] = None,
     count: Next = None,
     now: Annotated[bool, typer.Option("--now", help="Run it once now, besides its regular runs.")] = False,
+    backfill: Annotated[
+        tuple[str, str] | None, typer.Option(metavar="FROM TO", help="Run each past slot from FROM until before TO.")
+    ] = None,
+    at_once: Annotated[
+        int | None, typer.Option(metavar="N", parser=integer(1), help="How many jobs of --backfill run at a time: 1.")
+    ] = None,
     pause: Annotated[bool, typer.Option("--pause", help="Pause the schedule.")] = False,
     resume: Annotated[bool, typer.Option("--resume", help="Resume from the next slot.")] = False,
     remove: Annotated[bool, typer.Option("--remove", "--cancel", help="Delete it; its jobs so far are kept.")] = False,
@@ -65,6 +71,8 @@ def schedules(
 
     The next to run comes first, and times are in each schedule's zone. `echomq send` creates and changes schedules.
 
+    FROM and TO are times such as 2026-03-01, 'monday 9:00' or now, or spans ago such as 7d. A day alone is its start.
+
     If your app registers a schedule at startup, it will come back after --remove: delete
     it from the code too, or use --pause, which survives restarts.
 
@@ -76,6 +84,7 @@ def schedules(
       echomq schedules
       echomq schedules mail digest --next 10
       echomq schedules mail digest --now
+      echomq schedules mail digest --backfill 2026-03-01 2026-04-01
       echomq schedules mail digest --pause
       echomq schedules mail digest --resume
       echomq schedules mail digest --remove
@@ -88,16 +97,20 @@ def schedules(
     from echomq.protocol.composition import together
     from echomq.protocol.schedule_store import ScheduleStore
 
-    action = chosen_action({"--next": count, "--now": now, "--pause": pause, "--resume": resume, "--remove": remove})
+    flags = {"--next": count, "--now": now, "--backfill": backfill, "--pause": pause, "--resume": resume}
+    action = chosen_action({**flags, "--remove": remove})
+    if at_once and not backfill:
+        raise InvalidInputError("--at-once needs --backfill: use that, or leave --at-once out")
     if action and name is None:
-        raise InvalidInputError(
-            f"{action} acts on one schedule: echomq schedules {queue or 'QUEUE'} NAME {action} {count or ''}".rstrip()
-        )
-    with connected(url, fence, wire, mints=now) as conn:
+        usage = f"echomq schedules {queue or 'QUEUE'} NAME {action} {'FROM TO' if backfill else count or ''}"
+        raise InvalidInputError(f"{action} acts on one schedule: {usage.rstrip()}")
+    with connected(url, fence, wire, mints=now or bool(backfill)) as conn:
         queues = known_queues(conn, [queue] if queue else [])
         if action and queue and name is not None and count is None:
-            act = {"--now": _run_now, "--pause": _pause, "--resume": _resume, "--remove": _remove}[action]
-            outcome, sentence = act(conn, queue, name)
+            acts = {"--now": _run_now, "--pause": _pause, "--resume": _resume, "--remove": _remove}
+            outcome, sentence = (
+                _backfill(conn, queue, name, backfill, at_once or 1) if backfill else acts[action](conn, queue, name)
+            )
             about: dict[str, object] = {
                 "queue": queue,
                 "recurrence": name,
@@ -206,6 +219,32 @@ def _run_now(conn: Connector, queue: str, name: str) -> tuple[dict[str, object],
         job_id = conn.mint()
         conn.run(jobs.enqueue(queue, job_id, template))
     return {"outcome": "admitted", "job": job_id}, f"schedule {name} of queue {queue} runs now, as {job_id}"
+
+
+def _backfill(
+    conn: Connector, queue: str, name: str, typed: tuple[str, str], at_once: int
+) -> tuple[dict[str, object], str]:
+    from echomq.app.schedules.backfill import planned, typed_ms
+    from echomq.cli.schedule_report import zone_or_utc
+    from echomq.identity.instants import in_zone
+    from echomq.protocol.replies import Admission
+    from echomq.protocol.schedule_store import ScheduleStore
+
+    listed = _named(conn, queue, name)
+    zone = zone_or_utc(listed.view.record.get("tz") or chosen_app.zone())
+    start_ms, end_ms = (typed_ms("--backfill", each, utc_datetime(listed.now_ms).astimezone(zone)) for each in typed)
+    found = conn.run(planned(ScheduleStore(queue), name, start_ms, end_ms, at_once))
+    jobs = [
+        {"job": each.id, "slot_ms": slot_ms, "duplicate": each.verdict is Admission.DUPLICATE}
+        for each, (_, slot_ms) in zip(conn.run(found.send()), found.intervals, strict=True)
+    ]
+    added = sum(not each["duplicate"] for each in jobs)
+    outcome: dict[str, object] = {"outcome": "backfilled", "lane": found.lane, "added": added, "jobs": jobs}
+    if not jobs:
+        return outcome, f"schedule {name} of queue {queue} has no past slot in that range"
+    first, last = (in_zone(utc_datetime(found.intervals[at][1]), zone) for at in (0, -1))
+    sent = f"schedule {name} of queue {queue} sent {counted(added, 'job')} to lane {found.lane}, for {first} to {last}"
+    return outcome, sent if added == len(jobs) else f"{sent}; {counted(len(jobs) - added, 'slot')} had one already"
 
 
 def _pause(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], str]:

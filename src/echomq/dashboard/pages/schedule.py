@@ -10,7 +10,7 @@ from echomq.app.inspect.jobs import JobInfo
 from echomq.app.inspect.schedule_runs import last_runs
 from echomq.app.inspect.why import without_utc
 from echomq.app.schedules.schedule_handle import ScheduleInfo, preview, schedule_info
-from echomq.dashboard import page_parts, run_history
+from echomq.dashboard import backfill_form, page_parts, run_history
 from echomq.dashboard.arguments import arguments
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
@@ -59,11 +59,12 @@ def page(visit: Visit) -> Page:
     paused = page_parts.note("Its queue is paused.", "It makes no job until that is resumed.", bad=False)
     skipped = f"So far it has skipped {counted(info.skipped, 'run')}." if info.skipped else None
     jobs = link(visit.url("jobs", queue=queue, name=info.job), "Its jobs")
+    backfill = page_parts.button(visit, "Backfill", name, "ask", backfill_form.ACTION, queue=queue, name=name)
     body = html(
         '<div class="head"><p class="typed">{}</p><div class="acts">{}</div></div>{}{}'
         '<div class="job typed"><div>{}{}{}</div><div>{}</div></div>{}',
         page_parts.sentence(cut(info.text or "its record cannot be read", 600)),
-        schedules.buttons(visit, info),
+        schedules.buttons(visit, info) + (backfill if definition and not definition.after_end else Html()),
         page_parts.note("Its last run is retrying.", skipped) if info.last_retrying else None,
         paused if found.queue_paused else None,
         section("Arguments", html('<pre class="box">{}</pre>', given) if given else empty("None.")),

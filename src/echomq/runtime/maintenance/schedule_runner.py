@@ -28,7 +28,7 @@ from echomq.runtime.maintenance.schedule_review import ScheduleReview
 from echomq.runtime.periodic_loop import log
 from echomq.scheduling.fire_call import fire_call
 from echomq.scheduling.occurrence_payload import payload_for_slot
-from echomq.scheduling.timetable import is_readable
+from echomq.scheduling.timetable import Timetable, is_readable
 from echomq.wire import AsyncConnector
 
 PER_READ: Final = 10
@@ -143,8 +143,8 @@ class ScheduleRunner:
         """Build the call that fires a schedule, or return None if this host cannot."""
         try:
             if isinstance(due, Due):
-                slot_ms = _latest_slot(due, now_ms)
-                payload = None if slot_ms is None else payload_for_slot(due.template, slot_ms)
+                interval = _latest_interval(due, now_ms)
+                payload = None if interval is None else payload_for_slot(due.template, *interval)
                 return store.fire_plain(due.name, due.score, self._mint(), payload, due.template)
             entry, definition = due.entry, due.entry.definition
             if definition is None or not is_readable(definition):
@@ -166,9 +166,10 @@ def _name(due: Due | CronDue) -> str:
     return due.name if isinstance(due, Due) else due.entry.name
 
 
-def _latest_slot(due: Due, now_ms: int) -> int | None:
-    """Return the latest due slot of a fixed period, or None if the score is not a timestamp."""
+def _latest_interval(due: Due, now_ms: int) -> tuple[int, int] | None:
+    """Return the latest due slot of a fixed period, after the one before it. None if the score is not a timestamp."""
     if not (due.score.isascii() and due.score.isdigit()) or due.every_ms < 1:
         return None
     first = int(due.score)
-    return first + max(now_ms - first, 0) // due.every_ms * due.every_ms
+    slot_ms = first + max(now_ms - first, 0) // due.every_ms * due.every_ms
+    return Timetable(every_ms=due.every_ms, base_ms=first).before(slot_ms), slot_ms

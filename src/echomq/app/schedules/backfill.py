@@ -1,0 +1,111 @@
+"""A backfill: one job for each slot of a schedule in a past range. The schedule's record is only read."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime
+from itertools import pairwise
+from typing import Final
+
+from echomq.app.client.sender_events import announce_added, is_observed
+from echomq.app.payload.encoding import name_in
+from echomq.app.schedules.registration import registered
+from echomq.app.times import instant_ms
+from echomq.identity.errors import InvalidInputError
+from echomq.identity.instants import is_span, parse_instant
+from echomq.identity.minter import mint
+from echomq.identity.times import parse_duration, utc_text
+from echomq.protocol.call import Plan
+from echomq.protocol.composition import together
+from echomq.protocol.lane_rules import rule_of
+from echomq.protocol.limits import MAX_NAME
+from echomq.protocol.replies import Admission
+from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleRecords
+from echomq.protocol.schedule_store import ScheduleStore
+from echomq.protocol.validation import integer
+from echomq.protocol.verbs.admission import Admitted, Dedup, admit_with, options_of
+from echomq.protocol.verbs.lanes import lane_id
+from echomq.scheduling.occurrence_payload import payload_for_slot
+from echomq.scheduling.outdated_slots import timetable_of
+
+MAX_SLOTS: Final = 10_000
+_LOWEST_PRIORITY: Final = -100
+
+
+@dataclass(frozen=True, slots=True)
+class Backfill:
+    """A backfill that is worked out and not sent yet. `intervals` has each job's slot, after the one before it."""
+
+    queue: str
+    name: str
+    definition: ScheduleDefinition
+    intervals: list[tuple[int, int]]
+    at_once: int
+
+    @property
+    def job(self) -> str:
+        return name_in(self.definition.template, len(self.definition.template)) or ""
+
+    @property
+    def lane(self) -> str:
+        return self.definition.lane or self.definition.group or f"backfill:{self.name}"[:MAX_NAME]
+
+    def send(self, *, events: bool = False) -> Plan[list[Admitted]]:
+        """Enqueue the jobs, oldest first. A slot whose earlier job has not ended is answered with that job."""
+        return together(self._send_one(*each, events=events) for each in self.intervals)
+
+    def _send_one(self, since_ms: int, slot_ms: int, *, events: bool) -> Plan[Admitted]:
+        own = self.definition
+        # The limits of a schedule's own lane must hold, so there the backfill gives way to everything else.
+        options = options_of(
+            group=own.group or lane_id(self.lane),
+            lane_text=own.lane if own.group else self.lane,
+            lane_rule=own.lane_rule if own.group else rule_of(self.at_once, None),
+            priority=_LOWEST_PRIORITY if own.group else own.priority,
+            dedup=Dedup(f"backfill:{self.name}@{slot_ms}"),
+        )
+        payload = payload_for_slot(own.template, since_ms, slot_ms, backfilled=True) or own.template
+        admitted: Admitted = yield admit_with(self.queue, job_id := mint(), payload, options)
+        while admitted == Admitted(Admission.DUPLICATE, job_id):  # another process has minted the same id
+            admitted = yield admit_with(self.queue, job_id := mint(), payload, options)
+        if (events or is_observed()) and (publication := announce_added(self.queue, admitted, events=events)):
+            yield publication
+        return admitted
+
+
+def planned(store: ScheduleStore, name: str, start_ms: int, end_ms: int, at_once: int) -> Plan[Backfill]:
+    """Check the arguments at once, and return the plan that finds the past slots from `start_ms` until `end_ms`."""
+    integer("at_once", at_once, least=1)
+    if start_ms >= end_ms:
+        raise InvalidInputError(
+            f"a backfill from {utc_text(start_ms)} until {utc_text(end_ms)} covers no time: give an end after the start"
+        )
+    return _planned(store, name, start_ms, end_ms, at_once)
+
+
+def _planned(store: ScheduleStore, name: str, start_ms: int, end_ms: int, at_once: int) -> Plan[Backfill]:
+    records: ScheduleRecords = yield store.look(name)
+    entry, definition = registered(store.queue, name, records)
+    if definition.after_end:
+        raise InvalidInputError(f"schedule {name!r} has after_end, so it has no fixed slots to backfill: use run_now")
+    if payload_for_slot(definition.template, 0, 0) is None:
+        raise InvalidInputError(f"schedule {name!r} is another client's, and its jobs have no slot: use run_now")
+    table, slots = timetable_of(entry, definition), list[int]()
+    slot_ms = table.after(start_ms - 1)
+    while slot_ms is not None and slot_ms < end_ms and slot_ms <= records.now_ms:
+        if len(slots) == MAX_SLOTS:
+            raise InvalidInputError(
+                f"schedule {name!r} has more than {MAX_SLOTS:,} slots in that range: "
+                f"end this backfill at {utc_text(slot_ms)}, and start another there"
+            )
+        slots.append(slot_ms)
+        slot_ms = table.after(slot_ms)
+    intervals = list(pairwise([table.before(slots[0]), *slots])) if slots else []
+    return Backfill(store.queue, name, definition, intervals, at_once)
+
+
+def typed_ms(what: str, text: str, now: datetime) -> int:
+    """Read a span before `now` (`7d`), or the latest such time in its zone. A day alone is the start of that day."""
+    if is_span(span := text.strip().removesuffix(" ago")):
+        return max(instant_ms(what, now) - parse_duration(what, span), 0)
+    return instant_ms(what, parse_instant(what, text, now, past=True))

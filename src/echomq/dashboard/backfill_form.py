@@ -1,0 +1,73 @@
+"""Backfill a schedule: the form for the range, the question about its jobs, and the change."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from echomq.app.schedules.backfill import Backfill, planned, typed_ms
+from echomq.app.schedules.registration import registered
+from echomq.dashboard.markup import Html, html
+from echomq.dashboard.page_context import Visit
+from echomq.dashboard.page_parts import field, moment, note, sentence, short
+from echomq.identity.text import cut
+from echomq.identity.times import utc_datetime
+from echomq.protocol.errors import InvalidInputError
+from echomq.protocol.replies import Admission
+from echomq.protocol.schedule_store import ScheduleStore
+from echomq.scheduling.time_zones import zone
+
+ACTION: Final = "backfill-schedule"
+FIELDS: Final = ("from", "to", "at_once")
+
+
+def form(visit: Visit, mistake: InvalidInputError | None = None) -> Html:
+    """Return the fields, below what is wrong with the values that were given."""
+    return html(
+        "{}<p>This sends one job for each past slot. Times are in {}, and a day alone is its start.</p>{}{}{}",
+        mistake and note("Nothing was sent.", sentence(cut(str(mistake), 600))),
+        _look(visit)[1],
+        field(visit, "from", "From, as in 2026-03-01, monday 9:00 or 7d"),
+        field(visit, "to", "Up to but without", ("now", "today")),
+        field(visit, "at_once", "Jobs at once, if more than 1 and the schedule has no lane"),
+    )
+
+
+def chosen(visit: Visit) -> Backfill:
+    """Work out the backfill that the form asks for, or raise `InvalidInputError`."""
+    store, tz = _look(visit)
+    now, at_once = utc_datetime(store.time(visit.now_ms)).astimezone(zone(tz)), visit.number("at_once")
+    ends = typed_ms("the start", visit.param("from"), now), typed_ms("the end", visit.param("to"), now)
+    found = visit.mq.run(planned(store, visit.param("name"), *ends, 1 if at_once is None else at_once))
+    if not found.intervals:
+        raise InvalidInputError("the schedule has no past slot in that range")
+    return found
+
+
+def summary(found: Backfill) -> Html:
+    """Say what would be sent. The answer carries the range as instants, since `now` and `7d` move on meanwhile."""
+    first_ms, last_ms = found.intervals[0][1], found.intervals[-1][1]
+    return html(
+        "<p>They start oldest first. A slot that still waits or runs from an earlier backfill is left out.</p>"
+        "<dl><dt>First slot</dt><dd>{0}</dd><dt>Last slot</dt><dd>{1}</dd><dt>Lane</dt><dd>{2}</dd>"
+        '<dt>At once</dt><dd>{3}</dd></dl><input type="hidden" name="from" value="{4}">'
+        '<input type="hidden" name="to" value="{5}"><input type="hidden" name="at_once" value="{6}">'
+        '<input type="hidden" name="sure" value="1">',
+        *(moment(utc_datetime(each)) for each in (first_ms, last_ms)),
+        short(found.lane),
+        "as that lane allows" if found.definition.group else found.at_once,
+        *(utc_datetime(each).isoformat() for each in (first_ms, last_ms + 1)),
+        found.at_once,
+    )
+
+
+def send(visit: Visit) -> int:
+    """Send the jobs, and return how many are new."""
+    answers = visit.mq.run(chosen(visit).send(events=visit.mq.events))
+    return sum(each.verdict is not Admission.DUPLICATE for each in answers)
+
+
+def _look(visit: Visit) -> tuple[ScheduleStore, str]:
+    """Return the schedule's store, and the zone in which its times are read."""
+    mq, name = visit.mq, visit.param("name")
+    store = ScheduleStore(mq.queue_name(visit.param("queue")), mq.ahead_ms)
+    return store, registered(store.queue, name, mq.run(store.look(name)))[1].tz or mq.tz
