@@ -16,7 +16,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from echomq import Dedup, Discard, EchoMQ, Every, JobContext, chain, chord, current_job, flow, group
+from echomq import Dedup, Discard, EchoMQ, Every, Hours, JobContext, chain, chord, current_job, flow, group
 from echomq.app.client.send_options import BY_KEYWORD
 from echomq.protocol.verbs import flows
 
@@ -181,7 +181,7 @@ COPIED = NoMeaning(Verdict.ASIDE, (*TIMES, *KEYS, *IDS, "expires"), "a copy is a
 RETRIED = NoMeaning(Verdict.ASIDE, (*TIMES, *NEWEST, "throttle", "expires"), "a retry by hand is to run now")
 EAGER = NoMeaning(
     Verdict.ASIDE,
-    (*TIMES, *NEWEST, "dedup", "priority", "lane_limit", "lane_rate", "expires", CANCELLED),
+    (*TIMES, *NEWEST, "dedup", "priority", "lane_limit", "lane_rate", "lane_ordered", "during", "expires", CANCELLED),
     "a job runs when it is sent, so none ever waits",
 )
 NO_SERVER = NoMeaning(Verdict.ASIDE, ("process", "result_ttl", "keep_info"), "all is in the test's own process")
@@ -308,6 +308,8 @@ def remote(cell: Cell, tag: str) -> None:
 def flags(word: str, value: Any) -> list[str]:
     if isinstance(value, Dedup):
         return ["--dedup", value.key, *["--replace"] * value.replace]
+    if isinstance(value, Hours):
+        return ["--during", repr(value).split()[1]]
     if isinstance(value, dict):
         value = tuple(f"{name}={each}" for name, each in value.items())
     values = value if isinstance(value, tuple) else (getattr(value, "name", value),)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from echomq import EchoMQ
+from echomq import EchoMQ, Hours
 
 mq = EchoMQ("valkey://localhost")
 EchoMQ(timeout="a minute")  # wrong
@@ -19,3 +19,15 @@ mq.remote("reports.make")(17)  # wrong
 count.options(own_id=17)  # wrong
 count.options(priority="high")  # wrong
 count(17)  # wrong
+
+office = Hours("09:00-17:00", tz="Europe/Berlin")
+Hours("09:00-17:00")  # wrong
+Hours(9, 17, tz="UTC")  # wrong
+Hours("09:00-17:00", days=["mon", "tue"], tz="UTC")  # wrong
+Hours("09:00-17:00", tz="UTC", exclude=25)  # wrong
+office.next_open("tomorrow")  # wrong
+count.options(during="09:00-17:00")  # wrong
+count.options(lane_ordered=True)  # wrong
+mq.job(during=(9, 17))  # wrong
+mq.job(lane="books", lane_ordered="yes")  # wrong
+mq.remote("books.book", lane="books", lane_ordered=1)  # wrong

@@ -74,7 +74,7 @@ def _refuse_twelve_hour_clock(text: str, opens: int, closes: int) -> None:
         return
     noon = 12 * _HOUR
     if closes > DAY and not last.startswith("0"):
-        by_day = _written(opens, closes % noon + noon)
+        by_day = _written(opens, closes - noon)
         as_typed = _written(opens, closes) if int(last) < 10 else f"{_written(opens, DAY)},{_written(0, closes)}"
     elif closes < DAY and opens < 7 * _HOUR and not first.startswith("0"):
         by_day, as_typed = _written(opens + noon, closes + noon), _written(opens, closes)

@@ -25,7 +25,7 @@ import sqlalchemy as sa
 from sqlalchemy.orm import sessionmaker
 
 import echomq
-from echomq import Dedup, EchoMQ, InvalidInputError, JobContext, State, mint
+from echomq import Dedup, EchoMQ, Hours, InvalidInputError, JobContext, State, mint
 from echomq.app.client.send_options import NO_OPTIONS, OPTIONS
 from echomq.app.inspect.lanes import lanes
 from echomq.app.jobs.decorator_options import JobOptionsDict
@@ -35,6 +35,7 @@ from echomq.integrations.sqlalchemy_outbox import Outbox
 from echomq.protocol.discovery import queues
 from echomq.protocol.keys import keys
 from support.apps import burst
+from support.hours import span_from_now
 from support.servers import Server
 from support.ways import CANCELLED, OF_A_SEND, WAYS, Cell, Steps, Verdict, Wait, Way, note, step
 
@@ -105,6 +106,11 @@ def limits_in_force(cell: Cell, job: JobContext) -> list[tuple[int | None, str |
     return [(lane.limit, lane.rate) for lane in cell.mq.run(lanes(job.queue, [job.lane or ""]))]
 
 
+def every_other_two_hours() -> Hours:
+    """Closed now, open in two hours, closed in four and open in six."""
+    return Hours(f"{span_from_now(1, 3)},{span_from_now(5, 7)}", tz="UTC")
+
+
 class Reversed:
     name = "reversed"
 
@@ -127,6 +133,7 @@ sees("codec", lambda cell, job: b'"first"' in job._claimed.payload, False, app={
 
 
 @probe("after", after=(HOUR,))
+@probe("during", during=lambda cell: every_other_two_hours())
 @probe("at", at=lambda cell: (datetime.now(UTC) + timedelta(hours=1),))
 def waits_for_its_time(cell: Cell) -> Steps:
     yield from cell.run()
@@ -141,6 +148,21 @@ def lets_a_later_job_pass(cell: Cell) -> Steps:
     cell.job.options(priority=-1).enqueue("rival")
     yield Wait.DRAIN
     assert (cell.ran, cell.seen) == (["rival", "first"], [-1, -2])
+
+
+def fails_at_first(cell: Cell, job: JobContext) -> None:
+    if len(cell.ran) == 1:
+        raise RuntimeError("as it should")
+
+
+@probe("lane_ordered", fails_at_first, lane=OWN, lane_ordered=True, backoff=HOUR)
+def is_not_overtaken_while_it_waits_for_its_retry(cell: Cell) -> Steps:
+    yield from cell.run()
+    cell.job.enqueue("rival")
+    yield Wait.DRAIN
+    assert cell.ran == ["first"]
+    yield Wait.LATER
+    assert cell.ran == ["first", "first", "rival"]
 
 
 def two_sends_while_held(cell: Cell, winner: str) -> Steps:
@@ -268,7 +290,8 @@ def stage_for(mode: str, server: Server, queue: str, app: dict[str, Any]) -> Ite
             stage.outbox, stage.sessions = Outbox(mq, engine), sessionmaker(engine)
             stage.outbox.create_tables()
             stage.drain = lambda: burst(mq, concurrency=1)
-            stage.advance = Clock(SimpleNamespace(mq=mq, queues=queues)).advance
+            clock = Clock(SimpleNamespace(mq=mq, queues=queues))
+            stage.advance, mq.ahead_ms = clock.advance, clock.ahead_ms
         else:
             stack.enter_context(mq.eager() if mode == "eager" else mq.testing(server.url))
             stage.drain = lambda: mq.drain_blocking(concurrency=1)

@@ -190,3 +190,13 @@ def test_an_argument_from_standard_input(server: Any, shop: Any, tmp_path: Path)
     command = [sys.executable, "-m", "echomq", "send", "tasks:mq", "ship", "--arg-file", "-", "--json"]
     done = subprocess.run(command, input=b'{"tea": 2}\n', cwd=tmp_path, capture_output=True, check=True)
     assert json.loads(shop.row(json.loads(done.stdout)["id"])["payload"])["args"] == [{"tea": 2}]
+
+
+def test_during_and_days_are_in_the_apps_zone_and_the_opening_is_reported(send: Any, shop: Any, run_cli: Any) -> None:
+    words = ("mail", "ada", "--at", "2040-01-07 9:00", "--during", "9:00 - 17:00", "--days", "Mon-Fri")
+    sent = send(*words, "--json").json
+    assert json.loads(shop.row(sent["id"])["payload"])["during"] == "09:00-17:00;mon-fri;Asia/Tokyo;"
+    assert datetime.fromtimestamp(sent["run_at_ms"] / 1_000, UTC) == datetime(2040, 1, 9, tzinfo=UTC)
+    assert "09:00-17:00 on mon-fri in Asia/Tokyo" in run_cli("job", sent["id"]).out
+    assert "write '09:00-17:00' if it is" in send("mail", "ada", "--during", "9:00-5:00").err
+    assert "--days needs --during" in send("mail", "ada", "--days", "mon").err

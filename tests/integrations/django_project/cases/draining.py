@@ -47,6 +47,16 @@ class Uncommitted(InTransaction):
             drain(raise_errors=True)
         assert (tasks.ran, left) == (["at once", "committed"], [])
 
+    def test_an_ordered_lane_and_hours(self):
+        with self.captureOnCommitCallbacks(execute=True):
+            results = [tasks.book.enqueue(17, "first"), tasks.book.enqueue(17, "second"), tasks.next_week.enqueue()]
+        drain()
+        assert (tasks.ran, {refreshed(each).status for each in results}) == (["first"], {"READY"})
+        mq.clock.advance(days=7)
+        drain(raise_errors=True)
+        assert [each for each in tasks.ran if each != "next week"] == ["first", "first", "second"]
+        assert {refreshed(each).status for each in results} == {"SUCCESSFUL"}
+
     def test_hooks(self):
         Group.objects.create(name="uncommitted")
         assert counts_of_hooks() == [1] * 8

@@ -5,6 +5,7 @@ import json
 import logging
 import os
 import threading
+from datetime import UTC, datetime, timedelta
 
 import django_tasks
 from asgiref.sync import sync_to_async
@@ -13,7 +14,7 @@ from django.core.cache import caches
 from django.db import connection, transaction
 from django.urls import reverse
 
-from echomq import Depends, Discard, Snooze, Suspended, current_job
+from echomq import Depends, Discard, Hours, Snooze, Suspended, current_job
 from echomq.django import mq
 from shop.framework import task
 
@@ -68,6 +69,21 @@ def takes_a_tenant(function):
         return function("Ada", tenant)
 
     return wrapper
+
+
+@task(lane="books", lane_by="account", lane_ordered=True, backoff=3_600, during=Hours("00:00-24:00", tz="UTC"))
+def book(account, entry):
+    ran.append(entry)
+    if len(ran) == 1:
+        raise OSError("busy")
+
+
+TODAY = datetime.now(UTC).date()
+
+
+@task(during=Hours("00:00-24:00", tz="UTC", exclude=(TODAY, TODAY + timedelta(days=3))))
+def next_week():
+    ran.append("next week")
 
 
 @task(lane_by="tenant")
