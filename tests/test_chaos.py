@@ -29,6 +29,11 @@ def lease(claimed_ms: int, until_ms: int, shop: str = "acme") -> Event:
     return event("leased", shop=shop, claimed_ms=claimed_ms, until_ms=until_ms)
 
 
+def claimed_run(job_id: str, claimed: float, started: float = 50, token: int = 1, **facts: object) -> list[Event]:
+    claim = event("claimed", job_id, token=token, claimed_ms=claimed * 1_000)
+    return [claim, event("started", job_id, started, token=token, **facts)]
+
+
 SOUND = [
     event("confirmed", ids=["twice", "doomed"]),
     *[event("started", "twice", send="a/1", due=10), event("done", "twice")] * 2,
@@ -50,6 +55,17 @@ SOUND = [
     *[event("failed", "caller", 9), event("done", "caller", 11), event("done", "caller", 20)],
     *[event("started", "sorry", send="c/failed", after=["c"], end="failed", delay=1), event("done", "sorry")],
     *[event("started", "thanks", 12, send="c/done", after=["c"], delay=1), event("done", "thanks", 12)],
+    *[event("confirmed", at=1, ids=["e2", "e4"]), event("done", "e2", 5), event("done", "e4", 50)],
+    *claimed_run("e2", 2, account="a"),
+    *claimed_run("e2", 4, token=2, account="a"),
+    *claimed_run("e4", 6, account="a"),
+    *claimed_run("e2", 7, account="a"),  # a send that was repeated after its job had ended
+    *[*claimed_run("e1", 8, account="a"), event("confirmed", at=7, ids=["e1"]), event("done", "e1", 50)],  # a late one
+    *claimed_run("e0", 9, account="a"),  # an unconfirmed one
+    *claimed_run("e5", 3, account="b"),
+    *claimed_run("slow start", 14.9, 16, closes=5),
+    *claimed_run("early claim", 16, 18, closes=5),
+    *claimed_run("frozen", 16, 26, closes=5),
     event("healed"),
 ]
 
@@ -74,6 +90,10 @@ SOUND = [
         ("ran though not sent", [event("refused", send="a", sent=False)], {}),
         ("over a lane's limit", [lease(199, 300)], {}),
         ("over a lane's rate", [event("started", shop="a", claimed_ms=999)], {}),
+        ("out of order", claimed_run("e3", 1.5, account="a"), {}),
+        ("out of order", claimed_run("e3", 3, account="a"), {}),
+        ("outside its hours", claimed_run("x", 15.1, 17.9, closes=5), {}),
+        ("outside its hours", claimed_run("x", 20.1, 20.2, closes=0), {}),
         ("recorded, but ran again", [event("step ran", "order", name="bill", claim=3)], {}),
         ("two values of one step", [event("step recorded", "order", name="bill", claim=4, value=8)], {}),
         ("short sleep", [event("woke", "x", due=10.01)], {}),
@@ -132,6 +152,6 @@ def test_a_short_run_finds_nothing(tmp_path: Path) -> None:
     started = {each["job"] for each in Journal(folder).read() if each["what"] == "started"}
     resuming = {"order", "pay", "part", "load"}
     composed = {"stage", "gatherer", "caller", "callback"}
-    simple = {"plain", "quick", "threaded", "retried", "doomed", "limited", "parent", "tick"}
+    simple = {"plain", "quick", "threaded", "retried", "doomed", "limited", "parent", "tick", "entry", "reminder"}
     assert started == simple | resuming | composed
     assert list(folder.glob("server-*/appendonlydir/*.aof"))

@@ -25,5 +25,8 @@ class ClaimTimes:
 
     def of_current_job_ms(self) -> int:
         """Call this once in a run."""
-        claimed = current_job()._claimed
+        return self.of_ms(current_job()._claimed)
+
+    def of_ms(self, claimed: replies.Claimed) -> int:
+        """Call this once for a claim."""
         return self._times.pop((claimed.id, claimed.attempts))

@@ -9,6 +9,7 @@ from typing import Any
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer import claim_ahead
 from echomq.runtime.consumer.claim_ahead import ClaimAhead
+from support.chaos import timely
 from support.chaos.app import journal, mq, run
 
 
@@ -20,8 +21,14 @@ async def quick(send: str, seconds: float) -> None:
 
 
 def burst(send: str, jobs: int, dice: random.Random) -> list[Any]:
+    """Every twentieth job has hours."""
     seconds = dice.choice([0, 0.001, 0.005])
-    return [quick.s(f"{send}/{number}", seconds) for number in range(jobs)]
+    return [
+        quick.s(f"{send}/{number}", seconds)
+        if number % 20
+        else timely.in_hours(f"{send}/{number}", dice, queue="bursts")
+        for number in range(1, jobs + 1)
+    ]
 
 
 def be_patient() -> None:

@@ -18,6 +18,9 @@ BACKOFF_S = 0.7
 LANE_LIMIT, LANE_STARTS, LANE_PERIOD_MS = 2, 4, 500
 """The limits of each shop's lane: so many jobs at once, and so many claims in any period."""
 
+CLOSED_S, HOURS_PERIOD_S = 3, 10
+"""Hours are closed for so many seconds of each period."""
+
 ROWS = 6
 """How many rows a job with a cursor in transactions writes."""
 
@@ -104,6 +107,42 @@ def _at_once(events: Sequence[Event], leases: int) -> list[str]:
     return found
 
 
+def _out_of_order(events: Sequence[Event]) -> list[str]:
+    """Name each claim in an ordered lane at which a job with a lower id surely was still to run.
+
+    That job was confirmed before, had not finished a run, and was claimed afterwards.
+    """
+    accounts = {event["id"]: event["account"] for event in _of(events, "started") if "account" in event}
+    confirmed = {job_id: event["at"] for event in _of(events, "confirmed") for job_id in event["ids"]}
+    done = {event["id"]: event["at"] for event in sorted(_of(events, "done"), key=itemgetter("at"), reverse=True)}
+    lanes: defaultdict[str, list[tuple[float, str]]] = defaultdict(list)
+    for event in _of(events, "claimed"):
+        if event["id"] in accounts:
+            lanes[accounts[event["id"]]].append((event["claimed_ms"] / 1_000, event["id"]))
+    found: list[str] = []
+    for account, claims in lanes.items():
+        until = {job_id: min(at, done.get(job_id, at)) for at, job_id in sorted(claims)}
+        for at, job_id in claims:
+            ahead = (each for each, end in until.items() if each < job_id and end - at > _ROUNDING_S)
+            if passed := [each for each in ahead if confirmed.get(each, math.inf) < at]:
+                found.append(f"{account}: {job_id} before {min(passed)}")
+    return found
+
+
+def _outside_hours(events: Sequence[Event]) -> list[str]:
+    """Name each run whose hours were closed all the time from its claim to its start."""
+    claims = sorted(_of(events, "claimed"), key=itemgetter("claimed_ms"), reverse=True)
+    claimed = {(event["id"], event["token"]): event["claimed_ms"] / 1_000 for event in claims}
+    found: list[str] = []
+    for event in _of(events, "started"):
+        if event.get("closes") is not None:
+            since_closing = (event["at"] - event["closes"]) % HOURS_PERIOD_S
+            since_claim = event["at"] - claimed[event["id"], event["token"]]
+            if since_claim + _ROUNDING_S < since_closing < CLOSED_S:
+                found.append(f"{event['id']}, {since_closing:.3f} s after they closed")
+    return found
+
+
 def _run_again(events: Sequence[Event]) -> list[str]:
     """Name each step that ran under a later claim than one under which it was recorded."""
     recorded: dict[tuple[str, str], int] = {}
@@ -155,6 +194,8 @@ def faults(events: Sequence[Event], dead: Mapping[str, str]) -> dict[str, list[s
         "ran though not sent": [job_id for send, job_id in sends if send.partition("/")[0] in not_sent],
         "over a lane's limit": _at_once(events, LANE_LIMIT + 1),
         "over a lane's rate": _in_one_period(events, LANE_STARTS + 1),
+        "out of order": _out_of_order(events),
+        "outside its hours": _outside_hours(events),
         **_of_resuming_jobs(events),
     } | {kind: [event["text"] for event in _of(events, kind)] for kind in ("wrong result", "crashed", "stuck", "audit")}
 
@@ -172,6 +213,9 @@ def summary(events: Sequence[Event]) -> str:
     received = {event["id"]: event["value"] for event in _of(events, "received")}
     runs = {event["id"]: event for event in _of(events, "started") if event.get("after")}.values()
     waited = Counter((event["job"], fact) for event in runs for fact in ("after", "shop", "delay") if event.get(fact))
+    ordered = {event["id"] for event in _of(events, "started") if "account" in event}
+    with_hours = {event["id"] for event in _of(events, "started") if event.get("closes") is not None}
+    held, put_off = ({event["id"] for event in _of(events, what)} for what in ("held its lane", "put off"))
     injected = Counter(event["name"] for event in _of(events, "nemesis"))
     return (
         f"{sum(len(event['ids']) for event in _of(events, 'confirmed')):,} jobs confirmed, {len(done):,} done, "
@@ -187,6 +231,8 @@ def summary(events: Sequence[Event]) -> str:
         f"transactions; {len(_of(events, 'rolled back')):,} times one rolled back after its save\n"
         f"{sum(event['jobs'] for event in _of(events, 'claimed ahead')):,} jobs were claimed ahead, and "
         f"{len(_of(events, 'nemesis aimed')):,} faults began right after such a claim\n"
+        f"{len(ordered):,} jobs ran in ordered lanes, and {len(held):,} held their lane; {len(with_hours):,} ran with "
+        f"hours, and {len(put_off):,} were put off, {len(put_off & ordered):,} of them in an ordered lane\n"
         f"injected: {', '.join(f'{times} {name}' for name, times in sorted(injected.items()))}"
     )
 

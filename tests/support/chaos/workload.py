@@ -15,13 +15,13 @@ from typing import Any
 
 from echomq import CatchUp, Cron, Every, Job, Worker, chain, current_job, flow, group, results
 from echomq.errors import DisconnectedError, EchoMQError, EnqueueManyError
-from support.chaos import bursts, composed, resuming, transactions
+from support.chaos import bursts, composed, resuming, timely, transactions
 from support.chaos.app import BACKOFF, FOLDER, LIMITS, journal, limited_run, mq, run
 from support.chaos.processes import QUEUES, WORKERS
 
 _KINDS = {"plain": 30, "threaded": 5, "delayed": 15, "retried": 10, "doomed": 1, "laned": 20, "flow": 8, "bulk": 2}
 _KINDS |= {"fan": 5, "own id": 5, "priority": 10, "limited": 4, "resuming": 5, "load": 2}
-_KINDS |= {"staged": 5, "gathered": 1, "called back": 4, "burst": 0.3}
+_KINDS |= {"staged": 5, "gathered": 1, "called back": 4, "burst": 0.3, "ordered": 6, "in hours": 5}
 _SENDERS = 5
 """Threads or tasks of a producer."""
 _RATE = 12
@@ -127,6 +127,10 @@ def _call(kind: str, send: str, dice: random.Random) -> Any:
             return composed.gatherer.s(send, time.time())
         case "called back":
             return composed.called_back(send, dice)
+        case "ordered":
+            return timely.last_entry(send) if _healed() else timely.entries(parts, dice)
+        case "in hours":
+            return timely.in_hours(send, dice, failures=0 if _healed() else dice.randrange(3))
         case "burst":
             return bursts.burst(send, 2 if _healed() else dice.randint(300, 700), dice)
         case "own id":
@@ -234,6 +238,7 @@ def main(name: str) -> None:
         if name != "worker-1":  # one stays as shipped
             bursts.be_patient()
         bursts.note_claims_ahead(name)
+        timely.note_claims_and_waits()
         Worker(mq, queues=[*QUEUES, name], concurrency=20, lease=timedelta(seconds=WORKERS[name])).run()
     else:
         asyncio.run(_produce(blocking=name == "blocking"))
