@@ -13,9 +13,9 @@ if ARGV[5] == '1' and best_effort('HEXISTS', KEYS[1], 'group') == 1 then
   -- Included here so that other jobs do not create these functions.
   -- @include keep_place
   check_rule_types()
-  local reply, group = hand_back('delay', id, token, 'pending')
+  local reply, group, opened = hand_back('delay', id, token, 'pending')
   if reply then return reply end
-  wake_freed(1, keep_place(id, group, due, ''))
+  wake_freed(1, keep_place(id, group, due, '', opened))
 else
   local reply = delay_job(id, token, due)
   if reply then return reply end

@@ -58,7 +58,7 @@ if row[6] then
 end
 if stay_in_lane then
   redis.call('HSET', row_of(id), 'last_error', ARGV[5])
-  opened = stay_in_lane(id, group, now + delay, ' retry')
+  opened = stay_in_lane(id, group, now + delay, ' retry', opened)
   record_failing(id, now + delay)
 elseif again then
   redis.call('HSET', row_of(id), 'state', 'scheduled', 'last_error', ARGV[5], 'due_ms', string.format('%.0f', now + delay))
