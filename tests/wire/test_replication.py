@@ -63,7 +63,7 @@ DO_NOT_WAIT = {
     "waits by a rule of its own": "claim",
     "a script that waits follows in its queue": "cron_fire cron_fire_many repeat_fire",
     "the job's lease runs out instead": """delay end_delay extend extend_many low_level_lane_claim mark_lapse_cause
-        memo_check release renew_leases retry suspend""",
+        memo_check put_off release renew_leases retry suspend""",
     "upkeep, which the next primary does again": """check_queues cron_due cron_scan cron_set_aside flow_backup_drop
         flow_backup_take flow_reject flow_withdraw lapsed_requeue_one_lane lapsed_requeue_or_dead
         lapsed_requeue_uncounted node_renew promote queue_index_add queue_index_forget queue_index_scanned

@@ -52,7 +52,7 @@ REPLICATED: Final = _REPEATED_BY_WORKERS | {
     *("flow_add", "flow_add_rest", "flow_build"),
     *("flow_existing_children", "flow_recorded"),  # they find a first run
     *("memo_load", "memo_put", "signal", "signal_again"),  # the first decides that a signal has timed out
-    *("cancel_job", "remove", "reprocess", "reschedule", "update_data"),
+    *("cancel_job", "remove", "reprocess", "reschedule", "lane_end_wait", "update_data"),
     *("cron_put", "cron_run", "cron_pause", "cron_cancel", "repeat_register", "repeat_upsert", "repeat_cancel"),
     *("cron_rename", "declared_write"),  # each step of a schedule's move relies on the one before, on another node
     "complete_and_claim",  # a worker sends the two apart instead
