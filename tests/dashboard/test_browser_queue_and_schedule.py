@@ -108,3 +108,19 @@ async def test_a_schedule_is_found_on_the_clock_and_run(site):
         assert await page.get_by_role("link", name="quarterly").evaluate(lines) == [1, 1, 1, 1]
         await page.goto(f"queue-info?name={'long' * 15}")
         assert not await page.evaluate(OVERFLOW)
+
+
+async def test_a_schedule_is_backfilled(site):
+    _, url = site
+    async with browsing(url) as page:
+        await page.goto("schedules")
+        await page.get_by_role("link", name=SCHEDULE).click()
+        await page.get_by_role("button", name=f"Backfill: {SCHEDULE}").click()
+        await page.locator(".question input:focus").fill("2025-03-01")
+        assert not await check_looks(page)
+        await page.get_by_label("Up to but without").fill("2025-03-01 0:05")
+        await page.keyboard.press("Enter")
+        await expect(page.locator("h1")).to_have_text(f"Send 5 jobs of {SCHEDULE}?")
+        assert not await check_looks(page)
+        await page.get_by_role("button", name="Send 5 jobs").click()
+        await expect(page.locator("main")).to_contain_text("Sent 5 jobs for past slots")

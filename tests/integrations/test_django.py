@@ -58,7 +58,7 @@ def passes(*cases: str, inherited: int = 0, **environment: str) -> None:
 
 
 def test_the_cases_pass_without_the_real_database(tmp_path: Path) -> None:
-    passes("admin", "backend", "checks", "draining")
+    passes("admin", "backend", "checks", "draining", "schedules")
     assert list(tmp_path.glob("real.*")) == []
 
 

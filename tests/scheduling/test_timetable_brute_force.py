@@ -217,6 +217,8 @@ def compare_one(rng: Random, clock: ObservedClock) -> bool:
     for before, slot in rng.sample(list(pairwise(found)), min(len(expected), 5)):
         between = rng.randrange(before + 1, slot)
         assert (table.after(between), table.is_slot(between), table.is_slot(slot)) == (slot, False, True), table
+        if before in expected:
+            assert {table.before(each) for each in (before + 1, between, slot)} == {before}, table
     assert "*" not in describe(definition)
     return bool(expected)
 
@@ -228,3 +230,19 @@ def test_every_slot_is_found_and_no_other(name: str) -> None:
     compared = 0
     while compared < SCHEDULES_PER_ZONE:
         compared += compare_one(rng, clock)
+
+
+@pytest.mark.parametrize("exclude", [None, "* * * * 0,6", "* 0-21 * * *"])
+def test_the_slot_before_is_the_one_that_a_walk_finds_for_any_period(exclude: str | None) -> None:
+    rng = Random(f"{exclude}{os.environ.get('ECHOMQ_TEST_SEED', '')}")
+    for _ in range(30):
+        every_ms, at_ms = rng.randint(1, 2 ** rng.randint(8, 30)) + 60_000, rng.randrange(10**12, 2 * 10**12)
+        table = Timetable("", rng.choice(ZONES), exclude or "", every_ms, rng.randrange(2 * 10**12))
+        slot_ms = table.after(at_ms)
+        for _ in range(10):
+            assert slot_ms is not None
+            following_ms = table.after(slot_ms)
+            assert following_ms is not None
+            asked = (slot_ms + 1, rng.randint(slot_ms + 1, following_ms), following_ms)
+            assert {table.before(each) for each in asked} == {slot_ms}, table
+            slot_ms = following_ms

@@ -23,10 +23,12 @@ FIELDS: Final = ("from", "to", "at_once")
 def form(visit: Visit, mistake: InvalidInputError | None = None) -> Html:
     """Return the fields, below what is wrong with the values that were given."""
     return html(
-        "{}<p>This sends one job for each past slot. Times are in {}, and a day alone is its start.</p>{}{}{}",
+        "{}<p>This sends one job for each past slot. Times are in {}, and a day alone is its start.</p>"
+        '<label><span>From, as in 2026-03-01, monday 9:00 or 7d</span><input name="from" value="{}" autofocus></label>'
+        "{}{}",
         mistake and note("Nothing was sent.", sentence(cut(str(mistake), 600))),
         _look(visit)[1],
-        field(visit, "from", "From, as in 2026-03-01, monday 9:00 or 7d"),
+        visit.param("from"),
         field(visit, "to", "Up to but without", ("now", "today")),
         field(visit, "at_once", "Jobs at once, if more than 1 and the schedule has no lane"),
     )

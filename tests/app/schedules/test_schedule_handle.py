@@ -330,7 +330,7 @@ def test_occurrences_have_the_options_of_the_schedule(mq: EchoMQ, queue: str, ra
     assert raw.execute("PTTL", f"emq:{{{queue}}}:de:k") > 0
     slot_ms = payload.pop("slot_ms")
     assert datetime.fromtimestamp(slot_ms / 1_000, UTC) == slot
-    assert payload.pop("expires_ms") == slot_ms + 3_600_000
+    assert (payload.pop("since_ms"), payload.pop("expires_ms")) == (slot_ms - 3_600_000, slot_ms + 3_600_000)
     assert payload == {"args": ["b"], "kwargs": {}, "max_attempts": 7, "timeout_ms": 3_600_000}
 
 

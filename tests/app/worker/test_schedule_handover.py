@@ -110,6 +110,16 @@ def test_a_rolling_deploy_and_its_rollback(site: Deployment, queue: str, heartbe
     assert [(each.next_run, each.last_slot) for each in old_code.schedules()] == [(before.next_run, before.last_slot)]
 
 
+def test_the_first_run_after_a_move_has_the_interval_that_the_old_schedule_would_have_given(site: Deployment) -> None:
+    site.begin_with(old := site.version("a"))
+    (before,) = old.schedules()
+    start(new := site.version("b"))
+    assert fire(new) == 1
+    sent = json.loads(new.run(jobs.claim("b")).payload)
+    slot_ms = round(before.next_slot.timestamp() * 1_000)
+    assert (sent["since_ms"], sent["slot_ms"]) == (slot_ms - 3_600_000, slot_ms)
+
+
 def test_a_rollback_over_several_moves_continues_from_the_last(site: Deployment) -> None:
     site.begin_with(first := site.version("a"))
     start(site.version("b"))

@@ -56,6 +56,7 @@ def test_a_run_at_once_is_one_more_job_and_leaves_the_next_run(run_cli: Any, sho
     reply = run_cli("schedules", shop.queue, "digest", "--now", "--json").json
     assert shop.members(shop.keys.pending) == [reply["job"]]
     payload = json.loads(shop.row(reply["job"])["payload"])
+    assert payload.pop("since_ms") == digest - HOUR_MS
     assert payload.pop("slot_ms") <= shop.raw.now_ms()
     assert payload == json.loads(TEMPLATE)
     assert int(shop.raw.execute("ZSCORE", shop.keys.repeat, "digest")) == digest
@@ -204,3 +205,43 @@ def test_one_that_has_moved_is_listed_as_resting(run_cli: Any, shop: Any, server
     assert run_cli("schedules", shop.queue, "old", "--pause").code == 0
     assert "resting, paused" in run_cli("schedules", shop.queue, "old").out
     assert run_cli("schedules", shop.queue, "old", "--resume").out.strip().endswith("resting")
+
+
+@pytest.fixture
+def sales(cli_server: Server, shop: Any) -> tuple[str, ...]:
+    """The command that backfills a paused schedule at midnight in Tokyo."""
+    with EchoMQ(cli_server.url, default_queue=shop.queue) as mq:
+        mq.job(name="sales")(lambda: None).cron("@daily", name="sales", tz="Asia/Tokyo", paused=True).register()
+    return "schedules", shop.queue, "sales", "--backfill"
+
+
+def test_a_backfill_reads_its_times_in_the_zone_of_the_schedule(run_cli: Any, shop: Any, sales: Any) -> None:
+    reply = run_cli(*sales, "2025-03-01", "2025-03-03", "--json").json
+    assert (reply["action"], reply["lane"], reply["added"]) == ("backfill", "backfill:sales", 2)
+    slots = [json.loads(shop.row(each["job"])["payload"])["slot_ms"] for each in reply["jobs"]]
+    assert slots == [each["slot_ms"] for each in reply["jobs"]] == [1_740_754_800_000, 1_740_841_200_000]
+    said = " ".join(run_cli(*sales, "2025-03-01", "2025-03-03 0:01", "--at-once", "2").out.split())
+    assert said.endswith(
+        "sent 1 job to lane backfill:sales, for Sat 2025-03-01 00:00:00 JST to Mon 2025-03-03 00:00:00 JST; "
+        "2 slots had one already"
+    )
+    assert run_cli("lanes", shop.queue, "--json").json["lanes"][0]["limit"] == 2
+    assert run_cli(*sales, "7d", "now", "--json").json["added"] == 7
+    assert "no past slot" in run_cli(*sales, "2999-01-01", "2999-02-01").out
+
+
+def test_a_backfill_that_cannot_be_meant_is_refused(run_cli: Any, shop: Any, sales: Any) -> None:
+    refused = {
+        (*sales, "soon", "now"): "is not a time",
+        (*sales, "1d", "2d"): "give an end after the start",
+        (*sales, "9999w", "now"): "more than 10,000 slots",
+        (*sales, "2d", "1d", "--now"): "cannot be combined",
+        (*sales, "2d", "1d", "--at-once", "0"): "--at-once",
+        (*sales[:3], "--at-once", "2"): "needs --backfill",
+        (*sales[:2], "--backfill", "2d", "1d"): "NAME --backfill FROM TO",
+        (*sales[:2], "sails", "--backfill", "2d", "1d"): "nearest",
+    }
+    for words, cause in refused.items():
+        result = run_cli(*words)
+        assert (result.code, cause in " ".join(result.err.split())) == (2, True), result.err
+    assert run_cli("lanes", shop.queue, "--json").json["lanes"] == []

@@ -131,7 +131,7 @@ async def test_what_was_changed_between_reading_and_firing_is_read_again(scene: 
         assert await ScheduleRunner(scene.queue).fire(conn, scene.raw.now_ms()) == 1
     (job_id,) = scene.raw.execute("ZRANGE", scene.key("pending"), 0, -1)
     assert json.loads(scene.row(job_id.decode())["payload"]) == {
-        "v": 1, "job": "k", "args": [], "kwargs": {}, "slot_ms": first,
+        "v": 1, "job": "k", "args": [], "kwargs": {}, "since_ms": first - 3_600_000, "slot_ms": first,
     }  # fmt: skip
 
 

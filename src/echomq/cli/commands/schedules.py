@@ -51,7 +51,7 @@ def schedules(
         tuple[str, str] | None, typer.Option(metavar="FROM TO", help="Run each past slot from FROM until before TO.")
     ] = None,
     at_once: Annotated[
-        int | None, typer.Option(metavar="N", parser=integer(1), help="How many jobs of --backfill run at a time: 1.")
+        int | None, typer.Option(metavar="N", parser=integer(1), help="Jobs of --backfill at a time. Default: 1.")
     ] = None,
     pause: Annotated[bool, typer.Option("--pause", help="Pause the schedule.")] = False,
     resume: Annotated[bool, typer.Option("--resume", help="Resume from the next slot.")] = False,

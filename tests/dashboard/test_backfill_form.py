@@ -1,0 +1,81 @@
+"""A schedule is backfilled from its page."""
+
+from __future__ import annotations
+
+import logging
+from datetime import datetime, timedelta
+
+import pytest
+
+from echomq import EchoMQ, current_job
+from echomq.dashboard.site import Site
+from support.apps import burst
+from support.pages import Seen, show
+
+MARCH = {"from": ["2025-03-01"], "to": ["2025-03-04"]}
+
+
+@pytest.fixture
+def mq(server, queue):
+    with EchoMQ(server.url, default_queue=queue) as mq:
+        yield mq
+
+
+@pytest.fixture
+def slots(mq):
+    """The slots that have run, of a schedule at midnight in Tokyo."""
+    ran = []
+    job = mq.job(name="report")(lambda: ran.append(current_job().slot))
+    job.cron("@daily", name="sales", tz="Asia/Tokyo", paused=True).register()
+    return ran
+
+
+def form(mq):
+    return show(mq, "schedule-info?name=sales").press("Backfill")
+
+
+def test_the_slots_are_counted_confirmed_sent_and_logged(mq, slots, caplog):
+    assert "Times are in Asia/Tokyo" in form(mq).text
+    asked = form(mq).press("Count the slots", **MARCH, at_once=["2"])
+    assert ("Send 3 jobs of sales?" in asked.text, "backfill:sales" in asked.text) == (True, True)
+    assert not list(mq.inspect.jobs())
+    with caplog.at_level(logging.INFO, "echomq.dashboard"):
+        done = asked.press("Send 3 jobs")
+    assert ("Sent 3 jobs for past slots" in done.text, "Schedule sales" in done.text) == (True, True)
+    assert all(each in caplog.text for each in ("'ada' did backfill-schedule", "from='2025-02-28T15", "3 changed"))
+    assert [each.limit for each in mq.inspect.lanes(mq.default_queue)] == [2]
+    assert "Nothing changed" in asked.press("Send 3 jobs").text
+    burst(mq)
+    assert sorted(slots) == [datetime.fromisoformat("2025-03-01T00:00+09:00") + timedelta(n) for n in range(3)]
+
+
+@pytest.mark.usefixtures("slots")
+@pytest.mark.parametrize(
+    ("typed", "cause"),
+    [
+        ({"from": ["<b>soon"]}, "is not a time"),
+        ({"to": [""]}, "is not a time"),
+        ({"to": ["2025-02-01"]}, "give an end after the start"),
+        ({"from": ["1990-01-01"]}, "more than 10,000 slots"),
+        ({"from": ["2025-03-03 9:00"]}, "no past slot"),
+        ({"at_once": ["0"]}, "At_once"),
+        ({"at_once": ["few"]}, "whole number"),
+    ],
+)
+def test_a_mistake_brings_the_form_back_as_it_was_filled_in(mq, typed, cause):
+    page = form(mq).press("Count the slots", **MARCH | typed)
+    assert (page.status, cause in page.text, "<b>soon" in page.source) == (400, True, False)
+    assert 'value="2025-03-0' in page.source
+    assert not list(mq.inspect.jobs())
+
+
+@pytest.mark.usefixtures("slots")
+def test_it_is_not_offered_to_readers_or_without_fixed_slots(mq, queue):
+    assert "Backfill" not in Seen(Site(mq), "/q/schedule-info?name=sales", may_write=False).text
+    for path in ("ask", "act"):
+        url = f"/q/{path}?do=backfill-schedule&queue={queue}&name=sales"
+        assert Seen(Site(mq), url, MARCH | {"sure": ["1"]}, may_write=False).status == 403
+        assert Seen(Site(mq), url.replace("sales", "gone"), MARCH).status == 400
+    assert not list(mq.inspect.jobs())
+    mq.jobs["report"].every(hours=1, name="sales", after_end=True).register()
+    assert "Backfill" not in show(mq, "schedule-info?name=sales").text
