@@ -17,7 +17,7 @@ from _server import Server
 from completed import Figures, longest_step
 from peers.processes import resident, worked
 
-from echomq import EchoMQ, Job, Worker, current_job
+from echomq import Bound, EchoMQ, Job, Worker, current_job
 from echomq.protocol.limits import MAX_GATHERED, MAX_MEMO_NAMES
 
 SLEEPERS, IDLE_S = 100_000, 20
@@ -65,9 +65,9 @@ def run_through(mq: EchoMQ, job: Job[None]) -> None:
     assert job.state() == "absent"
 
 
-def idle_beside(server: Server, mq: EchoMQ, count: int) -> tuple[float, float]:
-    """Put so many jobs to sleep in all. Return the share of a core and the megabytes of a worker beside them."""
-    mq.enqueue_many([mq.jobs["records"].s(0, 0)] * (count - mq.queue("default").info().scheduled))
+def idle_beside(server: Server, mq: EchoMQ, call: Bound[object], count: int) -> tuple[float, float]:
+    """Let so many such jobs wait in all. Return the share of a core and the megabytes of a worker beside them."""
+    mq.enqueue_many([call] * (count - mq.queue("default").info().scheduled))
     work(mq)
     assert mq.queue("default").info().scheduled == count
     command = [sys.executable, "-c", IDLE_WORKER, server.url]
@@ -91,7 +91,8 @@ def figures(server: Server, mq: EchoMQ) -> Figures:
     }.items():
         run_through(mq, call.enqueue())
         yield longest_step(client, f"a job with {what}")
-    (core, size), (core_now, size_now) = (idle_beside(server, mq, count) for count in (1, SLEEPERS))
+    sleeper = mq.jobs["records"].s(0, 0)
+    (core, size), (core_now, size_now) = (idle_beside(server, mq, sleeper, count) for count in (1, SLEEPERS))
     told = f"an idle worker beside {SLEEPERS:,} sleeping jobs: {core_now:.2%} of a core and {size_now:.1f} MB"
     yield f"{told}; beside one: {core:.2%} and {size:.1f} MB", core_now < core + 0.001 and size_now < size + 1
     yield longest_step(client, f"putting {SLEEPERS:,} jobs to sleep")

@@ -7,8 +7,8 @@ from typing import Final
 __version__ = "0.4.0"
 
 OLDER_WORKERS: Final = (
-    "Workers before 0.4 skip the delay and the lane's limits of a flow's later jobs and of callbacks, "
-    "and drop a callback that has limits: upgrade them before you send such jobs"
+    "Workers before 0.4 ignore a job's hours and a lane's order, skip the delay and the lane's limits of a flow's "
+    "later jobs and of callbacks, and drop a callback that has limits: upgrade them before you send such jobs"
 )
 
 

@@ -59,7 +59,7 @@ def test_mixed_versions_of_live_workers_are_named(run_cli: Any, shop: Any) -> No
     arrive(shop, "old", version="0.1.0")
     lines = run_cli("workers").lines
     assert lines[-1] == "Versions are mixed: 0.4.0 (2 workers), before 0.4 (1 worker)"
-    assert lines[-2].startswith("Workers before 0.4 skip the delay")
+    assert lines[-2].startswith("Workers before 0.4 ignore a job's hours")
     assert "  before 0.4  " in next(line for line in lines if line.startswith("old"))
     assert {each["version"] for each in run_cli("workers", "--json").json["workers"]} == {"0.4.0", "0.1.0", None}
 

@@ -122,7 +122,9 @@ def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
         yield page_parts.button(
             visit, "Send the signal", job.name, "ask", kind, queue=job.queue, id=job.id, signal=name
         )
-    if (job.state is State.SCHEDULED or job.due) and (text := _RUN_NOW.get(kind)):
+    if seen.job.hours:  # a deploy may have changed them
+        yield page_parts.job_button(visit, "Check its hours again", "act", "promote", job)
+    elif (job.state is State.SCHEDULED or job.due) and (text := _RUN_NOW.get(kind)):
         yield page_parts.job_button(visit, text, "ask" if seen.job.waits else "act", "promote", job)
     if job.state not in (State.DEAD, State.COMPLETED):
         yield page_parts.job_button(visit, "Cancel", "ask", "cancel", job)
