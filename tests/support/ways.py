@@ -9,6 +9,7 @@ import json
 import os
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from enum import Enum, auto
 from functools import cached_property
 from inspect import isgenerator
@@ -178,6 +179,10 @@ REMOTE = NoMeaning(
 )
 TYPED = NoMeaning(Verdict.UNWRITTEN, ("a callback's options",), "a flag takes only the name of a job")
 COPIED = NoMeaning(Verdict.ASIDE, (*TIMES, *KEYS, *IDS, "expires"), "a copy is a new job that is to run now")
+BACKFILLED = (
+    NoMeaning(Verdict.ASIDE, ("dedup", "replace", "expires"), "each past slot is to run, however old"),
+    NoMeaning(Verdict.ASIDE, ("priority", "lane_ordered"), "it has a lane to itself, or gives way to all in its lane"),
+)
 RETRIED = NoMeaning(Verdict.ASIDE, (*TIMES, *NEWEST, "throttle", "expires"), "a retry by hand is to run now")
 EAGER = NoMeaning(
     Verdict.ASIDE,
@@ -300,6 +305,12 @@ def run_now(cell: Cell, tag: str) -> None:
     monthly.run_now()
 
 
+def backfill(cell: Cell, tag: str) -> None:
+    yearly = cell.with_options().cron("@yearly", tz="UTC", paused=True, name=f"{tag} of {cell.name}")
+    yearly.register(tag)
+    yearly.backfill(datetime(2025, 1, 1, tzinfo=UTC), datetime(2025, 1, 2, tzinfo=UTC))
+
+
 def remote(cell: Cell, tag: str) -> None:
     repeated = {word: value for word, value in cell.defined.items() if word.startswith("lane") or word == "queue"}
     cell.with_options(cell.stage.stranger.remote(cell.job.name, **repeated)).enqueue(tag=tag)
@@ -385,6 +396,7 @@ WAYS = (
     Way("schedule", schedule, (TIMED, REPEATED)),
     Way("declared schedule", declared_schedule, DECLARED),
     Way("run_now", run_now, (TIMED, REPEATED)),
+    Way("backfill", backfill, (TIMED, REPEATED, *BACKFILLED)),
     Way("remote", remote, (REMOTE,)),
     Way("echomq send", command, (TYPED,)),
     Way("send again", rehearsed("completes", lambda job: job.send_again()), (COPIED,), defines={"keep_info": True}),

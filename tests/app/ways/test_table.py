@@ -379,6 +379,8 @@ WAY_OF = {
     "JobSchedule.register": "schedule",
     "JobSchedule.run_now": "run_now",
     "Schedule.run_now": "run_now",
+    "JobSchedule.backfill": "backfill",
+    "Schedule.backfill": "backfill",
     "Outbox.add": "outbox",
 }
 ONLY_LOOK = {"App.find", "App.handle", "TimedJob.handle"}
