@@ -111,6 +111,29 @@ def _resting(scene: Scene, span_ms: int) -> None:
     scene.run(lanes.pause_for(scene.queue, A, span_ms))
 
 
+def _retry_in_order(scene: Scene, job_id: str, delay_ms: int = HOUR, **more: Any) -> Call[Any]:
+    return jobs.retry(scene.queue, job_id, 1, delay_ms=delay_ms, max_attempts=9, error="e", in_order=True, **more)
+
+
+def _replace(scene: Scene, dedup: Any = None) -> Call[admission.Admitted]:
+    dedup = dedup or admission.Dedup("k", replace=True)
+    return admission.admit(scene.queue, scene.mint(), b"n", group=A, lane_text="a", dedup=dedup)
+
+
+def _active_with_a_key(scene: Scene) -> str:
+    job_id = scene.run(_replace(scene)).id
+    scene.run(jobs.claim(scene.queue))
+    return job_id
+
+
+def _awaited(scene: Scene) -> str:
+    """A job with a key, for which its lane waits; another is behind it."""
+    job_id = _active_with_a_key(scene)
+    _ruled(scene)
+    scene.run(_retry_in_order(scene, job_id))
+    return job_id
+
+
 def _due(scene: Scene, group: str | None = None) -> str:
     job_id = scene.mint()
     scene.run(admission.admit(scene.queue, job_id, b"p", at_ms=5, group=group))
@@ -347,6 +370,31 @@ LANES: dict[str, Verb] = {
     "lane drain": lambda s: _then(_two_lanes(s), lambda: next(lanes.drain(s.queue, A))),
 }
 
+WAITS: dict[str, Verb] = {
+    "retry in order": lambda s: _retry_in_order(s, _active_lane_job(s)),
+    "retry in order at once": lambda s: _retry_in_order(s, _active_lane_job(s), 0),
+    "retry in order of a lane's only job": lambda s: _retry_in_order(s, _active_with_a_key(s)),
+    "retry in order and follow": lambda s: _retry_in_order(s, _active_ruled_job(s), then=_callback(s, timed=False)),
+    "retry in order before a follower": lambda s: _retry_in_order(s, (_active_with_a_key(s), s.run(_replace(s)))[0]),
+    "retry in order again": lambda s: _retry_in_order(s, _awaited(s)),
+    "put off": lambda s: jobs.put_off(s.queue, _active_jobs(s)[0], 1, at_ms=5, hours="h"),
+    "put off in order": lambda s: jobs.put_off(s.queue, _active_lane_job(s), 1, at_ms=2**50, in_order=True, hours="h"),
+    "put off of a cancelled one": lambda s: jobs.put_off(
+        s.queue, _cancelled(s, _active_lane_job(s)), 1, at_ms=2**50, in_order=True
+    ),
+    "end lane wait": lambda s: lanes.end_wait(s.queue, _awaited(s)),
+    "end delay of an awaited job": lambda s: lapses.end_delay(s.queue, Claimed(_awaited(s), b"p", 1, 0, 0)),
+    "cancel of an awaited job": lambda s: admin.cancel_job(s.queue, _awaited(s)),
+    "remove of an awaited job": lambda s: admin.remove_job(s.queue, _awaited(s)),
+    "complete of an awaited job": lambda s: jobs.complete(s.queue, _awaited(s), 1),
+    "reassign of an awaited job": lambda s: lanes.reassign(s.queue, _awaited(s), B),
+    "drain of an awaited job": lambda s: _then(_awaited(s), lambda: next(lanes.drain(s.queue, A))),
+    "replace of an awaited job": lambda s: _then(_awaited(s), lambda: _replace(s)),
+    "debounce of an awaited job": lambda s: _then(_awaited(s), lambda: _replace(s, admission.Debounce("k", HOUR))),
+    "pause of a lane that waits": lambda s: _then(_awaited(s), lambda: lanes.pause_for(s.queue, A, HOUR // 2)),
+    "resume of a lane that waits": lambda s: _then(_awaited(s), lambda: lanes.resume(s.queue, A)),
+}
+
 QUEUES: dict[str, Verb] = {
     "pause queue": lambda s: _then(_busy(s), lambda: admin.pause_queue(s.queue)),
     "resume queue": lambda s: _then((_busy(s), s.run(admin.pause_queue(s.queue))), lambda: admin.resume_queue(s.queue)),
@@ -457,7 +505,7 @@ NODES: dict[str, Verb] = {
     "release of a parent with options": lambda s: jobs.complete(s.queue, _last_child(s), 1, result=b"r"),
 }
 
-ALONE: dict[str, Verb] = {**FLAT, **LANES, **QUEUES, **SCHEDULES, **MEMOS, **NODES}
+ALONE: dict[str, Verb] = {**FLAT, **LANES, **WAITS, **QUEUES, **SCHEDULES, **MEMOS, **NODES}
 """Calls whose jobs have no parent, and those of flows that write beyond a plain flow's keys."""
 
 

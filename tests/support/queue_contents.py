@@ -15,6 +15,7 @@ _LANE = re.compile(r"g:.+:pending")
 _ROW = re.compile(r"job:JOB\w{11}")
 # Read elsewhere, or compared by the invariants.
 _ELSEWHERE = {"pending", "active", "schedule", "dead", "ring", "paused", "glimit", "gactive", "wake", "turn", "repeat"}
+_ELSEWHERE |= {"resting", "lanes:rules"}
 _READERS = {
     "dependencies": "GET",
     "result": "GET",

@@ -217,6 +217,9 @@ def _rule_breaches(snapshot: Snapshot) -> list[str]:
             out.append(f"lane {group} has the rule of a send, and no job")
         if f"{group}:pause" in snapshot.rules and group not in snapshot.resting:
             out.append(f"lane {group} has a pause with an end, and does not rest")
+        awaited, waits, _ = snapshot.rules.get(f"{group}:pause", b"").decode(errors="replace").partition(" ")
+        if waits and awaited not in snapshot.lanes.get(group, ()):
+            out.append(f"lane {group} waits for {awaited}, which is not pending in it")
     idle = sorted(group for group, limit in snapshot.glimit.items() if limit == b"none" and group not in ruled)
     return out + [f"lane {group} is in glimit without a limit, a rule or a pause" for group in idle]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from echomq.protocol.verbs import jobs
+from echomq.protocol.verbs import jobs, lanes
 from support.call_runner import Scene
 from support.invariants import check_queue_invariants, queues_on
 
@@ -61,6 +61,15 @@ def test_a_breach_is_found_and_named(scene: Scene, breach: str) -> None:
     scene.execute(words[0], scene.keys.base + words[1], *words[2:])
     found = check_queue_invariants(scene.runner.client, scene.queue)
     assert [line for line in found if text in line], found
+
+
+@pytest.mark.leaves_unsound
+def test_a_lane_that_waits_for_a_job_that_it_lacks_is_a_breach(scene: Scene) -> None:
+    job_id = scene.mint()
+    scene.run(lanes.pause_for(scene.queue, A, 60_000))
+    scene.execute("HSET", scene.keys.lanes_rules, f"{A}:pause", f"{job_id} 5 retry")
+    found = check_queue_invariants(scene.runner.client, scene.queue)
+    assert found == [f"lane {A} waits for {job_id}, which is not pending in it"]
 
 
 @pytest.mark.leaves_unsound

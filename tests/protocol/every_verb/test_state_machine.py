@@ -19,12 +19,13 @@ from hypothesis.stateful import initialize, run_state_machine_as_test
 from echomq.protocol.verbs import admin, flows, jobs, lanes, repeat
 from support.call_runner import Runner
 from support.servers import Server
-from support.statemachine.machine import GROUPS, QUEUES, ModelMachine, picks
+from support.statemachine.machine import GROUPS, QUEUES, ModelMachine, groups, picks
 from support.statemachine.rules_admin import AdminRules, keys_
 from support.statemachine.rules_dead import DeadRules
 from support.statemachine.rules_flows import FlowRules, NodeSpec, trees
 from support.statemachine.rules_lanes import LaneRules
 from support.statemachine.rules_repeat import RepeatRules
+from support.statemachine.rules_rests import RestRules
 from support.statemachine.rules_work import Fate, WorkRules, fates_
 
 THOROUGH = int(os.environ.get("ECHOMQ_THOROUGH", "0"))
@@ -32,7 +33,7 @@ EXAMPLES = THOROUGH or 30
 STEPS = 100 if THOROUGH else 50
 
 
-class Machine(WorkRules, LaneRules, FlowRules, AdminRules, DeadRules, RepeatRules):
+class Machine(WorkRules, LaneRules, RestRules, FlowRules, AdminRules, DeadRules, RepeatRules):
     """Every verb, in any order."""
 
     @initialize(
@@ -74,6 +75,17 @@ class Limits(WorkRules, AdminRules, DeadRules):
             self.bring(11 - pick, b"p")
         self.shift([("stays", (b"", 0))] * n, elsewhere=False)
         self.keep([("in hand", 0, 0)])
+
+
+class Waits(RestRules):
+    """Lanes that wait for a job, and little else."""
+
+    @initialize(waiting=st.lists(groups, min_size=4, max_size=12), most=st.sampled_from([None, 1]))
+    def lanes_are_filled(self, waiting: list[str], most: int | None) -> None:
+        """Jobs with deduplication keys wait in lanes, of which one may have a limit."""
+        self.step(lanes.limit(self.queue, GROUPS[0], most), lambda: self.model.limit_lane(GROUPS[0], most))
+        for job_id, group in zip(self.ids, waiting, strict=False):
+            self.send_with_key(job_id, group, job_id, None)
 
 
 ELSEWHERE = {"add", "add_bulk", "obliterate", "update_progress", "add_log", "logs", "lane_id"}
@@ -135,7 +147,7 @@ def test_every_verb_does_what_the_model_says(server: Server) -> None:
         client.execute("AUTH", "machine", "secret")
         ModelMachine.runner = Runner(client)
         for turn in range(10):  # a rare step may be left out by a whole round of random ones
-            for machine in (Machine, Families, Limits):
+            for machine in (Machine, Families, Limits, Waits):
                 drive(machine, turn)
             if not missing():
                 break

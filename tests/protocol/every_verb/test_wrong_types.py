@@ -35,6 +35,8 @@ WRITTEN = (
     "metrics:failed",
     "repeat",
     "de:k",
+    "lanes:rules",
+    "resting",
 )
 
 
@@ -59,6 +61,10 @@ VERBS: dict[str, Verb] = {
     "retry": lambda s, ids: [jobs.retry(s.queue, i, 1, delay_ms=0, max_attempts=2, error="e") for i in ids],
     "bury": lambda s, ids: [jobs.retry(s.queue, i, 1, delay_ms=0, max_attempts=1, error="e") for i in ids],
     "delay": lambda s, ids: [jobs.delay(s.queue, i, 1, delay_ms=5) for i in ids],
+    "retry in order": lambda s, ids: [
+        jobs.retry(s.queue, i, 1, delay_ms=5, max_attempts=2, error="e", in_order=True) for i in ids
+    ],
+    "put off": lambda s, ids: [jobs.put_off(s.queue, i, 1, delay_ms=5, in_order=True, hours="h") for i in ids],
     "release": lambda s, ids: [jobs.release(s.queue, i, 1) for i in ids],
     "retry of cancelled ones": lambda s, ids: [
         jobs.retry(s.queue, i, 1, delay_ms=0, max_attempts=2, error="e") for i in cancelled(s, ids)
@@ -72,6 +78,7 @@ VERBS: dict[str, Verb] = {
     "reap": lambda s, ids: [jobs.reap(s.queue)],
 }
 WHEN_ACTIVE = {"complete", "retry", "bury", "delay", "release", "sweep", "sweep to dead", "reap"}
+WHEN_ACTIVE |= {"retry in order", "put off"}
 WHEN_ACTIVE |= {verb for verb in VERBS if verb.endswith("of cancelled ones")}
 
 

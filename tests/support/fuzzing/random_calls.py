@@ -76,6 +76,7 @@ class CallGenerator:
         served = [self._admit, self._lane, self._lane, self._lane_claim, self._weighted, self._pause, self._limit]
         ended = [self._retry, self._release, self._extend, self._sweep, self._reap, self._complete, self._reprocess]
         ended += [self._remove, self._cancel, self._data, self._progress, self._log]
+        waits = [self._retry_in_order, self._put_off, self._end_wait]
         gates = [self._ceiling, self._rate, self._pause_queue, self._resume]
         others = [self._repeat, self._fire, self._drain, self._look]
         themes: dict[str, list[Callable[[], Call[Any]]]] = {
@@ -91,9 +92,9 @@ class CallGenerator:
                 self._resume,
                 self._rate,
             ],
-            "lanes": [*claims, *claims, *served],
+            "lanes": [*claims, *claims, *served, *waits],
             "flows": [*claims, *claims, *(6 * [self._flow]), *(4 * [self._admit]), *ended],
-            "everything": [*(3 * claims), *served, *served, *ended, *gates, *others, self._flow, self._admit],
+            "everything": [*(3 * claims), *served, *served, *ended, *waits, *gates, *others, self._flow, self._admit],
         }
         self._verbs = themes[theme]
         if hostile:
@@ -257,6 +258,17 @@ class CallGenerator:
         return jobs.retry(
             *(self.queue, self._job(), self._known_token()), delay_ms=delay_ms, max_attempts=most, error="boom"
         )
+
+    def _retry_in_order(self) -> Call[Any]:
+        holder = (self.queue, self._job(), self._known_token())
+        return jobs.retry(*holder, delay_ms=self._choose(SPANS), max_attempts=9, error="boom", in_order=True)
+
+    def _put_off(self) -> Call[Any]:
+        holder, in_order = (self.queue, self._job(), self._known_token()), self._choose((True, True, False))
+        return jobs.put_off(*holder, at_ms=self._choose(self._times), in_order=in_order, hours=self._choose(("", "h")))
+
+    def _end_wait(self) -> Call[Any]:
+        return lanes.end_wait(self.queue, self._job())
 
     def _release(self) -> Call[Any]:
         return jobs.release(self.queue, self._job(), self._known_token())

@@ -85,6 +85,7 @@ class ModelMachine(RuleBasedStateMachine):
         self.taken: dict[str, list[tuple[str, int]]] = {queue: [] for queue in QUEUES}
         self.ids = MINTER.mint_many(12)
         self.past = PAST
+        self.spans = 0
         self.take_up(QUEUES[0])
 
     def take_up(self, queue: str) -> None:
@@ -184,6 +185,11 @@ class ModelMachine(RuleBasedStateMachine):
             and claims.now_ms in self.model.now
             and (claims.next_at_ms is None if worth_at is None else claims.next_at_ms in worth_at)
         )
+
+    def a_span_apart(self, size: int) -> int:
+        """0, or a span that ends an hour or more from any other, so that no clock decides which is the later."""
+        self.spans += 1
+        return size and (size * 1_000 + self.spans) * HOUR
 
     def an_instant_ago(self) -> int:
         """Later than every instant it gave before, and long past."""

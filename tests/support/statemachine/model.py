@@ -36,6 +36,20 @@ class Span:
     def __contains__(self, instant: object) -> bool:
         return isinstance(instant, (int, float)) and self.low <= instant <= self.high
 
+    def or_later(self, other: Span) -> Span:
+        """The later of the two."""
+        return Span(max(self.low, other.low), max(self.high, other.high))
+
+
+@dataclass(frozen=True, slots=True)
+class Rest:
+    """A lane's pause with an end. If the lane waits for a `job`, it would end at `without_job` but for that."""
+
+    ends: Span
+    without_job: Span
+    job: str | None = None
+    failed: bool = False
+
 
 @dataclass(frozen=True, slots=True)
 class Options:
@@ -75,6 +89,7 @@ class Row:
     delay_ms: int | None = None
     at_ms: int | None = None
     """Only a parent keeps its delay or its time."""
+    hours: str | None = None
 
     def fields(self) -> dict[str, bytes]:
         """The row's fields, but for the instant of a death."""
@@ -95,6 +110,7 @@ class Row:
             "priority": self.priority,
             "in": self.delay_ms,
             "at": self.at_ms,
+            "hours": self.hours,
         }
         return {
             name: value if isinstance(value, bytes) else str(value).encode()
@@ -118,6 +134,7 @@ class Model:
     lanes: dict[str, set[str]] = field(default_factory=dict)
     ring: list[str] = field(default_factory=list)
     paused_lanes: set[str] = field(default_factory=set)
+    rests: dict[str, Rest] = field(default_factory=dict)
     limits: dict[str, int] = field(default_factory=dict)
     weights: dict[str, int] = field(default_factory=dict)
     turn: int = 0
@@ -136,6 +153,8 @@ class Model:
     """The nodes and callbacks that it has scheduled, each with what was on the schedule then."""
     released: int = 0
     """How many parents it has released onto the schedule."""
+    first_rests: Span = field(default_factory=lambda: Span.at(0))
+    """How often it has written the rest that ends first."""
     swept: bool = False
     pushed: int | None = None
 
@@ -163,7 +182,7 @@ class Model:
     def served(self, group: str) -> int:
         """How many jobs of a lane could be claimed now."""
         depth = len(self.lanes.get(group, ()))
-        if group in self.paused_lanes:
+        if group in self.paused_lanes or group in self.rests:
             return 0
         if group in self.limits:
             return max(min(depth, self.limits[group] - self.active_in(group)), 0)
@@ -205,6 +224,25 @@ class Model:
             self.pending.discard(job_id)
             if row.group:
                 self.lanes.get(row.group, set()).discard(job_id)
+        if row.group and (rest := self.wait_for(job_id)):
+            self.rest(row.group, rest.without_job)
+
+    def wait_for(self, job_id: str) -> Rest | None:
+        """The rest of the lane that waits for this job."""
+        return next((rest for rest in self.rests.values() if rest.job == job_id), None)
+
+    def rest(
+        self, group: str, ends: Span, job: str | None = None, due: Span | None = None, *, failed: bool = False
+    ) -> None:
+        """The lane rests until `ends`, and waits for the job if that is due later."""
+        rest = Rest(due, ends, job, failed) if job and due and due.low > ends.high else Rest(ends, ends)
+        with self.moving():
+            self.rests[group] = rest
+        others = [each.ends for each in self.rests.values() if each is not rest]
+        self.first_rests = Span(
+            self.first_rests.low + all(rest.ends.high < each.low for each in others),
+            self.first_rests.high + all(rest.ends.low <= each.high for each in others),
+        )
 
     def to_place(self, job_id: str) -> None:
         """Claimable again, flat or in its lane."""
@@ -242,7 +280,7 @@ class Model:
         """A step begins: it owes no tokens yet."""
         self.now = now
         self.opened = self.freed = self.released = 0
-        self.timed = []
+        self.timed, self.first_rests = [], Span.at(0)
         self.first, self.swept, self.pushed = None, False, None
 
     def owed(self, before: int) -> Span:
@@ -253,9 +291,10 @@ class Model:
             return Span.at(self.pushed)
         timed = [*self.timed, (self.first, set(self.schedule))] if self.first in self.schedule else self.timed
         head = self.released + sum(each == min(ids, key=lambda i: (self.schedule[i].low, i)) for each, ids in timed)
+        heads = self.first_rests + head
         if self.ceiling <= 0 and not self.paused:
-            return Span.at(self.opened + head)
-        return Span(max(self.claimable() - before, 0) + head, self.opened + self.freed + head)
+            return heads + self.opened
+        return Span(max(self.claimable() - before, 0) + heads.low, self.opened + self.freed + heads.high)
 
     def rank(self, job_id: str) -> tuple[float, str]:
         """A pending job's place in its set."""
@@ -276,7 +315,11 @@ class Model:
         same("lanes", {g: ids for g, ids in self.lanes.items() if ids}, {g: set(m) for g, m in shot.lanes.items()})
         same("ring", self.ring, shot.ring)
         same("paused lanes", self.paused_lanes, shot.paused)
-        same("limits", {g: str(n).encode() for g, n in self.limits.items()}, shot.glimit)
+        limits = dict.fromkeys(self.rests, "none") | self.limits
+        same("limits", {g: str(n).encode() for g, n in limits.items()}, shot.glimit)
+        same("rests", set(self.rests), set(shot.resting))
+        same("rules", {f"{g}:pause" for g in self.rests}, set(shot.rules))
+        out = out or self.settle_rests(shot)
         for name, members in (("active", self.active), ("schedule", self.schedule)):
             theirs = shot.places[name]
             same(name, set(members), set(theirs))
@@ -293,6 +336,19 @@ class Model:
             if (died is None) != (row.died is None) or (row.died and died and int(died) not in row.died):
                 out.append(f"death of {job_id}: the model has {row.died}, the server {died!r}")
             row.died = Span.at(int(died)) if died else None
+        return out
+
+    def settle_rests(self, shot: Snapshot) -> list[str]:
+        """Where the ends of the rests, or the jobs that they are for, are not the model's."""
+        out: list[str] = []
+        for group, ours in self.rests.items():
+            ends, pause = int(shot.resting[group]), shot.rules[f"{group}:pause"].decode()
+            job, added, *kind = (None, 0) if pause == "1" else pause.split()
+            theirs = Rest(Span.at(ends), Span.at(ends - int(added)), job, kind == ["retry"])
+            in_time = ends in ours.ends and theirs.without_job.low in ours.without_job
+            if not in_time or (theirs.job, theirs.failed) != (ours.job, ours.failed):
+                out.append(f"rest of {group}: the model has {ours}, the server {theirs}")
+            self.rests[group] = theirs
         return out
 
     def settle_tokens(self, owed: Span, tokens: int) -> list[str]:

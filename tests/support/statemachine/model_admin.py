@@ -198,6 +198,7 @@ class AdminModel(FlowModel):
         row.payload, row.failures = payload, None
         if row.state == "pending" and row.attempts:
             row.attempts += 1
+        self.shorten_wait(job_id, at)
         if (was := self.schedule.pop(job_id, None)) is None:
             return
         at = Span(min(at.low, was.low), min(at.high, was.high))

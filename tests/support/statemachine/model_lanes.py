@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from echomq.protocol.replies import Claimed, Idle
+from echomq.protocol.replies import Claimed, Idle, RetryReply
+from support.statemachine.model import Rest, Span
 from support.statemachine.model_repeat import RepeatModel
 
 
@@ -28,6 +29,58 @@ class LaneModel(RepeatModel):
     def resume_lane(self, group: str) -> None:
         with self.moving():
             self.paused_lanes.discard(group)
+            self.rests.pop(group, None)
+
+    def pause_lane_for(self, group: str, ends: Span) -> None:
+        was = self.rests.get(group, Rest(ends, ends))
+        self.rest(group, was.without_job.or_later(ends), was.job, was.ends, failed=was.failed)
+
+    def keep_place(self, job_id: str, *, failed: bool) -> None:
+        """A job that was just scheduled goes back to its lane instead, if it has one, and the lane waits for it."""
+        if (group := self.rows[job_id].group) is None:
+            return
+        due = self.schedule.pop(job_id)
+        if due.low > self.now.high:
+            was = self.rests.get(group, Rest(self.now, self.now))
+            if due.low > was.ends.high:
+                self.rest(group, was.ends.or_later(self.now), job_id, due, failed=failed)
+            else:
+                self.pause_lane_for(group, due)
+            self.opened = 0
+        self.to_place(job_id)
+
+    def retry_in_order(self, job_id: str, token: int, delay_ms: int, most: int) -> RetryReply | str:
+        was_active = job_id in self.active
+        answer = self.retry(job_id, token, delay_ms, most, b"e")
+        if answer is RetryReply.SCHEDULED:
+            self.keep_place(job_id, failed=True)
+            self.opened *= was_active
+        return answer
+
+    def put_off(self, job_id: str, token: int, at: Span, hours: str, *, in_order: bool) -> RetryReply | str | None:
+        answer = self.delay(job_id, token, at)
+        if answer is None and hours:
+            self.rows[job_id].hours = f"{token} {hours}"
+        if answer is None and in_order:
+            self.keep_place(job_id, failed=False)
+        return answer
+
+    def shorten_wait(self, job_id: str, due: Span) -> bool:
+        """If a lane waits for the job, it does so until `due` at most."""
+        group = self.rows[job_id].group if job_id in self.rows else None
+        if group is None or (was := self.wait_for(job_id)) is None:
+            return False
+        due = Span(min(due.low, was.ends.low), min(due.high, was.ends.high))
+        self.rest(group, was.without_job.or_later(self.now), job_id, due, failed=was.failed)
+        return True
+
+    def promote(self, batch: int) -> int:
+        promoted = RepeatModel.promote(self, batch)
+        over = self.past({group: rest.ends for group, rest in self.rests.items()}, batch)
+        for group in over:
+            with self.moving():
+                del self.rests[group]
+        return promoted + len(over)
 
     def limit_lane(self, group: str, most: int | None) -> None:
         with self.moving():

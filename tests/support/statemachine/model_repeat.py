@@ -39,8 +39,9 @@ class RepeatModel(JobModel):
         return owed
 
     def next_at(self) -> Span | None:
-        """The earliest of schedule and schedules. A parent that this step has released has no exact time yet."""
+        """The earliest of schedule, schedules and rests. A parent that this step released has no exact time yet."""
         spans = [*self.schedule.values(), *(each.at for each in self.repeats.values())]
+        spans += [rest.ends for rest in self.rests.values()]
         return Span(min(span.low for span in spans), min(span.high for span in spans)) if spans else None
 
     def register(self, name: str, every_ms: int, template: bytes, first_ms: int) -> bool:

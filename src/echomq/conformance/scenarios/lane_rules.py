@@ -1,4 +1,4 @@
-"""A lane's rule, rate, rests and turns (protocol §6)."""
+"""A lane's rule, rate, rests, waits and turns (protocol §6)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Final
 
 from echomq.conformance.scenario import scenario
 from echomq.conformance.scenario_queue import ScenarioQueue
-from echomq.protocol.verbs import admission, jobs, lanes
+from echomq.protocol.verbs import admin, admission, jobs, lanes
 
 _HOUR_MS: Final = 3_600_000
 
@@ -77,6 +77,46 @@ def _lane_pause_for(scene: ScenarioQueue) -> None:
     scene.run(lanes.pause_for(scene.queue, group, 0))
     scene.expect("promoted, and claimed", (scene.run(jobs.promote(scene.queue)), _claimed(scene)), (1, 2))
     scene.expect("rules and limits", (scene.hash(scene.keys.lanes_rules), scene.hash(scene.keys.glimit)), ({}, {}))
+
+
+@scenario("lane_wait", "A lane waits for a job that is retried in order, until it leaves; another pause keeps its end.")
+def _lane_wait(scene: ScenarioQueue) -> None:
+    group = scene.lane("ordered")
+    first, second = scene.jobs(2, group=group)
+    job = scene.claim()
+    scene.run(lanes.pause_for(scene.queue, group, _HOUR_MS))
+    pause_ms, now_ms = scene.zset(scene.keys.resting)[group], scene.now_ms()
+    scene.run(
+        jobs.retry(scene.queue, first, job.token, delay_ms=2 * _HOUR_MS, max_attempts=9, error="e", in_order=True)
+    )
+    scene.expect_state(first, "pending", "lane")
+    ends_ms = scene.zset(scene.keys.resting)[group]
+    scene.expect_between("the wait's end", ends_ms, now_ms + 2 * _HOUR_MS, scene.now_ms() + 2 * _HOUR_MS)
+    pause = f"{first} {ends_ms - pause_ms} retry".encode()
+    scene.expect("the rules", scene.hash(scene.keys.lanes_rules), {f"{group}:pause": pause})
+    scene.expect("claimed meanwhile", _claimed(scene), 0)
+    scene.run(admin.cancel_job(scene.queue, first))
+    scene.expect("the rest's end without the job", scene.score("resting", group), pause_ms)
+    scene.expect("the rules then", scene.hash(scene.keys.lanes_rules), {f"{group}:pause": b"1"})
+    scene.run(lanes.resume(scene.queue, group))
+    scene.expect("the next job", scene.claim().id, second)
+
+
+@scenario("put_off", "A job that is put off has not failed. In order it keeps its place, and its lane waits for it.")
+def _put_off(scene: ScenarioQueue) -> None:
+    group = scene.lane("ordered")
+    first, _ = scene.jobs(2, group=group)
+    at_ms = scene.now_ms() + _HOUR_MS
+    scene.run(jobs.put_off(scene.queue, first, scene.claim().token, at_ms=at_ms, in_order=True, hours="at night"))
+    scene.expect_state(first, "pending", "lane")
+    noted = scene.field(first, "hours"), scene.field(first, "failures")
+    scene.expect("its hours and failures", noted, (b"1 at night", None))
+    scene.expect("the wait's end, and claimed", (scene.score("resting", group), _claimed(scene)), (at_ms, 0))
+    scene.expect("the wait was ended", scene.run(lanes.end_wait(scene.queue, first)), True)
+    scene.expect("promoted, and the next job", (scene.run(jobs.promote(scene.queue)), scene.claim().id), (1, first))
+    scene.run(jobs.put_off(scene.queue, first, 2, at_ms=at_ms))
+    scene.expect("its time when not in order", scene.score("schedule", first), at_ms)
+    scene.expect("claimed then", _claimed(scene), 1)
 
 
 @scenario("lane_turns", "A lane of weight w gets w jobs in a row, however many jobs each claim asks for.")
