@@ -18,7 +18,6 @@ count.options(on_success=count.s(17))  # wrong
 mq.remote("reports.make")(17)  # wrong
 count.options(own_id=17)  # wrong
 count.options(priority="high")  # wrong
-count(17)  # wrong
 
 office = Hours("09:00-17:00", tz="Europe/Berlin")
 Hours("09:00-17:00")  # wrong
@@ -31,3 +30,5 @@ count.options(lane_ordered=True)  # wrong
 mq.job(during=(9, 17))  # wrong
 mq.job(lane="books", lane_ordered="yes")  # wrong
 mq.remote("books.book", lane="books", lane_ordered=1)  # wrong
+
+count(17)  # wrong
