@@ -261,3 +261,19 @@ def test_job_processes_get_it_unless_the_flag_says_no(
         (tmp_path / "go").touch()
         assert worker.wait() == 0
     assert len(noted(tmp_path / "begun")) == 200
+
+
+async def test_ordered_lanes_keep_their_order(mq: EchoMQ, working, ahead: list[int]) -> None:
+    ran: dict[int, list[int]] = {account: [] for account in range(200)}
+
+    @mq.job(name="book", lane_by="account", lane_ordered=True, backoff=0.01)
+    async def book(account: int, entry: int) -> None:
+        ran[account].append(entry)
+        if entry == 1 and current_job().attempt == 1:
+            raise OSError("busy")
+
+    await mq.aenqueue_many(book.s(account, entry) for entry in range(3) for account in ran)
+    async with working():
+        await until(lambda: all(len(each) == 4 for each in ran.values()))
+    assert max(ahead) > 0
+    assert list(ran.values()) == [[0, 1, 1, 2]] * 200
