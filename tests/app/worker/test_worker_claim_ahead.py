@@ -263,7 +263,7 @@ def test_job_processes_get_it_unless_the_flag_says_no(
     assert len(noted(tmp_path / "begun")) == 200
 
 
-async def test_ordered_lanes_keep_their_order(mq: EchoMQ, working, ahead: list[int]) -> None:
+async def test_ordered_lanes_keep_their_order_and_are_not_claimed_ahead(mq: EchoMQ, working, ahead: list[int]) -> None:
     ran: dict[int, list[int]] = {account: [] for account in range(200)}
 
     @mq.job(name="book", lane_by="account", lane_ordered=True, backoff=0.01)
@@ -275,5 +275,5 @@ async def test_ordered_lanes_keep_their_order(mq: EchoMQ, working, ahead: list[i
     await mq.aenqueue_many(book.s(account, entry) for entry in range(3) for account in ran)
     async with working():
         await until(lambda: all(len(each) == 4 for each in ran.values()))
-    assert max(ahead) > 0
+    assert max(ahead) == 0
     assert list(ran.values()) == [[0, 1, 1, 2]] * 200
