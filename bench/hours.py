@@ -2,7 +2,8 @@
 
     python bench/hours.py
 
-The exit code is 1 if they cost an idle worker anything.
+Both times another queue has as many jobs, because on a server with many keys of any kind, one worker scans a few pages
+of them every ten seconds for unlisted queues. The exit code is 1 if the waiting jobs cost an idle worker anything.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from datetime import UTC, datetime, timedelta
 from _server import Server
 from resuming import app, idle_beside
 
-from echomq import Hours
+from echomq import EchoMQ, Hours
 
 WAITING = 100_000
 
@@ -24,6 +25,8 @@ def main() -> int:
     today = datetime.now(UTC).date()
     closed = Hours("09:00-17:00", tz="UTC", exclude=(today, today + timedelta(days=1)))
     with Server() as server, app(server.url) as mq:
+        with EchoMQ(server.url, default_queue="other") as other:
+            other.enqueue_many([other.remote("child").s(0)] * WAITING)
         call = mq.jobs["child"].options(during=closed).s(0)
         (core, size), (core_now, size_now) = (idle_beside(server, mq, call, count) for count in (1, WAITING))
     met = core_now < core + 0.001 and size_now < size + 1
