@@ -12,9 +12,7 @@ ALWAYS = Hours("00:00-24:00", tz="UTC")
 def span_from_now(first: float, last: float) -> str:
     """Return the span from and to so many hours from now, in UTC."""
     now = datetime.now(UTC)
-    opens, closes = (f"{now + timedelta(hours=each):%H:%M}" for each in (first, last))
-    # A span such as 11:00-10:30 may be of a twelve-hour clock, and is refused.
-    return f"{opens}-24:00,00:00-{closes}" if "10:00" <= closes < opens < "13:00" else f"{opens}-{closes}"
+    return "-".join(f"{now + timedelta(hours=each):%H:%M}" for each in (first, last))
 
 
 def hours_from_now(first: float, last: float) -> Hours:
