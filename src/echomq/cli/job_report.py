@@ -26,7 +26,6 @@ from echomq.protocol.views.job_details import Children, JobDetails, parents_of
 from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.memo_view import Recorded
 from echomq.protocol.views.queue_view import number
-from echomq.scheduling.hours_text import hours_words
 
 _SHOWN_OPTIONS: Final = [
     each for each in BY_KEYWORD.values() if each.place in (Place.ENVELOPE, Place.ENVELOPE_END) and each.name != "meta"
@@ -101,6 +100,8 @@ def _option_text(option: Option, value: Any, job: JobView) -> str:
             return f"{format_duration(span_ms)} after it is due"
         return local_and_utc(value)
     if option.name == "during":
+        from echomq.scheduling.hours_text import hours_words
+
         return hours_words(value)
     if option.is_span:
         return format_duration(value)

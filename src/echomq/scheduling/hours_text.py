@@ -13,7 +13,6 @@ from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import wall_clock_ms
 from echomq.protocol.limits import MAX_HOURS, within
 from echomq.scheduling.cron_syntax import parse_new_cron
-from echomq.scheduling.exclude_option import parse_exclude, with_calendars
 from echomq.scheduling.time_zones import zone_name
 from echomq.scheduling.wall_clock import DAY
 
@@ -24,6 +23,8 @@ _SPAN: Final = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])-([01]?[0-9]|2[0-3]|
 
 def stored_hours(hours: object, days: object, tz: object, exclude: object) -> str:
     """Check the arguments of `Hours`, and return their stored text. Raises `InvalidInputError`."""
+    from echomq.scheduling.exclude_option import parse_exclude, with_calendars  # not for workers that only read hours
+
     if not isinstance(hours, str):
         raise InvalidInputError(f"hours must be a text such as '09:00-17:00', not {hours!r:.80}")
     if not isinstance(days, str):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import sys
 import zlib
@@ -19,6 +20,7 @@ from echomq.app.schedules import backfill
 from echomq.protocol.replies import Admission
 from echomq.telemetry import Added, hub
 from support.apps import burst
+from support.consumer_scene import until
 from support.deployments.cluster import ClusterServers
 from support.servers import Server
 
@@ -291,6 +293,28 @@ def test_a_program_without_the_codec_can_backfill(server: Server, queue: str) ->
         mq.schedule("n").backfill(*THREE_DAYS)
         burst(coded)
     assert ran == [("secret", each) for each in THEIR_INTERVALS]
+
+
+async def test_a_slot_keeps_its_interval_and_its_turn_through_a_stop_and_a_lost_lease(
+    mq: EchoMQ, queue: str, working: Any
+) -> None:
+    noted: list[Interval] = []
+
+    @mq.job(name="report")
+    async def report() -> None:
+        noted.append(current_job().interval)
+        if len(noted) == 1:
+            await asyncio.Event().wait()
+
+    daily = report.cron("0 0 * * *", name="daily", paused=True)
+    await daily.aregister()
+    first, *_ = await daily.abackfill(*THREE_DAYS)
+    async with working(grace=0):
+        await until(lambda: noted)
+    assert (await mq.arun(jobs.claim(queue, lease_ms=1))).id == first.id  # by a worker that dies
+    async with working():
+        await until(lambda: len(noted) == 4)
+    assert noted == [THEIR_INTERVALS[0], *THEIR_INTERVALS]
 
 
 async def test_it_is_awaited_in_a_cluster(cluster: ClusterServers, queue: str) -> None:

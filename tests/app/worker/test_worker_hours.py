@@ -178,6 +178,26 @@ async def test_a_job_that_was_claimed_ahead_does_not_start_after_they_close(
     assert len(ran) == 110
 
 
+async def test_a_run_goes_on_after_they_close_but_does_not_start_again_after_a_stop(
+    mq: EchoMQ, working, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    starts = list[int]()
+
+    @mq.job(name="long", during=hours_from_now(-1, 1))
+    async def long() -> None:
+        starts.append(current_job().attempt)
+        await asyncio.Event().wait()
+
+    job = await long.aenqueue()
+    async with working(grace=0):
+        await until(lambda: starts)
+        monkeypatch.setattr(mq, "ahead_ms", lambda: 2 * HOUR * 1_000)
+        assert await job.astate() is State.ACTIVE
+    async with working():
+        await state_is(job, State.SCHEDULED)
+    assert (starts, (await job.ainfo()).failures) == ([1], 0)
+
+
 async def test_a_worker_on_a_cluster_starts_jobs_at_a_real_opening(cluster: ClusterServers, queue: str) -> None:
     """The hours are open in every other second, so some jobs wait for them whenever the test runs."""
     async with EchoMQ(cluster.url, default_queue=queue) as mq:

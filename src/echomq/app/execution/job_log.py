@@ -21,6 +21,7 @@ import msgspec
 from echomq.app.client.server_clock import QueueClock, host_clock
 from echomq.app.disabled_loggers import enable_loggers
 from echomq.app.errors import split_traceback
+from echomq.app.inspect.row_words import hours_wait_words
 from echomq.app.jobs.job_context import due_ms
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.log_batch import JobError, log_batch, only_reader
@@ -138,7 +139,7 @@ def _describe_outcome(fields: dict[str, object], end: End, outcome: Outcome | No
         fields["retry_in_ms"] = outcome.delay_ms
         text = f", again in {outcome.delay_ms} ms"
     if isinstance(outcome, OutsideHours):
-        text += f": it is outside its hours ({escaped(outcome.hours)})"
+        text += f": {hours_wait_words(escaped(outcome.hours))}"
     if isinstance(outcome, Retry | Bury | Lapsed):
         error, frames = split_traceback(outcome.error)
         fields["error"] = one_line(error, MAX_ARGUMENTS)

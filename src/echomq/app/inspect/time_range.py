@@ -64,18 +64,20 @@ def time_range(since: datetime | Seconds | None, until: datetime | Seconds | Non
 
 def typed_range(since: str | None, until: str | None, now: datetime, prefix: str = "") -> TimeRange:
     """Read spans before now (`12h`), or the latest such times in the zone of `now`. A day alone is all of that day."""
-
-    def read(what: str, text: str | None, day_at: time) -> Bound | None:
-        if text is None:
-            return None
-        if is_span(span := text.strip().removesuffix(" ago")):
-            return Bound(parse_duration(what, span), ago=True)
-        return Bound(instant_ms(what, parse_instant(what, text, now, day_at=day_at, past=True)))
-
-    ends = read(f"{prefix}since", since, time.min), read(f"{prefix}until", until, _END_OF_DAY)
+    ends = (
+        None if since is None else typed_bound(f"{prefix}since", since, now),
+        None if until is None else typed_bound(f"{prefix}until", until, now, _END_OF_DAY),
+    )
     if ends[0] and ends[0].at(now_ms := instant_ms("now", now)) > now_ms:
         raise InvalidInputError(f"{prefix}since {since!r:.100} is still to come: a search goes by times in the past")
     return _in_order(TimeRange(*ends), now)
+
+
+def typed_bound(what: str, text: str, now: datetime, day_at: time = time.min) -> Bound:
+    """Read one end of a range, as `typed_range` describes. A day alone is that day at `day_at`."""
+    if is_span(span := text.strip().removesuffix(" ago")):
+        return Bound(parse_duration(what, span), ago=True)
+    return Bound(instant_ms(what, parse_instant(what, text, now, day_at=day_at, past=True)))
 
 
 def _bound(what: str, given: datetime | Seconds | None) -> Bound | None:

@@ -8,13 +8,13 @@ from itertools import pairwise
 from typing import Final
 
 from echomq.app.client.sender_events import announce_added, is_observed
+from echomq.app.inspect.time_range import typed_bound
 from echomq.app.payload.encoding import name_in
 from echomq.app.schedules.registration import registered
 from echomq.app.times import instant_ms
 from echomq.identity.errors import InvalidInputError
-from echomq.identity.instants import is_span, parse_instant
 from echomq.identity.minter import mint
-from echomq.identity.times import parse_duration, utc_text
+from echomq.identity.times import utc_text
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
 from echomq.protocol.lane_rules import rule_of
@@ -22,14 +22,13 @@ from echomq.protocol.limits import MAX_NAME
 from echomq.protocol.replies import Admission
 from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleRecords
 from echomq.protocol.schedule_store import ScheduleStore
-from echomq.protocol.validation import integer
+from echomq.protocol.validation import MAX_PRIORITY, integer
 from echomq.protocol.verbs.admission import Admitted, Dedup, admit_with, options_of
 from echomq.protocol.verbs.lanes import lane_id
 from echomq.scheduling.occurrence_payload import payload_for_slot
 from echomq.scheduling.outdated_slots import timetable_of
 
 MAX_SLOTS: Final = 10_000
-_LOWEST_PRIORITY: Final = -100
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +60,7 @@ class Backfill:
             group=own.group or lane_id(self.lane),
             lane_text=own.lane if own.group else self.lane,
             lane_rule=own.lane_rule if own.group else rule_of(self.at_once, None),
-            priority=_LOWEST_PRIORITY if own.group else own.priority,
+            priority=-MAX_PRIORITY if own.group else own.priority,
             dedup=Dedup(f"backfill:{self.name}@{slot_ms}"),
         )
         payload = payload_for_slot(own.template, since_ms, slot_ms, backfilled=True) or own.template
@@ -106,6 +105,4 @@ def _planned(store: ScheduleStore, name: str, start_ms: int, end_ms: int, at_onc
 
 def typed_ms(what: str, text: str, now: datetime) -> int:
     """Read a span before `now` (`7d`), or the latest such time in its zone. A day alone is the start of that day."""
-    if is_span(span := text.strip().removesuffix(" ago")):
-        return max(instant_ms(what, now) - parse_duration(what, span), 0)
-    return instant_ms(what, parse_instant(what, text, now, past=True))
+    return max(typed_bound(what, text, now).at(instant_ms(what, now)), 0)
