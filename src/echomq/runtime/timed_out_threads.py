@@ -24,3 +24,8 @@ _shared = WeakKeyDictionary[object, TimedOutThreads]()
 def timed_out_threads(shared: object, slots: int) -> TimedOutThreads:
     """Return the one count of all consumers that have the same `SharedConcurrency`."""
     return _shared.setdefault(shared, TimedOutThreads(slots))
+
+
+def count_in(shared: object, count: TimedOutThreads) -> None:
+    """Have the consumers that will get this `SharedConcurrency` use a count that exists already."""
+    _shared[shared] = count

@@ -26,8 +26,12 @@ class SideThreads:
     A job process gives its `loop`, because it prepares its jobs in another thread than the loop's.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop | None = None, *, most: int = MAX_THREADS, name: str = "echomq side"
+    ) -> None:
         self._loop = loop
+        self._most = most
+        self._name = name
         self._threads: ThreadPool | None = None
 
     @property
@@ -46,7 +50,7 @@ class SideThreads:
 
     def _start(self, context: Context, function: Callable[[], T]) -> asyncio.Future[T]:
         if self._threads is None:
-            self._threads = ThreadPool(MAX_THREADS, "echomq side")
+            self._threads = ThreadPool(self._most, self._name)
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         self._threads.run(_resolve_future, future, lambda: context.run(call_with_connections, function))
         return future

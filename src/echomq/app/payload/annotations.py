@@ -1,12 +1,14 @@
-"""Resolves one annotation of a function, whatever the others name."""
+"""Resolves one annotation of a function, whatever the others name, and finds the type of a list's items."""
 
 from __future__ import annotations
 
 import inspect
 import sys
-from collections.abc import Callable
-from types import SimpleNamespace
-from typing import Any, get_type_hints
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import reduce
+from operator import or_
+from types import NoneType, SimpleNamespace, UnionType
+from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 
 
 def annotation_of(function: Callable[..., object], name: str, *, default: object) -> Any:
@@ -23,3 +25,21 @@ def annotation_of(function: Callable[..., object], name: str, *, default: object
         return default
     alone = SimpleNamespace(__annotations__={name: raw[name]})
     return get_type_hints(alone, globalns=getattr(inner, "__globals__", {}), include_extras=True)[name]
+
+
+def item_type(annotation: Any) -> Any:
+    """Return `T` for `list[T]` or a wider type such as `Sequence[T]`, and None for a type that no list has."""
+    annotation = getattr(annotation, "__value__", annotation)  # of `type Rows = list[Row]`
+    if get_origin(annotation) is Annotated:
+        return item_type(get_args(annotation)[0])
+    if (get_origin(annotation) or annotation) in (list, Sequence, Collection, Iterable, Any, object):
+        return next(iter(get_args(annotation)), Any)
+    return None
+
+
+def item_result(returned: Any) -> Any:
+    """Return the type of one job's result, given that of a batch function: `R` for `list[R | SomeError]`."""
+    item = item_type(returned) or Any
+    kinds = get_args(item) if get_origin(item) in (Union, UnionType) else (item,)
+    results = [kind for kind in kinds if not (isinstance(kind, type) and issubclass(kind, BaseException))]
+    return reduce(or_, results) if results else NoneType

@@ -17,7 +17,7 @@ import msgspec
 
 from echomq.app.errors import EnvelopeError, JobDefinitionError, SerializationError
 from echomq.app.payload.adapted_types import Adapted, uncarried_class
-from echomq.app.payload.annotations import annotation_of
+from echomq.app.payload.annotations import annotation_of, item_type
 from echomq.app.payload.depends import injected, signature_of
 from echomq.app.payload.json_values import (
     EMPTY,
@@ -97,10 +97,13 @@ def _converter(annotation: Any) -> Callable[[object], object]:
 class Arguments:
     """Validates and converts one job's arguments.
 
-    An annotation that cannot be resolved counts as none. With `strict` it raises `UnresolvedError`.
+    An annotation that cannot be resolved counts as none. With `strict` it raises `UnresolvedError`. With `of_item`,
+    the function's first parameter is a list, and a call has one item of it.
     """
 
-    def __init__(self, job: str, function: Callable[..., object], *, strict: bool = False) -> None:
+    def __init__(
+        self, job: str, function: Callable[..., object], *, strict: bool = False, of_item: bool = False
+    ) -> None:
         self.job = job
         self.needs = injected(f"job {job!r}", function)
         """The arguments that a worker fills in, which are never sent."""
@@ -111,9 +114,10 @@ class Arguments:
         self._parameters: dict[str, Parameter] = {}
         self._variadic: dict[str, bool] = {}
         """The variadic parameters: False for *args, True for **kwargs."""
+        items = _items_parameter(job, self._signature) if of_item else None
         for name, parameter in self._signature.parameters.items():
             try:
-                self._parameters[name] = _parameter(job, function, parameter)
+                self._parameters[name] = _parameter(job, function, parameter, of_item=name == items)
             except UnresolvedError as error:
                 if strict:
                     raise
@@ -121,6 +125,8 @@ class Arguments:
                 self._unresolved[self._parameters[name]] = f"; {error}"
             if parameter.kind in _VARIADIC:
                 self._variadic[name] = parameter.kind is inspect.Parameter.VAR_KEYWORD
+        self.count = len(self._parameters)
+        """How many parameters senders fill."""
         self.names_enums = any(each.adapted.enums for each in self._parameters.values())
         """Whether a call must go through `with_names` before it is encoded."""
         self._plan = lru_cache(_SHAPES)(self._plan_call)
@@ -312,13 +318,29 @@ def _without(signature: inspect.Signature, names: Container[str]) -> inspect.Sig
     return signature.replace(parameters=kept)
 
 
-def _parameter(job: str, function: Callable[..., object], declared: inspect.Parameter) -> Parameter:
+def _items_parameter(job: str, signature: inspect.Signature) -> str:
+    first = next(iter(signature.parameters.values()), None)
+    if first is None or first.kind not in _POSITIONAL or first.default is not _EMPTY:
+        raise _takes_no_list(job)
+    return first.name
+
+
+def _takes_no_list(job: str) -> JobDefinitionError:
+    return JobDefinitionError(
+        f"job {job!r} is a batch function, so its first parameter must be a list without a default, as in "
+        "rows: list[Row]"
+    )
+
+
+def _parameter(job: str, function: Callable[..., object], declared: inspect.Parameter, *, of_item: bool) -> Parameter:
     """Return a parameter's converter. Raises `JobDefinitionError` if no call could be sent."""
     refusal = f"argument {declared.name!r} of job {job!r} has an annotation that JSON cannot serve"
     try:
         hint = annotation_of(function, declared.name, default=_EMPTY)
     except Exception as error:
         raise _unresolved(job, error) from error
+    if of_item and hint is not _EMPTY and (hint := item_type(hint)) is None:
+        raise _takes_no_list(job)
     try:
         found = Parameter(hint)
     except TypeError as error:

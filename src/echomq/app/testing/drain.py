@@ -215,6 +215,10 @@ class _DrainWorker(Worker):
         dispatcher.elsewhere, dispatcher.hours_ms = elsewhere, self._hours_ms
         self._dispatcher = dispatcher
 
+    def _batch_rooms(self) -> dict[str, int]:
+        """With one slot, jobs run one after another, perhaps on the test's own connection. So do the items."""
+        return {} if self._concurrency == 1 else super()._batch_rooms()
+
     async def _sync_schedules(self, stack: AsyncExitStack, schedules: ScheduleSync, who: WorkerIdentity) -> None:
         if self._schedules:
             await super()._sync_schedules(stack, schedules, who)

@@ -9,10 +9,15 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
 from contextlib import suppress
+from contextvars import Context
+from functools import partial
+from queue import SimpleQueue
 from typing import Any, TypeVar
 
+from echomq.app.execution.side_threads import SideThreads
 from echomq.app.worker.own_process import run_until
 
 T = TypeVar("T")
@@ -49,3 +54,26 @@ class MainThread:
         while not until.done():
             with suppress(RuntimeError):  # a hook has stopped the loop
                 run_until(self.loop, until)
+
+
+class CallsInMainThread(SideThreads):
+    """Lets tasks on the lent loop have plain functions called in the main thread, as the jobs of a batch do."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(loop)
+        self._calls = SimpleQueue[tuple[Future[Any], Callable[[], object]] | None]()
+
+    def serve(self, work: Coroutine[Any, Any, T], around: Callable[[Callable[[], object]], object]) -> T:
+        """In the main thread, run `work` on the loop. Until it is done, make each call through `around`."""
+        running = asyncio.run_coroutine_threadsafe(work, self.loop)
+        running.add_done_callback(lambda _: self._calls.put(None))
+        while (call := self._calls.get()) is not None:
+            answer, function = call
+            if answer.set_running_or_notify_cancel():
+                answer.set_result(around(function))
+        return running.result()
+
+    def _start(self, context: Context, function: Callable[[], T]) -> asyncio.Future[T]:
+        answer = Future[T]()
+        self._calls.put((answer, partial(context.run, function)))
+        return asyncio.wrap_future(answer)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from difflib import get_close_matches
 from typing import Any, Final, Literal, TypeAlias, cast
@@ -18,6 +19,8 @@ from echomq.runtime.consumer.reserved_slots import ReservedSlots
 from echomq.runtime.consumer.shared_concurrency import MAX_WEIGHT
 
 log: Final = logging.getLogger("echomq.worker")
+
+MAX_CONCURRENCY: Final = 100_000
 
 Order: TypeAlias = Literal["shares", "strict"]
 Queues: TypeAlias = Iterable[str] | Mapping[str, int]
@@ -79,9 +82,18 @@ def process_queues(mq: App) -> set[str]:
     return {job.queue for job in jobs} - {job.queue for job in jobs if not job.defaults.process}
 
 
+def batch_rooms(mq: App, queues: Iterable[str]) -> dict[str, int]:
+    """Return those of `queues` that have batch functions, and how many jobs of each a worker holds."""
+    rooms = Counter[str]()
+    for job in mq.jobs.values():
+        if (batching := job.defaults.batching) is not None:
+            rooms[job.queue] += batching.size * (batching.calls + 1)  # those of its calls, and the next batch
+    return {queue: min(rooms[queue], MAX_CONCURRENCY) for queue in queues if queue in rooms}
+
+
 def reserved_slots(concurrency: int, queues: int) -> ReservedSlots | None:
     """Return what keeps slots free of long jobs, or None if there are none to keep."""
-    if queues == 1:
+    if queues <= 1:
         return None
     if concurrency == 1:
         log.info("%d queues share one slot, so a long job in one keeps the others waiting", queues)

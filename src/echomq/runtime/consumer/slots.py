@@ -7,8 +7,8 @@ start as slots become free: see `ClaimAhead`.
 On a cluster, a queue whose primary does not answer is *silent*. It leaves its slots to the other queues, and claims
 again only after an answer.
 
-The limits across queues are in `shared_concurrency.py`, `pool_slots.py` (job processes) and `reserved_slots.py` (long
-jobs).
+The limits across queues are in `shared_concurrency.py`, `pool_slots.py` (job processes), `reserved_slots.py` (long
+jobs) and `batch_slots.py`.
 """
 
 from __future__ import annotations
@@ -71,6 +71,11 @@ class Slots:
         """Whether the consumer would take a slot if the shared limit allowed it."""
         has_jobs = self.may_find_jobs or len(self.unstarted) > self._reserved
         return has_jobs and not self._is_suspended and not self.is_silent and self.used < self.concurrency
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether the consumer would claim if it had a slot."""
+        return self.may_find_jobs and not self._is_suspended and not self.is_silent
 
     @property
     def needs_wake(self) -> bool:

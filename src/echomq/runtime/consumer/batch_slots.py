@@ -1,0 +1,67 @@
+"""The limit of a queue of batch functions, which has room for its own jobs beside the worker's slots.
+
+It takes none of those slots, but keeps to the worker's `max_jobs` and to a strict order. For the slots of one queue,
+see `slots.py`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol, cast
+
+from echomq.runtime.consumer.reserved_slots import LongJobs
+from echomq.runtime.consumer.shared_concurrency import SharedConcurrency, Sharer, jobs_left
+from echomq.runtime.timed_out_threads import TimedOutThreads, count_in
+
+
+class _Member(Sharer, Protocol):
+    @property
+    def has_backlog(self) -> bool: ...
+
+
+class _InLine:
+    """The queue as a worker's strict order sees it: it uses no slot, and holds back later queues while it has jobs."""
+
+    used = 0
+
+    def __init__(self, member: _Member, timed_out: TimedOutThreads) -> None:
+        self._member = member
+        self._timed_out = timed_out
+        self.wake: Callable[[], None] = member.wake
+
+    @property
+    def wants(self) -> bool:
+        return self._member.has_backlog and not self._timed_out.hold_every_slot
+
+
+class BatchSlots(SharedConcurrency):
+    """Lets one consumer have `room` jobs, unless the calls that `timed_out` counts have made the worker stuck."""
+
+    def __init__(self, worker: SharedConcurrency, room: int, timed_out: TimedOutThreads, *, strict: bool) -> None:
+        super().__init__(room, strict=strict)
+        self.worker = worker
+        self._timed_out = timed_out
+        self._in_line: Sharer
+        count_in(self, timed_out)
+
+    def join(self, member: Sharer, weight: int = 1, long_jobs: LongJobs | None = None) -> None:  # noqa: ARG002
+        self._in_line = _InLine(cast("_Member", member), self._timed_out)
+        if self._strict:
+            self.worker.join(self._in_line, weight)
+
+    def leave(self, member: Sharer) -> None:  # noqa: ARG002
+        self.worker.leave(self._in_line)
+
+    def room(self, member: Sharer) -> int:  # noqa: ARG002
+        if self._timed_out.hold_every_slot or (self._strict and not self.worker.room(self._in_line)):
+            return 0
+        return jobs_left(self.worker, self.slots)
+
+    def asked(self, member: Sharer, jobs: int) -> None:  # noqa: ARG002
+        self.worker.asked(self._in_line, jobs)
+
+    def claim_returned(self, member: Sharer, asked: int, jobs: int) -> None:  # noqa: ARG002
+        self.worker.claim_returned(self._in_line, asked, jobs)
+
+    def changed(self, member: Sharer) -> None:  # noqa: ARG002
+        self.worker.changed(self._in_line)
