@@ -17,6 +17,7 @@ _LANE = r"g:[A-Z]{3}[0-9A-Za-z]{11}:pending"
 _OF_QUEUE: list[tuple[str, str, bool]] = [
     (_JOB, "hash", False),
     (_JOB + ":logs", "list", False),
+    (_JOB + ":output", "list", True),
     (_JOB + ":lock", "string", True),
     (_JOB + ":dependencies", "string", False),
     (_JOB + ":(processed|failed|unsuccessful)", "hash", False),

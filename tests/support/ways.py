@@ -49,6 +49,10 @@ def note(tag: Any) -> bool:
     return True
 
 
+def note_and_yield(tag: Any) -> Iterator[bool]:
+    yield note(tag)
+
+
 def step(tag: str, *, fails: bool = False) -> None:
     """Any job around the one under test."""
     if fails:
@@ -88,8 +92,13 @@ class Cell:
         return self.mq.job(name=self.name, **self.way.defines | self.defined | more)(self._function)
 
     @cached_property
-    def _function(self) -> Callable[[Any], None]:
-        return lambda tag: self._run(tag)
+    def _function(self) -> Callable[[Any], object]:
+        def yields(tag: Any) -> Iterator[str]:
+            yield "before"
+            self._run(tag)
+            yield "after"
+
+        return yields if self.way.yields else lambda tag: self._run(tag)
 
     @cached_property
     def job(self) -> Any:
@@ -206,6 +215,8 @@ class Way:
     mode: str = "worker"
     defines: dict[str, Any] = field(default_factory=dict)
     """What it needs in `@mq.job`."""
+    yields: bool = False
+    """Whether the job under test is a generator."""
 
 
 def enqueue(cell: Cell, what: Any) -> Any:
@@ -401,6 +412,9 @@ WAYS = (
     Way("echomq send", command, (TYPED,)),
     Way("send again", rehearsed("completes", lambda job: job.send_again()), (COPIED,), defines={"keep_info": True}),
     Way("retry", rehearsed("dies", lambda job: job.retry()), (RETRIED,)),
+    Way("stream", within(alone), yields=True),
+    Way("stream as a child", within(child), (AWAITED,), yields=True),
+    Way("stream in eager mode", within(alone), (EAGER, NO_SERVER), mode="eager", yields=True),
     Way("testing", within(alone), mode="testing"),
     Way("eager", within(alone), (EAGER, NO_SERVER), mode="eager"),
     Way("child in eager mode", within(child), (AWAITED, EAGER, NO_SERVER), mode="eager"),
@@ -414,4 +428,4 @@ TERMINAL = SimpleNamespace(mq=None)
 IN_JOB_PROCESS = EchoMQ()
 """The app that a job process loads."""
 for _way in WAYS:
-    IN_JOB_PROCESS.job(name=_way.name, process=True)(note)
+    IN_JOB_PROCESS.job(name=_way.name, process=True)(note_and_yield if _way.yields else note)

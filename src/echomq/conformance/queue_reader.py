@@ -29,7 +29,10 @@ QUEUE_KEYS = (
 )
 """The keys of a queue that have fixed names (protocol §2)."""
 
-ROW_SUFFIXES = ("", ":logs", ":lock", ":dependencies", ":processed", ":failed", ":unsuccessful", ":result", ":info")
+ROW_SUFFIXES = (
+    *("", ":logs", ":output", ":lock", ":result", ":info"),
+    *(":dependencies", ":processed", ":failed", ":unsuccessful"),
+)
 """The suffixes of a job's row and its subkeys (protocol §2)."""
 
 

@@ -13,6 +13,7 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.utils import timezone
 
 from echomq.app.inspect.jobs import AttemptInfo, JobInfo
+from echomq.app.jobs.generators import collecting
 from echomq.app.jobs.job_context import JobContext, check_return, current_job, ending_of, timeout_of
 from echomq.app.payload.depends import signature_of
 from echomq.django._app import mq, sender_of_signals
@@ -79,7 +80,7 @@ class _Run:
 
 def job_function(task: base.Task[..., Any], lane_by: str | None) -> Callable[..., Any]:
     """Return a function that runs the task. It has the task's name and parameters, without their annotations."""
-    function = (_async_function if inspect.iscoroutinefunction(task.func) else _plain_function)(task)
+    function = (_async_function if inspect.iscoroutinefunction(collecting(task.func)) else _plain_function)(task)
     for name in ("__module__", "__name__", "__qualname__", "__doc__"):
         setattr(function, name, getattr(task.func, name))
     function.__annotations__ = {}
@@ -109,7 +110,7 @@ def _plain_function(task: base.Task[..., Any]) -> Callable[..., object]:
         run = _Run(task, job, args, kwargs, earlier)
         try:
             run.send("task_started")
-            value = task.func(*run.args, **kwargs)
+            value = task_function(*run.args, **kwargs)
             # A plain decorator on a coroutine function hides that it is one.
             value = run.returned(async_to_sync(_awaited)(value) if inspect.isawaitable(value) else value)
         except BaseException as error:
@@ -119,6 +120,7 @@ def _plain_function(task: base.Task[..., Any]) -> Callable[..., object]:
         run.send("task_finished")
         return value
 
+    task_function = collecting(task.func, run_task)
     return run_task
 
 
@@ -133,7 +135,7 @@ def _async_function(task: base.Task[..., Any]) -> Callable[..., object]:
         run = _Run(task, job, args, kwargs, earlier)
         try:
             await send(run, "task_started")
-            value = run.returned(await task.func(*run.args, **kwargs))
+            value = run.returned(await task_function(*run.args, **kwargs))
         except BaseException as error:
             if run.has_failed(error):
                 await send(run, "task_finished")
@@ -141,4 +143,5 @@ def _async_function(task: base.Task[..., Any]) -> Callable[..., object]:
         await send(run, "task_finished")
         return value
 
+    task_function = collecting(task.func, run_task)
     return run_task

@@ -103,21 +103,11 @@ class Thing:
     def method(self) -> None: ...
 
 
-async def agenerator():
-    yield 1
-
-
-def generator():
-    yield 1
-
-
 @pytest.mark.parametrize(
     ("function", "why"),
     [
         (Thing, "is a class"),
         (Thing.method, "looks like a method"),
-        (agenerator, "is a generator"),
-        (generator, "is a generator"),
         (5, "is not a function"),
         ("send", "is not a function"),
         (lambda: None, "no name of its own"),

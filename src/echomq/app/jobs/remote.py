@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from dataclasses import replace
 from typing import Any, Final, NoReturn, ParamSpec, TypeVar, overload
 
@@ -43,6 +43,9 @@ class UntypedRemoteJob(JobFunction[..., Any]):
     # A coroutine function is also a function that returns some R; the first overload that fits is the right one.
     @overload
     def __call__(self, stub: Callable[P, Coroutine[Any, Any, R]], /) -> RemoteJob[P, R]: ...
+
+    @overload
+    def __call__(self, stub: Callable[P, Iterator[R] | AsyncIterator[R]], /) -> RemoteJob[P, list[R]]: ...
 
     @overload
     def __call__(self, stub: Callable[P, R], /) -> RemoteJob[P, R]: ...

@@ -1,8 +1,22 @@
 #!lua flags=no-writes
--- output read: a page of what the latest run has yielded; from its start, if that is not the reader's run.
--- KEYS[1] -> row:output
--- ARGV[1] -> the token of the reader's run   ARGV[2] -> how many items the reader has   ARGV[3] -> the most items
--- returns {token, items}
-local token = redis.call('LINDEX', KEYS[1], 0) or ARGV[1]
-local from = token == ARGV[1] and ARGV[2] or 0
-return { token, redis.call('LRANGE', KEYS[1], from + 1, from + ARGV[3]) }
+-- output read: a page of the stored items, from their start unless they are of the reader's run (protocol §16).
+-- KEYS[1] -> row   KEYS[2] -> row:output   KEYS[3] -> dead
+-- ARGV[1] -> id   ARGV[2] -> the token of the reader's run, or ''   ARGV[3] -> how many items of it the reader has
+-- ARGV[4] -> the most items   ARGV[5] -> the bytes at which the page ends
+-- returns {the token of the items' run, items, 1 if the page is full, 1 if the job is dead or has no row}
+if redis.call('EXISTS', KEYS[1]) == 0 then return { ARGV[2], {}, 0, 1 } end
+local token = redis.call('LINDEX', KEYS[2], 0) or ARGV[2]
+local first = 1 + (token == ARGV[2] and ARGV[3] or 0)
+local is_dead = redis.call('ZSCORE', KEYS[3], ARGV[1]) and 1 or 0
+local most_items, most_bytes = tonumber(ARGV[4]), tonumber(ARGV[5])
+local items, bytes = {}, 0
+-- The items may be large, so they are fetched a few at a time.
+local FEW = 16
+repeat
+  local few = redis.call('LRANGE', KEYS[2], first + #items, first + #items + FEW - 1)
+  for _, item in ipairs(few) do
+    items[#items + 1], bytes = item, bytes + #item
+    if #items >= most_items or bytes >= most_bytes then return { token, items, 1, is_dead } end
+  end
+until #few < FEW
+return { token, items, 0, is_dead }

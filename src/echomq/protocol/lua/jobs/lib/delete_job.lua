@@ -18,6 +18,6 @@ local function delete_job(id, reason)
   if own and own[2] then uncount_lane_job(own[2]) end
   redis.call(
     'UNLINK', row, row .. ':logs', row .. ':lock', row .. ':dependencies', row .. ':processed', row .. ':failed',
-    row .. ':unsuccessful'
+    row .. ':unsuccessful', row .. ':output'
   )
 end

@@ -1,0 +1,186 @@
+"""The items that one call of a job yields. A worker's run also writes them to the server, where listeners read them.
+
+A task does the writing, so a `yield` never waits for the server. Whatever has gathered meanwhile goes in its next call.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import ContextVar
+from datetime import UTC, datetime
+from typing import Final, Self
+
+from echomq.app.errors import SerializationError
+from echomq.app.jobs.job_context import JobContext, claim_of, current_job, run_of
+from echomq.app.jobs.retry_snooze_discard import Discard
+from echomq.app.payload.memo_values import MemoValue
+from echomq.app.payload.return_values import NOT_KEPT, return_annotation
+from echomq.app.payload.user_codecs import Codecs
+from echomq.identity.errors import EchoMQError, InvalidInputError
+from echomq.protocol.errors import StaleTokenError
+from echomq.protocol.verbs import output
+
+_log: Final = logging.getLogger("echomq.worker")
+
+_KEEP_MS: Final = 3_600_000
+_KEEP_BESIDE_RESULT_MS: Final = 10_000
+_RETRY_S: Final = 0.5
+_LAST_WRITE_S: Final = 5.0
+
+_collected_run: Final = ContextVar[object]("echomq collected run", default=None)
+"""The run whose items are being taken here. If its job calls itself, the inner call's items are not the job's."""
+
+
+def output_of(function: Callable[..., object]) -> Output:
+    """Return what takes the items of a call of `function`, which may be the running job or only called by someone."""
+    try:
+        job = current_job()
+    except InvalidInputError:
+        return Output()
+    run = run_of(job)
+    if getattr(run, "function", None) is not function or _collected_run.get() is run:
+        return Output()
+    return _RunOutput(job, function)
+
+
+class Output:
+    """The items of a direct call. Add them inside `with` or `async with`."""
+
+    def __init__(self) -> None:
+        self.items: list[object] = []
+
+    def add(self, item: object) -> None:
+        self.items.append(item)
+
+    async def aadd(self, item: object) -> None:
+        self.add(item)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None: ...
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None: ...
+
+
+class _RunOutput(Output):
+    """The items of a job's run. A plain function has no loop for the writer, so it uses the app's background loop."""
+
+    def __init__(self, job: JobContext, function: Callable[..., object]) -> None:
+        super().__init__()
+        self._job = job
+        self._mq = mq = claim_of(job)[0]
+        self._copier = MemoValue("the item", return_annotation(function), Codecs(None), mq.max_payload)
+        self._encoder = MemoValue("the item", return_annotation(function), mq.codecs, mq.max_payload)
+        self._bytes = 0
+        self._writer = _Writer(job)
+
+    def add(self, item: object) -> None:
+        self._keep(item)
+        self._writer.wake_from_thread()
+
+    async def aadd(self, item: object) -> None:
+        self._keep(item)
+        self._writer.news.set()
+        await asyncio.sleep(0)  # a generator that never awaits must still let the writer run, and be cancelled
+
+    def _keep(self, item: object) -> None:
+        """Keep a copy, since a generator may change what it has yielded. It is stored as it will be in the result."""
+        self._job.raise_if_cancelled()
+        try:
+            _, copy = self._copier.stored([item])
+        except SerializationError as error:
+            raise Discard(f"item {len(self.items) + 1}: {error}") from None
+        data = self._encoder.encoded(copy)
+        if data.startswith(NOT_KEPT):
+            raise Discard(f"item {len(self.items) + 1} cannot be encoded, {data[1:].decode()}")
+        self._bytes += len(data)
+        if self._bytes > self._mq.max_payload:
+            raise Discard(f"it has yielded more than {self._mq.max_payload:,} bytes (max_payload): yield less")
+        self.items += copy
+        self._writer.items.append(data)
+
+    def __enter__(self) -> Self:
+        self._mq.wait_for(self._writer.start())
+        self._mark = _collected_run.set(run_of(self._job))
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        _collected_run.reset(self._mark)
+        with suppress(EchoMQError):  # the app was closed
+            self._mq.wait_for(self._writer.finish(has_result=kind is None))
+
+    async def __aenter__(self) -> Self:
+        await self._writer.start()
+        self._mark = _collected_run.set(run_of(self._job))
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        _collected_run.reset(self._mark)
+        await self._writer.finish(has_result=kind is None)
+
+
+class _Writer:
+    """Copies `items` to the server whenever `news` is set."""
+
+    def __init__(self, job: JobContext) -> None:
+        self.items: list[bytes] = []
+        self.news = asyncio.Event()
+        self._job = job
+        self._keep_ms = _KEEP_MS
+        self._is_finishing = False
+        self._has_warned = False
+
+    async def start(self) -> None:
+        self._task = asyncio.create_task(self._run(), name=f"echomq {self._job.id} items")
+
+    def wake_from_thread(self) -> None:
+        if not self.news.is_set():
+            with suppress(RuntimeError):  # the app was closed, and its loop with it
+                self._task.get_loop().call_soon_threadsafe(self.news.set)
+
+    async def finish(self, *, has_result: bool) -> None:
+        """Give the last items a moment, as a dead job leaves no other trace of them. It must not time the job out."""
+        if has_result:
+            self._keep_ms = _KEEP_BESIDE_RESULT_MS
+        self._is_finishing = True
+        self.news.set()
+        wait_s = _LAST_WRITE_S
+        if (deadline := self._job.deadline) is not None:
+            wait_s = min(wait_s, (deadline - datetime.now(UTC)).total_seconds() / 2)
+        try:
+            await asyncio.wait([self._task], timeout=wait_s)
+        finally:
+            self._task.cancel()
+
+    async def _run(self) -> None:
+        mq, claimed = claim_of(self._job)
+        stored = 0
+        while mq.backend.eager is None:
+            await self.news.wait()
+            self.news.clear()
+            is_last = self._is_finishing
+            try:
+                stored = await mq.arun(output.put(self._job.queue, claimed, self.items, stored, keep_ms=self._keep_ms))
+            except StaleTokenError:
+                return  # the job is gone, or another run has it
+            except EchoMQError as error:
+                if is_last:
+                    return
+                self._warn_once(error)
+                await asyncio.sleep(_RETRY_S)
+            if stored < len(self.items):
+                self.news.set()
+            elif is_last:
+                return
+
+    def _warn_once(self, error: EchoMQError) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            _log.warning("%s %s goes on; its listeners get no items for now: %s", self._job.id, self._job.name, error)
