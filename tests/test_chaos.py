@@ -34,6 +34,11 @@ def claimed_run(job_id: str, claimed: float, started: float = 50, token: int = 1
     return [claim, event("started", job_id, started, token=token, **facts)]
 
 
+def listened(heard: str, result: str | None, job_id: str = "tale", restarts: int = 0) -> Event:
+    """Each letter is an item."""
+    return event("listened", job_id, heard=[*heard], result=result and [*result], restarts=restarts, first_at=9)
+
+
 SOUND = [
     event("confirmed", ids=["twice", "doomed"]),
     *[event("started", "twice", send="a/1", due=10), event("done", "twice")] * 2,
@@ -66,6 +71,16 @@ SOUND = [
     *claimed_run("slow start", 14.9, 16, closes=5),
     *claimed_run("early claim", 16, 18, closes=5),
     *claimed_run("frozen", 16, 26, closes=5),
+    *[event("started", "tale", items=[*items]) for items in ("abc", "xyz")],
+    *[event("started", "same", items=[*"abc"])] * 2,
+    *[event("started", "undone", items=[*items]) for items in ("abc", "xyz")],
+    *[event("done", job_id, 8) for job_id in ("tale", "undone", "undone")],
+    *[listened("xyz", "xyz", restarts=1), listened("ab", None, "same"), listened("abc", "xyz", "undone")],
+    event("called", language="en", languages=["en"]),
+    *[event("started", fate, send=fate, fate=fate, batched=True) for fate in ("works", "raises", "crashes")],
+    event("answered", "works", answer="<works>"),
+    event("answered", "raises", answer="RuntimeError: <raises>"),
+    event("answered", "crashes", answer="stalled"),
     event("healed"),
 ]
 
@@ -101,6 +116,17 @@ SOUND = [
         ("missed signal", [event("received", "x", name="paid", value=None, patient=True)], {}),
         ("lost row", [event("rows", "x", rows=list(range(1, count.ROWS)))], {}),
         ("doubled child", [event("started", "x", child="b/1")], {}),
+        *(
+            ("item lost, doubled or out of order", [listened(heard, result)], {})
+            for heard, result in [*((each, "xyz") for each in ("xy", "xyyz", "xzy", "ayz", "abc")), ("xz", "xz")]
+        ),
+        ("item lost, doubled or out of order", [listened("ac", None)], {}),
+        ("needless restart", [listened("abc", "abc", "same", restarts=1)], {}),
+        ("another's result", [event("answered", "works", answer="<raises>")], {}),
+        ("another's result", [event("answered", "never called", answer="<works>")], {}),
+        (None, [event("called", language="en", languages=["en"] * count.BATCH_SIZE)], {}),
+        ("call above its size", [event("called", language="en", languages=["en"] * (count.BATCH_SIZE + 1))], {}),
+        ("mixed call", [event("called", language="en", languages=["en", "fr"])], {}),
         *((kind, [event(kind, text="x")], {}) for kind in ("wrong result", "crashed", "stuck", "audit")),
     ],
 )
@@ -110,9 +136,10 @@ def test_the_count_notices(kind: str | None, more: list[Event], dead: dict[str, 
     assert count.report(found, tmp_path / "faults.json") == (1 if kind else 0)
 
 
-def test_only_a_run_of_a_minute_must_have_claimed_ahead() -> None:
-    runs = [(SOUND, 59), (SOUND, 60), ([*SOUND, event("claimed ahead", jobs=1)], 60)]
-    assert [any(count.untried(*run).values()) for run in runs] == [False, True, False]
+def test_only_a_run_of_a_minute_must_have_claimed_ahead_heard_live_and_batched() -> None:
+    tried = [event("claimed ahead", jobs=1), event("done", "same"), event("called", languages=["en", "en"])]
+    runs = [(SOUND, 59), (SOUND, 60), (SOUND + tried, 60)]
+    assert [sum(map(len, count.untried(*run).values())) for run in runs] == [0, 3, 0]
 
 
 def test_stuck_dead_and_damaged_jobs_are_found_on_the_server() -> None:
@@ -153,5 +180,5 @@ def test_a_short_run_finds_nothing(tmp_path: Path) -> None:
     resuming = {"order", "pay", "part", "load"}
     composed = {"stage", "gatherer", "caller", "callback"}
     simple = {"plain", "quick", "threaded", "retried", "doomed", "limited", "parent", "tick", "entry", "reminder"}
-    assert started == simple | resuming | composed
+    assert started == simple | resuming | composed | {"story", "item"}
     assert list(folder.glob("server-*/appendonlydir/*.aof"))

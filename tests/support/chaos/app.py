@@ -13,7 +13,7 @@ from pathlib import Path
 from echomq import EchoMQ, Fixed, current_job
 from support.chaos.count import BACKOFF_S, LANE_LIMIT, LANE_PERIOD_MS, LANE_STARTS
 from support.chaos.journal import Journal
-from support.chaos.processes import QUEUES, WORKERS
+from support.chaos.processes import BATCH_QUEUES, QUEUES, WORKERS
 from support.claim_times import ClaimTimes
 
 FOLDER = Path(os.environ["CHAOS_FOLDER"])
@@ -22,7 +22,7 @@ LIMITS = {"lane_limit": LANE_LIMIT, "lane_rate": f"{LANE_STARTS}/{LANE_PERIOD_MS
 
 claim_times = ClaimTimes()
 journal = Journal(FOLDER)
-mq = EchoMQ(os.environ["CHAOS_URL"], queues=[*QUEUES, *WORKERS], imports=["support.chaos.workload"])
+mq = EchoMQ(os.environ["CHAOS_URL"], queues=[*QUEUES, *BATCH_QUEUES, *WORKERS], imports=["support.chaos.workload"])
 
 
 @contextmanager

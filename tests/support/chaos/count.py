@@ -24,6 +24,9 @@ CLOSED_S, HOURS_PERIOD_S = 3, 10
 ROWS = 6
 """How many rows a job with a cursor in transactions writes."""
 
+BATCH_SIZE = 6
+"""The most items in a call of a batch function."""
+
 _ROUNDING_S = 0.002  # the server counts in whole milliseconds
 
 
@@ -169,6 +172,60 @@ def _of_resuming_jobs(events: Sequence[Event]) -> dict[str, list[str]]:
     }
 
 
+def _of_streams(events: Sequence[Event]) -> dict[str, list[str]]:
+    """A listener must have the job's result, which is all that one run yielded, or else the start of a dead job's run.
+
+    A failover may undo a completion, so a job that was done twice may have had two results.
+    """
+    runs: defaultdict[str, list[list[str]]] = defaultdict(list)
+    for event in _of(events, "started"):
+        if "items" in event:
+            runs[event["id"]].append(event["items"])
+    done = Counter(event["id"] for event in _of(events, "done"))
+
+    def is_right(job_id: str, heard: list[str], result: list[str] | None) -> bool:
+        if result is None:
+            return any(heard == items[: len(heard)] for items in runs[job_id])
+        return heard in runs[job_id] and result in runs[job_id] and (heard == result or done[job_id] > 1)
+
+    listeners = _of(events, "listened")
+    return {
+        "item lost, doubled or out of order": [
+            f"{each['id']}: heard {each['heard']} of {each['result']}"
+            for each in listeners
+            if not is_right(each["id"], each["heard"], each["result"])
+        ],
+        "needless restart": [
+            each["id"] for each in listeners if each["restarts"] and len(set(map(tuple, runs[each["id"]]))) == 1
+        ],
+    }
+
+
+def _of_batches(events: Sequence[Event]) -> dict[str, list[str]]:
+    """An item's result and its error both name its send. One that crashes has neither."""
+    items = {event["id"]: event for event in _of(events, "started") if "batched" in event}
+    calls = [(event["language"], event["languages"]) for event in _of(events, "called")]
+
+    def is_own(item: Event | None, answer: str) -> bool:
+        return item is not None and ("stalled" if item["fate"] == "crashes" else f"<{item['send']}>") in answer
+
+    return {
+        "another's result": [
+            f"{each['id']}: {each['answer']:.200}"
+            for each in _of(events, "answered")
+            if not is_own(items.get(each["id"]), each["answer"])
+        ],
+        "call above its size": [f"{len(sent)} items" for _, sent in calls if len(sent) > BATCH_SIZE],
+        "mixed call": [f"{sent} in a call for {language}" for language, sent in calls if set(sent) != {language}],
+    }
+
+
+def _heard_live(events: Sequence[Event]) -> list[Event]:
+    """The listeners that had an item before their job was first done."""
+    done = {event["id"]: event["at"] for event in sorted(_of(events, "done"), key=itemgetter("at"), reverse=True)}
+    return [each for each in _of(events, "listened") if (each["first_at"] or math.inf) < done.get(each["id"], 0)]
+
+
 def _fatal_child(error: str) -> str:
     return error.removeprefix("child ").partition(" failed: ")[0]
 
@@ -197,13 +254,37 @@ def faults(events: Sequence[Event], dead: Mapping[str, str]) -> dict[str, list[s
         "out of order": _out_of_order(events),
         "outside its hours": _outside_hours(events),
         **_of_resuming_jobs(events),
+        **_of_streams(events),
+        **_of_batches(events),
     } | {kind: [event["text"] for event in _of(events, kind)] for kind in ("wrong result", "crashed", "stuck", "audit")}
 
 
 def untried(events: Sequence[Event], seconds: float) -> dict[str, list[str]]:
     """What a run of this length should have put to the test, and did not. A short one may miss it by chance."""
-    missed = seconds >= 60 and not _of(events, "claimed ahead")
-    return {"never claimed ahead": ["no worker claimed a job before it had a slot"] if missed else []}
+    shared = [event for event in _of(events, "called") if len(event["languages"]) > 1]
+    wanted = {
+        "never claimed ahead": (_of(events, "claimed ahead"), "no worker claimed a job before it had a slot"),
+        "never heard live": (_heard_live(events), "no listener had an item before its job was done"),
+        "never batched": (shared, "no call of a batch function had several items"),
+    }
+    return {kind: [text] if seconds >= 60 and not seen else [] for kind, (seen, text) in wanted.items()}
+
+
+def _summary_of_streams_and_batches(events: Sequence[Event]) -> str:
+    def fates(mark: str) -> str:
+        jobs = {event["id"]: event["fate"] for event in _of(events, "started") if mark in event}
+        return ", ".join(f"{times:,} {fate}" for fate, times in Counter(jobs.values()).most_common())
+
+    listeners, sizes = _of(events, "listened"), [len(event["languages"]) for event in _of(events, "called")]
+    runs = Counter(event["id"] for event in _of(events, "started") if "items" in event and event["fate"] == "works")
+    return (
+        f"jobs that yield, by fate: {fates('items')}; a fault made {sum(times > 1 for times in runs.values()):,} of "
+        f"those that work run again\n{len(listeners):,} listeners heard "
+        f"{sum(len(each['heard']) for each in listeners):,} items; {len(_heard_live(events)):,} began before their job "
+        f"was done, and {sum(each['restarts'] > 0 for each in listeners):,} had to restart\n"
+        f"items of batches, by fate: {fates('batched')}\n{len(sizes):,} calls had {sum(sizes):,} items, and "
+        f"{sizes.count(BATCH_SIZE):,} were full; producers checked {len(_of(events, 'answered')):,} answers\n"
+    )
 
 
 def summary(events: Sequence[Event]) -> str:
@@ -233,6 +314,7 @@ def summary(events: Sequence[Event]) -> str:
         f"{len(_of(events, 'nemesis aimed')):,} faults began right after such a claim\n"
         f"{len(ordered):,} jobs ran in ordered lanes, and {len(held):,} held their lane; {len(with_hours):,} ran with "
         f"hours, and {len(put_off):,} were put off, {len(put_off & ordered):,} of them in an ordered lane\n"
+        f"{_summary_of_streams_and_batches(events)}"
         f"injected: {', '.join(f'{times} {name}' for name, times in sorted(injected.items()))}"
     )
 

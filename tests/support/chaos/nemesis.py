@@ -15,7 +15,7 @@ from contextlib import suppress
 
 from support.chaos.journal import Journal
 from support.chaos.network import Network
-from support.chaos.processes import QUEUES, WORKERS, AppProcess
+from support.chaos.processes import BATCH_QUEUES, QUEUES, WORKERS, AppProcess
 from support.deployments.cluster import ClusterServers
 from support.deployments.nodes import Deployment, Node
 from support.deployments.sentinel import SentinelServers
@@ -198,7 +198,7 @@ class ServerNemesis(Nemesis):
 
     def move_slot(self) -> None:
         assert isinstance(self._servers, ClusterServers)
-        queue = self._dice.choice([*QUEUES, "emq"])
+        queue = self._dice.choice([*QUEUES, *BATCH_QUEUES, "emq"])
         source = self._servers.primary_of(queue)
         target = self._dice.choice([node for node in self._servers.primaries if node is not source])
         move = self._servers.begin_move(queue, target)

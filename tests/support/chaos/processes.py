@@ -12,6 +12,7 @@ from pathlib import Path
 from support.chaos.journal import Journal
 
 QUEUES = ("main", "lanes", "parents", "children", "ticks", "apart", "bursts")
+BATCH_QUEUES = ("batches", "batches-apart")
 WORKERS = {"worker-1": 4, "worker-2": 8, "worker-3": 15}
 """Each worker's lease in seconds. It also serves a queue of its own name."""
 PRODUCERS = ("blocking", "awaited")

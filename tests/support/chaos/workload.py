@@ -8,20 +8,25 @@ import logging
 import os
 import random
 import time
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from datetime import timedelta
 from typing import Any
 
 from echomq import CatchUp, Cron, Every, Job, Worker, chain, current_job, flow, group, results
 from echomq.errors import DisconnectedError, EchoMQError, EnqueueManyError
-from support.chaos import bursts, composed, resuming, timely, transactions
+from support.chaos import batches, bursts, composed, resuming, streams, timely, transactions
 from support.chaos.app import BACKOFF, FOLDER, LIMITS, journal, limited_run, mq, run
-from support.chaos.processes import QUEUES, WORKERS
+from support.chaos.processes import BATCH_QUEUES, QUEUES, WORKERS
 
 _KINDS = {"plain": 30, "threaded": 5, "delayed": 15, "retried": 10, "doomed": 1, "laned": 20, "flow": 8, "bulk": 2}
 _KINDS |= {"fan": 5, "own id": 5, "priority": 10, "limited": 4, "resuming": 5, "load": 2}
 _KINDS |= {"staged": 5, "gathered": 1, "called back": 4, "burst": 0.3, "ordered": 6, "in hours": 5}
+_KINDS |= {"story": 10, "batch": 4}
+_FOLLOW = {"story": streams.listen, "batch": batches.collect}
+_AFOLLOW = {"story": streams.alisten, "batch": batches.acollect}
+"""What a producer does with each send of these kinds, while it goes on sending."""
 _SENDERS = 5
 """Threads or tasks of a producer."""
 _RATE = 12
@@ -131,6 +136,10 @@ def _call(kind: str, send: str, dice: random.Random) -> Any:
             return timely.last_entry(send) if _healed() else timely.entries(parts, dice)
         case "in hours":
             return timely.in_hours(send, dice, failures=0 if _healed() else dice.randrange(3))
+        case "story":
+            return streams.story(send, dice, healed=_healed())
+        case "batch":
+            return batches.items(send, dice, healed=_healed())
         case "burst":
             return bursts.burst(send, 2 if _healed() else dice.randint(300, 700), dice)
         case "own id":
@@ -171,6 +180,11 @@ class Sender:
             self._kind = self._last[-1] if self._is_last else self._choose()
             yield _call(self._kind, self._send, self._dice), 0.01 if self._is_last else self._dice.expovariate(_RATE)
 
+    @property
+    def kind(self) -> str:
+        """That of the latest send."""
+        return self._kind
+
     def _choose(self) -> str:
         with suppress(FileNotFoundError):
             journal.burst_wanted.unlink()
@@ -196,7 +210,26 @@ class Sender:
             journal.write("wrong result", text=f"{job.id} returned {result!r} for {self._send!r}")
 
 
-def _send_blocking(sender: Sender) -> None:
+@contextmanager
+def _noting_a_crash(who: str) -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:  # written down now, since the process may be killed before its other senders end
+        logging.getLogger("chaos").exception("%s crashed", who)
+        journal.write("crashed", text=f"{who}: {error!r}")
+
+
+def _follow(follow: Callable[[Any], None], sent: Any) -> None:
+    with _noting_a_crash("a listener"):
+        follow(sent)
+
+
+async def _afollow(follow: Callable[[Any], Awaitable[None]], sent: Any) -> None:
+    with _noting_a_crash("a listener"):
+        await follow(sent)
+
+
+def _send_blocking(sender: Sender, threads: ThreadPoolExecutor) -> None:
     for call, pause in sender:
         try:
             sent = mq.enqueue_many(call) if isinstance(call, list) else call.enqueue()
@@ -205,10 +238,12 @@ def _send_blocking(sender: Sender) -> None:
         else:
             if sender.confirmed(sent):
                 sender.check(sent, sent.get())
+            if sender.kind in _FOLLOW:
+                threads.submit(_follow, _FOLLOW[sender.kind], sent)
         time.sleep(pause)  # sets the rate
 
 
-async def _send_awaited(sender: Sender) -> None:
+async def _send_awaited(sender: Sender, tasks: asyncio.TaskGroup) -> None:
     for call, pause in sender:
         try:
             sent = await (mq.aenqueue_many(call) if isinstance(call, list) else call.aenqueue())
@@ -217,18 +252,20 @@ async def _send_awaited(sender: Sender) -> None:
         else:
             if sender.confirmed(sent):
                 sender.check(sent, await sent.result())
+            if sender.kind in _AFOLLOW:
+                tasks.create_task(_afollow(_AFOLLOW[sender.kind], sent))
         await asyncio.sleep(pause)  # sets the rate
 
 
 async def _produce(*, blocking: bool) -> None:
     async def send(sender: Sender) -> None:
-        try:
-            await (asyncio.to_thread(_send_blocking, sender) if blocking else _send_awaited(sender))
-        except Exception as error:  # written down now, since the process may be killed before its other senders end
-            logging.getLogger("chaos").exception("a sender crashed")
-            journal.write("crashed", text=f"a sender: {error!r}")
+        with _noting_a_crash("a sender"):
+            await (asyncio.to_thread(_send_blocking, sender, threads) if blocking else _send_awaited(sender, tasks))
 
-    await asyncio.gather(*(send(Sender(number)) for number in range(_SENDERS)))
+    with ThreadPoolExecutor(100) as threads:
+        async with asyncio.TaskGroup() as tasks:
+            for number in range(_SENDERS):
+                tasks.create_task(send(Sender(number)))
 
 
 def main(name: str) -> None:
@@ -239,6 +276,7 @@ def main(name: str) -> None:
             bursts.be_patient()
         bursts.note_claims_ahead(name)
         timely.note_claims_and_waits()
-        Worker(mq, queues=[*QUEUES, name], concurrency=20, lease=timedelta(seconds=WORKERS[name])).run()
+        queues = [*QUEUES, *BATCH_QUEUES, name]
+        Worker(mq, queues=queues, concurrency=20, lease=timedelta(seconds=WORKERS[name])).run()
     else:
         asyncio.run(_produce(blocking=name == "blocking"))
