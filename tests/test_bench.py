@@ -13,7 +13,9 @@ from pathlib import Path
 
 import pytest
 
+from support.postgres import find_programs
 from support.servers import chosen, find_binary
+from support.subprocesses import python
 
 PEERS = Path(__file__).parent.parent / "bench" / "peers"
 needs_cc = pytest.mark.skipif(not shutil.which("cc"), reason="the relay needs a C compiler")
@@ -73,6 +75,18 @@ def test_the_relay_passes_bytes_on_and_ends_with_its_parent() -> None:
                     assert far.recv(1) == b"x"
                     parent.kill()
                     assert far.recv(1) == b""
+
+
+@pytest.mark.extra
+@pytest.mark.deadline(120)
+@pytest.mark.parametrize(("program", "verdicts"), [("batches", 1), ("streams", 4)])
+def test_a_program_with_goals_comes_to_its_verdicts(program: str, verdicts: int) -> None:
+    """At this scale, and beside other tests, they may be either."""
+    if program == "batches" and find_programs() is None:
+        pytest.skip("bench/batches.py was not run: no PostgreSQL here")
+    done = python(str(PEERS), "--only", program, "--scale", "0.02")
+    seen = [line.split()[0] for line in done.stdout.splitlines() if line.startswith(("met ", "MISSED "))]
+    assert (len(seen), done.returncode) == (verdicts, int("MISSED" in seen)), done.stdout + done.stderr
 
 
 def test_without_a_new_redis_the_message_says_what_to_install(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

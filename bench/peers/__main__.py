@@ -22,7 +22,9 @@ LOUD = 0.15
 """Cores that others may use before a figure is worth little."""
 CURVES = ("workers", "size")
 """Programs beside this folder, which measure this tree alone."""
-NAMES = (*ROWS, "features", *CURVES)
+GOALS = ("batches", "streams")
+"""More of them, which run only when they are named, and exit with 1 if they miss a goal."""
+NAMES = (*ROWS, "features", *CURVES, *GOALS)
 
 
 def options() -> argparse.Namespace:
@@ -35,8 +37,9 @@ def options() -> argparse.Namespace:
     given = parser.parse_args()
     asked = given.only.split(",") if given.only else list(ROWS)
     asked = [row for name in asked for row in (FEATURES if name == "features" else [name])]
-    given.rows = [row for row in asked if row not in CURVES]
+    given.rows = [row for row in asked if row not in CURVES + GOALS]
     given.curves = [curve for curve in CURVES if curve in asked or not (given.only or given.against)]
+    given.goals = [program for program in GOALS if program in asked]
     if unknown := [row for row in given.rows if row not in ROWS]:
         parser.error(f"no such row: {', '.join(unknown)}; there are {', '.join(NAMES)}")
     return given
@@ -74,8 +77,14 @@ def main() -> None:
         compare(given)
     sys.stdout.flush()
     for curve in given.curves:
-        if code := subprocess.call([sys.executable, ROOT / "bench" / f"{curve}.py", str(given.scale)]):
+        if code := run(curve, given.scale):
             sys.exit(code)
+    codes = [run(program, given.scale) for program in given.goals]
+    sys.exit(int(any(codes)))
+
+
+def run(program: str, scale: float) -> int:
+    return subprocess.call([sys.executable, ROOT / "bench" / f"{program}.py", str(scale)])
 
 
 def compare(given: argparse.Namespace) -> None:

@@ -1,0 +1,125 @@
+"""What an item of a stream costs, and how soon it is heard. `make bench ONLY=streams` runs it.
+
+    python bench/streams.py [SCALE]
+
+50 async jobs in one worker yield 50 items a second, and this process listens to each. The jobs yield in step, as those
+that share a model's batch do, or each at its own time. Costs are processor time, less that of the same jobs when they
+wake as often and yield nothing. The exit code is 1 if a goal is missed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import subprocess
+import sys
+import time
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from statistics import median
+
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests"))
+
+from _server import Server, new_loop
+from peers.processes import worked
+
+from echomq import EchoMQ, Job
+
+QUEUE = "answers"
+JOBS, PERIOD_S, SECONDS, ROUNDS = 50, 0.02, 2, 3
+EDGE_S = 0.5
+"""Jobs begin and end within this time, which is not measured."""
+GOAL_US, GOAL_OTHERS_US = 50, 2
+"""For worker and server each; and for each node of a cluster that does not have the queue."""
+
+
+async def tokens(first: float, count: int, *, silent: bool) -> AsyncIterator[str]:
+    """Each item is the time at which it was yielded."""
+    for number in range(count):
+        await asyncio.sleep(first + number * PERIOD_S - time.monotonic())
+        if not silent:
+            yield f"{time.monotonic():.5f}"
+
+
+def app(url: str | None = None) -> EchoMQ:
+    mq = EchoMQ(url, default_queue=QUEUE)
+    mq.job(name="tokens")(tokens)
+    return mq
+
+
+@contextmanager
+def worker_on(url: str) -> Iterator[int]:
+    command = [sys.executable, "-m", "echomq", "worker", "streams:mq", "--concurrency", str(JOBS), "--url", url]
+    with subprocess.Popen(command, cwd=Path(__file__).parent, stderr=subprocess.DEVNULL) as worker:
+        try:
+            yield worker.pid
+        finally:
+            worker.terminate()
+
+
+async def window(mq: EchoMQ, pids: Sequence[int], seconds: float, *, in_step: bool, silent: bool) -> list[float]:
+    """Return the median delay in ms, and the µs for each item of this process and of the others."""
+    edge = min(EDGE_S, seconds)
+    first, count, delays = time.monotonic() + edge, round((seconds + 2 * edge) / PERIOD_S), list[float]()
+
+    async def listen(job: Job[list[str]]) -> None:
+        heard = [time.monotonic() - float(item) async for item in job.stream(60 + seconds)]
+        assert len(heard) == (0 if silent else count)
+        delays.extend(heard)
+
+    async with asyncio.TaskGroup() as listeners:
+        for number in range(JOBS):
+            phase = 0 if in_step else PERIOD_S * number / JOBS
+            listeners.create_task(listen(await mq.jobs["tokens"].aenqueue(first + phase, count, silent=silent)))
+        await asyncio.sleep(first + edge - time.monotonic())
+        others, own, began = [*map(worked, pids)], time.process_time(), time.monotonic()
+        await asyncio.sleep(seconds)
+        items, own = (time.monotonic() - began) / PERIOD_S * JOBS, time.process_time() - own
+        spent = [own, *(worked(pid) - before for pid, before in zip(pids, others, strict=True))]
+    return [median(delays or [0]) * 1e3, *(each / items * 1e6 for each in spent)]
+
+
+async def measure(url: str, servers: Sequence[int], scale: float) -> bool:
+    """Print the figures, and return whether they meet their goals. The first of `servers` has the queue."""
+    all_met = True
+    with worker_on(url) as worker_pid:
+        async with app(url) as mq:
+            await (await mq.jobs["tokens"].aenqueue(0, 0, silent=True)).result(60)  # the worker has started
+            for in_step in (True, False):
+                rounds, pids = [], [worker_pid, *servers]
+                for _ in range(ROUNDS if scale >= 1 else 1):
+                    quiet = await window(mq, pids, SECONDS * scale, in_step=in_step, silent=True)
+                    loud = await window(mq, pids, SECONDS * scale, in_step=in_step, silent=False)
+                    rounds.append([loud[2], *(a - b for a, b in zip(loud, quiet, strict=True))])
+                whole, delay, listener, worker, server, *others = map(median, zip(*rounds, strict=True))
+                met = max(others) < GOAL_OTHERS_US if others else max(worker, server) < GOAL_US
+                print(
+                    "met   " if met else "MISSED",
+                    f"{'a cluster' if others else 'one server'}, {'in step' if in_step else 'each at its own time'}:",
+                    f"worker {worker:.0f} µs an item ({whole:.0f} with the jobs' waking), server {server:.0f},",
+                    *[f"another node {each:.1f}," for each in others],
+                    f"listener {listener:.0f}; heard after {delay:.1f} ms",
+                    flush=True,
+                )
+                all_met &= met
+    return all_met
+
+
+def main(scale: float = 1) -> int:
+    from support.deployments.cluster import ClusterServers
+
+    logging.disable(logging.WARNING)
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        with Server() as server:
+            met = runner.run(measure(server.url, [server.pid], scale))
+        with ClusterServers() as cluster:
+            nodes = sorted(cluster.nodes, key=lambda node: node is not cluster.primary_of(QUEUE))
+            met &= runner.run(measure(cluster.url, [node.pid for node in nodes], scale))
+    return int(not met)
+
+
+if __name__ == "__main__":
+    sys.exit(main(*map(float, sys.argv[1:])))
+else:
+    mq = app()
