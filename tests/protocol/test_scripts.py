@@ -35,7 +35,7 @@ GROWS = {
         "schedule",
         "repeat_upsert",
     ),
-    *("add_log", "update_data", "enqueue_owed_callback", "signal"),
+    *("add_log", "update_data", "enqueue_owed_callback", "signal", "output_put"),
 }
 # These have no `#!lua` line, so that a server that takes no writes runs them too.
 BEST_EFFORT = {"queue_index_add", "queue_index_forget", "queue_index_scanned"}

@@ -24,6 +24,7 @@ from echomq.protocol.verbs import (
     lanes,
     lapses,
     memo,
+    output,
     repeat,
     workers,
 )
@@ -405,6 +406,7 @@ QUEUES: dict[str, Verb] = {
     "update data": lambda s: admin.update_data(s.queue, later(s), b"n"),
     "update progress": lambda s: admin.update_progress(s.queue, later(s), "n"),
     "add log": lambda s: admin.add_log(s.queue, later(s), "n", keep=1),
+    "output": lambda s: output.put(s.queue, Claimed(_active_jobs(s)[0], b"p", 1, 0, 0, None), [b"n"], 0, keep_ms=HOUR),
     "remove": lambda s: admin.remove_job(s.queue, enqueue(s)[0], dedup="k"),
     "remove of a lane": lambda s: admin.remove_job(s.queue, _limited(s)),
     "remove in hand": lambda s: admin.remove_job(s.queue, _active_jobs(s)[0]),
@@ -559,7 +561,8 @@ def every_key(scene: Scene, call: Call[Any]) -> Iterator[str]:
     yield from ("repeat", "repeat:n", "cron", "cron:n", "plans", "plans:n", "history", "history:n")
     rows = {key.decode() for key in scene.execute("KEYS", scene.keys.job("JOB*"))}
     words = [*call.keys, *(scene.keys.job(arg) for arg in call.args if isinstance(arg, str) and len(arg) == 14)]
+    of_a_parent = ":dependencies", ":processed", ":failed", ":unsuccessful"
     for row in sorted(rows | {word for word in words if word.startswith(scene.keys.job("JOB"))}):
         if row.count(":") == scene.keys.base.count(":") + 1:
-            for subkey in ("", ":logs", ":lock", ":dependencies", ":processed", ":failed", ":unsuccessful", ":result"):
+            for subkey in ("", ":logs", ":output", ":lock", ":result", *of_a_parent):
                 yield row[len(scene.keys.base) :] + subkey

@@ -69,6 +69,7 @@ DO_NOT_WAIT = {
         lapsed_requeue_uncounted node_renew promote queue_index_add queue_index_forget queue_index_scanned
         repeat_advance repeat_due take_wakes trim_dead worker_heartbeat announce_upkeep""",
     "leaves no data: a flow that it concerns is not accepted": "flow_abandon flow_room",
+    "a preview of the result, which the run writes again if it is lost": "output_put",
     "only shown to people": "add_log history_add record_run_info update_progress",
     "acts on a whole queue or lane, which must work while a replica is away": """audit_lane_counts audit_lane_names
         audit_ring_missing audit_ring_surplus drain lane_drain lane_limit lane_pause lane_pause_for lane_reassign

@@ -36,6 +36,7 @@ FAMILIES: Final = (
     "dedup",
     "options",
     "memos",
+    "output",
     "repeat",
     "cron",
     "events",

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from typing import cast
+
 from echomq.app.inspect.arguments import ValueWriter
 from echomq.app.inspect.jobs import JobInfo
+from echomq.app.payload.return_values import CODED, ReturnValue
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
 from echomq.dashboard.page_parts import job_link
@@ -30,6 +33,15 @@ def job_with_arguments(visit: Visit, job: JobInfo) -> Html:
 def result(visit: Visit, stored: Field) -> str:
     """Return a result, which the mask sees under the name "result"."""
     return writer(visit).result(stored)
+
+
+def yielded(visit: Visit, stored: list[bytes]) -> str:
+    """Return the items that a job has yielded so far. The mask sees their list as it will see the result."""
+    if not visit.decode and any(each.startswith(CODED) for each in stored):
+        return "(encoded)"
+    lists = map(ReturnValue("", None, visit.mq.codecs, 0).plain, stored)
+    items = [item for each in lists if isinstance(each, list) for item in cast("list[object]", each)]
+    return masked(visit, "result", items) if items else ""
 
 
 def masked(visit: Visit, name: str, value: object) -> str:

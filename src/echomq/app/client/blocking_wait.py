@@ -91,7 +91,7 @@ def watched_ending(mq: Connected, queue: str, job_id: str, timeout_s: float | No
     if is_watched(mq, timeout_s):
         if (status := ending(mq, queue, job_id, PATIENCE_S)).is_final:
             return status
-        mq.run(_check_served(queue, job_id, timeout_s))
+        mq.run(check_served(queue, job_id, timeout_s))
         timeout_s = timeout_s and timeout_s - PATIENCE_S
     return ending(mq, queue, job_id, timeout_s)
 
@@ -101,12 +101,12 @@ async def awatched_ending(mq: Connected, queue: str, job_id: str, timeout_s: flo
     if is_watched(mq, timeout_s):
         if (status := await mq.aending(queue, job_id, PATIENCE_S)).is_final:
             return status
-        await mq.arun(_check_served(queue, job_id, timeout_s))
+        await mq.arun(check_served(queue, job_id, timeout_s))
         timeout_s = timeout_s and timeout_s - PATIENCE_S
     return await mq.aending(queue, job_id, timeout_s)
 
 
-def _check_served(queue: str, job_id: str, timeout_s: float | None) -> Plan[None]:
+def check_served(queue: str, job_id: str, timeout_s: float | None) -> Plan[None]:
     """If the job waits and no worker serves its queue, warn, or end a wait that has no timeout."""
     if (yield workers.seen(queue)):
         return

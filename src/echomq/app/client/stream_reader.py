@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, cast
 from zlib import crc32
 
-from echomq.app.client.blocking_wait import time_left
+from echomq.app.client import blocking_wait
 from echomq.app.client.client import Client
 from echomq.app.client.no_worker_warning import NoWorkerWarning
 from echomq.app.errors import ResultError, StreamRestartedError
@@ -72,7 +72,9 @@ class StreamReader:
         self._token = b""
         self._at = Position()
         """How far it has read the run with that token. After a retry, this has to catch up with `_seen`."""
-        self._wants_result = job.mq.backend.eager is not None
+        self._is_last_step = job.mq.backend.eager is not None
+        """In eager mode, and after the timeout, only the result is left to look at."""
+        self._is_watched = blocking_wait.is_watched(job.mq, job.timeout_s)
         self._no_worker: NoWorkerWarning | None = None
         self._began = self._last_news = time.monotonic()
 
@@ -81,7 +83,7 @@ class StreamReader:
         try:
             if self._queue is None:
                 self._queue = (yield from self._job.mq.queue_of(self._job.id)) or self._job.mq.default_queue
-            read = self._read_result if self._wants_result else self._read_page
+            read = self._read_result if self._is_last_step else self._read_page
             return (yield from read(self._queue))
         except EchoMQError as error:
             if not is_outage(error):
@@ -92,16 +94,16 @@ class StreamReader:
         return []
 
     def _read_page(self, queue: str) -> Plan[list[Item]]:
-        if self._job.timeout_s is None:
-            self._no_worker = self._no_worker or NoWorkerWarning(queue)
-            yield from self._no_worker.check()
+        yield from self._look_for_a_worker(queue)
         page: output.Page = yield output.read(queue, self._job.id, self._token, self._at.items)
         if page.token != self._token:
             self._token, self._at = page.token, Position()
         if page.items:
             self._last_news = time.monotonic()
-        self._wants_result = not page.is_full and (page.job_has_ended or self._left_s() == 0)
-        if page.is_full or self._wants_result:
+        elif page.job_has_ended:
+            return (yield from self._read_result(queue))
+        self._is_last_step = not page.is_full and self._left_s() == 0
+        if page.is_full or page.job_has_ended:
             self.pause_s = 0.0
         else:
             self._pause()
@@ -110,9 +112,8 @@ class StreamReader:
     def _read_result(self, queue: str) -> Plan[list[Item]]:
         job, eager = self._job, self._job.mq.backend.eager
         status: JobStatus = eager.ending(job.id) if eager else (yield statuses(queue, (job.id,)))[0]
-        if not (status.is_final or eager or self._left_s() == 0):
-            self._wants_result = False  # it was dead, and has just been retried by hand
-            return []
+        if not (status.is_final or self._is_last_step):
+            return []  # it was dead, and has just been retried by hand
         if not isinstance((yield from job.result_of(queue, status)), list):
             raise ResultError(f"job {job.id} has no stream, because it doesn't yield: use get() or await result()")
         self._at, self.is_done = Position(), True
@@ -120,6 +121,16 @@ class StreamReader:
         if self._at != self._seen:
             raise self._restarted()
         return items
+
+    def _look_for_a_worker(self, queue: str) -> Plan[None]:
+        """Tell a listener that waits in vain, as a wait for the result does."""
+        job = self._job
+        if self._is_watched and time.monotonic() - self._began > blocking_wait.PATIENCE_S:
+            self._is_watched = False  # one look is enough
+            yield from blocking_wait.check_served(queue, job.id, job.timeout_s)
+        if job.timeout_s is None:
+            self._no_worker = self._no_worker or NoWorkerWarning(queue)
+            yield from self._no_worker.check()
 
     def _unseen_in(self, stored: bytes) -> list[Item]:
         """Go through a stored list of items, and return those that the listener lacks."""
@@ -145,4 +156,4 @@ class StreamReader:
             self.pause_s = min(self.pause_s, left_s)
 
     def _left_s(self) -> float | None:
-        return time_left(self._job.timeout_s, self._began)
+        return blocking_wait.time_left(self._job.timeout_s, self._began)

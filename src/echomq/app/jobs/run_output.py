@@ -27,6 +27,10 @@ _log: Final = logging.getLogger("echomq.worker")
 
 _KEEP_MS: Final = 3_600_000
 _KEEP_BESIDE_RESULT_MS: Final = 10_000
+_GATHER_S: Final = 0.05
+"""The pause after a write. Listeners look no more often, and a call costs several times as much as an item."""
+_ITEMS_PER_TURN: Final = 16
+"""After so many items, even a generator that never awaits lets the loop run."""
 _RETRY_S: Final = 0.5
 _LAST_WRITE_S: Final = 5.0
 
@@ -88,7 +92,8 @@ class _RunOutput(Output):
     async def aadd(self, item: object) -> None:
         self._keep(item)
         self._writer.news.set()
-        await asyncio.sleep(0)  # a generator that never awaits must still let the writer run, and be cancelled
+        if len(self.items) % _ITEMS_PER_TURN == 0:
+            await asyncio.sleep(0)
 
     def _keep(self, item: object) -> None:
         """Keep a copy, since a generator may change what it has yielded. It is stored as it will be in the result."""
@@ -134,10 +139,10 @@ class _Writer:
         self.news = asyncio.Event()
         self._job = job
         self._keep_ms = _KEEP_MS
-        self._is_finishing = False
         self._has_warned = False
 
     async def start(self) -> None:
+        self._finishing: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._task = asyncio.create_task(self._run(), name=f"echomq {self._job.id} items")
 
     def wake_from_thread(self) -> None:
@@ -149,7 +154,7 @@ class _Writer:
         """Give the last items a moment, as a dead job leaves no other trace of them. It must not time the job out."""
         if has_result:
             self._keep_ms = _KEEP_BESIDE_RESULT_MS
-        self._is_finishing = True
+        self._finishing.set_result(None)
         self.news.set()
         wait_s = _LAST_WRITE_S
         if (deadline := self._job.deadline) is not None:
@@ -165,7 +170,7 @@ class _Writer:
         while mq.backend.eager is None:
             await self.news.wait()
             self.news.clear()
-            is_last = self._is_finishing
+            is_last, count = self._finishing.done(), len(self.items)
             try:
                 stored = await mq.arun(output.put(self._job.queue, claimed, self.items, stored, keep_ms=self._keep_ms))
             except StaleTokenError:
@@ -174,11 +179,13 @@ class _Writer:
                 if is_last:
                     return
                 self._warn_once(error)
-                await asyncio.sleep(_RETRY_S)
-            if stored < len(self.items):
+                await asyncio.wait([self._finishing], timeout=_RETRY_S)
+            if stored < count:
                 self.news.set()
             elif is_last:
                 return
+            else:
+                await asyncio.wait([self._finishing], timeout=_GATHER_S)
 
     def _warn_once(self, error: EchoMQError) -> None:
         if not self._has_warned:

@@ -12,7 +12,7 @@ from echomq.app.inspect.queue_names import Scope
 from echomq.app.inspect.row_words import state_word
 from echomq.app.inspect.why import without_utc
 from echomq.dashboard import edit_and_resend, flow_drawing, page_parts, timeline_drawing
-from echomq.dashboard.arguments import arguments, masked, result
+from echomq.dashboard.arguments import arguments, masked, result, yielded
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import dot, duration, link, moment, section
@@ -23,6 +23,7 @@ from echomq.protocol.call import Plan
 from echomq.protocol.errors import cause_first, failed_children
 from echomq.protocol.limits import MAX_LOG_LINE, MAX_TEXT, listed
 from echomq.protocol.replies import State
+from echomq.protocol.verbs import output
 from echomq.protocol.views.job_details import LONG, JobDetails, details
 from echomq.protocol.views.memo_view import Recorded, recorded
 
@@ -35,7 +36,7 @@ _RUN_NOW: Final = {"": "Run now", "sleep": "End its sleep now", "signal": "Go on
 
 def page(visit: Visit) -> Page:
     place, scope = _locate(visit), visit.mq.scope()
-    job, seen, entries = visit.read(("job", *place), lambda: _read(*place, scope))
+    job, seen, entries, items = visit.read(("job", *place), lambda: _read(*place, scope))
     if job.state is State.ABSENT:
         gone = page_parts.empty("This job has completed and left nothing, was deleted, or was never sent.")
         return Page(job.id, gone, place="jobs", status=404)
@@ -45,6 +46,7 @@ def page(visit: Visit) -> Page:
     story = {
         "Timeline": timeline_drawing.drawing(visit, job.timeline, entries) if job.timeline else Html(),
         "Arguments": _box("\n".join(arguments(visit, payload)) if payload else ""),
+        "First items" if items.is_full else "Items": _box(cut_to(yielded(visit, items.items), MAX_TEXT)),
         "Last error": _box(cut_to(cause_first(job.error or ""), MAX_TEXT)),
         "Result": _box(result(visit, seen.result)),
         "Meta": _box("\n".join(f"{name}={masked(visit, name, value)}" for name, value in (job.meta or {}).items())),
@@ -78,12 +80,13 @@ def _locate(visit: Visit) -> tuple[str, str]:
     return visit.queue or visit.read(("queue of", text), lambda: mq.queue_of(text)) or mq.default_queue, text
 
 
-def _read(queue: str, job_id: str, scope: Scope) -> Plan[tuple[JobInfo, JobDetails, list[Recorded]]]:
+def _read(queue: str, job_id: str, scope: Scope) -> Plan[tuple[JobInfo, JobDetails, list[Recorded], output.Page]]:
     seen: JobDetails = yield details(queue, job_id, logs=100, children=1)
     if LONG < max(each.size for each in (seen.result, *seen.row.values())) <= _LARGEST:
         seen = yield details(queue, job_id, logs=100, children=1, whole=True)
     entries = yield from recorded(seen)
-    return (yield from info_of_details(seen, scope, entries)), seen, entries
+    items: output.Page = yield output.read(queue, job_id)
+    return (yield from info_of_details(seen, scope, entries)), seen, entries, items
 
 
 def _verdict(visit: Visit, job: JobInfo) -> Html:

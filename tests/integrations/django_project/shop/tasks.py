@@ -296,3 +296,15 @@ async def aquery() -> int:
 @mq.job(max_attempts=1, process=True)
 def query_apart() -> int:
     return _database_process()
+
+
+@task
+def names():
+    yield from Group.objects.values_list("name", flat=True)
+    raise OSError
+
+
+@task
+async def anames():
+    async for group in Group.objects.all():
+        yield group.name

@@ -4,14 +4,14 @@
 -- KEYS[1] -> row     KEYS[2] -> row:output
 -- ARGV[1] -> token   ARGV[2] -> how many items come before these   ARGV[3] -> keep ms   ARGV[4...] -> items
 -- returns how many items the list has; EMQSTALE output token mismatch
-local token = ARGV[1]
+local token, list = ARGV[1], KEYS[1] .. ':output'
 if redis.call('HGET', KEYS[1], 'attempts') ~= token then return redis.error_reply('EMQSTALE output token mismatch') end
-if redis.call('LINDEX', KEYS[2], 0) ~= token then
-  redis.call('UNLINK', KEYS[2])
-  redis.call('RPUSH', KEYS[2], token)
+if redis.call('LINDEX', list, 0) ~= token then
+  redis.call('UNLINK', list)
+  redis.call('RPUSH', list, token)
 end
-local stored = redis.call('LLEN', KEYS[2]) - 1
+local stored = redis.call('LLEN', list) - 1
 local first_new = 4 + stored - ARGV[2]
-if first_new >= 4 and first_new <= #ARGV then stored = redis.call('RPUSH', KEYS[2], unpack(ARGV, first_new)) - 1 end
-redis.call('PEXPIRE', KEYS[2], ARGV[3])
+if first_new >= 4 and first_new <= #ARGV then stored = redis.call('RPUSH', list, unpack(ARGV, first_new)) - 1 end
+redis.call('PEXPIRE', list, ARGV[3])
 return stored

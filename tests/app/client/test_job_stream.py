@@ -1,0 +1,256 @@
+"""The listeners of a job that yields: loops and server-sent events, through retries and faults."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import signal
+import threading
+from collections.abc import AsyncIterator, Iterator
+from contextlib import closing
+from typing import Any
+
+import pytest
+
+from echomq import EchoMQ, Job, JobFailed, State, Worker, mint
+from echomq.errors import NoResultError, ResultError, ResultTimeoutError, StreamRestartedError
+from echomq.protocol.keys import keys
+from echomq.protocol.verbs import output
+from support.apps import burst
+from support.consumer_scene import until
+from support.servers import wait_until
+from support.subprocesses import Process
+
+ODD = ["a\n\nevent: end\r\ndata: x", "\r", "\u2028\0<b>", "", None, {"id": ":"}]
+
+
+def say(mq: EchoMQ, *runs: Any) -> Job[list[Any]]:
+    """Send a job that yields the items of one of `runs` each time, and is dead at a "!"."""
+    left = iter(runs)
+
+    def says() -> Iterator[Any]:
+        for item in next(left):
+            if item == "!":
+                raise OSError("a secret")
+            yield item
+
+    return mq.job(name=mint(), max_attempts=1)(says).enqueue()
+
+
+def events(body: Any) -> list[tuple[str, Any]]:
+    """Parse a body as a browser does."""
+    blocks = b"".join(body).split(b"\n\n")[:-1]
+    fields = [dict(line.split(b": ", 1) for line in block.splitlines()) for block in blocks if block != b":"]
+    return [(each.get(b"event", b"message").decode(), json.loads(each[b"data"])) for each in fields]
+
+
+def messages(items: Any) -> list[tuple[str, Any]]:
+    return [("message", item) for item in items]
+
+
+@pytest.mark.parametrize(
+    ("second", "rest", "error"),
+    [
+        ("abcd", "cd", None),
+        ("abc!", "c", JobFailed),
+        ("xyz", "", StreamRestartedError),
+        ("xy!", "", StreamRestartedError),
+        ("a", "", StreamRestartedError),
+    ],
+)
+def test_a_retry_is_noticed_only_if_it_yields_other_items(mq: EchoMQ, second: str, rest: str, error: Any) -> None:
+    job = say(mq, "ab!", second)
+    burst(mq)
+    items, heard, raised = iter(job.stream(60)), "", None
+    assert next(items) + next(items) == "ab"
+    job.retry()
+    burst(mq)
+    try:
+        for item in items:
+            heard += item
+    except ResultError as caught:
+        raised = type(caught)
+    assert (heard, raised) == (rest, error)
+
+
+def test_a_browser_goes_on_after_its_last_event_or_is_told_to_restart(mq: EchoMQ) -> None:
+    job = say(mq, "ab!", "abc")
+    burst(mq)
+    body = b"".join(job.stream().sse_blocking())
+    assert (events([body]), b"secret" in body) == ([*messages("ab"), ("end", "dead")], False)
+    last_id = body.rpartition(b"id: ")[2].split()[0].decode()
+    job.retry()
+    burst(mq)
+    assert events(mq.handle(job.id).stream().sse_blocking(last_id)) == [*messages("c"), ("end", "completed")]
+    for odd in ("2-1", "99-1", "-1-1", "0-5", "1_0-1", "\u0663-1", last_id + "\n", "9" * 1_000_000 + "-1"):
+        assert events(job.stream().sse_blocking(odd)) == [("restart", None), *messages("abc"), ("end", "completed")]
+
+
+async def test_items_stay_data_whatever_they_hold(mq: EchoMQ, working) -> None:
+    job = await asyncio.to_thread(say, mq, ODD)
+    async with working():
+        assert events([part async for part in job.stream().sse()]) == [*messages(ODD), ("end", "completed")]
+
+
+def test_the_end_says_cancelled_or_absent(mq: EchoMQ) -> None:
+    job = say(mq)
+    job.cancel("a secret")
+    assert events(job.stream().sse_blocking()) == [("end", "cancelled")]
+    job.remove()
+    assert events(job.stream().sse_blocking()) == [("end", "absent")]
+    with pytest.raises(NoResultError):
+        list(job.stream())
+
+
+def test_a_silence_gets_a_comment_and_a_timeout_ends_the_body(mq: EchoMQ, monkeypatch) -> None:
+    job = say(mq)
+    assert [*job.stream(0).sse_blocking()] == []
+    with pytest.raises(ResultTimeoutError, match=r"after 0\.01 s: it is pending"):
+        list(job.stream(0.01))
+    monkeypatch.setattr("echomq.app.client.job_stream._KEEP_ALIVE_S", 0.01)
+    assert next(job.stream().sse_blocking()) == b":\n\n"
+
+
+def test_a_job_without_a_list_or_a_result_has_no_stream(mq: EchoMQ) -> None:
+    number = mq.job(name="number")(lambda: 1)
+    job = number.enqueue()
+    burst(mq)
+    with pytest.raises(ResultError, match="doesn't yield"):
+        list(job.stream())
+    with pytest.raises(NoResultError, match="result_ttl is zero"):
+        number.options(result_ttl=0).enqueue().stream()
+
+
+def test_a_test_that_forgets_to_drain_is_told_so(server, monkeypatch) -> None:
+    monkeypatch.setattr("echomq.app.client.blocking_wait.PATIENCE_S", 0.01)
+    mq = EchoMQ()
+    with mq.testing(server.url), pytest.raises(ResultTimeoutError, match="drain"):
+        list(say(mq).stream())
+
+
+@pytest.mark.parametrize(("size", "count", "on_a_page"), [(1, 1_100, 500), (40_000, 5, 2)])
+def test_a_page_is_limited_by_count_and_by_bytes(mq: EchoMQ, size: int, count: int, on_a_page: int) -> None:
+    items = [str(number).zfill(size) for number in range(count)]
+    job = say(mq, [*items, "!"])
+    burst(mq)
+    assert len(mq.run(output.read(job.queue, job.id)).items) == on_a_page
+    assert events(job.stream().sse_blocking()) == [*messages(items), ("end", "dead")]
+
+
+def test_the_items_of_a_completed_job_soon_expire_and_those_of_a_dead_one_go_with_it(mq: EchoMQ) -> None:
+    completed, dead = say(mq, "a"), say(mq, "a!")
+    burst(mq)
+
+    def ttl(job: Job[Any]) -> Any:
+        return mq.connection().execute("TTL", keys(job.queue).subkey(job.id, "output"))
+
+    assert ttl(completed) <= 10 < ttl(dead)
+    dead.remove()
+    assert ttl(dead) == -2
+
+
+async def test_listeners_that_stop_reading_hold_up_no_job_and_leave_nothing(mq: EchoMQ, working, server) -> None:
+    go_on = asyncio.Event()
+
+    @mq.job
+    async def numbers() -> AsyncIterator[int]:
+        yield 0
+        await go_on.wait()
+        for number in range(1, 2_000):
+            yield number
+
+    async with working():
+        job = await numbers.aenqueue()
+        slow, body, blocking = aiter(job.stream()), job.stream().sse(), iter(job.stream())
+        assert await anext(slow) == await asyncio.to_thread(next, blocking) == 0
+        await anext(body)
+        with server.client() as client:
+            assert not [name for name in client.execute("PUBSUB", "CHANNELS") if name.endswith((b"results", b"output"))]
+        go_on.set()
+        await job.result()
+    assert [item async for item in slow] == [*range(1, 2_000)]
+    assert not [task for task in asyncio.all_tasks() if job.id in task.get_name()]
+    assert "echomq results" not in [thread.name for thread in threading.enumerate()]
+
+
+async def test_an_outage_holds_up_no_yield_and_what_the_server_has_lost_is_written_again(start_server, queue) -> None:
+    server = start_server(aof=True)
+    is_down, has_yielded, go_on = threading.Event(), threading.Event(), threading.Event()
+    async with EchoMQ(server.url, default_queue=queue, patience=3_600) as mq:
+
+        @mq.job
+        def numbers() -> Iterator[int]:
+            yield 0
+            is_down.wait()
+            yield from range(1, 100)
+            has_yielded.set()
+            go_on.wait()
+
+        job, worker = await numbers.aenqueue(), Worker(mq)
+        serving, items = asyncio.create_task(worker.serve()), aiter(job.stream())
+        try:
+            assert await anext(items) == 0
+            await (await mq.aconnection()).execute("DEL", keys(queue).subkey(job.id, "output"))
+            server.kill9()
+            is_down.set()
+            await until(has_yielded.is_set)
+            server.restart()
+            assert [await anext(items) for _ in range(99)] == [*range(1, 100)]
+            assert await job.astate() is State.ACTIVE
+        finally:
+            is_down.set()
+            go_on.set()
+            worker.stop()
+            await serving
+        assert [item async for item in items] == []
+
+
+async def test_the_other_nodes_of_a_cluster_hear_nothing_of_the_items(cluster, queue) -> None:
+    def published() -> object:
+        return cluster.primary_of(queue).info("commandstats").get("cmdstat_publish")
+
+    async with EchoMQ(cluster.url, default_queue=queue) as mq:
+        heard = asyncio.Event()
+
+        @mq.job
+        async def numbers() -> AsyncIterator[object]:
+            before = published()
+            for number in range(20):
+                yield number
+            await heard.wait()
+            yield published() == before
+
+        job = await numbers.aenqueue()
+        serving, items = asyncio.create_task(Worker(mq, burst=True).serve()), aiter(mq.handle(job.id).stream())
+        assert [await anext(items) for _ in range(20)] == [*range(20)]
+        heard.set()
+        assert [item async for item in items] == [True]
+        await serving
+
+
+IN_A_PROCESS = """
+import os, time
+from echomq import EchoMQ, Worker
+mq = EchoMQ(default_queue=os.environ["QUEUE"], backoff=0)
+
+@mq.job(name="apart", process=True)
+def apart(first_run):
+    yield "before"
+    if not os.path.exists(first_run):
+        open(first_run, "x").close()
+        time.sleep(60)
+    yield "after"
+"""
+SHORT_LEASE = "-c", "from tasks import Worker, mq; Worker(mq, lease=2).run()"
+
+
+@pytest.mark.chaos
+def test_a_listener_outlasts_a_worker_that_is_killed(mq: EchoMQ, server, queue, tmp_path) -> None:
+    items = iter(mq.remote("apart").enqueue(str(tmp_path / "ran")).stream(50))
+    with closing(Process(tmp_path, IN_A_PROCESS, server, queue, command=SHORT_LEASE)) as worker:
+        assert next(items) == "before", worker.log
+        wait_until((tmp_path / "ran").exists)
+    with closing(Process(tmp_path, IN_A_PROCESS, server, queue, command=SHORT_LEASE)) as worker:
+        assert [*items] == ["after"]
+        worker.signal(signal.SIGTERM)
+        assert worker.wait() == 0
