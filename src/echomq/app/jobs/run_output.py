@@ -27,8 +27,8 @@ _log: Final = logging.getLogger("echomq.worker")
 
 _KEEP_MS: Final = 3_600_000
 _KEEP_BESIDE_RESULT_MS: Final = 10_000
-_GATHER_S: Final = 0.05
-"""The pause after a write. Listeners look no more often, and a call costs several times as much as an item."""
+_GATHER_S: Final = 0.1
+"""The pause after a write. Items gather meanwhile, because a call costs several times as much as an item."""
 _ITEMS_PER_TURN: Final = 16
 """After so many items, even a generator that never awaits lets the loop run."""
 _RETRY_S: Final = 0.5
@@ -99,10 +99,11 @@ class _RunOutput(Output):
         """Keep a copy, since a generator may change what it has yielded. It is stored as it will be in the result."""
         self._job.raise_if_cancelled()
         try:
-            _, copy = self._copier.stored([item])
+            data, copy = self._copier.stored([item])
         except SerializationError as error:
             raise Discard(f"item {len(self.items) + 1}: {error}") from None
-        data = self._encoder.encoded(copy)
+        if self._mq.codecs.first is not None or type(item) is not str or copy != [item]:
+            data = self._encoder.encoded(copy)
         if data.startswith(NOT_KEPT):
             raise Discard(f"item {len(self.items) + 1} cannot be encoded, {data[1:].decode()}")
         self._bytes += len(data)
