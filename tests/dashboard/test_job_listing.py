@@ -122,6 +122,12 @@ def test_a_mask_hides_its_values_from_searches_and_nothing_else(mq: EchoMQ) -> N
     assert "Search the completed jobs" in get(masked, "jobs?text=order_id%3D17")
 
 
+def test_the_item_of_a_batch_function_is_masked_under_the_name_of_its_list(mq: EchoMQ) -> None:
+    job = mq.batch(name="charge", queue="cards", size=5)(lambda cards, shop: None).enqueue("4111-1", "acme")
+    page = get(Site(mq, mask=lambda name, value: "****" if name == "cards" else value), f"job?queue=cards&id={job.id}")
+    assert ("4111" in page, "****" in page, "acme" in page) == (False, True, True)
+
+
 def test_failures_are_not_denied_while_some_were_not_read(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("echomq.dashboard.shared_reads.SCAN", 2)
     mq.enqueue_many(map(mq.job(name="get", max_attempts=1)(lambda key: {}[key]).s, (1001, 1002, 1003)))

@@ -17,7 +17,20 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from echomq import Dedup, Discard, EchoMQ, Every, Hours, JobContext, chain, chord, current_job, flow, group
+from echomq import (
+    Dedup,
+    Discard,
+    EchoMQ,
+    Every,
+    Hours,
+    JobContext,
+    chain,
+    chord,
+    current_job,
+    current_jobs,
+    flow,
+    group,
+)
 from echomq.app.client.send_options import BY_KEYWORD
 from echomq.protocol.verbs import flows
 
@@ -39,7 +52,7 @@ Steps = Iterator[Wait]
 
 def note(tag: Any) -> bool:
     """Write down a run, in a file since it may be in a job process. Return False if it is only a rehearsal."""
-    runs = Path(os.environ["WAYS_FOLDER"], current_job().name)
+    runs = Path(os.environ["WAYS_FOLDER"], current_jobs()[0].name)
     if (rehearsal := runs.with_suffix(".rehearsal")).exists():
         if rehearsal.read_text() == "dies":
             raise Discard("rehearsed")
@@ -51,6 +64,10 @@ def note(tag: Any) -> bool:
 
 def note_and_yield(tag: Any) -> Iterator[bool]:
     yield note(tag)
+
+
+def note_each(tag: list[Any]) -> list[bool]:
+    return [note(each) for each in tag]
 
 
 def step(tag: str, *, fails: bool = False) -> None:
@@ -84,12 +101,19 @@ class Cell:
         is_sent = values.keys() <= OF_A_SEND and not self.in_definition
         self.sent, self.defined = (values, {}) if is_sent else ({}, values)
 
-    def _run(self, tag: Any) -> None:
+    def _run(self, tag: Any, job: JobContext | None = None) -> None:
         if note(tag):
-            self.seen.append(self.does(self, current_job()))
+            self.seen.append(self.does(self, job or current_job()))
+
+    def _run_each(self, tag: list[Any]) -> None:
+        for each, job in zip(tag, current_jobs(), strict=True):
+            self._run(each, job)
 
     def define(self, **more: Any) -> Any:
-        return self.mq.job(name=self.name, **self.way.defines | self.defined | more)(self._function)
+        options = {"name": self.name} | self.way.defines | self.defined | more
+        if self.way.is_batch:
+            return self.mq.batch(**{"queue": self.mq.own_default_queue} | options)(lambda tag: self._run_each(tag))
+        return self.mq.job(**options)(self._function)
 
     @cached_property
     def _function(self) -> Callable[[Any], object]:
@@ -109,7 +133,7 @@ class Cell:
         def listen(record: Any) -> None:
             self.heard.append(record | {"own meta": dict(current_job().meta)})
 
-        return self.mq.job(name=f"listener of {self.name}")(listen)
+        return self.mq.job(name=f"listener of {self.name}", queue=self.stage.step.defaults.queue)(listen)
 
     def with_options(self, job: Any = None) -> Any:
         job = job or self.job
@@ -147,6 +171,8 @@ class Verdict(Enum):
 
     REFUSED = auto()
     """It raises where it is written, and nothing is sent."""
+    FAILS = auto()
+    """It is written in the job itself, whose attempt fails of it."""
     DIES = auto()
     """It is written in a running job, which dies of it."""
     ASIDE = auto()
@@ -198,6 +224,7 @@ EAGER = NoMeaning(
     (*TIMES, *NEWEST, "dedup", "priority", "lane_limit", "lane_rate", "lane_ordered", "during", "expires", CANCELLED),
     "a job runs when it is sent, so none ever waits",
 )
+MANY = NoMeaning(Verdict.FAILS, ("resuming",), "one call is for many jobs")
 NO_SERVER = NoMeaning(Verdict.ASIDE, ("process", "result_ttl", "keep_info"), "all is in the test's own process")
 
 
@@ -217,6 +244,10 @@ class Way:
     """What it needs in `@mq.job`."""
     yields: bool = False
     """Whether the job under test is a generator."""
+
+    @property
+    def is_batch(self) -> bool:
+        return "size" in self.defines
 
 
 def enqueue(cell: Cell, what: Any) -> Any:
@@ -367,6 +398,11 @@ def rehearsed(how: str, then: Callable[[Any], object]) -> Callable[[Cell, str], 
     return send
 
 
+def batch(name: str, send: Callable[[Cell, str], Any], *without: NoMeaning, mode: str = "worker") -> Way:
+    """A way for a batch function. It has a stage of its own, since its queue may have no other jobs."""
+    return Way(name, send, (*without, MANY), f"{mode} with batches", {"size": 4})
+
+
 WAYS = (
     Way("enqueue", lambda cell, tag: cell.with_options().enqueue(tag)),
     Way("aenqueue", lambda cell, tag: cell.mq.wait_for(cell.with_options().aenqueue(tag))),
@@ -415,6 +451,12 @@ WAYS = (
     Way("stream", within(alone), yields=True),
     Way("stream as a child", within(child), (AWAITED,), yields=True),
     Way("stream in eager mode", within(alone), (EAGER, NO_SERVER), mode="eager", yields=True),
+    batch("item", within(alone)),
+    batch("item as a child", within(child), AWAITED),
+    batch("item as a parent", within(parent), LAST),
+    batch("item in the outbox", within(alone, outbox), STORED),
+    batch("item from echomq send", command, TYPED),
+    batch("item in eager mode", within(alone), EAGER, NO_SERVER, mode="eager"),
     Way("testing", within(alone), mode="testing"),
     Way("eager", within(alone), (EAGER, NO_SERVER), mode="eager"),
     Way("child in eager mode", within(child), (AWAITED, EAGER, NO_SERVER), mode="eager"),
@@ -428,4 +470,7 @@ TERMINAL = SimpleNamespace(mq=None)
 IN_JOB_PROCESS = EchoMQ()
 """The app that a job process loads."""
 for _way in WAYS:
-    IN_JOB_PROCESS.job(name=_way.name, process=True)(note_and_yield if _way.yields else note)
+    if _way.is_batch:
+        IN_JOB_PROCESS.batch(name=_way.name, queue="items", process=True, **_way.defines)(note_each)
+    else:
+        IN_JOB_PROCESS.job(name=_way.name, process=True)(note_and_yield if _way.yields else note)

@@ -36,6 +36,13 @@ def query(lose=False):
 """
 
 
+BATCH = """
+@mq.batch(queue=os.environ["QUEUE"], size=2, max_attempts=1, {})
+{} store(items): {}
+work = store.s(0)
+"""
+
+
 @pytest.fixture
 def run(server: Server, queue: str, tmp_path: Path):
     def run(program: str, **environment: str):
@@ -54,8 +61,11 @@ def run(server: Server, queue: str, tmp_path: Path):
         "@mq.job(max_attempts=1, process=True)\ndef work(): query(lose=True)",
         "@mq.job(max_attempts=1)\nasync def work(): await sync_to_async(query)(lose=True)",
         "from echomq import Depends\n@mq.job(max_attempts=1)\nasync def work(_=Depends(lambda: query(lose=True))): ...",
+        BATCH.format("", "def", "query(lose=True)"),
+        BATCH.format("process=True", "def", "query(lose=True)"),
+        BATCH.format("", "async def", "await sync_to_async(query)(lose=True)"),
     ],
-    ids=["plain", "process", "async", "plain dependency"],
+    ids=["plain", "process", "async", "plain dependency", "batch", "batch in a process", "async batch"],
 )
 def test_a_lost_connection_does_not_reach_the_next_job(run, job: str) -> None:
     program = f"""{DJANGO}{job}
@@ -151,6 +161,23 @@ if __name__ == "__main__":
     print(json.dumps([[job.get() for job in jobs], sorted(ended)]))
 """
     assert run(program) == [[None] * 5, [*([name, "NoneType"] for name in "abc"), ["failing", "KeyError"]]]
+
+
+def test_each_call_of_a_batch_function_has_a_fresh_app_context(run) -> None:
+    program = f"""{FLASK}app.app_context().push()
+async def many(names): return [mark(names[0])]
+options = dict(queue=os.environ["QUEUE"] + "-rows", size=1, max_attempts=1)
+batches = [mq.batch(name="async", **options)(many)]
+for name, process in (("thread", False), ("process", True)):
+    batches.append(mq.batch(name=name, process=process, **options)(lambda names: [mark(names[0])]))
+
+if __name__ == "__main__":
+    batches[1].enqueue("failing")
+    jobs = [job.enqueue(name) for job, name in zip(batches * 2, "abcdef")]
+    Worker(mq, burst=True, pool=1).run()
+    print(json.dumps([[job.get() for job in jobs], sorted(ended)]))
+"""
+    assert run(program) == [[None] * 6, [*([name, "NoneType"] for name in "abde"), ["failing", "KeyError"]]]
 
 
 def test_an_eager_job_keeps_its_callers_context(run) -> None:

@@ -277,11 +277,13 @@ def environment(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 def stage_for(mode: str, server: Server, queue: str, app: dict[str, Any]) -> Iterator[Any]:
     """An app with all that the ways need, and what runs its jobs and moves its clock."""
     with ExitStack() as stack:
-        other = f"{queue}-other"
+        mode, _, with_batches = mode.partition(" with ")
+        queue += with_batches
+        other, own = f"{queue}-other", f"{queue}-steps" if with_batches else queue
         mq, stranger = (
             stack.enter_context(EchoMQ(server.url, default_queue=queue, queues=[queue, other], **app)) for _ in "12"
         )
-        stage = SimpleNamespace(mq=mq, stranger=stranger, other=other, step=mq.job(name="step")(step))
+        stage = SimpleNamespace(mq=mq, stranger=stranger, other=other, step=mq.job(name="step", queue=own)(step))
         stage.raw = stack.enter_context(server.client())
         TARGETS[mq] = "support.ways:IN_JOB_PROCESS"
         if mode == "worker":
@@ -316,6 +318,10 @@ def steps_of(probe: Probe, way: Way, stage: Any) -> Steps:
             info = cell.outcome.info()
             assert (info.state, cell.ran) == (State.DEAD, [])
             assert repr(cell.name) in info.error
+        case Verdict.FAILS:
+            cell.does = lambda cell, job: cell.seen.append(job) or probe.does(cell, job)
+            yield from cell.run()
+            assert "have no meaning" in cell.mq.handle(cell.seen[0].id, queue=cell.seen[0].queue).info().error
         case Verdict.ASIDE:
             cell.does = lambda cell, job: None
             yield from cell.run()

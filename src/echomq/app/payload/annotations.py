@@ -5,10 +5,8 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Callable, Collection, Iterable, Sequence
-from functools import reduce
-from operator import or_
 from types import NoneType, SimpleNamespace, UnionType
-from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Union, cast, get_args, get_origin, get_type_hints
 
 
 def annotation_of(function: Callable[..., object], name: str, *, default: object) -> Any:
@@ -41,5 +39,9 @@ def item_result(returned: Any) -> Any:
     """Return the type of one job's result, given that of a batch function: `R` for `list[R | SomeError]`."""
     item = item_type(returned) or Any
     kinds = get_args(item) if get_origin(item) in (Union, UnionType) else (item,)
-    results = [kind for kind in kinds if not (isinstance(kind, type) and issubclass(kind, BaseException))]
-    return reduce(or_, results) if results else NoneType
+    results = tuple(kind for kind in kinds if not _is_error(kind))
+    return cast("Any", Union)[results] if results else NoneType
+
+
+def _is_error(kind: Any) -> bool:
+    return BaseException in getattr(kind, "__mro__", ())

@@ -47,6 +47,27 @@ class Uncommitted(InTransaction):
             drain(raise_errors=True)
         assert (tasks.ran, left) == (["at once", "committed"], [])
 
+    def test_a_batch_function(self):
+        with EchoMQ() as own, own.testing(os.environ["SERVER"]):
+
+            @own.batch(queue="groups", size=10)
+            def create(names: list[str]) -> list[int]:
+                Group.objects.bulk_create(Group(name=name) for name in names)
+                return [Group.objects.count()] * len(names)
+
+            Group.objects.create(name="uncommitted")
+            sent = [create.enqueue(name) for name in "ab"]
+            own.drain_blocking(raise_errors=True)
+            assert ([job.get() for job in sent], Group.objects.count()) == ([2, 3], 3)
+
+    def test_tasks_that_yield(self):
+        Group.objects.create(name="first")
+        with self.captureOnCommitCallbacks(execute=True):
+            failing, awaited = tasks.names.enqueue(), tasks.anames.enqueue()
+        drain()
+        assert (refreshed(failing).status, next(iter(mq.handle(failing.id).stream()))) == ("FAILED", "first")
+        assert refreshed(awaited).return_value == [*mq.handle(awaited.id).stream()] == ["first"]
+
     def test_an_ordered_lane_and_hours(self):
         with self.captureOnCommitCallbacks(execute=True):
             results = [tasks.book.enqueue(17, "first"), tasks.book.enqueue(17, "second"), tasks.next_week.enqueue()]

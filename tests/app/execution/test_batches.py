@@ -1,0 +1,459 @@
+"""Which jobs share a call, when it starts, and what becomes of each job when it fails."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import zlib
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from echomq import (
+    Depends,
+    Discard,
+    EchoMQ,
+    Retry,
+    Snooze,
+    State,
+    Worker,
+    chain,
+    chord,
+    current_job,
+    current_jobs,
+    previous,
+    results,
+)
+from echomq.app.execution import batch_calls
+from echomq.runtime.consumer import abandoned_tasks
+from support.apps import burst, state_is
+from support.consumer_scene import until
+from support.deployments.cluster import ClusterServers
+from support.hours import hours_from_now
+from support.servers import Server
+
+HOUR = 3_600
+KINDS = pytest.mark.parametrize("kind", ["plain", "async"])
+
+
+class Doubler:
+    """A batch function that notes its calls. Negative items make it raise, and so does `trouble`."""
+
+    def __init__(self, mq: EchoMQ, kind: str = "plain", **options: Any) -> None:
+        self.calls, self.trouble, self.go = list[list[int]](), None, threading.Event()
+        self.go.set()
+
+        def answers(numbers: list[int]) -> list[int]:
+            if self.trouble or min(numbers) < 0:
+                raise self.trouble or KeyError(min(numbers))
+            return [2 * each for each in numbers]
+
+        def plain(numbers: list[int], tag: Any = "usual") -> list[int]:
+            self.calls.append(list(numbers))
+            self.go.wait()
+            return answers(numbers)
+
+        async def awaited(numbers: list[int], tag: Any = "usual") -> list[int]:
+            self.calls.append(list(numbers))
+            await until(self.go.is_set)
+            return answers(numbers)
+
+        options = {"name": "double", "queue": mq.own_default_queue, "size": 8, "wait": HOUR} | options
+        self.job = mq.batch(**options)(plain if kind == "plain" else awaited)
+
+    def send(self, numbers: Any, *others: Any, **options: Any) -> list[Any]:
+        return self.job.mq.enqueue_many(self.job.options(**options).s(each, *others) for each in numbers)
+
+    async def asend(self, numbers: Any, **options: Any) -> list[Any]:
+        return await self.job.mq.aenqueue_many(self.job.options(**options).s(each) for each in numbers)
+
+
+async def held(worker: Any, count: int) -> None:
+    """Wait until so many jobs are in the worker's batches."""
+    await until(lambda: worker._dispatcher.batches._held.total() == count)
+
+
+@pytest.fixture
+def unhurried(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A burst waits for a full batch, however slow the machine."""
+    monkeypatch.setattr("echomq.app.worker.worker.BRIEF_WAIT_S", HOUR)
+
+
+# Collecting
+
+
+@KINDS
+async def test_a_batch_starts_when_it_is_full_and_a_stop_calls_what_is_left(mq: EchoMQ, working, kind: str) -> None:
+    double = Doubler(mq, kind, size=40)
+    sent = await double.asend(range(83))
+    async with working(concurrency=1, grace=HOUR) as worker:
+        assert [await job.result(60) for job in sent[:80]] == [2 * each for each in range(80)]
+        await held(worker, 3)
+        assert [len(each) for each in double.calls] == [40, 40]
+    assert (double.calls[2], await sent[-1].result(0)) == ([80, 81, 82], 164)
+
+
+async def test_a_batch_that_is_not_full_starts_after_its_wait(mq: EchoMQ, working) -> None:
+    double, loop = Doubler(mq, wait=0.2), asyncio.get_running_loop()
+    async with working():
+        began = loop.time()
+        assert await (await double.job.aenqueue(4)).result(60) == 8
+        assert loop.time() - began >= 0.19
+
+
+@KINDS
+async def test_a_worker_holds_its_calls_and_one_more_batch_beside_its_slots(mq: EchoMQ, working, queue, kind) -> None:
+    double, ping = Doubler(mq, kind, size=4, calls=2), mq.job(name="ping", queue=f"{queue}-other")(lambda: "pong")
+    double.go.clear()
+    sent = await double.asend(range(16))
+    async with working(concurrency=1) as worker:
+        await until(lambda: len(double.calls) == 2)
+        await held(worker, 12)
+        assert await (await ping.aenqueue()).result(60) == "pong"
+        assert (len(double.calls), await sent[12].astate()) == (2, State.PENDING)
+        double.go.set()
+        assert await sent[-1].result(60) == 30
+
+
+async def test_a_batch_goes_on_filling_until_a_call_is_free(mq: EchoMQ, working) -> None:
+    double = Doubler(mq, wait=0)
+    double.go.clear()
+    async with working() as worker:
+        for number in range(4):
+            last = await double.job.aenqueue(number)
+            await held(worker, number + 1)
+            await until(lambda: double.calls)
+        double.go.set()
+        await last.result(60)
+    assert double.calls == [[0], [1, 2, 3]]
+
+
+class Zipped:
+    name, encode, decode = "zip", staticmethod(zlib.compress), staticmethod(zlib.decompress)
+
+
+@pytest.mark.parametrize("codec", [None, Zipped()])
+async def test_jobs_share_a_call_if_their_other_arguments_are_equal(server: Server, queue: str, codec: Any) -> None:
+    async with EchoMQ(server.url, default_queue=queue, codec=codec) as mq:
+        double = Doubler(mq)
+        job = double.job
+        calls = [job.s(0), job.s(1, "usual"), job.s(2, tag="usual"), job.s(numbers=3), job.s(4, 1), job.s(5, True)]
+        await mq.aenqueue_many([*calls, job.s(6, [1]), job.s(7, [1]), job.options(timeout=HOUR).s(8)])
+        serving = asyncio.ensure_future((worker := Worker(mq, grace=HOUR)).serve())
+        await held(worker, 9)
+        worker.stop()
+        await serving
+    assert sorted(double.calls) == [[0, 1, 2, 3], [4], [5], [6, 7], [8]]
+
+
+async def test_many_keys_do_not_wait_when_no_more_jobs_can_come(mq: EchoMQ, working) -> None:
+    double = Doubler(mq, size=2)
+    sent = await mq.aenqueue_many(double.job.s(each, each) for each in range(6))
+    async with working():
+        assert [await job.result(60) for job in sent[:3]] == [0, 2, 4]
+
+
+def test_in_another_queue_and_in_a_drain_with_one_slot_a_call_has_one_item(mq: EchoMQ, server: Server, queue) -> None:
+    double = Doubler(mq)
+    sent = double.send([1, 2], queue=f"{queue}-other")
+    burst(mq)
+    assert [job.get(0) for job in sent] == [2, 4]
+    with mq.testing(server.url):
+        double.send([3, 4])
+        mq.drain_blocking(concurrency=1)
+    assert sorted(double.calls) == [[1], [2], [3], [4]]
+
+
+# Failing
+
+
+@KINDS
+def test_a_call_that_raises_is_halved_and_only_the_bad_item_is_charged(mq: EchoMQ, kind: str, unhurried) -> None:
+    double = Doubler(mq, kind, backoff=HOUR)
+    sent = double.send([0, 1, -2, 3, 4, 5, 6, 7])
+    burst(mq)
+    assert double.calls == [[0, 1, -2, 3, 4, 5, 6, 7], [0, 1, -2, 3], [0, 1], [-2, 3], [-2], [3], [4, 5, 6, 7]]
+    bad = sent.pop(2).info()
+    assert (bad.state, bad.failures, "KeyError: -2" in bad.error, "in answers" in bad.error) == ("scheduled", 1, 1, 1)
+    assert [job.get(0) for job in sent] == [0, 2, 6, 8, 10, 12, 14]
+
+
+@KINDS
+@pytest.mark.parametrize("error", [SystemExit(3), StopIteration(), asyncio.CancelledError()], ids=repr)
+def test_no_error_of_a_call_harms_the_worker(mq: EchoMQ, kind: str, error: BaseException, unhurried) -> None:
+    double = Doubler(mq, kind, size=2, max_attempts=1)
+    double.trouble, sent = error, double.send([1, 2])
+    burst(mq)
+    assert all(type(error).__name__ in job.info().error for job in sent)
+
+
+@pytest.mark.parametrize(("error", "failures"), [(Snooze(HOUR), 0), (Retry("busy", after=HOUR), 1)])
+def test_snooze_and_retry_are_for_the_whole_call(mq: EchoMQ, error: Exception, failures: int, unhurried) -> None:
+    double = Doubler(mq)
+    double.trouble, sent = error, double.send(range(8))
+    burst(mq)
+    assert (len(double.calls), {(job.state(), job.info().failures) for job in sent}) == (1, {("scheduled", failures)})
+
+
+def test_an_outage_costs_few_calls_and_kills_no_job_that_was_not_called_alone(mq: EchoMQ, unhurried) -> None:
+    double = Doubler(mq, size=64, backoff=HOUR)
+    double.trouble = ConnectionError("away")
+    sent, (last,) = double.send(range(63)), double.send([63], max_attempts=1)
+    burst(mq)
+    assert [each for each in double.calls if len(each) == 1] == [[0], [1], [2], [63]]
+    assert ({(job.state(), job.info().failures) for job in sent}, last.state()) == ({("scheduled", 1)}, "dead")
+    assert len({job.info().error for job in sent[3:]}) == 1  # no traceback has grown with each job
+
+
+def test_each_job_raises_the_error_in_its_place(mq: EchoMQ, queue: str, unhurried) -> None:
+    answers = ["fine", Snooze(HOUR), Discard("no use"), OSError("again")]
+    job = mq.batch(name="mixed", queue=queue, size=4, backoff=HOUR)(lambda items: [answers[each] for each in items])
+    sent = mq.enqueue_many(map(job.s, range(4)))
+    burst(mq)
+    assert [each.state() for each in sent] == ["completed", "scheduled", "dead", "scheduled"]
+    assert [each.info().failures for each in sent[1::2]] == [0, 1]
+
+
+# Timeouts
+
+
+@pytest.fixture
+def time_is_up(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[bool]]:
+    """A call times out only when it has appended to this list."""
+    hung, wait = list[bool](), asyncio.wait
+
+    async def wait_for_a_hang(tasks: Any, timeout: float | None = None, **more: Any) -> Any:
+        if timeout != HOUR:
+            return await wait(tasks, timeout=timeout, **more)
+        await until(lambda: tasks[0].done() or (hung and hung.pop()))
+        return None
+
+    monkeypatch.setattr(asyncio, "wait", wait_for_a_hang)
+    return hung
+
+
+@pytest.mark.parametrize("kind", ["plain", "async", "stubborn"])
+async def test_an_item_that_hangs_dies_alone(mq: EchoMQ, queue, working, kind, time_is_up, monkeypatch) -> None:
+    monkeypatch.setattr(abandoned_tasks, "UNWIND_S", 0.01)
+    over = threading.Event()
+
+    def plain(items: list[str]) -> list[str]:
+        assert current_jobs()[0].deadline is not None
+        if "hangs" in items:
+            time_is_up.append(True)
+            over.wait()
+        return items
+
+    async def awaited(items: list[str]) -> list[str]:
+        if "hangs" in items:
+            time_is_up.append(True)
+            try:
+                await until(over.is_set)
+            except asyncio.CancelledError:
+                if kind != "stubborn":
+                    raise
+                await until(over.is_set)
+        return items
+
+    options = {"name": "echo", "queue": queue, "size": 4, "wait": HOUR, "timeout": HOUR, "max_attempts": 1}
+    echo = mq.batch(**options)(plain if kind == "plain" else awaited)
+    sent = await mq.aenqueue_many(map(echo.s, ["a", "hangs", "b", "c"]))
+    async with working():
+        assert [await sent[each].result(60) for each in (0, 2, 3)] == ["a", "b", "c"]
+        await state_is(sent[1], State.DEAD)
+        over.set()
+    assert "TimeoutError: not done after 3600000 ms" in (await sent[1].ainfo()).error
+
+
+async def test_too_many_timed_out_calls_make_the_worker_stuck(mq: EchoMQ, queue, working, time_is_up, monkeypatch):
+    monkeypatch.setattr(batch_calls, "MAX_TIMED_OUT", 2)
+    over = threading.Event()
+
+    @mq.batch(name="hangs", queue=queue, size=1, timeout=HOUR, max_attempts=1)
+    def hangs(items: list[bool]) -> None:
+        if items[0]:
+            time_is_up.append(True)
+            over.wait()
+
+    async def is_stuck() -> bool:
+        return [(each.stuck, each.timed_out) for each in await mq.inspect.aworkers(queue)] == [(True, 2)]
+
+    await mq.aenqueue_many([hangs.s(True), hangs.s(True)])
+    async with working(queues=[queue]) as worker:
+        await until(is_stuck)
+        job = await hangs.aenqueue(False)
+        await worker.consumers[0].beat()
+        assert await job.astate() is State.PENDING
+        over.set()
+        await state_is(job, State.COMPLETED)
+
+
+# With other features
+
+
+@KINDS
+def test_dependencies_are_the_calls_and_middleware_each_jobs(server: Server, queue: str, kind: str, unhurried) -> None:
+    heard: list[object] = []
+
+    class Hooks:
+        def before(self, job: Any) -> None:
+            heard.append(("before", *current_job().args))
+
+        async def after(self, job: Any, result: Any) -> None:
+            heard.append(("after", result))
+
+        async def error(self, job: Any, error: BaseException) -> None:
+            heard.append(("error", *job.args))
+
+    def transaction() -> Iterator[list[int]]:
+        try:
+            yield (rows := [])
+        except KeyError:
+            heard.append(("rollback", len(current_jobs())))
+            raise
+        heard.append(("commit", rows))
+
+    def plain(numbers: list[int], rows: list[int] = Depends(transaction)) -> list[int]:
+        rows += [{1: 1}[each] for each in numbers]
+        return numbers
+
+    async def awaited(numbers: list[int], rows: list[int] = Depends(transaction)) -> list[int]:
+        return plain(numbers, rows)
+
+    with EchoMQ(server.url, middleware=[Hooks()], max_attempts=1) as mq:
+        store = mq.batch(name="store", queue=queue, size=2, wait=HOUR)(plain if kind == "plain" else awaited)
+        mq.enqueue_many([store.s(1), store.s(2)])
+        burst(mq)
+    of_jobs = [("before", 1), ("before", 2), ("after", 1), ("error", 2)]
+    assert sorted(heard, key=str) == sorted([*of_jobs, ("rollback", 2), ("commit", [1]), ("rollback", 1)], key=str)
+
+
+async def test_items_are_children_and_links_of_flows(mq: EchoMQ, queue: str, working) -> None:
+    double, same = Doubler(mq, size=3), mq.job(name="same", queue=f"{queue}-other")(lambda value: value)
+    firsts = [chain(same.s(each), double.job.s(previous())) for each in (1, 2)]
+    total = await chord([*firsts, double.job.s(3)], same.s(results())).aenqueue()
+    async with working(grace=HOUR) as worker:
+        assert await total.result(60) == [2, 4, 6]
+        await mq.aenqueue_many(chain(same.s(tag), double.job.s(7, previous())) for tag in "ab")
+        await held(worker, 2)
+    assert sorted(map(sorted, double.calls)) == [[1, 2, 3], [7], [7]]
+
+
+async def test_a_lanes_limit_counts_jobs_and_an_ordered_lane_keeps_its_order(mq: EchoMQ, working, queue) -> None:
+    limited = Doubler(mq, wait=0.01, lane_by="tag", lane_limit=3)
+    ordered = Doubler(mq, wait=0.01, name="ordered", lane="in order", lane_ordered=True)
+    sent = await mq.aenqueue_many(limited.job.s(each, "ab"[each % 2]) for each in range(12))
+    sent += await ordered.asend(range(4))
+    async with working():
+        for job in sent:
+            await job.result(60)
+    assert all(len(call) <= 3 and len({each % 2 for each in call}) == 1 for call in limited.calls)
+    assert ordered.calls == [[0], [1], [2], [3]]
+
+
+@pytest.mark.parametrize("option", ["expires", "during"])
+async def test_a_job_whose_time_passes_while_it_waits_is_not_called(mq: EchoMQ, working, monkeypatch, option) -> None:
+    double = Doubler(mq, size=2)
+    (late,) = await double.asend([1], **{option: HOUR if option == "expires" else hours_from_now(-1, 1)})
+    async with working() as worker:
+        await held(worker, 1)
+        start_ms = worker._dispatcher.start_ms
+        worker._dispatcher.start_ms = worker._dispatcher.hours_ms = lambda queue: start_ms(queue) + 2_000 * HOUR
+        assert await (await double.job.aenqueue(2)).result(60) == 4
+        await state_is(late, State.DEAD if option == "expires" else State.SCHEDULED)
+    info = await late.ainfo()
+    assert (info.error or info.why).startswith("expired" if option == "expires" else "it is outside its hours")
+    assert double.calls == [[2]]
+
+
+@KINDS
+async def test_a_cancelled_job_leaves_its_batch_and_interrupts_no_call(mq: EchoMQ, working, kind: str) -> None:
+    double = Doubler(mq, kind, size=2)
+    double.go.clear()
+    async with working() as worker:
+        waits = await double.job.aenqueue(1)
+        await held(worker, 1)
+        await waits.acancel()
+        await held(worker, 0)
+        called, stays = await double.asend([2, 3])
+        await until(lambda: double.calls)
+        await called.acancel()
+        await state_is(called, State.DEAD)
+        double.go.set()
+        assert await stays.result(60) == 6
+    assert (double.calls, await waits.astate()) == ([[2, 3]], State.DEAD)
+
+
+async def test_a_coroutine_is_cancelled_with_the_last_of_its_jobs(mq: EchoMQ, working) -> None:
+    double = Doubler(mq, "async", size=2)
+    double.go.clear()
+    async with working(grace=0):
+        first, second = await double.asend([1, 2]), await double.asend([3, 4])
+        await until(lambda: double.calls)
+        for job in first:
+            await job.acancel()
+        await until(lambda: len(double.calls) == 2)
+    assert [(await job.ainfo()).failures for job in second] == [0, 0]
+    assert [await job.astate() for job in first + second] == [State.DEAD] * 2 + [State.PENDING] * 2
+
+
+@KINDS
+async def test_callbacks_in_the_queue_keep_to_the_workers_concurrency(mq: EchoMQ, working, queue, kind: str) -> None:
+    begun, go = list[int](), threading.Event()
+
+    def plain(success: Any) -> None:
+        begun.append(success["result"])
+        go.wait()
+
+    async def awaited(success: Any) -> None:
+        begun.append(success["result"])
+        await until(go.is_set)
+
+    follows = mq.job(name="follows", queue=f"{queue}-other")(plain if kind == "plain" else awaited)
+    await Doubler(mq, on_success=follows).asend(range(8))
+    async with working(concurrency=2) as worker:
+        await until(lambda: begun)
+        consumer = worker._consumer_of[queue]
+        await until(lambda: consumer.tally.claimed == 16 and len(begun) >= 2)
+        await consumer.beat()
+        assert len(begun) == 2
+        assert await (await mq.job(name="ping", queue=f"{queue}-other")(lambda: 1).aenqueue()).result(60) == 1
+        go.set()
+        await until(lambda: len(begun) == 8)
+
+
+async def test_max_jobs_counts_items(mq: EchoMQ) -> None:
+    double = Doubler(mq)
+    sent = await double.asend(range(30))
+    await (worker := Worker(mq, max_jobs=11)).serve()
+    assert ([len(each) for each in double.calls], await sent[11].astate()) == ([8, 3], State.PENDING)
+    assert worker.worn == "it has run as many jobs as it may"
+
+
+@pytest.mark.parametrize("batch_is_first", [True, False])
+async def test_a_strict_order_holds_back_the_later_queue(mq: EchoMQ, working, queue: str, batch_is_first) -> None:
+    double, queues = Doubler(mq, size=2), [queue, f"{queue}-other"]
+    double.go.clear()
+    plain = mq.job(name="plain", queue=queues[1])(lambda: double.go.wait())
+    items, others = await double.asend(range(20)), await mq.aenqueue_many(plain.s() for _ in range(20))
+    first, later = (items, others) if batch_is_first else (others, items)
+    async with working(queues=queues if batch_is_first else queues[::-1], order="strict", concurrency=4) as worker:
+        await state_is(first[3], State.ACTIVE)
+        await until(lambda: all(each._task for each in worker.consumers))
+        await asyncio.gather(*(each.beat() for each in worker.consumers))
+        assert await later[0].astate() is State.PENDING
+        double.go.set()
+        await later[-1].result(60)
+
+
+async def test_on_a_cluster(cluster: ClusterServers, queue: str) -> None:
+    async with EchoMQ(cluster.url, default_queue=queue, max_attempts=1) as mq:
+        double, same = Doubler(mq, size=4), mq.job(name="same", queue=f"{queue}-other")(lambda value: value)
+        (bad,) = await double.asend([-1])
+        total = await chord([double.job.s(each) for each in range(3)], same.s(results())).aenqueue()
+        serving = asyncio.ensure_future((worker := Worker(mq)).serve())
+        assert await total.result(60) == [0, 2, 4]
+        await state_is(bad, State.DEAD)
+        worker.stop()
+        await serving
