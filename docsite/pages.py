@@ -25,6 +25,7 @@ _OUTSIDE = {
 _NOT_SEARCHED = {"benchmarks.md", "protocol.md", "reference/low-level.md", "reference/runtime.md", "reference/verbs.md"}
 """These use the words of the guides, and would be found first. Zensical's search can't rank a page lower."""
 _LANGUAGES = {
+    ".html": "html",
     ".py": "python",
     ".yaml": "yaml",
     ".yml": "yaml",

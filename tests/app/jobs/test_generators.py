@@ -50,12 +50,23 @@ def stored(mq: EchoMQ, job: Any) -> list[bytes]:
     return mq.run(output.read(job.queue, job.id)).items
 
 
-@pytest.mark.parametrize("function", [lines, alines, passing_on(lines), passing_on(alines), returns_an_iterator])
+@pytest.mark.parametrize("function", [lines, alines, passing_on(lines), passing_on(alines)])
 def test_the_result_is_the_list_of_the_items(mq: EchoMQ, function: Any) -> None:
     job = mq.job(name="lines")(function).enqueue(3)
     burst(mq)
     assert job.get(0) == [*job.stream(0)] == [Line(0), Line(1), Line(2)]
     assert [*mq.handle(job.id).stream(0)] == [{"number": 0}, {"number": 1}, {"number": 2}]
+
+
+def test_a_function_that_only_returns_an_iterator_is_left_as_it_is(mq: EchoMQ) -> None:
+    assert next(mq.job(returns_an_iterator)(3)) == Line(0)
+
+
+def test_a_name_that_is_taken_names_the_lines_of_both_functions(mq: EchoMQ) -> None:
+    mq.job(name="lines")(lines)
+    mq.job(name="lines")(lines)
+    with pytest.raises(JobDefinitionError, match=r"lines \(.*test_generators.py:.* and alines \(.*test_generators.py:"):
+        mq.job(name="lines")(alines)
 
 
 def test_a_partial_yields_too_and_needs_a_name(mq: EchoMQ) -> None:

@@ -25,7 +25,7 @@ from echomq.protocol.verbs.results import JobStatus, statuses
 from echomq.wire.outage import is_outage
 
 _SHORTEST_PAUSE_S: Final = 0.05
-_LONGEST_PAUSE_S: Final = 1.0
+_LONGEST_PAUSE_S: Final = 0.25
 
 
 class Position(NamedTuple):

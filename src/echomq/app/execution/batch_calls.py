@@ -15,6 +15,7 @@ from echomq.app.execution.batches import Answers, Member, may_start
 from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.middleware_runner import MiddlewareRunner
 from echomq.app.execution.side_threads import SideThreads
+from echomq.app.execution.timeouts import coroutine_error
 from echomq.app.jobs.batch import call_with_items
 from echomq.app.jobs.job_context import JobContext, in_call, start_clocks
 from echomq.app.jobs.job_function import JobFunction
@@ -74,7 +75,8 @@ class LocalCalls:
             return task.exception() or task.result()
         if job.is_coroutine:
             await _end(task)
-            return TimeoutError(f"not done after {timeout_ms} ms")
+            ended = task.result() if task.done() else asyncio.CancelledError()
+            return coroutine_error(jobs[0], ended) if isinstance(ended, BaseException) else ended
         self._count_until_done(job, task)
         return TimeoutError(
             f"not done after {timeout_ms} ms; its function still runs in its thread, which nothing can stop "
@@ -107,11 +109,10 @@ class LocalCalls:
         self.timed_out.count += 1
         task.add_done_callback(returned)
         abandoned_tasks.keep_alive(task)
-        log.error(
-            "a call of %s goes on past its time, in a thread that nothing can stop; with %s, of %d at most, %s",
-            *(job.name, counted(self.timed_out.count, "such call"), MAX_TIMED_OUT),
-            "no job of a batch function is claimed" if self.timed_out.hold_every_slot else "the worker goes on",
-        )
+        running = counted(self.timed_out.count, "such call is", "such calls are")
+        log.error("a call of %s goes on past its time, in a thread that nothing can stop; %s left", job.name, running)
+        if self.timed_out.count == MAX_TIMED_OUT:
+            log.error("no job of a batch function is claimed until such a call returns or the process is restarted")
 
 
 async def _call_async(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
+from collections.abc import AsyncIterable, Callable, Coroutine, Iterator, Mapping
 from dataclasses import replace
 from typing import Any, Final, NoReturn, ParamSpec, TypeVar, overload
 
@@ -45,7 +45,7 @@ class UntypedRemoteJob(JobFunction[..., Any]):
     def __call__(self, stub: Callable[P, Coroutine[Any, Any, R]], /) -> RemoteJob[P, R]: ...
 
     @overload
-    def __call__(self, stub: Callable[P, Iterator[R] | AsyncIterator[R]], /) -> RemoteJob[P, list[R]]: ...
+    def __call__(self, stub: Callable[P, Iterator[R] | AsyncIterable[R]], /) -> RemoteJob[P, list[R]]: ...
 
     @overload
     def __call__(self, stub: Callable[P, R], /) -> RemoteJob[P, R]: ...

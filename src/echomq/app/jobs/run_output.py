@@ -16,6 +16,7 @@ from typing import Final, Self
 from echomq.app.errors import SerializationError
 from echomq.app.jobs.job_context import JobContext, claim_of, current_job, run_of
 from echomq.app.jobs.retry_snooze_discard import Discard
+from echomq.app.payload.json_values import encode_value
 from echomq.app.payload.memo_values import MemoValue
 from echomq.app.payload.return_values import NOT_KEPT, return_annotation
 from echomq.app.payload.user_codecs import Codecs
@@ -27,12 +28,15 @@ _log: Final = logging.getLogger("echomq.worker")
 
 _KEEP_MS: Final = 3_600_000
 _KEEP_BESIDE_RESULT_MS: Final = 10_000
-_GATHER_S: Final = 0.1
-"""The pause after a write. Items gather meanwhile, because a call costs several times as much as an item."""
+_PAUSE_PER_WRITER_S: Final = 0.002
+_LONGEST_PAUSE_S: Final = 0.1
+"""After a write, items gather, because a call costs several times as much as an item. A few streams hardly wait."""
 _ITEMS_PER_TURN: Final = 16
 """After so many items, even a generator that never awaits lets the loop run."""
 _RETRY_S: Final = 0.5
 _LAST_WRITE_S: Final = 5.0
+
+_writers: Final = set[asyncio.Task[None]]()
 
 _collected_run: Final = ContextVar[object]("echomq collected run", default=None)
 """The run whose items are being taken here. If its job calls itself, the inner call's items are not the job's."""
@@ -80,8 +84,10 @@ class _RunOutput(Output):
         super().__init__()
         self._job = job
         self._mq = mq = claim_of(job)[0]
-        self._copier = MemoValue("the item", return_annotation(function), Codecs(None), mq.max_payload)
-        self._encoder = MemoValue("the item", return_annotation(function), mq.codecs, mq.max_payload)
+        annotation = return_annotation(function)
+        self._copier = MemoValue("the item", annotation, Codecs(None), mq.max_payload)
+        self._encoder = MemoValue("the item", annotation, mq.codecs, mq.max_payload)
+        self._yields_text = annotation == list[str] and mq.codecs.first is None
         self._bytes = 0
         self._writer = _Writer(job)
 
@@ -98,19 +104,25 @@ class _RunOutput(Output):
     def _keep(self, item: object) -> None:
         """Keep a copy, since a generator may change what it has yielded. It is stored as it will be in the result."""
         self._job.raise_if_cancelled()
-        try:
-            data, copy = self._copier.stored([item])
-        except SerializationError as error:
-            raise Discard(f"item {len(self.items) + 1}: {error}") from None
-        if self._mq.codecs.first is not None or type(item) is not str or copy != [item]:
-            data = self._encoder.encoded(copy)
-        if data.startswith(NOT_KEPT):
-            raise Discard(f"item {len(self.items) + 1} cannot be encoded, {data[1:].decode()}")
+        data, copy = self._stored(item)
         self._bytes += len(data)
         if self._bytes > self._mq.max_payload:
             raise Discard(f"it has yielded more than {self._mq.max_payload:,} bytes (max_payload): yield less")
         self.items += copy
         self._writer.items.append(data)
+
+    def _stored(self, item: object) -> tuple[bytes, list[object]]:
+        """Return a list of the item, encoded and as a copy."""
+        if self._yields_text and type(item) is str:  # a model's tokens, which need no checks
+            with suppress(UnicodeError):
+                return encode_value([item]), [item]
+        try:
+            copy: list[object] = self._copier.stored([item])[1]
+        except SerializationError as error:
+            raise Discard(f"item {len(self.items) + 1}: {error}") from None
+        if (data := self._encoder.encoded(copy)).startswith(NOT_KEPT):
+            raise Discard(f"item {len(self.items) + 1} cannot be encoded, {data[1:].decode()}")
+        return data, copy
 
     def __enter__(self) -> Self:
         self._mq.wait_for(self._writer.start())
@@ -145,6 +157,8 @@ class _Writer:
     async def start(self) -> None:
         self._finishing: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._task = asyncio.create_task(self._run(), name=f"echomq {self._job.id} items")
+        _writers.add(self._task)
+        self._task.add_done_callback(_writers.discard)
 
     def wake_from_thread(self) -> None:
         if not self.news.is_set():
@@ -186,7 +200,9 @@ class _Writer:
             elif is_last:
                 return
             else:
-                await asyncio.wait([self._finishing], timeout=_GATHER_S)
+                await asyncio.wait(
+                    [self._finishing], timeout=min(len(_writers) * _PAUSE_PER_WRITER_S, _LONGEST_PAUSE_S)
+                )
 
     def _warn_once(self, error: EchoMQError) -> None:
         if not self._has_warned:
