@@ -41,6 +41,8 @@ MAX_MEMO_PAYLOADS: Final = 4
 """All their values together, in multiples of the app's `max_payload`. The job is dead, and a signal is refused."""
 MAX_GATHERED: Final = 10_000
 """The children of one gather. The job is dead."""
+MAX_BATCH: Final = 5_000
+"""The items in one call of a batch function. Refused."""
 
 
 def within(what: str, text: str, limit: int, error: type[InvalidInputError] = InvalidInputError) -> str:

@@ -4,16 +4,18 @@
 -- ARGV[1] -> id   ARGV[2] -> the token of the reader's run, or ''   ARGV[3] -> how many items of it the reader has
 -- ARGV[4] -> the most items   ARGV[5] -> the bytes at which the page ends
 -- returns {the token of the items' run, items, 1 if the page is full, 1 if the job is dead or has no row}
+-- @include key_prefix
+local list = KEYS[1] .. ':output'
 if redis.call('EXISTS', KEYS[1]) == 0 then return { ARGV[2], {}, 0, 1 } end
-local token = redis.call('LINDEX', KEYS[2], 0) or ARGV[2]
+local token = redis.call('LINDEX', list, 0) or ARGV[2]
 local first = 1 + (token == ARGV[2] and ARGV[3] or 0)
-local is_dead = redis.call('ZSCORE', KEYS[3], ARGV[1]) and 1 or 0
+local is_dead = redis.call('ZSCORE', base .. 'dead', ARGV[1]) and 1 or 0
 local most_items, most_bytes = tonumber(ARGV[4]), tonumber(ARGV[5])
 local items, bytes = {}, 0
 -- The items may be large, so they are fetched a few at a time.
 local FEW = 16
 repeat
-  local few = redis.call('LRANGE', KEYS[2], first + #items, first + #items + FEW - 1)
+  local few = redis.call('LRANGE', list, first + #items, first + #items + FEW - 1)
   for _, item in ipairs(few) do
     items[#items + 1], bytes = item, bytes + #item
     if #items >= most_items or bytes >= most_bytes then return { token, items, 1, is_dead } end
