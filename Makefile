@@ -1,7 +1,7 @@
 # EchoMQ for Python. Needs only make and Python 3.11 or newer; everything else goes into build/.
 # Another Python than the first that is found: make PYTHON=/path/to/python3 test
 
-.PHONY: help demo dash docs test test-all check pins bench chaos native native-check differential storm fuzz dist clean
+.PHONY: help demo dash docs test test-all test-windows check pins bench chaos native native-check differential storm fuzz dist clean
 
 SEQUENCES ?= 10000
 COMMANDS ?= 1000000
@@ -18,6 +18,7 @@ help:
 	@echo "make docs    build the manual as a site, in build/site"
 	@echo "make test    the checks and the suite, on one Python and the embedded server; needs a C compiler"
 	@echo "make test-all   that, then kills, another Python, other servers, a browser, TLS, the wheel and the site"
+	@echo "make test-windows   a short suite on a Python for Windows; needs Wine and micromamba"
 	@echo "make check   only the checks: ruff, mypy, basedpyright, import-linter"
 	@echo "make pins    renew pins.txt, the versions of the tools and libraries that make installs"
 	@echo "make bench   the speed of this tree beside other job queues; bench/README.md has its options"
@@ -47,6 +48,10 @@ test:
 
 test-all: test
 	@PYTHON="$(PYTHON)" sh .ci/test-rest
+
+test-windows:
+	@PYTHON="$(PYTHON)" sh .ci/venv build/venv test
+	@sh .ci/windows
 
 pins:
 	@PYTHON="$(PYTHON)" sh .ci/pins

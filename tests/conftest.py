@@ -55,6 +55,7 @@ _names = itertools.count(1)
 
 def pytest_configure() -> None:
     """What `nohup` and `&` make of these signals is not for the processes that tests start."""
+    os.environ.pop("ECHOMQ_TEST_URL", None)  # nor is a developer's server
     for number, usual in ((signal.SIGHUP, signal.SIG_DFL), (signal.SIGINT, signal.default_int_handler)):
         if signal.getsignal(number) is signal.SIG_IGN:
             signal.signal(number, usual)

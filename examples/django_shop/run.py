@@ -25,11 +25,16 @@ if __name__ == "__main__":
 
     address = f"127.0.0.1:{sys.argv[1] if len(sys.argv) > 1 else 8000}"
     print(f"The shop: http://{address}/\nIts jobs: http://{address}/admin/echomq/dashboard/ (admin, admin)", flush=True)
+    command = [sys.executable, str(Path(__file__).with_name("manage.py")), "echomq_worker"]
+    if sys.platform == "win32":
+        with subprocess.Popen(command):  # Ctrl-C reaches it too
+            call_command("runserver", address, use_reloader=False)
+        sys.exit()
+
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     # In a process group of its own, or Ctrl-C and the signal below would count as two, which skips the grace period.
-    manage = [sys.executable, str(Path(__file__).with_name("manage.py"))]
-    with subprocess.Popen([*manage, "echomq_worker"], process_group=0) as worker:
+    with subprocess.Popen(command, process_group=0) as worker:
         try:
             call_command("runserver", address, use_reloader=False)
         finally:

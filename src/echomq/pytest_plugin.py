@@ -6,6 +6,7 @@ with plain tests and with any async plugin. Under xdist each worker has its own 
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, cast
 
@@ -30,13 +31,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.fixture(scope="session")
 def echomq_server(pytestconfig: pytest.Config) -> Iterator[Throwaway | str]:
-    """The session's server: the URL in `--echomq-url` or `echomq_url`, or else a `Throwaway`."""
-    url: str | None = pytestconfig.getoption("echomq_url") or pytestconfig.getini("echomq_url")
-    if url:
+    """The session's server: the URL in `--echomq-url`, `echomq_url` or `ECHOMQ_TEST_URL`, or else a `Throwaway`."""
+    from echomq.app.testing.throwaway_server import ENV_TEST_URL, Throwaway
+
+    if url := pytestconfig.getoption("echomq_url") or pytestconfig.getini("echomq_url") or os.environ.get(ENV_TEST_URL):
         yield url
         return
-    from echomq.app.testing.throwaway_server import Throwaway
-
     with Throwaway() as server:
         yield server
 

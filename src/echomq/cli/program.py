@@ -14,6 +14,7 @@ from typing import Annotated, Final
 import typer
 
 import echomq
+from echomq._system import system
 from echomq.cli.command_classes import Command, Program
 from echomq.cli.usage_errors import fail, sentence
 
@@ -134,6 +135,7 @@ def _version(wanted: bool) -> None:
 def run(args: list[str] | None = None) -> None:
     """Run the program with these arguments, by default the command line's, and exit."""
     args = sys.argv[1:] if args is None else args
+    system.use_utf8()
     machine = "--json" in _options(args)
     try:
         program = build(args[0] if args else None)

@@ -11,8 +11,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, fields
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
+from echomq._system import system
 from echomq.wire import Source
 from echomq.wire.connector_options import TIMEOUT_S
 from echomq.wire.server_choice import resolve
@@ -34,7 +35,7 @@ class _RelayedTarget(Target):
 
 
 class CountingRelay:
-    """An `echomq.wire.Source` for one connector, which reaches it over a Unix socket without TLS."""
+    """An `echomq.wire.Source` for one connector, which reaches it without TLS, over a Unix socket or else loopback."""
 
     def __init__(self, where: str | Source | None, tls: ssl.SSLContext | None) -> None:
         self._source = resolve(where)
@@ -42,7 +43,8 @@ class CountingRelay:
         self._folder = tempfile.TemporaryDirectory(prefix="echomq-relay-")
         self._ended = threading.Event()
         self._threads: list[threading.Thread] = []
-        self._paths: dict[str, str] = {}
+        self._places: dict[str, dict[str, Any]] = {}
+        """By the address of each server, the fields of a `Target` that lead to it through the relay."""
         self.trips = 0
         """How many times the client has sent data for the first time or after a reply."""
 
@@ -51,12 +53,20 @@ class CountingRelay:
         return self._relayed(self._source.prepare())
 
     def _relayed(self, target: Target) -> Target:
-        if (path := self._paths.get(target.address)) is None:
-            path = self._paths[target.address] = str(Path(self._folder.name) / f"{len(self._paths)}.sock")
-            self._start(self._accept, socket.create_server(path, family=socket.AF_UNIX), target)
+        if (place := self._places.get(target.address)) is None:
+            place = self._places[target.address] = self._listen(target)
         settings = {each.name: getattr(target, each.name) for each in fields(Target)}
-        settings.update(path=path, service=None)
+        settings.update(place, service=None)
         return _RelayedTarget(**settings, through_relay=self._relayed)
+
+    def _listen(self, target: Target) -> dict[str, Any]:
+        if system.HAS_UNIX_SOCKETS:
+            path = str(Path(self._folder.name) / f"{len(self._places)}.sock")
+            self._start(self._accept, socket.create_server(path, family=socket.AF_UNIX), target)
+            return {"path": path}
+        listener = socket.create_server(("127.0.0.1", 0))
+        self._start(self._accept, listener, target)
+        return {"host": "127.0.0.1", "port": listener.getsockname()[1], "tls": None}
 
     def _start(self, work: Callable[[socket.socket, Target], None], sock: socket.socket, target: Target) -> None:
         thread = threading.Thread(target=work, args=(sock, target), name="echomq-relay", daemon=True)

@@ -15,6 +15,7 @@ from typing import Final
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
+from echomq._system import system
 from echomq.dashboard.access_control import refused
 from echomq.dashboard.visitor import host_name
 from echomq.dashboard.wsgi import send
@@ -81,6 +82,7 @@ class _Handler(WSGIRequestHandler):
 
 
 class _Server(ThreadingMixIn, WSGIServer):
+    allow_reuse_address = system.REUSES_ADDRESS
     daemon_threads = True
     request_queue_size = 128
 

@@ -61,7 +61,10 @@ def local_and_utc(ms: int | None) -> str:
     if (moment := instant(ms)) is None:
         return utc_text(ms)
     utc = f"{moment:%Y-%m-%d %H:%M:%S.%f}"[:-3] + " UTC"
-    here = moment.astimezone()
+    try:
+        here = moment.astimezone()
+    except OSError:  # Windows knows its zone only from 1970 to 3000
+        return utc
     return f"{here:%Y-%m-%d %H:%M:%S %Z} ({utc})" if here.utcoffset() else utc
 
 

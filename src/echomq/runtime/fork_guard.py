@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import os
 import select
-import sys
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -71,7 +70,7 @@ def _replace_epoll(loop: asyncio.AbstractEventLoop) -> None:
     On the shared epoll it would consume the worker's wake-up, and no thread could reach the worker's loop again.
     """
     number_of: Callable[[], int] | None = getattr(loop, "_get_backend_id", None)
-    if sys.platform != "linux" or number_of is None:
+    if not hasattr(select, "epoll") or number_of is None:
         return
     number = number_of()
     with suppress(OSError), select.epoll() as own:

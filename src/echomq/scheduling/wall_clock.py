@@ -40,7 +40,10 @@ def wall_of(naive: datetime) -> int:
 
 def offset_at(zone: tzinfo, at: int) -> int:
     """Return how many seconds the zone's clock is ahead of UTC at an instant."""
-    return 0 if zone is UTC else _seconds(datetime.fromtimestamp(at, zone).utcoffset())
+    try:
+        return 0 if zone is UTC else _seconds(datetime.fromtimestamp(at, zone).utcoffset())
+    except OSError:  # Windows converts only the years 1970 to 3000
+        return _seconds(datetime_of(at).replace(tzinfo=UTC).astimezone(zone).utcoffset())
 
 
 def _seconds(offset: timedelta | None) -> int:

@@ -12,6 +12,7 @@ from dataclasses import replace
 from functools import cache
 from typing import TYPE_CHECKING, Final, Protocol
 
+from echomq._system import system
 from echomq.protocol.errors import ConnectError, EchoMQError, EmbeddedServerError, InvalidInputError
 from echomq.protocol.validation import flag, integer, is_switched_on
 from echomq.wire.url import PasswordFunction, Service, Target, parse_url
@@ -65,6 +66,12 @@ class FixedSource:
     def prepare(self) -> Target:
         """Return the target, with the address that its Sentinels give now if it has any."""
         target = self.target
+        if target.path is not None and not system.HAS_UNIX_SOCKETS:
+            raise InvalidInputError(
+                f"cannot connect to {target.address}: Python for Windows has no Unix sockets. Run this in WSL, or give "
+                "the URL of a server in WSL or Docker, as in valkey://127.0.0.1:6379. Tests take it from "
+                "ECHOMQ_TEST_URL, or mq.testing(url)"
+            )
         return target if target.service is None else target.at(*primary_finder(target.service).find(self))
 
     def release(self) -> None:

@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 
 from echomq import EchoMQ, InvalidInputError, Worker, metrics
-from echomq.app.worker.recycling import rss_bytes
+from echomq._system import system
 from support.consumer_scene import until
 
 
@@ -23,7 +23,7 @@ async def test_a_worker_with_too_much_memory_finishes_its_active_jobs(mq: EchoMQ
         assert hoard
 
     await work.aenqueue()
-    worker = Worker(mq, max_rss=rss_bytes() + 60_000_000)
+    worker = Worker(mq, max_rss=system.rss_bytes() + 60_000_000)
     serving = asyncio.ensure_future(worker.serve())
     await begun.wait()
     await until(lambda: worker.worn is not None)

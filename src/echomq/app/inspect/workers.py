@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import TypeVar, cast
 
+from echomq._system import system
 from echomq.identity.times import MS, instant, span
 from echomq.protocol import discovery
 from echomq.protocol.call import Plan
@@ -75,13 +75,7 @@ def workers_of(queue: str, now_ms: int) -> Plan[list[WorkerInfo]]:
 
 def process_exists(pid: int | None) -> bool:
     """Whether this host is known to have that process."""
-    if pid is None or pid <= 0 or os.name != "posix":  # on Windows, signal 0 is Ctrl-C
-        return False
-    try:
-        os.kill(pid, 0)
-    except (OSError, OverflowError) as error:
-        return isinstance(error, PermissionError)
-    return True
+    return pid is not None and pid > 0 and system.process_exists(pid)
 
 
 def _heartbeats(queue: str) -> Plan[list[tuple[str, LiveWorker]]]:

@@ -23,7 +23,10 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
-_PR_SET_PDEATHSIG: Final = 1
+from echomq._system import system
+
+_CRASH_STATUS: Final = 0xC0000000
+"""Exit codes from here up are how Windows reports a crash."""
 _HEADER_BYTES: Final = 4
 _READ_BYTES: Final = 65_536
 _ROOT: Final = str(Path(__file__).parents[3])
@@ -33,7 +36,7 @@ _BOOTSTRAP: Final = (
 
 _starting: Final = threading.RLock()
 """Keeps jobs from forking while a child starts: `Popen` waits until every copy of its error pipe is closed."""
-os.register_at_fork(before=_starting.acquire, after_in_parent=_starting.release, after_in_child=_starting.release)
+system.at_fork(before=_starting.acquire, after_in_parent=_starting.release, after_in_child=_starting.release)
 
 ChildMain = Callable[["ProcessLink"], int]
 """A child's main function: takes the link and returns the exit code. Module-level, or a `partial` of such a one."""
@@ -54,8 +57,7 @@ class ProcessLink:
     @classmethod
     def inherited(cls, fd: int) -> ProcessLink:
         """Return a child's end of a link, which the subprocesses of its jobs must not keep open."""
-        os.set_inheritable(fd, False)
-        return cls(socket.socket(fileno=fd))
+        return cls(system.inherited_socket(fd))
 
     def send(self, *message: object) -> None:
         """Send one message, unless the other end is gone, which `receive` reports."""
@@ -125,23 +127,12 @@ def start(
     ends. It starts in `folder`, if that still exists, and inherits `pass_fds`. Raises `OSError` if no process can be
     started.
     """
-    ours, theirs = socket.socketpair()
+    ours, theirs = system.socket_pair()
     try:
-        command = [
-            sys.executable,
-            "-c",
-            _BOOTSTRAP,
-            _ROOT,
-            str(theirs.fileno()),
-            str(os.getpid()),
-            str(int(death_signal)),
-            label,
-        ]
+        arguments = ["-c", _BOOTSTRAP, _ROOT, str(theirs.fileno()), str(os.getpid()), str(int(death_signal)), label]
         cwd = folder if folder is not None and folder.is_dir() else None
         with _starting:
-            process = subprocess.Popen(
-                command, cwd=cwd, stdin=subprocess.DEVNULL, pass_fds=(theirs.fileno(), *pass_fds), process_group=0
-            )
+            process = system.start_python(arguments, cwd, (theirs.fileno(), *pass_fds))
     except BaseException:
         ours.close()
         raise
@@ -158,6 +149,17 @@ def start(
     return process, ours
 
 
+def tree_of(process: subprocess.Popen[bytes]) -> system.ProcessTree:
+    """Return a handle on a child and all that it starts. Raises `OSError`, after killing the child."""
+    try:
+        with _starting:
+            return system.ProcessTree(process)
+    except OSError:
+        process.kill()
+        process.wait()
+        raise
+
+
 def current_folder() -> Path | None:
     """Return the working directory, or None if it was removed."""
     try:
@@ -167,6 +169,8 @@ def current_folder() -> Path | None:
 
 
 def exit_text(code: int) -> str:
+    if code >= _CRASH_STATUS:
+        return f"status {code:#x}"
     if code >= 0:
         return f"exit code {code}"
     with suppress(ValueError):
@@ -177,7 +181,10 @@ def exit_text(code: int) -> str:
 def main() -> None:
     """The child's entry point. See `start` for its arguments."""
     _, _, number, parent, death_signal, _ = sys.argv
-    _die_with(int(parent), int(death_signal))
+    system.signal_at_parents_end(int(death_signal))
+    if os.getppid() != int(parent):
+        sys.exit(1)  # the parent has already died
+    system.use_utf8()
     link = ProcessLink.inherited(int(number))
     try:
         sys.path[:], pickled = link.receive()
@@ -186,13 +193,3 @@ def main() -> None:
     sys.argv[1:] = []
     child_main: ChildMain = pickle.loads(pickled)  # noqa: S301  (from the process that has started this one)
     sys.exit(child_main(link))
-
-
-def _die_with(parent: int, death_signal: int) -> None:
-    if sys.platform == "linux":
-        with suppress(ImportError, OSError, AttributeError):
-            import ctypes
-
-            ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, death_signal, 0, 0, 0)
-    if os.getppid() != parent:
-        sys.exit(1)  # the parent has already died

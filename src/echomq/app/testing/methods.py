@@ -45,9 +45,10 @@ class MethodsForTests(App):
         The switch applies to every thread and event loop in the process. No job runs until you drain.
 
         Args:
-            url: The server. By default a real one is started in a temporary folder, and removed afterwards. With a URL,
-                the app's queues get the prefix `test-<random>:` and are deleted afterwards; nothing else on that server
-                is touched. A `Throwaway` is a server that tests share, and is emptied after each.
+            url: The server. By default it is `$ECHOMQ_TEST_URL`, or else a real one is started in a temporary folder,
+                and removed afterwards. With a URL, the app's queues get the prefix `test-<random>:` and are deleted
+                afterwards; nothing else on that server is touched. A `Throwaway` is a server that tests share, and is
+                emptied after each.
             eager: Use no server, as `mq.eager()` does.
 
         Raises:

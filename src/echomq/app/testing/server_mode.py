@@ -20,7 +20,7 @@ from echomq.app.testing.drain import Drained, DrainOptions, run_all
 from echomq.app.testing.drain_loop import DrainLoop
 from echomq.app.testing.enqueued import Enqueued, waiting
 from echomq.app.testing.mode import Trial
-from echomq.app.testing.throwaway_server import Throwaway
+from echomq.app.testing.throwaway_server import ENV_TEST_URL, Throwaway
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.call import Plan
 from echomq.protocol.discovery import queues
@@ -47,7 +47,7 @@ class ServerTrial(Trial):
         super().__init__(mq)
         if where is not None and not isinstance(where, str | Throwaway):
             raise InvalidInputError(f"testing takes the URL of a server, or a Throwaway, not {where!r:.200}")
-        self._where = where
+        self._where = where = (os.environ.get(ENV_TEST_URL) or None) if where is None else where
         self._clock = Clock(self)
         self._asked_for = where or repr(mq.backend.connections), mq.backend.connections.fence
         self._together: list[ServerTrial] = []

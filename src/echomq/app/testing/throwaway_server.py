@@ -23,6 +23,12 @@ if TYPE_CHECKING:
     from echomq.app.client.connections import Connections
     from echomq.wire.embedded import EmbeddedSource
 
+ENV_TEST_URL: Final = "ECHOMQ_TEST_URL"
+"""The server for `mq.testing()` and the pytest fixtures, where each test gets its own queues. Default: a temporary one.
+
+Tests never use `ECHOMQ_URL`.
+"""
+
 _STOP_S: Final = 10.0
 _POLL_S: Final = 0.002
 

@@ -16,16 +16,13 @@ from pathlib import Path
 from traceback import walk_tb
 from typing import Any, Final, NoReturn
 
+from echomq._system import system
 from echomq.app.client.blocking_wait import threads_are_greenlets
 from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
 from echomq.identity.errors import InvalidInputError
 from echomq.runtime import fork_guard
 
 log: Final = logging.getLogger("echomq.worker")
-
-STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
-_AWAITED: Final = (*STOP_SIGNALS, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGCHLD)
-"""What PID 1 waits for. It forwards all but SIGCHLD."""
 
 MARGIN_S: Final = 10.0
 """A process that is to end, and that something waits for, gets this much more than the grace period."""
@@ -60,7 +57,7 @@ def is_main_program() -> bool:
 @contextmanager
 def keeping_signal_handlers() -> Generator[None, None, None]:
     """Put the program's own handlers back afterwards."""
-    before = {number: signal.getsignal(number) for number in STOP_SIGNALS}
+    before = {number: signal.getsignal(number) for number in system.STOP_SIGNALS}
     try:
         yield
     finally:
@@ -81,10 +78,11 @@ def leave_pid_1(*, app_loaded: bool = True) -> None:
     """
     if os.getpid() != 1 or (app_loaded and not _is_safe_to_fork()):
         return
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, (*_AWAITED, signal.SIGTTOU))
+    awaited = (*system.STOP_SIGNALS, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGCHLD)
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, (*awaited, signal.SIGTTOU))
     try:
         if worker := os.fork():
-            _reap_until_exit(worker)
+            _reap_until_exit(worker, awaited)
         # In a shared process group, Ctrl-C would reach the worker twice and skip its grace period.
         group = os.getpgrp()
         os.setpgid(0, 0)
@@ -109,14 +107,15 @@ def _is_safe_to_fork() -> bool:
     return False
 
 
-def _reap_until_exit(worker: int) -> NoReturn:
+def _reap_until_exit(worker: int, awaited: tuple[signal.Signals, ...]) -> NoReturn:
+    """Wait for the `awaited` signals, and forward all but SIGCHLD."""
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if it were ignored, there would be no exit codes
     while True:
         pid, status = os.waitpid(-1, os.WNOHANG)
         if pid == worker:
             code = os.waitstatus_to_exitcode(status)
             os._exit(code if code >= 0 else 128 - code)
-        if not pid and (number := signal.sigwait(_AWAITED)) != signal.SIGCHLD:
+        if not pid and (number := signal.sigwait(awaited)) != signal.SIGCHLD:
             os.kill(worker, number)
 
 

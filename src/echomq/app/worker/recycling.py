@@ -7,15 +7,15 @@ from __future__ import annotations
 
 import asyncio
 import os
-import resource
 import signal
 import sys
 import threading
 from collections.abc import Callable
 from typing import Final, NoReturn
 
+from echomq._system import system
 from echomq.app.processes.process_link import current_folder
-from echomq.app.worker.own_process import STOP_SIGNALS, end_process, flush_output, log
+from echomq.app.worker.own_process import end_process, flush_output, log
 from echomq.identity.errors import InvalidInputError
 from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 
@@ -24,25 +24,12 @@ STUCK: Final = "all its concurrency is used up by functions that keep running af
 _RESTARTED: Final = "_ECHOMQ_RESTARTED"
 
 
-def rss_bytes() -> int:
-    """Return this process's resident memory, or its peak if the system does not report the current size."""
-    try:
-        statm = os.open("/proc/self/statm", os.O_RDONLY)  # a file object would double the system calls
-        try:
-            return int(os.read(statm, 256).split()[1]) * resource.getpagesize()
-        finally:
-            os.close(statm)
-    except (OSError, ValueError, IndexError):
-        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-        return peak if sys.platform == "darwin" else peak * 1024
-
-
 def check_max_rss(max_rss: int) -> None:
     """Raise `InvalidInputError` if this process exceeds `max_rss` bytes before its first job.
 
     Its replacement would be just as large, so no job would ever run.
     """
-    if (size := rss_bytes()) > max_rss:
+    if (size := system.rss_bytes()) > max_rss:
         raise InvalidInputError(
             f"max_rss is {max_rss:,} bytes, and a worker of this app has {size:,} before its first job: allow more, "
             f"{2 * size / 1e6:,.0f}M say"
@@ -58,7 +45,7 @@ async def limit_reached(budget: SharedConcurrency, max_rss: int | None, stuck: C
     spent = asyncio.ensure_future(budget.spent.reach(1))
     try:
         while not spent.done():
-            if max_rss is not None and (size := rss_bytes()) > max_rss:
+            if max_rss is not None and (size := system.rss_bytes()) > max_rss:
                 return f"it has {size / 1e6:,.0f} MB of memory, and {max_rss / 1e6:,.0f} MB are allowed"
             if was_stuck and stuck():
                 return STUCK
@@ -79,7 +66,7 @@ class Restart:
     def __init__(self) -> None:
         if os.environ.pop(_RESTARTED, None):
             _exit_on_signals()
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, system.STOP_SIGNALS)
         self._command = [sys.executable, *sys.orig_argv[1:]]
         self._environment = {**os.environ, _RESTARTED: "1"}
         self._folder = current_folder()
@@ -91,7 +78,7 @@ class Restart:
         signal.setitimer(signal.ITIMER_REAL, 0)  # a job's alarm would outlive its handler
         flush_output()
         # A signal waits until the new program can end with code 0.
-        signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
+        signal.pthread_sigmask(signal.SIG_BLOCK, system.STOP_SIGNALS)
         try:
             if self._folder is not None:
                 os.chdir(self._folder)
@@ -107,6 +94,6 @@ def _exit_on_signals() -> None:
     def handler(*_: object) -> None:
         end_process()
 
-    for number in STOP_SIGNALS:
+    for number in system.STOP_SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, handler)

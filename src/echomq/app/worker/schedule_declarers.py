@@ -5,7 +5,6 @@ For what this worker's own code declares, see `schedule_declarations.py`.
 
 from __future__ import annotations
 
-import os
 import socket
 import sys
 from contextlib import suppress
@@ -40,7 +39,7 @@ def live_workers(queue: str, *, starting: bool = False) -> Plan[list[Declarer]]:
     Containers can share a host's name without seeing its processes, so only a start goes by the process alone.
     """
     found: list[Declarer] = []
-    here = socket.gethostname() if os.name == "posix" else None
+    here = socket.gethostname()
     for seen in (yield workers.seen(queue)):
         with suppress(ValueError, RecursionError, msgspec.DecodeError):  # any client may have written it
             each = msgspec.json.decode(seen.info, type=Declarer)

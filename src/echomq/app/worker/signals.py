@@ -1,4 +1,4 @@
-"""Handles SIGTERM, SIGINT and SIGHUP for a worker and for a supervisor.
+"""Handles SIGTERM, SIGINT and SIGHUP, or on Windows SIGBREAK, for a worker and for a supervisor.
 
 The first signal starts a graceful shutdown, and a second hands running jobs back at once. A supervisor without a
 terminal takes SIGHUP as a request to replace its workers. A process that a job forks gets the default handlers.
@@ -7,7 +7,6 @@ terminal takes SIGHUP as a request to replace its workers. A process that a job 
 from __future__ import annotations
 
 import asyncio
-import os
 import signal
 import socket
 import sys
@@ -18,8 +17,9 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, Final
 
+from echomq._system import system
 from echomq.app.execution.lifespan import CLEANUP_TIMEOUT_S
-from echomq.app.worker.own_process import STOP_SIGNALS, log
+from echomq.app.worker.own_process import log
 from echomq.runtime import fork_guard
 from echomq.runtime.cancellation import current
 
@@ -77,20 +77,19 @@ class StopSignals:
             self._second_signal.close()
         if self._check is not None:
             self._check.cancel()
-            if signal.getsignal(signal.SIGALRM) is _on_stray_alarm:
+            if system.ALARM and signal.getsignal(system.ALARM) is _on_stray_alarm:
                 signal.alarm(0)
-                signal.signal(signal.SIGALRM, signal.SIG_DFL)
+                signal.signal(system.ALARM, signal.SIG_DFL)
 
     def _set_handler(self, number: signal.Signals) -> None:
-        asyncio.get_running_loop().add_signal_handler(number, self._on_signal, number)
+        system.add_signal_handler(asyncio.get_running_loop(), number, self._on_signal)
         self._mark(number)
 
     def _mark(self, number: signal.Signals) -> None:
         """Wrap the loop's own handler. Another `add_signal_handler` unwraps it, and leaves no other trace."""
         of_loop: Any = signal.getsignal(number)
         self._marked = self._marked or partial(of_loop)
-        signal.signal(number, self._marked)
-        signal.siginterrupt(number, False)  # as the loop had it
+        system.replace_signal_handler(number, self._marked)
 
     def _keep_handlers(self, numbers: Collection[signal.Signals]) -> None:
         """Put back handlers that a job has removed. One set with `signal.signal` still wakes the loop, so it stays."""
@@ -110,8 +109,12 @@ class StopSignals:
                 )
                 self._mark(number)
         # An alarm that was set before the worker started is the program's own time limit.
-        if signal.getsignal(signal.SIGALRM) is signal.SIG_DFL and not signal.getitimer(signal.ITIMER_REAL)[0]:
-            signal.signal(signal.SIGALRM, _on_stray_alarm)
+        if (
+            system.ALARM
+            and signal.getsignal(system.ALARM) is signal.SIG_DFL
+            and not signal.getitimer(signal.ITIMER_REAL)[0]
+        ):
+            signal.signal(system.ALARM, _on_stray_alarm)
         self._check = loop.call_later(_CHECK_S, self._keep_handlers, numbers)
 
     def _on_signal(self, number: signal.Signals) -> None:
@@ -137,7 +140,7 @@ def ignore_stop_signals() -> None:
     def ignore(*_: object) -> None:
         """Used instead of SIG_IGN, which subprocesses would inherit."""
 
-    for number in STOP_SIGNALS:
+    for number in system.STOP_SIGNALS:
         signal.signal(number, ignore)
 
 
@@ -151,7 +154,7 @@ def supervisor_signals(*, stop: Callable[[], None], replace: Callable[[], None])
     on_hangup = stop if _on_a_terminal() else replace
 
     def handler(number: int, _: object) -> None:
-        (on_hangup if number == signal.SIGHUP else stop)()
+        (on_hangup if number == system.HANGUP else stop)()
 
     before = {number: signal.signal(number, handler) for number in _signals_to_handle()}
     try:
@@ -165,8 +168,9 @@ def _signals_to_handle() -> tuple[signal.Signals, ...]:
     if threading.current_thread() is not threading.main_thread():
         return ()
     # If SIGHUP is ignored, as under `nohup`, it stays ignored.
-    hangup = () if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else (signal.SIGHUP,)
-    return (signal.SIGTERM, signal.SIGINT, *hangup)
+    return tuple(
+        each for each in system.STOP_SIGNALS if each != system.HANGUP or signal.getsignal(each) is not signal.SIG_IGN
+    )
 
 
 def _on_a_terminal() -> bool:
@@ -241,13 +245,13 @@ class SecondSignal:
         byte = self._reader.recv(1)
         if byte[0] not in (_ACKNOWLEDGED, _CLOSED):
             with suppress(OSError):  # the loop is closed, or its buffer is full
-                os.write(self._loop_fd, byte)
+                system.wake(self._loop_fd, byte)
         return byte[0]
 
 
 # Forks
 
-_NOT_IN_FORKS: Final = (*STOP_SIGNALS, signal.SIGALRM)
+_NOT_IN_FORKS: Final = (*system.STOP_SIGNALS, system.ALARM) if system.ALARM else ()
 
 _workers: Final[list[tuple[bool, dict[signal.Signals, object]]]] = []
 """For each worker in this process: whether it owns the process, and the handlers it started with."""
@@ -291,4 +295,4 @@ def _after_fork_in_child() -> None:
     _unblock()
 
 
-os.register_at_fork(before=_before_fork, after_in_parent=_unblock, after_in_child=_after_fork_in_child)
+system.at_fork(before=_before_fork, after_in_parent=_unblock, after_in_child=_after_fork_in_child)

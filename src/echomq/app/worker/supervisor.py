@@ -21,6 +21,7 @@ from pathlib import Path
 from queue import Empty, SimpleQueue
 from typing import Any, Final, Unpack
 
+from echomq._system import system
 from echomq.app.app import App
 from echomq.app.did_you_mean import check_keywords
 from echomq.app.processes.app_loader import Address, address_of
@@ -50,8 +51,6 @@ _RELOAD_S: Final = 2.0
 """The grace period for running jobs when the code has changed."""
 _MAX_GRACE_S: Final = threading.TIMEOUT_MAX / 2
 """Stands for `math.inf`, which a thread cannot wait for."""
-_SIGNAL_POLL_S: Final = 1.0
-"""How often the main thread wakes, to catch a signal that went to another thread or came just before it slept."""
 _MAX_RETIRING: Final = 10
 """The most replaced workers of one place that may be finishing their jobs."""
 _OPTION_NAMES: Final = ("processes", "reload", *WorkerOptionsDict.__annotations__)
@@ -111,6 +110,7 @@ class Supervisor:
         if where := line_imported_by_child() or unguarded_line(self._address):
             raise missing_guard(where)
         leave_pid_1()
+        system.use_utf8()  # as its workers do, which write to the same streams
         watcher = watch(Path.cwd(), self._queue_reload) if self._reload else None
         try:
             with supervisor_signals(stop=self.stop, replace=lambda: self._events.put(self._replace_all)):
@@ -153,7 +153,7 @@ class Supervisor:
             return
         waits = [place.due_at - now for place in self._all_places() if place.due_at is not None]
         with suppress(Empty):
-            self._events.get(timeout=min(waits, default=_SIGNAL_POLL_S))()
+            self._events.get(timeout=min([*waits, system.SIGNAL_POLL_S]))()
 
     def _on_due(self, place: _WorkerPlace) -> None:
         child = place.child

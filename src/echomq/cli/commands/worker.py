@@ -136,6 +136,7 @@ def worker(
       echomq worker tasks:mq --reload
       echomq worker tasks:mq --burst --url valkey://localhost:6379/0
     """
+    from echomq._system import system
     from echomq.app.processes.app_loader import Address
     from echomq.app.worker.own_process import leave_pid_1
     from echomq.app.worker.recycling import Restart
@@ -171,7 +172,8 @@ def worker(
         )
         if burst and reload:
             raise InvalidInputError("--burst ends when nothing is left and --reload never ends: leave one of them out")
-        if processes > 1 or reload or max_jobs is not None or max_rss is not None:
+        # Without `exec`, only a supervisor can replace a worker that is stuck.
+        if processes > 1 or reload or max_jobs is not None or max_rss is not None or not system.CAN_EXEC:
             configure(log_level, log_format)
             Supervisor(address, processes=processes, reload=reload, **options).run()
         else:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import sys
-
+from echomq._system import system
 from echomq.protocol.errors import EmbeddedServerError
 
-if sys.platform == "win32":
+if not system.HAS_UNIX_SOCKETS:
     raise EmbeddedServerError(
-        "embedded server: there is none for Windows; give EchoMQ the URL of a server, or run in WSL"
+        "embedded server: there is none for Windows, so `echomq demo` and `echomq server` need WSL. For all else, "
+        "start a server in WSL or Docker (docker run -p 127.0.0.1:6379:6379 valkey/valkey), and set ECHOMQ_URL to "
+        "valkey://127.0.0.1:6379. For tests, set ECHOMQ_TEST_URL to it, or write mq.testing(url)"
     )
 
 from echomq.wire.embedded.folder import find_home

@@ -7,10 +7,10 @@ import hashlib
 import logging
 import os
 import stat
-import sys
 from dataclasses import dataclass
 from pathlib import Path
 
+from echomq._system import system
 from echomq.protocol.errors import EmbeddedServerError
 from echomq.wire.embedded import server_supervisor
 
@@ -18,7 +18,7 @@ HOME_VARIABLE = "ECHOMQ_HOME"
 """The folder in which the embedded server keeps its data. Default: `.echomq` in your project's root."""
 FOLDER_NAME = ".echomq"
 SOCKET_NAME = "server.sock"
-SOCKET_LIMIT = 107 if sys.platform == "linux" else 103
+SOCKET_LIMIT = system.SOCKET_PATH_BYTES
 """The maximum length of a Unix socket path, in bytes."""
 SHORT_ROOT = "/tmp"  # noqa: S108 - not $TMPDIR: every user of a folder must find the same socket
 PROJECT_FILE = "pyproject.toml"

@@ -9,9 +9,9 @@ import re
 import shlex
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
+from echomq._system import system
 from echomq.protocol.errors import EmbeddedServerError
 from echomq.wire.embedded.folder import expand_tilde
 
@@ -65,9 +65,9 @@ def _packaged() -> str | None:
         return None
     machine = {"amd64": "x86_64", "x86_64": "x86_64"}.get(platform.machine().lower())
     if machine is None:
-        machine = "arm64" if sys.platform == "darwin" else "aarch64"
+        machine = "arm64" if system.NAME == "darwin" else "aarch64"
     for place in spec.submodule_search_locations:
-        path = Path(place, "_binaries", f"{sys.platform}-{machine}", "valkey-server")
+        path = Path(place, "_binaries", f"{system.NAME}-{machine}", "valkey-server")
         if path.is_file():
             return str(path.absolute())
     return None

@@ -189,6 +189,13 @@ def same_file(fd: int, path: str | os.PathLike[str]) -> bool:
         return False
 
 
+def _find_prctl() -> Callable[..., int] | None:
+    """Return the function with which a process asks for a signal at its parent's end. Only Linux has it."""
+    import ctypes  # imported late, as every client imports this module for its constants
+
+    return getattr(ctypes.CDLL(None), "prctl", None)
+
+
 def _wake_only(number: int, frame: FrameType | None) -> None:
     """Do nothing: the signal only needs to write to the wakeup pipe."""
 
@@ -227,7 +234,7 @@ class ServerSupervisor:
         self._arguments = server_arguments(home, socket, durable=durable, module=module)
         self._report_fd = report_fd
         self._poll_s = 1.0 if idle_s is None else min(1.0, max(idle_s / 4, 0.02))
-        self._users_fd = -1
+        self._users_fd = self._lifeline_fd = -1
         self._server_pid = 0
         self._status: int | None = None
         self._log_offset = 0
@@ -258,7 +265,7 @@ class ServerSupervisor:
                 signal.signal(number, handler)
             signal.set_wakeup_fd(before_waker)
             signal.pthread_sigmask(signal.SIG_SETMASK, before_mask)
-            for fd in (wake, waker, self._users_fd):
+            for fd in (wake, waker, self._users_fd, self._lifeline_fd):
                 if fd >= 0:
                     os.close(fd)
 
@@ -344,17 +351,21 @@ class ServerSupervisor:
     def _launch(self, server_fd: int) -> int:
         argv = [self._binary, *self._arguments]
         environment = {**os.environ, "LC_ALL": "C"}  # a locale that is not installed must not matter
-        prctl = None
-        if sys.platform == "linux":
-            import ctypes  # imported late, as every client imports this module for its constants
-
-            prctl = ctypes.CDLL(None).prctl
+        prctl, lifeline = _find_prctl(), -1
+        if prctl is None:
+            lifeline, self._lifeline_fd = os.pipe()
         parent = os.getpid()
         pid = os.fork()
         if pid:
+            if prctl is None:
+                os.close(lifeline)
             return pid
         try:
             os.setsid()  # a terminal's Ctrl-C reaches only the supervisor
+            if prctl is None:
+                # A shell whose input ends when we do. It is in the server's group, so that id cannot be reused.
+                watcher = ["sh", "-c", f"read _; kill {os.getpid()} 2>/dev/null"]
+                os.posix_spawn("/bin/sh", watcher, {}, file_actions=[(os.POSIX_SPAWN_DUP2, lifeline, 0)])
             os.umask(0o077)
             os.set_inheritable(server_fd, True)
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)

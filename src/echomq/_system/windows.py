@@ -1,0 +1,207 @@
+"""Signals, child processes and memory on Windows. `unix.py` has the same names, and says what each is for."""
+
+from __future__ import annotations
+
+import ctypes
+import io
+import os
+import pickle
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager, suppress
+from functools import cache
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
+assert sys.platform == "win32"
+
+NAME: Final[str] = sys.platform
+HAS_UNIX_SOCKETS: Final[bool] = False
+REUSES_ADDRESS: Final[bool] = False
+"""Here the option would let a second server take a port that is in use."""
+CAN_EXEC: Final[bool] = False
+
+_kernel: Final = ctypes.WinDLL("kernel32", use_last_error=True)
+_kernel.CreateJobObjectW.restype = ctypes.c_void_p
+
+
+def use_utf8() -> None:
+    """A console takes any text, but for a pipe or a file Python would use a code page, such as cp1252."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper) and not os.environ.get("PYTHONIOENCODING"):
+            stream.reconfigure(encoding="utf-8", errors=stream.errors)
+
+
+# Signals
+
+STOP_SIGNALS: Final[tuple[signal.Signals, ...]] = (signal.SIGTERM, signal.SIGINT, signal.SIGBREAK)
+HANGUP: Final[signal.Signals | None] = None
+ALARM: Final[signal.Signals | None] = None
+KILL: Final[signal.Signals] = signal.SIGTERM
+OTHER_SIGNALS: Final[tuple[signal.Signals, ...]] = ()
+TIMERS: Final[tuple[int, ...]] = ()
+SIGNAL_POLL_S: Final[float] = 0.05
+"""No signal interrupts a wait, and two that come during one count as one."""
+
+
+def add_signal_handler(loop: AbstractEventLoop, number: signal.Signals, call: Callable[[signal.Signals], None]) -> None:
+    def handler(received: int, _: object) -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(call, signal.Signals(received))
+
+    signal.signal(number, handler)
+
+
+def replace_signal_handler(number: signal.Signals, handler: Callable[..., object]) -> None:
+    signal.signal(number, handler)
+
+
+def wake(fd: int, byte: bytes) -> None:
+    if fd >= 0:  # a selector loop sets none
+        with _borrowed(fd) as sock:
+            sock.send(byte)
+
+
+def at_fork(**_: Callable[[], object]) -> None:
+    """Nothing forks."""
+
+
+@contextmanager
+def _borrowed(fd: int) -> Generator[socket.socket, None, None]:
+    sock = socket.socket(fileno=fd)
+    try:
+        yield sock
+    finally:
+        sock.detach()
+
+
+# Child processes
+
+
+def start_python(arguments: Sequence[str], folder: Path | None, sockets: Sequence[int]) -> subprocess.Popen[bytes]:
+    """A socket is shared with one process by its id, and described to it on its standard input."""
+    # A virtual environment's python.exe only starts the real one, under another id. `multiprocessing` does the same.
+    real: str = getattr(sys, "_base_executable", sys.executable)
+    process = subprocess.Popen(
+        [real, *arguments],
+        cwd=folder,
+        env=None if real == sys.executable else os.environ | {"__PYVENV_LAUNCHER__": sys.executable},
+        stdin=subprocess.PIPE,
+        creationflags=subprocess.CREATE_NEW_PROCESS_GROUP,
+    )
+    assert process.stdin is not None
+    try:
+        with process.stdin:
+            process.stdin.write(pickle.dumps({fd: _share(fd, process.pid) for fd in sockets}))
+    except BaseException:
+        process.kill()
+        process.wait()
+        raise
+    return process
+
+
+def _share(fd: int, pid: int) -> bytes:
+    with _borrowed(fd) as sock:
+        return sock.share(pid)
+
+
+def socket_pair() -> tuple[socket.socket, socket.socket]:
+    """They use TCP, which by default holds back a small write that follows another."""
+    pair = socket.socketpair()
+    for sock in pair:
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return pair
+
+
+def inherited_socket(fd: int) -> socket.socket:
+    sock = socket.fromshare(_shared()[fd])
+    sock.set_inheritable(False)
+    return sock
+
+
+@cache
+def _shared() -> dict[int, bytes]:
+    shared: dict[int, bytes] = pickle.loads(sys.stdin.buffer.read())  # noqa: S301  (from the parent)
+    return shared
+
+
+def signal_at_parents_end(_: int) -> None:
+    """There is no such signal: see `ProcessTree`."""
+
+
+class _Limits(ctypes.Structure):
+    """`JOBOBJECT_EXTENDED_LIMIT_INFORMATION`, of which we set only the flags."""
+
+    _fields_ = (
+        ("times", ctypes.c_int64 * 2),
+        ("flags", ctypes.c_uint32),
+        ("sizes", ctypes.c_size_t * 4),
+        ("classes", ctypes.c_uint32 * 2),
+        ("io", ctypes.c_uint64 * 6),
+        ("memory", ctypes.c_size_t * 4),
+    )
+
+
+_EXTENDED_LIMITS: Final = 9
+_BREAKAWAY_OK: Final = 0x800
+_KILL_ON_CLOSE: Final = 0x2000
+
+
+class ProcessTree:
+    """A job object. Windows kills the processes in it when its handle is closed, as it is when we end."""
+
+    def __init__(self, process: subprocess.Popen[bytes]) -> None:
+        self._process = process
+        self._closing = threading.Lock()
+        self._handle = handle = ctypes.c_void_p(_kernel.CreateJobObjectW(None, None))
+        limits = _Limits(flags=_KILL_ON_CLOSE | _BREAKAWAY_OK)
+        if not (
+            handle.value
+            and _kernel.SetInformationJobObject(handle, _EXTENDED_LIMITS, ctypes.byref(limits), ctypes.sizeof(limits))
+            and _kernel.AssignProcessToJobObject(handle, ctypes.c_void_p(vars(process)["_handle"]))
+        ):
+            error = ctypes.WinError(ctypes.get_last_error())
+            _kernel.CloseHandle(handle)
+            raise error
+
+    def kill(self) -> bool:
+        is_running = self._process.returncode is None
+        with self._closing:
+            if self._handle.value:
+                _kernel.TerminateJobObject(self._handle, 1)  # closing alone would give the exit code 0
+                _kernel.CloseHandle(self._handle)
+                self._handle.value = None
+        return is_running
+
+    def wait(self) -> int:
+        code = self._process.wait()
+        self.kill()
+        return code
+
+
+def process_exists(pid: int) -> bool:
+    import psutil  # `os.kill(pid, 0)` would send Ctrl-C
+
+    with suppress(OverflowError):
+        return psutil.pid_exists(pid)
+    return False
+
+
+# Memory
+
+
+def rss_bytes() -> int:
+    import psutil
+
+    return psutil.Process().memory_info().rss
+
+
+def raise_oom_score() -> None:
+    """Windows kills no process when memory runs out: the allocation fails."""
