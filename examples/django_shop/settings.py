@@ -21,7 +21,7 @@ TASKS = {
         "BACKEND": "echomq.django.Backend",
         "QUEUES": ["default", "mail"],
         # In production: {"url": "valkey://..."}
-        "OPTIONS": {"home": DATA / ".echomq"},
+        "OPTIONS": {} if os.environ.get("ECHOMQ_URL") else {"home": DATA / ".echomq"},
     }
 }
 

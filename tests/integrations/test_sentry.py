@@ -239,3 +239,40 @@ def test_so_is_the_death_of_a_job_that_crashes_or_cannot_be_read(events: Events)
 
 def test_the_errors_that_a_job_logs_are_still_reported(events: Events) -> None:
     assert event_of(events, "logs")["logentry"]["message"] == "out of stock"
+
+
+BATCHES = """
+import sentry_sdk
+from echomq import EchoMQ, Worker
+from echomq.sentry import Sentry
+
+class Printing(sentry_sdk.Transport):
+    def capture_envelope(self, envelope):
+        if event := envelope.get_event():
+            print(event["transaction"], event.get("user"))
+
+sentry_sdk.init(dsn="http://key@127.0.0.1/1", transport=Printing, auto_enabling_integrations=False)
+mq = EchoMQ(middleware=[Sentry()], max_attempts=1)
+
+@mq.batch(name="plain", queue="batches", size=2)
+def plain(users: list[str]) -> None:
+    sentry_sdk.set_user({"id": users[0]})
+    other.enqueue()
+
+@mq.batch(name="awaited", queue="batches", size=2)
+async def awaited(users: list[str]) -> None:
+    sentry_sdk.set_user({"id": users[0]})
+    await other.aenqueue()
+
+@mq.job(name="other")
+def other() -> None:
+    raise ValueError
+
+plain.enqueue("ada"), awaited.enqueue("grace")
+Worker(mq, burst=True).run()
+"""
+
+
+def test_what_a_batch_function_sets_does_not_reach_other_jobs(start_server) -> None:
+    done = python("-c", BATCHES, ECHOMQ_URL=start_server().url)
+    assert done.stdout.splitlines() == ["other None"] * 2, done.stderr

@@ -131,7 +131,8 @@ def _modules() -> Iterator[tuple[str, str]]:
 def _classes() -> dict[str, type]:
     """The classes of the package by their names; of those that share one, whichever."""
     names = [each.name for each in pkgutil.walk_packages(echomq.__path__, "echomq.") if "__main__" not in each.name]
-    names = [name for name in names if not name.startswith("echomq.django.")]  # these need a project's settings
+    # These need a project's settings, or another system.
+    names = [name for name in names if not name.startswith(("echomq.django.", "echomq._system."))]
     everything = chain.from_iterable(vars(importlib.import_module(name)).values() for name in names)
     return {each.__name__: each for each in everything if isinstance(each, type)}
 

@@ -5,7 +5,6 @@ The server and this side of each test run on Linux. `test_lacking_calls.py` is t
 
 from __future__ import annotations
 
-import json
 import re
 import shutil
 import urllib.request
@@ -16,13 +15,12 @@ import pytest
 
 from echomq import EchoMQ, JobFailed
 from support.examples import ROOT
-from support.servers import free_port, wait_until
 from support.wine import Program
 
 pytestmark = pytest.mark.deadline(180)
 
 TASKS = """
-import asyncio, ctypes, os, subprocess, sys, time
+import asyncio, ctypes, logging, os, subprocess, sys, time
 from pathlib import Path
 from echomq import EchoMQ, Worker, current_job
 
@@ -69,8 +67,8 @@ def stuck():
 @mq.job(name="resumes", process=True)
 def resumes():
     job = current_job()
-    first = job.step_blocking("first", greet, "a step")
-    job.sleep_blocking("nap", 0.1)
+    first = job.step("first", greet, "a step")
+    job.sleep("nap", seconds=0.1)
     return first
 
 @mq.batch(name="doubles", queue="batches", size=10, process=True)
@@ -82,6 +80,7 @@ def counts():
     yield from range(3)
 
 if __name__ == "__main__":
+    logging.basicConfig(level="INFO")
     Worker(mq, lease=2).run()
 """
 KINDS = ("async", "thread", "process")
@@ -111,8 +110,10 @@ def run(tmp_path: Path, url: str) -> Iterator[Run]:
 @pytest.fixture
 def send(url: str) -> Iterator[Callable]:
     with EchoMQ(url) as mq:
-        yield lambda name, *args, queue="default", **options: (
-            mq.remote(name, queue=queue).options(**options).enqueue(*args)
+        yield (
+            lambda name, *args, queue="default", **options: (
+                mq.remote(name, queue=queue).options(**options).enqueue(*args)
+            )
         )
 
 
@@ -145,7 +146,7 @@ def test_each_kind_of_job_runs_and_prints_utf8(run: Run, send) -> None:
 
 
 def test_a_crash_or_a_timeout_ends_only_the_job_process_and_its_children(run: Run, send) -> None:
-    crashes, starts = send("crashes"), send("starts", timeout=10)
+    crashes, starts = send("crashes"), send("starts", timeout=5)
     output = run(*WORKER, "--burst").wait()  # a child that was left would keep the pipe open
     assert "child began" in output
     assert "status 0xc0000005" in output
@@ -186,11 +187,6 @@ def holding(run: Run, send, command: tuple[str, ...]) -> tuple[Program, list]:
     for kind in KINDS:
         worker.says(f"{kind} began")
     return worker, jobs
-
-
-def stop(worker: Program, job) -> None:
-    """Press Ctrl-C, and wait until the worker has noted on the server that it is stopping."""
-    worker.press_ctrl_c()
 
 
 @STOPPED
@@ -241,12 +237,12 @@ def test_a_worker_on_the_selector_loop_that_psycopg_needs(run: Run, send, tmp_pa
 
 
 def test_commands(run: Run) -> None:
-    run("echomq", "send", "greet.thread", "東京", "--app", "tasks:mq").wait()
-    assert "東京" in run("echomq", "jobs").wait()
+    sent = run("echomq", "send", "greet.thread", "東京", "--app", "tasks:mq", LC_ALL="C.UTF-8").wait()
+    assert "東京" in run("echomq", "job", sent.split()[-1], "--payload", "--app", "tasks:mq").wait()
     assert "Asia/Tokyo" in run("echomq", "cron", "0 9 * * *", "--tz", "Asia/Tokyo").wait()
     run(*WORKER).says("serving")
     run("echomq", "health", "--here").wait()
-    assert "default" in json.dumps(json.loads(run("echomq", "queues", "--json").wait()))
+    assert "default" in run("echomq", "queues").wait()
 
 
 def test_conformance(run: Run) -> None:
@@ -255,7 +251,6 @@ def test_conformance(run: Run) -> None:
 
 def test_the_dashboard(run: Run, send) -> None:
     send("greet.thread", "hi")
-    port = str(free_port())
     dash = run("echomq", "dash", "tasks:mq", "--port", "0", console=True)
     dash.says("http://")
     address = re.findall(r"http://\S+/", dash.output)[0]

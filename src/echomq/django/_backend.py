@@ -44,12 +44,13 @@ class Backend(BaseTaskBackend):
     """The backend for Django's tasks: write `"BACKEND": "echomq.django.Backend"` in an entry of `TASKS`.
 
     The entry's `QUEUES` are the queues that workers serve. Its `OPTIONS` are the arguments of `EchoMQ`, where
-    `keep_info` is True by default because `get_result` needs it, and the three below. A wrong option raises
+    `keep_info` is True by default because `get_result` needs it, and the four below. A wrong option raises
     `ImproperlyConfigured`.
 
     * `enqueue_on_commit`: Inside an atomic block, send a task only after the commit. Default: True.
     * `outbox`: Also store the task in that transaction, so that a crash cannot lose it. Default: False.
     * `eager`: Run each task and job where it is sent, without a server. Default: False.
+    * `mask`: A function, or its dotted path, that hides arguments in the admin. Default: None.
     """
 
     task_class = Task

@@ -35,14 +35,20 @@ class Sentry:
 
     def around(self, job: JobContext) -> AbstractContextManager[object]:
         """Open the run's scope, which lasts until the returned block ends."""
-        # Not a generator: `contextmanager` writes to the job's exception, which a frozen one refuses.
-        block, isolation = ExitStack(), sentry_sdk.isolation_scope()
-        scope = isolation.__enter__()
-        block.callback(isolation.__exit__, None, None, None)
+        block, scope = own_scope()
         block.push(partial(_report_if_last, job))
         wait_s = waited_s(job)
         _describe(scope, job.name, job.id, job.queue, job.attempt, None if wait_s is None else round(wait_s * 1_000))
         return block
+
+
+def own_scope() -> tuple[ExitStack, sentry_sdk.Scope]:
+    """Open an isolation scope, which lasts until the returned block ends."""
+    # Not a generator: `contextmanager` writes to the job's exception, which a frozen one refuses.
+    block, isolation = ExitStack(), sentry_sdk.isolation_scope()
+    scope = isolation.__enter__()
+    block.callback(isolation.__exit__, None, None, None)
+    return block, scope
 
 
 def _describe(

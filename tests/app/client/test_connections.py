@@ -107,25 +107,6 @@ send_and_wait()
     assert done.stdout.split() == ["160", "waited"], done.stderr
 
 
-def test_sends_and_waits_work_without_the_calls_that_windows_lacks(start_server) -> None:
-    program = f"""
-import asyncio, os, select, shutil, socket, ssl, sys, sysconfig, tempfile, uuid, zoneinfo
-sys.modules.update(dict.fromkeys(("fcntl", "resource", "termios", "pwd", "uvloop")))
-del os.fork, os.register_at_fork, select.poll, select.POLLIN, select.POLLOUT, socket.AF_UNIX
-socket.socketpair = lambda: (near := socket.create_connection(pair.getsockname()), pair.accept()[0])
-pair = socket.create_server(("127.0.0.1", 0))
-sys.platform = "win32"
-{APP}
-send_and_wait()
-large = EchoMQ(max_payload=1 << 25).job(name="large")(lambda text: None)
-print(large.enqueue("x" * 20_000_000).state(), asyncio.run(hello.aenqueue()).state())
-Worker(mq)
-"""
-    done = python("-c", program, ECHOMQ_URL=start_server(tcp=True).tcp_url)
-    assert done.stdout.split() == ["waited", "pending", "pending"], done.stderr
-    assert "run it in WSL" in done.stderr
-
-
 async def test_results_beyond_the_limit_for_subscribers_arrive_in_portions(start_server) -> None:
     server: Server = start_server()
     with server.client() as client:

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.chaos
 TASKS = (
     NOTING
     + """
-import signal, subprocess
+import ctypes, signal, subprocess
 
 @mq.job(name="starts", process=True, max_attempts=1)
 def starts(then: str) -> None:
@@ -30,6 +30,9 @@ def starts(then: str) -> None:
         note("sessions" if session else "started", child.pid)
     if then == "sleeps":
         time.sleep(600)
+    elif then == "holds the GIL":
+        note("holding", os.getpid())
+        ctypes.PyDLL(None).sleep(600)
     elif then == "dies":
         os.kill(os.getpid(), signal.SIGKILL)
     elif then == "moves":
@@ -39,7 +42,15 @@ def starts(then: str) -> None:
 )
 
 
-@pytest.fixture(params=["", "vars(os).pop('waitid', None)"], ids=["waitid", "no waitid"])
+AS_ON_MACOS = """
+from echomq._system import system
+vars(os).pop("waitid", None)
+system._prctl = lambda: None
+ctypes.CDLL(None).prctl(1, 0, 0, 0, 0)  # a job process has asked for a signal at its parent's end before this import
+"""
+
+
+@pytest.fixture(params=["", AS_ON_MACOS], ids=["Linux", "no waitid or prctl"])
 def program(request: pytest.FixtureRequest, tmp_path: Path, server: Server, queue: str) -> Iterator[Process]:
     process = Process(tmp_path, TASKS + request.param, server, queue, "--pool", "1")
     yield process
@@ -48,7 +59,7 @@ def program(request: pytest.FixtureRequest, tmp_path: Path, server: Server, queu
         process.process.wait(20)
     finally:
         # They hold its streams open.
-        for number, _ in noted(tmp_path / "sessions") + noted(tmp_path / "started"):
+        for number, _ in noted(tmp_path / "sessions") + noted(tmp_path / "started") + noted(tmp_path / "holding"):
             with suppress(ProcessLookupError):
                 os.kill(number, signal.SIGKILL)
         process.close()
@@ -102,3 +113,13 @@ def test_so_does_one_that_is_idle_when_its_worker_ends(
     assert program.process.wait(20) == 0
     wait_until(lambda: not alive(child), seconds=20, what="it has ended with the worker")
     assert alive(daemon)
+
+
+def test_one_that_holds_the_gil_ends_with_a_killed_worker(mq: EchoMQ, program: Process, tmp_path: Path) -> None:
+    mq.job(name="starts")(lambda then: None)
+    mq.jobs["starts"].enqueue("holds the GIL")
+    wait_until(lambda: noted(tmp_path / "holding"), what="the job has begun")
+    ((pid, _),) = noted(tmp_path / "holding")
+    wait_until(lambda: Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] == "S", what="it is in the call")
+    program.process.kill()
+    wait_until(lambda: not alive(pid), what="its end")

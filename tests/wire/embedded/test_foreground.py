@@ -99,6 +99,17 @@ def test_a_server_killed_under_it_ends_it_with_the_reason(home: Path, foreground
     assert "killed by signal 9" in err
 
 
+@pytest.mark.parametrize("prelude", ["", "import ctypes; ctypes.CDLL = lambda _: None"], ids=["Linux", "no prctl"])
+def test_the_server_ends_with_a_killed_supervisor(home: Path, prelude: str) -> None:
+    with subprocess.Popen([sys.executable, "-c", prelude + SERVE, str(home)], stdout=subprocess.DEVNULL) as process:
+        try:
+            wait_until(lambda: status(home).running, what="the server")
+            server = server_pid(home)
+        finally:
+            process.kill()
+    wait_until(lambda: not alive(server), what="the server's end")
+
+
 def test_status_tells_what_is_there_and_starts_nothing(home: Path) -> None:
     before = status(home)
     assert (before.running, before.supervised, before.in_use, before.reach) == (

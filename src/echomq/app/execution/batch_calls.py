@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any, Final
 
 from echomq.app.execution.batches import Answers, Member, may_start
+from echomq.app.execution.framework_scopes import batch_call_layers
 from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.middleware_runner import MiddlewareRunner
 from echomq.app.execution.side_threads import SideThreads
@@ -59,7 +60,8 @@ class LocalCalls:
         jobs, ((_, *others), kwargs) = tuple(member.job for member in members), members[0].given
         args = [member.given[0][0] for member in members], *others
         life, function = self._lifespan, partial(call_with_items, job, jobs)
-        scope = MiddlewareRunner(jobs[0], life.layers, job.arguments.needs, life.values, side_threads)
+        layers = batch_call_layers() + life.layers
+        scope = MiddlewareRunner(jobs[0], layers, job.arguments.needs, life.values, side_threads)
         start_clocks(jobs, timeout_ms)
         task: asyncio.Task[Any] = asyncio.create_task(
             _call_async(scope, jobs, function, args, kwargs)

@@ -30,5 +30,11 @@ def framework_layers() -> list[Layer]:
     return layers
 
 
+def batch_call_layers() -> list[Layer]:
+    """Return what a batch function's call needs besides, because its jobs' middleware does not enclose it."""
+    sentry: Any = sys.modules.get("echomq.integrations.sentry")
+    return [] if sentry is None else [Layer(around=lambda _: sentry.own_scope()[0])]
+
+
 def _flask_context(new_context: Callable[[], T], _: JobContext) -> T:
     return new_context()

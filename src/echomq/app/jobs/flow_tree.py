@@ -14,6 +14,7 @@ from echomq.app.jobs.job_function import Bound, argument_text, call_text, handle
 from echomq.app.payload.placeholders import source_text
 from echomq.app.times import Seconds
 from echomq.identity.errors import InvalidInputError
+from echomq.identity.text import counted
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs.flows import Node, OnDeath
 
@@ -64,7 +65,7 @@ class Flow(Generic[R_co]):
     """It was given no children, so its `results()` are an empty list."""
 
     def __repr__(self) -> str:
-        return f"<flow of {self.parent.job.name} and {len(list(self.nodes())) - 1} jobs before it>"
+        return f"<flow of {self.parent.job.name} and {counted(len(list(self.nodes())) - 1, 'job')} before it>"
 
     def enqueue(self) -> FlowJobs[R_co]:
         """Enqueue the jobs, all or none, and return their handles.

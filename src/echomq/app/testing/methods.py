@@ -133,7 +133,8 @@ class MethodsForTests(App):
             retries: Retry the jobs that fail in this drain at once, until they complete or are dead.
             schedules: First register the schedules that `@mq.job` declares, as a starting worker does.
             raise_errors: Raise the jobs' errors at the end: a single one directly, several as an `ExceptionGroup`.
-            concurrency: How many jobs run at once. With 1, they run in the order they were sent. Default: 10.
+            concurrency: How many jobs run at once. With 1, they run in the order in which they are claimed.
+                Default: 10.
             timeout: How long the drain may take, or None for no limit. Default: 60 seconds.
 
         Raises:

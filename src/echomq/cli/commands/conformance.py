@@ -34,7 +34,8 @@ def conformance(
     ] = None,
     json: Annotated[bool, typer.Option("--json", help="Print one JSON object and nothing else.")] = False,
     fence: Annotated[
-        str | None, typer.Option(help="The version string of a server that is shared with another client.")
+        str | None,
+        typer.Option(metavar="TEXT", help="The version string of a server that is shared with another client."),
     ] = None,
 ) -> None:
     """Check that a server follows the protocol.

@@ -70,7 +70,7 @@ class Retried(JobStep):
 
 @dataclass(frozen=True, slots=True)
 class Delayed(JobStep):
-    """The job has snoozed or begun a wait, which does not use up an attempt."""
+    """The job has snoozed, begun a wait or been put off for its hours, which does not use up an attempt."""
 
     delay_ms: int
 
