@@ -186,6 +186,9 @@ def test_sends_again(echomq):
     assert "2 passed" in project.run("--echomq-url", server.url)
     with server.client() as client:
         assert [key for key in client.execute("KEYS", "*") if key.startswith(b"emq:")] == []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("ECHOMQ_TEST_URL", server.url)
+        assert "2 passed" in project.run()
     with (project.folder / "pytest.ini").open("a") as file:
         print(f"echomq_url = {server.url}", file=file)
     assert "2 passed" in project.run()

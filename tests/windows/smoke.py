@@ -233,6 +233,23 @@ def test_a_worker_on_the_selector_loop_that_psycopg_needs(run: Run, send, tmp_pa
     assert tuple(job.get(10) for job in jobs) == KINDS
 
 
+@pytest.mark.parametrize(
+    "wait",
+    ["tasks.stuck.enqueue().get()", "list(tasks.mq.connection().subscribe('channel').__enter__())"],
+    ids=["result", "subscription"],
+)
+def test_ctrl_c_interrupts_a_wait(run: Run, wait: str) -> None:
+    program = f"""
+import threading, tasks
+threading.Timer(2, lambda: print("waiting", flush=True)).start()
+{wait}
+"""
+    waiting = run("python", "-c", program, console=True)
+    waiting.says("waiting")
+    waiting.press_ctrl_c()
+    assert "KeyboardInterrupt" in waiting.wait(None)
+
+
 # Commands and the dashboard
 
 
@@ -243,6 +260,26 @@ def test_commands(run: Run) -> None:
     run(*WORKER).says("serving")
     run("echomq", "health", "--here").wait()
     assert "default" in run("echomq", "queues").wait()
+
+
+def test_a_command_ends_quietly_when_its_reader_has_gone(run: Run) -> None:
+    program = """
+import os, subprocess, sys
+reading, writing = os.pipe()
+os.close(reading)
+subprocess.run([sys.executable, "-u", "-m", "echomq", "cron", "@daily"], stdout=writing)
+"""
+    assert run("python", "-c", program).wait() == ""
+
+
+def test_times_beyond_those_that_the_c_library_converts(run: Run) -> None:
+    program = """
+from datetime import UTC, datetime
+from echomq import Cron
+from echomq.identity.times import local_and_utc
+print(Cron("0 9 * * *", tz="Asia/Tokyo").next(after=datetime(5000, 1, 1, 12, tzinfo=UTC)), local_and_utc(10**14))
+"""
+    assert re.search(r"5000.*5138-11-16", run("python", "-c", program).wait())
 
 
 def test_conformance(run: Run) -> None:

@@ -13,10 +13,13 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
+    from concurrent.futures import Future
+
+_T = TypeVar("_T")
 
 NAME: Final[str] = sys.platform
 HAS_UNIX_SOCKETS: Final[bool] = True
@@ -32,6 +35,11 @@ _PR_SET_PDEATHSIG: Final = 1
 
 def use_utf8() -> None:
     """Make the standard streams write UTF-8, unless the user has chosen an encoding. Here the locale is that choice."""
+
+
+def is_broken_pipe(error: Exception) -> bool:
+    """Return whether printing has failed because the reader of a pipe has closed it."""
+    return isinstance(error, BrokenPipeError)
 
 
 # Signals
@@ -61,6 +69,11 @@ def replace_signal_handler(number: signal.Signals, handler: Callable[..., object
 def wake(fd: int, byte: bytes) -> None:
     """Write to a descriptor that was given to `signal.set_wakeup_fd`. Raises `OSError`."""
     os.write(fd, byte)
+
+
+def result_of(future: Future[_T]) -> _T:
+    """Wait for a future in a way that Ctrl-C interrupts."""
+    return future.result()
 
 
 def at_fork(**hooks: Callable[[], object]) -> None:

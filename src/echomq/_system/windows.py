@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import errno
 import io
 import os
 import pickle
@@ -15,12 +16,15 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
+    from concurrent.futures import Future
 
 assert sys.platform == "win32"
+
+_T = TypeVar("_T")
 
 NAME: Final[str] = sys.platform
 HAS_UNIX_SOCKETS: Final[bool] = False
@@ -37,6 +41,11 @@ def use_utf8() -> None:
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper) and not os.environ.get("PYTHONIOENCODING"):
             stream.reconfigure(encoding="utf-8", errors=stream.errors)
+
+
+def is_broken_pipe(error: Exception) -> bool:
+    """The C library reports it as an invalid argument."""
+    return isinstance(error, OSError) and error.errno in (errno.EPIPE, errno.EINVAL) and error.filename is None
 
 
 # Signals
@@ -67,6 +76,13 @@ def wake(fd: int, byte: bytes) -> None:
     if fd >= 0:  # a selector loop sets none
         with _borrowed(fd) as sock:
             sock.send(byte)
+
+
+def result_of(future: Future[_T]) -> _T:
+    while not future.done():
+        with suppress(TimeoutError):
+            future.exception(SIGNAL_POLL_S)
+    return future.result()
 
 
 def at_fork(**_: Callable[[], object]) -> None:

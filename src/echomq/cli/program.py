@@ -146,11 +146,11 @@ def run(args: list[str] | None = None) -> None:
         fail(str(error), 1, error, machine=machine)
     except (KeyboardInterrupt, typer.Abort):
         raise SystemExit(130) from None
-    except BrokenPipeError:
-        # The reader closed the pipe. Stop Python from reporting that again when it flushes at exit.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        raise SystemExit(1) from None
     except Exception as error:
+        if system.is_broken_pipe(error):
+            # The reader closed the pipe. Stop Python from reporting that again when it flushes at exit.
+            os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+            raise SystemExit(1) from None
         # Usage errors are recognised by their attributes, because typer does not export their classes.
         message, code = getattr(error, "format_message", None), getattr(error, "exit_code", None)
         if message is None or not isinstance(code, int):

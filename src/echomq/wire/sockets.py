@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import math
 import select
 import socket
 import ssl
+import time
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, Protocol
 
+from echomq._system import system
 from echomq.wire.resp import NOT_YET, Answer, HiredisError, Reader
 from echomq.wire.url import Target
 
@@ -138,12 +141,15 @@ class _Select:
     modify = register
 
     def poll(self, timeout_ms: float | None = None, /) -> Sequence[object]:
-        timeout_s = None if timeout_ms is None else timeout_ms / 1_000
-        try:
-            readable, writable, _ = select.select(self._reading, self._writing, [], timeout_s)
-        except ValueError:  # the socket is closed, which `select.poll` reports as an event
-            return self._reading
-        return readable + writable
+        until = math.inf if timeout_ms is None else time.monotonic() + timeout_ms / 1_000
+        while True:
+            step_s = min(max(until - time.monotonic(), 0), system.SIGNAL_POLL_S)  # so that Ctrl-C is heard
+            try:
+                readable, writable, _ = select.select(self._reading, self._writing, [], step_s)
+            except ValueError:  # the socket is closed, which `select.poll` reports as an event
+                return self._reading
+            if readable or writable or time.monotonic() >= until:
+                return readable + writable
 
 
 def new_poll() -> Poll:

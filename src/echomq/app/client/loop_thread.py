@@ -10,6 +10,7 @@ from collections.abc import Coroutine
 from concurrent.futures import CancelledError
 from typing import Any, Final, TypeVar
 
+from echomq._system import system
 from echomq.identity.errors import EchoMQError
 from echomq.identity.forks import notice_fork, on_fork
 from echomq.protocol.errors import DisconnectedError
@@ -88,7 +89,7 @@ class LoopThread:
             work.close()
             raise _closed() from None
         try:
-            return future.result()
+            return system.result_of(future)
         except CancelledError:
             raise _closed() from None
         except BaseException:
