@@ -274,12 +274,12 @@ subprocess.run([sys.executable, "-u", "-m", "echomq", "cron", "@daily"], stdout=
 
 def test_times_beyond_those_that_the_c_library_converts(run: Run) -> None:
     program = """
-from datetime import UTC, datetime
-from echomq import Cron
+from zoneinfo import ZoneInfo
 from echomq.identity.times import local_and_utc
-print(Cron("0 9 * * *", tz="Asia/Tokyo").next(after=datetime(5000, 1, 1, 12, tzinfo=UTC)), local_and_utc(10**14))
+from echomq.scheduling.wall_clock import offset_at
+print(offset_at(ZoneInfo("Asia/Tokyo"), 10**11), local_and_utc(10**14))
 """
-    assert re.search(r"5000.*5138-11-16", run("python", "-c", program).wait())
+    assert run("python", "-c", program).wait().startswith("32400 5138-11-16")
 
 
 def test_conformance(run: Run) -> None:
