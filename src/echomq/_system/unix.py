@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import resource
 import signal
 import socket
 import subprocess
@@ -181,7 +180,7 @@ def rss_bytes() -> int:
     try:
         statm = os.open("/proc/self/statm", os.O_RDONLY)  # a file object would double the system calls
         try:
-            return int(os.read(statm, 256).split()[1]) * resource.getpagesize()
+            return int(os.read(statm, 256).split()[1]) * os.sysconf("SC_PAGE_SIZE")
         finally:
             os.close(statm)
     except (OSError, ValueError, IndexError):
@@ -189,6 +188,8 @@ def rss_bytes() -> int:
             import psutil
 
             return psutil.Process().memory_info().rss
+        import resource  # late, as a project may have a module of that name
+
         peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
         return peak if sys.platform == "darwin" else peak * 1024
 
