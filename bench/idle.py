@@ -4,6 +4,9 @@
 
 Each queue has a scheduled job an hour ahead, so that there is a time to keep. Every command of every connection is
 counted, as MONITOR sees them; those that scripts call are told beside them.
+
+Then several idle consumers share a queue whose jobs come due one by one. If they all woke for each job, it would cost
+two script calls a consumer.
 """
 
 from __future__ import annotations
@@ -20,6 +23,9 @@ from echomq.identity.minter import mint
 from echomq.protocol.replies import Claimed
 from echomq.runtime import ConnectionFactory, Consumer, LeaseKeeper
 from echomq.wire import aconnect
+
+PARKED = 12
+TIMED_JOBS = 40
 
 
 def seen(client: Client, watcher: Client) -> tuple[int, int]:
@@ -66,11 +72,35 @@ async def run(url: str, server: Server, seconds: float, queues: int) -> None:
     await keeper.stop()
 
 
+async def count_timer_calls(server: Server) -> None:
+    started = asyncio.Semaphore(0)
+
+    async def handler(_: Claimed) -> None:
+        started.release()
+
+    dial, client = ConnectionFactory(server.url), server.client()
+    consumers = [Consumer(dial, "timed", handler, beat_ms=60_000) for _ in range(PARKED)]
+    for consumer in consumers:
+        await consumer.start()
+        await consumer.parked.reach(1)
+    async with aconnect(server.url) as conn:
+        await conn.run_many(jobs.enqueue_in("timed", mint(), "{}", delay_ms=500 + 25 * n) for n in range(TIMED_JOBS))
+    before = client.calls()["evalsha"]
+    for _ in range(TIMED_JOBS):
+        await started.acquire()
+    calls = client.calls()["evalsha"] - before
+    print(f"{PARKED} idle consumers of one queue, {TIMED_JOBS} jobs due 25 ms apart")
+    print(f"  script calls a job {calls / TIMED_JOBS:.1f}; {2 * PARKED} if all kept the time")
+    for consumer in consumers:
+        await consumer.stop(0)
+
+
 def main() -> None:
     seconds = float(sys.argv[1]) if len(sys.argv) > 1 else 10.0
     queues = int(sys.argv[2]) if len(sys.argv) > 2 else 1
     with Server() as server, asyncio.Runner(loop_factory=new_loop) as runner:
         runner.run(run(server.url, server, seconds, queues))
+        runner.run(count_timer_calls(server))
 
 
 if __name__ == "__main__":

@@ -51,7 +51,7 @@ def test_every_queue_is_found_once_whatever_else_is_there(server: Server) -> Non
         assert b"cmdstat_keys" not in stats
         assert conn.run(discovery.exists("q3"))
         assert not conn.run(discovery.exists("q99"))
-        assert abs(conn.run(discovery.clock()) - raw.now_ms()) < 10_000
+        assert raw.now_ms() <= conn.run(discovery.clock()) <= raw.now_ms()
 
 
 def test_a_queue_knows_a_job_by_its_row_or_by_the_result_it_left(server: Server, queue: str) -> None:

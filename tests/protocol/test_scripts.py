@@ -155,7 +155,7 @@ def test_a_connect_reads_each_lua_file_once() -> None:
         "assert all(script.sha for script in registered())\n"
         "print(*[path for path in opened if path.endswith('.lua')], sep='\\n')\n"
     )
-    opened = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
+    opened = subprocess.check_output([sys.executable, "-c", program], text=True).splitlines()
     assert opened
     assert len(opened) == len(set(opened))
 

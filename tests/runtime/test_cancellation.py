@@ -63,6 +63,7 @@ async def test_a_coroutine_sees_it_at_once_though_its_consumer_is_parked_and_its
     assert tokens[0].reason == "cancelled: enough"
 
 
+@pytest.mark.usefixtures("no_timed_commands")
 async def test_listening_for_it_costs_no_command(scene: ConsumerScene) -> None:
     async with scene.consuming(beat_ms=MINUTE) as consumer:
         await consumer.parked.reach(1)
@@ -92,7 +93,7 @@ async def test_a_request_of_a_version_without_the_channel_arrives_with_the_next_
         await until(current_token().check)
         current_token().raise_if_cancelled()
 
-    async with scene.consuming(handler, beat_ms=MINUTE, lease_ms=LEASE) as consumer:
+    async with scene.consuming(handler, beat_ms=MINUTE, lease_ms=LEASE, stuck_ms=HOUR) as consumer:
         await until(lambda: consumer.tally.buried == 1)
     assert buried(scene, job_id) == "cancelled: older"
 
@@ -132,7 +133,7 @@ async def test_a_router_hands_the_token_to_what_it_starts(scene: ConsumerScene) 
         def in_thread() -> None:
             tokens[job.id] = current_token()
             assert tokens[job.id] is routed
-            go.wait(10)
+            go.wait()
 
         return on_the_loop() if job.id == ids[0] else InThread(in_thread)
 
@@ -205,7 +206,7 @@ async def test_a_cancel_request_whose_event_was_missed_reaches_the_job_by_the_ke
         await until(current_token().check)
         current_token().raise_if_cancelled()
 
-    async with scene.consuming(handler, beat_ms=MINUTE, lease_ms=LEASE) as consumer:
+    async with scene.consuming(handler, beat_ms=MINUTE, lease_ms=LEASE, stuck_ms=HOUR) as consumer:
         await until(lambda: scene.seen)
         scene.raw.execute("HSET", scene.key(f"job:{job_id}"), "cancel", "cancelled: unheard")
         await until(lambda: consumer.tally.buried == 1)
@@ -258,6 +259,7 @@ async def test_a_cancel_request_that_comes_between_verdict_and_settlement_is_hon
     assert [(r.levelname, "cancelled" in r.getMessage()) for r in messages] == [("INFO", True)]
 
 
+@pytest.mark.usefixtures("no_early_markers")
 async def test_a_lost_lease_sets_the_token_and_buries_nothing(scene: ConsumerScene) -> None:
     (job_id,) = scene.enqueue()
     reasons: list[str | None] = []
@@ -272,10 +274,11 @@ async def test_a_lost_lease_sets_the_token_and_buries_nothing(scene: ConsumerSce
             reasons.append(current_token().reason)
 
     # One slot: a consumer that claimed the job again would let this run go on.
-    async with scene.consuming(handler, lease_ms=LEASE, beat_ms=20, interrupt=True) as consumer:
+    async with scene.consuming(handler, lease_ms=HOUR, beat_ms=20, interrupt=True) as consumer:
         await until(lambda: scene.seen)
         async with aconnect(scene.server.url) as conn:
             await conn.run(jobs.release(scene.queue, job_id, scene.seen[0].token))
+        await asyncio.to_thread(consumer._keeper.beat)
         await until(lambda: reasons)
         await until(lambda: consumer.tally.completed == 1 and consumer.in_hand == 0)
     assert "lease was lost" in str(reasons[0])

@@ -38,7 +38,7 @@ async def test_a_long_handler_keeps_its_lease(scene: ConsumerScene, blocks_the_l
         else:
             await until(lambda: deadline(scene, job_id) > first + LEASE)
 
-    async with scene.consuming(handler, lease_ms=LEASE, beat_ms=MINUTE) as consumer:
+    async with scene.consuming(handler, lease_ms=LEASE, stuck_ms=60 * MINUTE, beat_ms=MINUTE) as consumer:
         await until(lambda: consumer.tally.completed == 1)
     assert len(scene.seen) == 1
 

@@ -16,9 +16,10 @@ from echomq.runtime.active_jobs import ActiveJob, ActiveJobs
 from echomq.runtime.outcomes import DONE
 from echomq.wire import aconnect
 from support.consumer_scene import ConsumerScene, until
-from support.servers import wire_6
+from support.servers import wait_until, wire_6
 
 MINUTE = 60_000
+HOUR = 60 * MINUTE
 
 
 def fields_expire(scene: ConsumerScene) -> bool:
@@ -128,36 +129,32 @@ async def test_what_is_active_for_a_moment_is_marked_in_one_call_and_what_ends_s
 
 
 async def test_a_job_that_blocks_the_loop_is_marked_meanwhile(scene: ConsumerScene) -> None:
-    (job_id,) = scene.enqueue()
-    found: list[int] = []
+    scene.enqueue()
 
     async def handler(job: Claimed) -> None:
-        end = scene.raw.now_ms() + 20_000
-        while not found and scene.raw.now_ms() < end:  # the loop does not move
-            if scene.raw.execute("EXISTS", scene.key(f"job:{job_id}:lock")):
-                found.append(1)
+        wait_until(lambda: marked(scene, [job]) == [True], what="the marker")
 
-    async with scene.consuming(handler, lease_ms=MINUTE, beat_ms=MINUTE) as consumer:
+    async with scene.consuming(handler, lease_ms=HOUR, max_attempts=1, beat_ms=MINUTE) as consumer:
         await until(lambda: consumer.tally.completed == 1)
-    assert found
 
 
 async def test_a_marker_that_could_not_be_set_is_set_later(
     scene: ConsumerScene, caplog: pytest.LogCaptureFixture
 ) -> None:
-    (job_id,) = scene.enqueue()
-    row = scene.key(f"job:{job_id}")
     go = asyncio.Event()
 
     async def handler(job: Claimed) -> None:
-        scene.raw.execute("RENAME", scene.key("active"), scene.key("limiter"))
-        scene.raw.execute("SET", scene.key("active"), "no sorted set")
         await go.wait()
 
-    async with scene.consuming(handler, lease_ms=MINUTE, beat_ms=MINUTE) as consumer:
+    async with scene.consuming(handler, lease_ms=HOUR, beat_ms=HOUR) as consumer:
+        with consumer._keeper._changed:  # holds the keeper's thread back
+            (job_id,) = scene.enqueue()
+            await until(lambda: consumer.in_hand)
+            scene.raw.execute("RENAME", scene.key("active"), scene.key("limiter"))
+            scene.raw.execute("SET", scene.key("active"), "no sorted set")
         await until(lambda: any("leases" in record.getMessage() for record in caplog.records))
         scene.raw.execute("RENAME", scene.key("limiter"), scene.key("active"))
-        await until(lambda: scene.raw.execute("EXISTS", row + ":lock"))
+        await until(lambda: scene.raw.execute("EXISTS", scene.key(f"job:{job_id}:lock")))
         go.set()
         await until(lambda: consumer.tally.completed == 1)
 

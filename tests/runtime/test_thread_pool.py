@@ -21,7 +21,7 @@ def collect(values: list[object], value: object, error: BaseException | None) ->
 
 async def test_idle_threads_all_wake_for_functions_that_wait_for_each_other() -> None:
     values: list[object] = []
-    together = threading.Barrier(8, timeout=20)
+    together = threading.Barrier(8)
     with pool(8) as threads:
         for _ in range(20):
             values.clear()
@@ -51,7 +51,7 @@ async def test_a_result_comes_while_the_functions_behind_it_block(size: int) -> 
 
 async def test_functions_that_wait_at_the_close_still_run_side_by_side() -> None:
     values: list[object] = []
-    together = threading.Barrier(4, timeout=20)
+    together = threading.Barrier(4)
     with pool(4) as threads:
         for _ in range(4):
             threads.run(collect, values, together.wait)

@@ -73,7 +73,7 @@ async def test_what_still_waits_for_a_thread_when_it_is_handed_back_never_runs(
 
     def handler(job: Claimed) -> None:
         ran.append(job.id)
-        go.wait(20)
+        go.wait()
 
     scene.enqueue(count=3)
     async with scene.consuming(handler, concurrency=3) as consumer:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any, Self
@@ -12,20 +11,17 @@ from typing import Any, Self
 from echomq.identity.minter import mint
 from echomq.protocol.replies import Claimed
 from echomq.runtime import ConnectionFactory, Consumer
-from support.machine_load import stretched
+from support.machine_load import polling_pauses
 from support.servers import Server
 
 _TRANSITIONS = frozenset({"evalsha", "evalsha_ro"})
 
 
-async def until(condition: Callable[[], object], what: str = "condition", seconds: float | None = None) -> None:
-    """Let the loop run until `condition()` is true, or what its coroutine gives; `TimeoutError` after `seconds`."""
-    seconds = stretched(40) if seconds is None else seconds
-    end = time.monotonic() + seconds
+async def until(condition: Callable[[], object], what: str = "condition", seconds: float = 40) -> None:
+    """The async form of `wait_until`. The condition may be a coroutine function."""
+    pauses = polling_pauses(seconds, what)
     while not (await met if inspect.iscoroutine(met := condition()) else met):
-        if time.monotonic() > end:
-            raise TimeoutError(f"{what}: not within {seconds:g} s")
-        await asyncio.sleep(0.002)
+        await asyncio.sleep(next(pauses))
 
 
 class Lockstep:

@@ -117,8 +117,9 @@ def test_a_cluster_node_that_lacks_slots_is_named_before_anything_is_written(sta
 
 
 def test_a_server_that_is_full_says_so(start_server: StartServer) -> None:
-    server = start_server(options=["--maxclients", "1"])
+    server = start_server()
     with server.client() as client:
+        client.execute("CONFIG", "SET", "maxclients", "1")
         by_both(server.url, ConnectError, "maxclients")
         client.execute("CONFIG", "SET", "maxclients", "100")  # for the check after the test
 

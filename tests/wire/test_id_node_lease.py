@@ -13,6 +13,7 @@ from echomq.identity.minter import minter
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.errors import DisconnectedError
 from echomq.wire import AsyncConnector, Connector, aconnect, connect, id_node_lease
+from support.consumer_scene import until
 from support.raw import RawClient
 from support.servers import Server
 
@@ -39,9 +40,11 @@ def make_due(conn: Connector | AsyncConnector) -> None:
 
 
 def test_a_connector_leases_the_minter_s_node_and_gives_it_back(server: Server, client: RawClient) -> None:
+    before = client.now_ms()
     with connect(server.url):
         assert leased(client) == [minter.node]
-        assert 50_000 < client.execute("PTTL", f"{{emq}}:node:{minter.node}") <= id_node_lease.LEASE_MS
+        ends = client.execute("PEXPIRETIME", f"{{emq}}:node:{minter.node}")
+        assert before <= ends - 60_000 <= client.now_ms()
     assert leased(client) == []
 
 
@@ -81,9 +84,9 @@ def test_it_is_renewed_when_a_third_has_passed_and_not_before(server: Server, cl
         conn.execute("PING")
         assert client.execute("PTTL", name) <= 30_000
         make_due(conn)
-        began = time.monotonic()
+        began, before = time.monotonic(), client.now_ms()
         conn.execute("PING")
-        assert client.execute("PTTL", name) > 50_000
+        assert client.execute("PEXPIRETIME", name) >= before + id_node_lease.LEASE_MS
         assert 20 >= lease_of(conn).wait_s() > 19 - (time.monotonic() - began)
 
 
@@ -108,9 +111,7 @@ async def test_the_async_connector_renews_in_the_background(server: Server, clie
         await asyncio.wait([conn._lease_task])
         assert conn._leased is not None
         conn._lease_task = asyncio.create_task(conn._renew_node_lease(lease_of(conn), conn._leased))
-        async with asyncio.timeout(40):
-            while not leased(client):
-                await asyncio.sleep(0.005)
+        await until(lambda: leased(client))
         assert leased(client) == [minter.node]
 
 
@@ -156,9 +157,10 @@ def test_a_wire_error_before_the_end_keeps_the_node() -> None:
     def gone(call: Call[Reply]) -> Reply:
         raise DisconnectedError("gone", sent=True)
 
+    began = time.monotonic()
     drive(lease.keep(), gone)
     assert lease.node == held
-    assert lease.wait_s() > 19
+    assert lease.wait_s() > 19 - (time.monotonic() - began)
 
 
 def drive(plan: Plan[None], answer: Callable[[Call[Reply]], Reply]) -> None:

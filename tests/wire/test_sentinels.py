@@ -18,6 +18,7 @@ from echomq.wire.outage import is_outage
 from support.apps import burst
 from support.consumer_scene import until
 from support.deployments.sentinel import SentinelServers
+from support.machine_load import stretched
 from support.servers import reserved_port, wait_until
 
 PATIENT = "?connect_timeout=30&call_timeout=30"
@@ -179,6 +180,7 @@ def test_a_process_has_one_listener_until_its_last_connector_closes(guarded: Sen
 async def test_closing_while_the_sentinels_are_asked_logs_no_traceback(caplog: pytest.LogCaptureFixture) -> None:
     async def give_up() -> None:
         with socket.create_server(("127.0.0.1", 0)) as silent:
+            silent.settimeout(stretched(40))  # the deadline cannot end a thread
             connecting = asyncio.ensure_future(aconnect(f"valkey+sentinel://127.0.0.1:{silent.getsockname()[1]}/main"))
             with (await asyncio.to_thread(silent.accept))[0]:
                 connecting.cancel()

@@ -197,13 +197,12 @@ def test_closing_the_connector_ends_a_thread_s_iteration(server: Server, queue: 
         with conn.subscribe(queue) as subscription:
             seen.extend(subscription)
 
-    reading = threading.Thread(target=read)
+    reading = threading.Thread(target=read, daemon=True)
     reading.start()
     wait_until(lambda: subscribers(server, queue), what="a subscription")
     publish(server, queue, "last")
     wait_until(lambda: seen, what="the message")
     conn.close()
-    reading.join(40)
-    assert not reading.is_alive()
+    reading.join()
     with pytest.raises(DisconnectedError):
         conn.subscribe(queue)

@@ -56,7 +56,7 @@ class Pump:
         if self.process.stdin:
             self.process.stdin.close()
         try:
-            assert self.process.wait(20) == 0
+            assert self.process.wait() == 0
         finally:
             if self.process.poll() is None:
                 self.process.kill()
@@ -246,7 +246,7 @@ def test_workers_that_forget_lapse_and_fail_complete_every_job_once(server: Serv
                     elif run(jobs.complete(q, job.id, job.attempts)) is Completion.RETIRED:
                         retired.append(job.id)
 
-    workers = [threading.Thread(target=work, args=(n,)) for n in range(6)]
+    workers = [threading.Thread(target=work, args=(n,), daemon=True) for n in range(6)]
     for worker in workers:
         worker.start()
     for worker in workers:

@@ -130,10 +130,11 @@ def test_a_setting_that_was_written_is_no_error(scene: Scene, key: str) -> None:
 
 @pytest.mark.parametrize("period", ["0.5", "1e30", "-1", "x"])
 def test_a_period_that_another_client_has_left_fails_no_setting(scene: Scene, period: str) -> None:
+    ends = scene.now_ms() + 3_600_000
     scene.execute("HSET", scene.keys.meta, "max", "5", "period_ms", period)
-    scene.execute("SET", scene.keys.limiter, "1", "PX", "60000")
+    scene.execute("SET", scene.keys.limiter, "1", "PXAT", ends)
     scene.run(admin.set_ceiling(scene.queue, 3))
-    assert scene.execute("PTTL", scene.keys.limiter) > 50_000
+    assert scene.execute("PEXPIRETIME", scene.keys.limiter) == ends
 
 
 # Obliterate

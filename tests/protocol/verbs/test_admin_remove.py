@@ -57,10 +57,11 @@ def test_a_job_that_its_worker_keeps_is_not_removed_until_the_marker_ends(scene:
 
 def test_the_lock_field_counts_where_the_server_can_end_it(scene: Scene) -> None:
     job_id = make_active(scene)
+    before = scene.now_ms()
     scene.run(workers.keep_leases(scene.queue, [(job_id, 1)], lease_ms=HOUR, field=True))
     if knows_field_ttl(scene):
-        (ttl,) = scene.execute("HPTTL", scene.keys.job(job_id), "FIELDS", 1, "lock")
-        assert 2 * HOUR - 10_000 < ttl <= 2 * HOUR
+        (ends,) = scene.execute("HPEXPIRETIME", scene.keys.job(job_id), "FIELDS", 1, "lock")
+        assert before <= ends - 2 * HOUR <= scene.now_ms()
         assert scene.row(job_id)[b"lock"] == b"1"
         scene.execute("DEL", scene.keys.job(job_id) + ":lock")
         assert isinstance(scene.refusal(admin.remove_job(scene.queue, job_id)), LockedError)

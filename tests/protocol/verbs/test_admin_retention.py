@@ -102,8 +102,9 @@ def test_a_dead_job_of_another_client_is_aged_from_when_it_was_first_seen(scene:
     (job_id,) = make_dead(scene, 1)
     scene.execute("HDEL", scene.keys.job(job_id), "died_ms")
     keep(scene, None, HOUR)
+    before = scene.now_ms()
     assert apply(scene) == 0
-    assert abs(int(scene.row(job_id)[b"died_ms"]) - scene.now_ms()) < 10_000
+    assert before <= int(scene.row(job_id)[b"died_ms"]) <= scene.now_ms()
     died(scene, job_id, 2 * HOUR)
     assert apply(scene) == 1
 

@@ -297,10 +297,10 @@ def test_many_pumps_fire_a_slot_once(scene: Scene, server: Any) -> None:
             runner, minter = Runner(client), Minter(node=number)
             one = Occurrence(minter.mint(), slot, slot, b"p")
             call = cron.fire(scene.queue, read, (one,), next_slot_ms=slot + HOUR, next_due_ms=slot + HOUR)
-            start.wait(10)
+            start.wait()
             verdicts.append(runner.run(call).verdict)
 
-    racers = [Thread(target=race, args=(n,)) for n in range(6)]
+    racers = [Thread(target=race, args=(n,), daemon=True) for n in range(6)]
     for each in racers:
         each.start()
     for each in racers:

@@ -23,12 +23,13 @@ def names(scene: Scene) -> list[str]:
 
 
 def test_a_worker_says_that_it_lives_and_what_it_holds(scene: Scene) -> None:
+    before = scene.now_ms()
     assert scene.run(workers.beat(scene.queue, "w1", b'{"jobs": []}')) == 1
     assert scene.run(workers.beat(scene.queue, "w2 ü", '{"jobs": 1}')) == 2
     assert scene.run(workers.beat(scene.queue, "w1", b"{}")) == 2
     seen = {each.name: each for each in scene.run(workers.seen(scene.queue))}
     assert {name: each.info for name, each in seen.items()} == {"w1": b"{}", "w2 ü": b'{"jobs": 1}'}
-    assert all(0 <= each.silent_ms < 10_000 for each in seen.values())
+    assert all(0 <= each.silent_ms <= scene.now_ms() - before for each in seen.values())
 
 
 def test_the_latest_seen_comes_first_and_says_how_long_it_was_silent(scene: Scene) -> None:
@@ -38,7 +39,8 @@ def test_the_latest_seen_comes_first_and_says_how_long_it_was_silent(scene: Scen
         scene.execute("ZADD", scene.keys.workers, now - ago, name)
     seen = scene.run(workers.seen(scene.queue))
     assert [each.name for each in seen] == ["b", "c", "a"]
-    assert all(0 <= each.silent_ms - ago < 10_000 for each, ago in zip(seen, (5_000, 20_000, 90_000), strict=True))
+    took = scene.now_ms() - now
+    assert all(0 <= each.silent_ms - ago <= took for each, ago in zip(seen, (5_000, 20_000, 90_000), strict=True))
 
 
 def test_a_worker_that_says_farewell_is_gone(scene: Scene) -> None:
@@ -111,7 +113,7 @@ def test_live_stale_and_gone_are_told_apart(scene: Scene) -> None:
     assert scene.score("active", ghost) is None
     locks = [scene.execute("GET", f"{scene.keys.job(i)}:lock") for i in (live, stale, waiting, gone, ghost)]
     assert locks == [b"1", None, None, None, None]
-    assert 4 * HOUR - 10_000 < scene.execute("PTTL", f"{scene.keys.job(live)}:lock") <= 4 * HOUR
+    assert now <= scene.execute("PEXPIRETIME", f"{scene.keys.job(live)}:lock") - 4 * HOUR <= scene.now_ms()
     assert scene.snapshot().rows.keys() == {live, stale, waiting}
 
 

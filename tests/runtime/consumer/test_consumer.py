@@ -85,12 +85,14 @@ async def test_work_admitted_without_a_wake_starts_within_a_beat(scene: Consumer
         await until(lambda: consumer.tally.completed == 1)
 
 
+@pytest.mark.usefixtures("no_timed_commands")
 async def test_old_wakes_are_not_spun_on(scene: ConsumerScene) -> None:
     for _ in range(64):
         scene.raw.execute("LPUSH", scene.key("wake"), "1")
     async with scene.consuming(beat_ms=MINUTE) as consumer:
         await consumer.parked.reach(1)
         await until(lambda: scene.size("wake") == 0)
+        await consumer._chores.join()
         before = scene.transitions()
         await consumer.beat()
         assert scene.transitions() - before <= 4

@@ -33,7 +33,7 @@ async def test_a_lapse_that_the_consumer_sees_is_counted_and_dead_at_the_cap(
 
     async with scene.consuming(handler, beat_ms=MINUTE, lease_ms=MINUTE, max_stalled=3) as consumer:
         await until(lambda: scene.row(job_id)["state"] == "dead")
-        assert consumer.tally.lapsed == 3
+    assert consumer.tally.lapsed == 3
     assert seen == [0, 1, 2]
     row = scene.row(job_id)
     assert (row["last_error"], row["stalled"], row.get("failures", "0")) == ("stalled", "3", "0"), "as any sweep has it"
@@ -75,7 +75,7 @@ async def test_a_function_past_its_time_fails_its_job_and_keeps_its_slot_until_i
     def function() -> None:
         began.append(1)
         if len(began) == 1:
-            go.wait(20)
+            go.wait()
 
     with caplog.at_level(logging.ERROR):
         async with scene.consuming(late_after(30, function, [], only=ids[0]), concurrency=1) as consumer:
@@ -107,7 +107,7 @@ async def test_what_comes_of_a_function_that_was_given_up_is_not_awaited(scene: 
         awaited.append(1)
 
     def function() -> object:
-        go.wait(20)
+        go.wait()
         return never()
 
     async with scene.consuming(late_after(20, function, []), concurrency=1) as consumer:

@@ -215,7 +215,7 @@ async def test_a_value_that_raises_when_it_is_looked_at_is_a_value(scene: Consum
 
 
 async def test_a_plain_function_runs_in_a_thread_and_never_blocks_the_loop(scene: ConsumerScene) -> None:
-    barrier = threading.Barrier(4, timeout=20)
+    barrier = threading.Barrier(4)
     threads: set[int] = set()
 
     def handler(job: Claimed) -> object:

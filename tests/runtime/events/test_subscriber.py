@@ -79,23 +79,21 @@ async def test_it_survives_a_reconnect(scene: ConsumerScene) -> None:
         await until(lambda: received.restored == 1)
         await until(lambda: scene.raw.execute("PUBSUB", "NUMSUB", scene.key("events"))[1] == 1)
         scene.raw.execute("PUBLISH", scene.key("events"), '{"event":"active","job":"J"}')
-        async with asyncio.timeout(40):
-            assert await received.get() == Event("active", "J", {})
+        assert await received.get() == Event("active", "J", {})
 
 
 def test_a_thread_may_wait_for_them(scene: ConsumerScene) -> None:
     found: list[Event] = []
     with connect(scene.server.url) as conn, events(conn, scene.queue) as received:
         assert received.get(timeout=0.01) is None
-        thread = threading.Thread(target=lambda: found.extend(received))
+        thread = threading.Thread(target=lambda: found.extend(received), daemon=True)
         scene.raw.execute("PUBLISH", scene.key("events"), "no event")
         for number in range(3):
             scene.raw.execute("PUBLISH", scene.key("events"), json.dumps({"event": "active", "job": f"J{number}"}))
         thread.start()
         asyncio.run(until(lambda: len(found) == 3))
         received.close()
-        thread.join(40)
-        assert not thread.is_alive()
+        thread.join()
         assert received.malformed == 1
         assert received.dropped == received.restored == 0
     assert [event.job for event in found] == ["J0", "J1", "J2"]

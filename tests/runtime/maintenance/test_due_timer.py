@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-from contextlib import AsyncExitStack
 from typing import Any
 
 import pytest
@@ -12,14 +11,16 @@ import pytest
 from echomq import jobs
 from echomq.identity.minter import minter
 from echomq.protocol.backoff import Fixed
-from echomq.protocol.replies import Claimed
+from echomq.protocol.replies import Claimed, Claims
 from echomq.runtime import Later
 from echomq.runtime.consumer.fetcher import Fetcher
 from echomq.runtime.maintenance.dead_retention import RETAIN_BEATS
+from echomq.runtime.maintenance.due_timer import DueTimer
 from echomq.wire import connect
 from support.consumer_scene import ConsumerScene, until
 
 MINUTE = 60_000
+HOUR = 60 * MINUTE
 
 
 class Hold:
@@ -182,39 +183,70 @@ async def test_a_schedule_that_nobody_may_fire_hides_no_job(scene: ConsumerScene
         await until(lambda: consumer.next_run_ms == now_ms + 9 * MINUTE)
 
 
-async def test_one_of_many_parked_consumers_keeps_the_time(scene: ConsumerScene) -> None:
-    parked, timers = 12, 40
-    async with AsyncExitStack() as stack:
-        group = [await stack.enter_async_context(scene.consuming(beat_ms=MINUTE)) for _ in range(parked)]
-        for each in group:
-            await each.parked.reach(1)
-        base = scene.raw.now_ms() + 200
-        for number in range(timers):
-            scene.schedule(base + 25 * number, token=number == 0)
-        before = scene.transitions()
-        await until(lambda: len(scene.seen) == timers)
-        await until(lambda: scene.size("active") == 0)
-        spent = scene.transitions() - before
-    # Some keep the time: promote, claim, complete. All of them at every due time would be 2 x `parked` a timer.
-    assert spent < timers * parked, f"{spent} script calls for {timers} timers"
+def timer_for(due_ms: int) -> DueTimer:
+    """Return the timer of a consumer that started when both clocks showed 0."""
+    timer = DueTimer()
+    timer.learn(Claims((), None, 0, due_ms), 0, 0)
+    return timer
+
+
+def test_one_of_many_parked_consumers_keeps_the_time() -> None:
+    """`bench/idle.py` counts the calls that this saves."""
+    timers = [timer_for(1_000) for _ in range(12)]
+    for second in range(1, 5):
+        now_ms = second * 1_000
+        woken = [each for each in timers if each.fires_at() is not None]
+        assert woken == (timers if second == 1 else timers[:1])
+        for timer in woken:
+            assert timer.fires_at() == second
+            is_first = timer is woken[0]
+            timer.learn(Claims((), None, now_ms, now_ms + 1_000), second, second)
+            timer.note_promotion(now_ms, moved=is_first, claimed=is_first)
+            if is_first:
+                assert not timer.note_work(is_full=False), "with a free slot it wakes no other"
+            timer.note_parking()
+
+
+def test_only_the_one_on_duty_offers_it_and_only_once_until_it_parks() -> None:
+    timer = timer_for(1_000)
+    timer.on_duty = False
+    assert not timer.note_work(is_full=True)
+    for _ in range(2):
+        timer.note_parking()
+        assert timer.on_duty, "it has parked after work"
+        assert [timer.note_work(is_full=True) for _ in range(3)] == [True, False, False]
+
+
+async def test_a_consumer_that_promotes_second_is_off_duty_until_its_next_wake(scene: ConsumerScene) -> None:
+    later_ms = scene.raw.now_ms() + HOUR
+    scene.schedule(later_ms, token=False)
+    async with scene.consuming(beat_ms=HOUR) as consumer:
+        await consumer.parked.reach(1)
+        timer = consumer._fetcher.timer
+        assert timer.fires_at() is not None
+        timer.next_ms = later_ms - 2 * HOUR  # the due time of a job that another consumer has taken since
+        consumer._nudge.set()
+        await until(lambda: timer.next_ms == later_ms)
+        assert timer.fires_at() is None
+        scene.raw.execute("LPUSH", scene.key("wake"), "1")
+        await until(lambda: timer.fires_at() is not None)
 
 
 async def test_the_one_on_duty_whose_slots_are_full_hands_the_time_on(scene: ConsumerScene) -> None:
     hold = Hold()
-    async with scene.consuming(hold, beat_ms=MINUTE) as first:
+    async with scene.consuming(hold, beat_ms=HOUR) as first:
         await first.parked.reach(1)
-        timed = scene.schedule(scene.raw.now_ms() + 1_500)
+        scene.schedule(due_ms := scene.raw.now_ms() + HOUR)
         await until(lambda: first.next_run_ms is not None)
-        async with scene.consuming(beat_ms=MINUTE) as other:
+        async with scene.consuming(beat_ms=HOUR) as other:
             await until(lambda: other.next_run_ms is not None)
             other._fetcher.timer.on_duty = False
             # Without a wake, so that only the hand-over can wake the other one.
             scene.enqueue(token=False)
             await first.beat()
-            await until(lambda: hold.busy and other._fetcher.timer.on_duty)
-            await until(lambda: scene.seen)
+            await until(lambda: hold.busy and other._fetcher.timer.fires_at() is not None)
+            assert other.next_run_ms == due_ms
             hold.go.set()
-    assert [job.id for job in scene.seen] == [timed]
 
 
 async def test_the_death_of_the_one_on_duty_costs_one_beat_once(scene: ConsumerScene) -> None:
@@ -246,14 +278,16 @@ async def test_a_full_consumer_whose_beat_finds_nobody_on_duty_takes_the_time_ov
     assert [job.id for job in scene.seen] == [timed]
 
 
+@pytest.mark.usefixtures("no_timed_commands")
 async def test_an_idle_beat_costs_two_commands(scene: ConsumerScene) -> None:
     def spent() -> int:
         calls = scene.calls()
         return scene.transitions() + sum(calls.get(name, 0) for name in ("blpop", "lpush", "ltrim", "hgetall"))
 
-    scene.schedule(scene.raw.now_ms() + MINUTE)
+    scene.schedule(scene.raw.now_ms() + HOUR)
     async with scene.consuming(beat_ms=20) as consumer:
         await consumer.beats.next()
+        await consumer._chores.join()
         before, beats = spent(), consumer.beats.count
         await consumer.beats.next(20)
         after = spent()

@@ -176,7 +176,7 @@ async def test_the_last_settlements_of_a_shutdown_are_signalled_too(scene: Consu
         scene.seen.append(job)
         await go.wait()
 
-    async with scene.consuming(handler, beat_ms=MINUTE, grace_ms=10_000):
+    async with scene.consuming(handler, beat_ms=MINUTE, grace_ms=10 * MINUTE):
         await until(lambda: scene.seen)
         asyncio.get_running_loop().call_later(0.05, go.set)
     assert other.row(parent)["state"] == "pending"

@@ -86,10 +86,10 @@ async def test_a_pool_says_the_longest_lease_of_its_consumers(scene: ConsumerSce
 
 
 @pytest.mark.parametrize("pooled", [False, True])
+@pytest.mark.usefixtures("no_timed_commands")
 async def test_it_registers_again_at_its_next_beat_when_its_queue_is_obliterated(
-    scene: ConsumerScene, pooled: bool, monkeypatch: pytest.MonkeyPatch
+    scene: ConsumerScene, pooled: bool
 ) -> None:
-    monkeypatch.setattr("echomq.runtime.maintenance.heartbeat.HEARTBEAT_S", 3_600.0)
     async with AsyncExitStack() as stack:
         conn = await stack.enter_async_context(aconnect(scene.server.url))
         if pooled:
@@ -151,6 +151,7 @@ def test_a_heartbeat_is_sent_about_every_five_seconds() -> None:
     assert messages == [1, 6, 11, 16, 21, 26]
 
 
+@pytest.mark.usefixtures("no_timed_commands")
 async def test_an_idle_worker_costs_three_commands_a_beat_at_most(scene: ConsumerScene) -> None:
     def spent() -> int:
         calls = scene.calls()
@@ -160,6 +161,7 @@ async def test_an_idle_worker_costs_three_commands_a_beat_at_most(scene: Consume
     async with scene.consuming(beat_ms=200) as consumer:
         await consumer.parked.reach(1)
         await consumer.beats.next(2)
+        await consumer._chores.join()
         before, beats = spent(), consumer.beats.count
         await consumer.beats.next(8)
         cost = (spent() - before) / (consumer.beats.count - beats)

@@ -235,29 +235,30 @@ async def test_a_pump_fires_them_at_its_beat(scene: ConsumerScene) -> None:
 
 
 async def test_a_parked_consumer_fires_at_the_instant_itself(scene: ConsumerScene) -> None:
-    async with scene.consuming(beat_ms=60_000) as consumer:
+    async with scene.consuming(beat_ms=HOUR) as consumer:
         await consumer.parked.next()
         slot = scene.raw.now_ms() + 500
         async with aconnect(scene.server.url) as conn:
             await put(conn, scene, hourly(), slot)
         await until(lambda: scene.seen, "the occurrence")
         assert json.loads(scene.seen[0].payload)["slot_ms"] == slot
-        assert stored(scene, "last_late_ms") < 10_000  # a beat is a minute
+        assert stored(scene, "last_late_ms") <= scene.raw.now_ms() - slot
         await until(lambda: consumer.next_run_ms == slot + HOUR, "the next run")
 
 
+@pytest.mark.usefixtures("no_timed_commands")
 async def test_a_paused_or_unreadable_schedule_costs_an_idle_consumer_nothing(scene: ConsumerScene) -> None:
     async with aconnect(scene.server.url) as conn:
         await put(conn, scene, hourly(), scene.raw.now_ms() - 5)
         await conn.run(cron.pause(scene.queue, "n"))
     async with scene.consuming(beat_ms=200) as consumer:
         await consumer.beat()
-        before = scene.transitions()
-        for _ in range(3):
-            await consumer.beats.next()
-        after = scene.transitions()
+        await consumer._chores.join()
+        before, beats = scene.transitions(), consumer.beats.count
+        await consumer.beats.next(3)
+        after, beats = scene.transitions(), consumer.beats.count - beats
     assert consumer.next_run_ms is None
-    assert after - before <= 3 * 3
+    assert after - before <= 3 * beats
     assert scene.size("pending") == 0
 
 

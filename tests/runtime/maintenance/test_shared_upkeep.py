@@ -118,8 +118,14 @@ async def test_a_beat_that_leaves_something_due_is_not_announced(scene: Consumer
 
 
 async def test_workers_that_fire_no_schedules_do_not_beat_for_one_that_does(scene: ConsumerScene) -> None:
+    announced: set[bytes] = set()
+
+    def both_kinds_have_announced() -> bool:
+        announced.update(scene.raw.execute("KEYS", scene.key("upkeep:*")))  # each key expires within a beat
+        return len(announced) == 2
+
     async with fleet(scene, beat_ms=BEAT, pump=False), fleet(scene, 1, beat_ms=BEAT):
-        await until(lambda: len(announcers(scene)) == 2)
+        await until(both_kinds_have_announced)
         scene.recur("tick", MINUTE, 1)
         scene.raw.execute("DEL", scene.key("wake"))
         await until(lambda: scene.seen)

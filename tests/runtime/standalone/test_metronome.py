@@ -179,6 +179,7 @@ async def test_a_pool_goes_on_when_a_rate_window_ends(scene: ConsumerScene) -> N
         await until(lambda: sum(each.tally.completed for each in consumers) == 9)
 
 
+@pytest.mark.usefixtures("no_timed_commands")
 async def test_an_idle_pool_costs_no_more_for_each_consumer(scene: ConsumerScene) -> None:
     async def cost(size: int) -> int:
         async with pool(scene, size, beat_ms=MINUTE) as consumers:

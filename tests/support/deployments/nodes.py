@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Self
 
+from support.machine_load import stretched
 from support.raw import RawClient, ReplyError, Word
 from support.servers import Kind, Server, chosen, reserved_port
 
@@ -190,8 +191,8 @@ class Deployment:
 
     def wait(self, condition: Callable[[], object], what: str, seconds: float = 50) -> None:
         """Wait for a condition on servers that may refuse or drop connections meanwhile."""
-        end, last = time.monotonic() + seconds, None
-        while time.monotonic() < end:
+        began, last = time.monotonic(), None
+        while (waited := time.monotonic() - began) < stretched(seconds):
             try:
                 if condition():
                     return
@@ -199,7 +200,7 @@ class Deployment:
                 last = error
             time.sleep(0.03)  # polling
         logs = "".join(f"\n{node}\n{node.log[-1000:]}" for node in self.nodes)
-        raise TimeoutError(f"{what}: not within {seconds:g} s{logs}") from last
+        raise TimeoutError(f"{what}: not within {waited:.1f} s{logs}") from last
 
     def wait_replicated(self) -> None:
         """Wait until the replicas that are up have all that was written so far."""

@@ -18,6 +18,8 @@ from support.servers import Server, wait_until
 from support.signals import HandlerError, raise_handler_error, signal_handler
 
 THREADS = 12
+NEVER_S = 3_600
+"""The timeout of calls that a test holds up on purpose."""
 
 
 def echo(text: str) -> Call[Reply]:
@@ -38,7 +40,7 @@ def parked(server: Server) -> None:
 @contextmanager
 def busy(server: Server, conn: Connector, queue: str) -> Iterator[None]:
     """While another thread has the connection."""
-    thread = threading.Thread(target=conn.run, args=(pop(queue),), kwargs={"timeout": None})
+    thread = threading.Thread(target=conn.run, args=(pop(queue),), kwargs={"timeout": None}, daemon=True)
     thread.start()
     parked(server)
     try:
@@ -55,7 +57,7 @@ class Callers:
     def __init__(self, conn: Connector, *calls: Call[Any]) -> None:
         self._conn = conn
         self._outcomes: list[object] = [None] * len(calls)
-        self._threads = [threading.Thread(target=self._run, args=each) for each in enumerate(calls)]
+        self._threads = [threading.Thread(target=self._run, args=each, daemon=True) for each in enumerate(calls)]
         for waiting, thread in enumerate(self._threads):
             thread.start()
             wait_until(lambda: len(conn._backlog) > waiting, what="a call that waits")  # noqa: B023  (at once)
@@ -80,7 +82,7 @@ def reads(server: Server) -> int:
 def test_what_threads_call_while_another_has_the_connection_leaves_in_one_round_trip(
     server: Server, queue: str
 ) -> None:
-    with connect(server.url) as conn:
+    with connect(server.url, call_timeout=NEVER_S) as conn:
         with busy(server, conn, queue):
             callers = Callers(conn, *(echo(str(n)) for n in range(THREADS)))
             before = reads(server)
@@ -89,7 +91,7 @@ def test_what_threads_call_while_another_has_the_connection_leaves_in_one_round_
 
 
 def test_a_refusal_is_that_callers_alone(server: Server, queue: str) -> None:
-    with connect(server.url) as conn:
+    with connect(server.url, call_timeout=NEVER_S) as conn:
         with busy(server, conn, queue):
             callers = Callers(conn, echo("a"), raw("NOSUCHCOMMAND"), echo("b"))
         first, refused, last = callers.outcomes()
@@ -101,7 +103,7 @@ def test_each_caller_of_a_lost_round_trip_has_an_error_of_its_own(
     start_server: Callable[..., Server], queue: str
 ) -> None:
     server = start_server()
-    with connect(server.url, timeout=1, connect_timeout=30) as conn:
+    with connect(server.url, timeout=1, connect_timeout=30, call_timeout=NEVER_S) as conn:
         with busy(server, conn, queue):
             callers = Callers(conn, echo("a"), pop(queue, "never"), count(queue), count(queue))
         parked(server)
@@ -122,7 +124,7 @@ def test_a_thread_that_waits_too_long_for_the_connection_has_sent_nothing(server
 
 
 def test_an_interrupted_sender_leaves_the_others_an_error_and_the_connector_sound(server: Server, queue: str) -> None:
-    with signal_handler(raise_handler_error) as ring, connect(server.url) as conn:
+    with signal_handler(raise_handler_error) as ring, connect(server.url, call_timeout=NEVER_S) as conn:
 
         def ring_when_parked() -> None:
             wait_until(lambda: len(conn._backlog) == 3, what="the main thread's call waits")
@@ -132,11 +134,11 @@ def test_an_interrupted_sender_leaves_the_others_an_error_and_the_connector_soun
             parked(server)
             ring()
 
-        holder = threading.Thread(target=conn.run, args=(pop(queue),), kwargs={"timeout": None})
+        holder = threading.Thread(target=conn.run, args=(pop(queue),), kwargs={"timeout": None}, daemon=True)
         holder.start()
         parked(server)
         callers = Callers(conn, pop(queue, "never"), count(queue))
-        ringer = threading.Thread(target=ring_when_parked)
+        ringer = threading.Thread(target=ring_when_parked, daemon=True)
         ringer.start()
         with pytest.raises(HandlerError):
             conn.run(count(queue))  # the last in the backlog gets the lock next
@@ -150,7 +152,10 @@ def test_an_interrupted_sender_leaves_the_others_an_error_and_the_connector_soun
 
 def test_a_signal_handler_may_call_while_its_thread_waits_for_the_connection(server: Server, queue: str) -> None:
     replies: list[Reply] = []
-    with connect(server.url) as conn, signal_handler(lambda: replies.append(conn.run(echo("handler")))) as ring:
+    with (
+        connect(server.url, call_timeout=NEVER_S) as conn,
+        signal_handler(lambda: replies.append(conn.run(echo("handler")))) as ring,
+    ):
 
         def ring_then_release() -> None:
             wait_until(lambda: len(conn._backlog) == 1, what="the main thread's call waits")
@@ -159,10 +164,10 @@ def test_a_signal_handler_may_call_while_its_thread_waits_for_the_connection(ser
             with server.client() as client:
                 client.execute("LPUSH", f"emq:{{{queue}}}:wake", "1")
 
-        holder = threading.Thread(target=conn.run, args=(pop(queue),), kwargs={"timeout": None})
+        holder = threading.Thread(target=conn.run, args=(pop(queue),), kwargs={"timeout": None}, daemon=True)
         holder.start()
         parked(server)
-        ringer = threading.Thread(target=ring_then_release)
+        ringer = threading.Thread(target=ring_then_release, daemon=True)
         ringer.start()
         assert conn.run(echo("main")) == b"main"
         ringer.join()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 from collections.abc import Callable
 from typing import Any, cast
 
@@ -366,14 +365,11 @@ async def test_closing_waits_for_the_answers_under_way(server: Server, queue: st
 
 
 async def test_closing_does_not_wait_for_a_blocking_command(server: Server, queue: str) -> None:
-    timeout = 30.0  # what it waits for the answers to other commands
-    conn = await aconnect(server.url, timeout=timeout)
+    conn = await aconnect(server.url, timeout=3_600, call_timeout=3_600)  # a close that waits outlasts the test
     parked = asyncio.create_task(conn.execute("BLPOP", f"emq:{{{queue}}}:wake", 0, timeout=None))
     with server.client() as client:
         await until(lambda: b"blocked_clients:1" in client.execute("INFO", "clients"))
-    began = time.monotonic()
     await conn.close()
-    assert time.monotonic() - began < timeout
     with pytest.raises(DisconnectedError, match="the connector was closed"):
         await parked
 
@@ -388,10 +384,10 @@ def test_closing_ends_another_thread_s_blocking_command(server: Server, queue: s
         except DisconnectedError as error:
             met.append(error)
 
-    thread = threading.Thread(target=park)
+    thread = threading.Thread(target=park, daemon=True)
     thread.start()
     with server.client() as client:
         wait_until(lambda: b"blocked_clients:1" in client.execute("INFO", "clients"), what="a parked client")
     conn.close()
-    thread.join(40)
+    thread.join()
     assert len(met) == 1

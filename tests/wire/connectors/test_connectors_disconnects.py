@@ -25,6 +25,7 @@ ALWAYS = ["--appendfsync", "always"]
 
 PATIENT = 40.0
 """The timeout for calls that should succeed, on a connector whose default timeout is short."""
+NEVER_S = 3_600
 
 
 def counted(server: Server, queue: str, names: list[str]) -> dict[str, int]:
@@ -52,7 +53,7 @@ async def test_unanswered_calls_when_the_server_is_killed_fail_and_never_run_twi
 ) -> None:
     server = start_server(aof=True, options=ALWAYS)
     names = [f"n{i}" for i in range(3_000)]
-    async with aconnect(server.url) as conn:
+    async with aconnect(server.url, call_timeout=NEVER_S) as conn:
         await conn.run(count(queue, "before"))  # or every call waits for the script to be loaded
         calls = [asyncio.ensure_future(conn.run(count(queue, name))) for name in names[:1_500]]
         parked = asyncio.ensure_future(conn.run(park(queue)))  # what is behind it is never answered
@@ -104,7 +105,7 @@ async def test_frozen_calls_that_the_server_never_read_are_not_sent_again(
     start_server: StartServer, queue: str
 ) -> None:
     server = start_server(aof=True, options=ALWAYS)
-    async with aconnect(server.url) as conn:
+    async with aconnect(server.url, call_timeout=NEVER_S) as conn:
         server.freeze()
         calls = [asyncio.ensure_future(conn.run(count(queue, f"n{i}"))) for i in range(50)]
         await until(lambda: sent(conn) == 50)
@@ -121,7 +122,7 @@ async def test_frozen_calls_that_the_server_never_read_are_not_sent_again(
 
 async def test_calls_made_while_the_server_is_away_wait_for_it(start_server: StartServer, queue: str) -> None:
     server = start_server(aof=True, options=ALWAYS)
-    async with aconnect(server.url) as conn:
+    async with aconnect(server.url, timeout=NEVER_S, call_timeout=NEVER_S) as conn:
         assert await conn.run(count(queue)) == 1
         server.kill9()
         await until(lambda: "not connected" in repr(conn))
@@ -137,7 +138,7 @@ async def test_calls_made_while_the_server_is_away_wait_for_it(start_server: Sta
 
 def test_a_blocking_call_made_while_the_server_is_away_waits_for_it(start_server: StartServer, queue: str) -> None:
     server = start_server(aof=True, options=ALWAYS)
-    with connect(server.url) as conn:
+    with connect(server.url, timeout=NEVER_S, call_timeout=NEVER_S) as conn:
         assert conn.run(count(queue)) == 1
         server.kill9()
 
@@ -153,14 +154,14 @@ def test_a_blocking_call_made_while_the_server_is_away_waits_for_it(start_server
 
 async def test_waiting_ends_after_the_timeout_and_names_the_address(start_server: StartServer, queue: str) -> None:
     server = start_server()
-    async with aconnect(server.url, timeout=2, connect_timeout=30) as conn:
+    async with aconnect(server.url, timeout=2, connect_timeout=NEVER_S) as conn:
         server.kill9()
         await until(lambda: "not connected" in repr(conn))
         began = time.monotonic()
         with pytest.raises(DisconnectedError, match=server.socket_path) as refusal:
             await conn.run(count(queue))
         assert not refusal.value.sent
-        assert 1.5 < time.monotonic() - began < 20
+        assert time.monotonic() - began > 1.5
 
 
 def test_blocking_waiting_ends_after_the_timeout_and_names_the_address(start_server: StartServer, queue: str) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -183,15 +184,17 @@ def test_a_folder_with_too_long_a_path_has_its_socket_elsewhere(tmp_path: Path) 
     wait_until(lambda: is_gone(home), what="the server's end")
 
 
-def test_the_longest_path_that_fits_is_used_as_it_is(tmp_path: Path) -> None:
-    room = SOCKET_LIMIT - len(os.fsencode(tmp_path / "server.sock")) - 1
-    fits, over = tmp_path / ("x" * room), tmp_path / ("x" * (room + 1))
-    assert locate(fits).socket == str(fits / "server.sock")
-    assert locate(over).socket.startswith("/tmp/echomq-")
-    source = EmbeddedSource(fits)
-    source.prepare()
-    source.release()
-    wait_until(lambda: is_gone(fits), what="the server's end")
+def test_the_longest_path_that_fits_is_used_as_it_is() -> None:
+    with tempfile.TemporaryDirectory(dir="/tmp") as short:  # `tmp_path` may be too long already
+        root = Path(short).resolve()
+        room = SOCKET_LIMIT - len(os.fsencode(root / "server.sock")) - 1
+        fits, over = root / ("x" * room), root / ("x" * (room + 1))
+        assert locate(fits).socket == str(fits / "server.sock")
+        assert locate(over).socket.startswith("/tmp/echomq-")
+        source = EmbeddedSource(fits)
+        source.prepare()
+        source.release()
+        wait_until(lambda: is_gone(fits), what="the server's end")
 
 
 @pytest.mark.parametrize("trap", ["link", "open", "file"])

@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,6 +15,7 @@ import pytest
 from echomq.protocol.errors import EmbeddedServerError
 from echomq.wire.embedded.foreground import serve, status
 from echomq.wire.embedded.probe import ServerAnswer
+from echomq.wire.embedded.server_program import find_binary
 from echomq.wire.embedded.start_on_demand import EmbeddedSource
 from echomq.wire.url import parse_url
 from support.embedded import IDLE, alive, call, is_gone, pid_of, server_pid
@@ -47,10 +49,10 @@ def test_the_foreground_server_serves_users_and_ends_on_a_signal(home: Path, for
     call(home, "SET", "kept", "yes")
     server = server_pid(home)
     source.release()
-    with pytest.raises(TimeoutError):  # it does not go for want of users
-        wait_until(lambda: not alive(server), seconds=4 * float(IDLE))
+    time.sleep(4 * float(IDLE))
+    assert alive(server), "it does not go for want of users"
     foreground.send_signal(signal.SIGINT)
-    out, err = foreground.communicate(timeout=40)
+    out, err = foreground.communicate()
     assert foreground.returncode == 0, err
     assert out.splitlines()[0] == f"server in {home}"
     assert out.splitlines()[-1] == "server stopped"
@@ -60,17 +62,40 @@ def test_the_foreground_server_serves_users_and_ends_on_a_signal(home: Path, for
     source.release()
 
 
-def test_the_foreground_server_runs_with_its_standard_files_closed(home: Path) -> None:
+@pytest.mark.parametrize(("flags", "fsync"), [(["--durable"], b"always"), ([], b"everysec")], ids=["durable", "plain"])
+def test_a_server_that_is_started_durable_syncs_every_write(home: Path, flags: list[str], fsync: bytes) -> None:
+    with subprocess.Popen([sys.executable, "-m", "echomq", "server", "--home", str(home), *flags]) as process:
+        try:
+            wait_until(lambda: status(home).running, what="the server")
+            assert call(home, "CONFIG", "GET", "appendfsync") == [b"appendfsync", fsync]
+        finally:
+            process.kill()
+
+
+REPORT_NULL_FILES = """
+import os, pathlib, sys
+are_null = [os.path.samestat(os.fstat(number), os.stat(os.devnull)) for number in range(3)]
+pathlib.Path(sys.argv[1]).write_text(str(are_null))
+"""
+
+
+def test_the_foreground_server_runs_with_its_standard_files_closed(
+    home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    wrapper, report = tmp_path / "valkey-server", tmp_path / "report"
+    wrapper.write_text(f"""#!/bin/sh
+case "$*" in *--unixsocket*) "{sys.executable}" -c "{REPORT_NULL_FILES}" "{report}" ;; esac
+exec "{find_binary()}" "$@"
+""")
+    wrapper.chmod(0o755)
+    monkeypatch.setenv("ECHOMQ_SERVER_BIN", str(wrapper))
     words = ["/bin/sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh", sys.executable, "-c", SERVE, str(home)]
     with subprocess.Popen(words) as process:
         try:
             wait_until(lambda: status(home).running, what="the server")
-            server = server_pid(home)
-            if sys.platform == "linux":
-                files = [str(Path(f"/proc/{server}/fd/{number}").readlink()) for number in range(3)]
-                assert files == [os.devnull] * 3
+            assert report.read_text() == "[True, True, True]"
             process.send_signal(signal.SIGINT)
-            assert process.wait(40) == 0
+            assert process.wait() == 0
         finally:
             process.kill()
     for name in ("start.lock", "users.lock", "server.lock"):
@@ -79,7 +104,7 @@ def test_the_foreground_server_runs_with_its_standard_files_closed(home: Path) -
 
 def test_the_url_it_prints_leads_to_it(home: Path, foreground: subprocess.Popen[str]) -> None:
     foreground.terminate()
-    out, _ = foreground.communicate(timeout=40)
+    out, _ = foreground.communicate()
     url = next(word.rstrip(",") for word in out.split() if word.startswith("unix://"))
     assert parse_url(url).path == str(home / "server.sock") == status(home).socket
     assert status(home).url == url
@@ -93,8 +118,8 @@ def test_a_second_one_is_refused_and_names_the_first(home: Path) -> None:
 
 def test_a_server_killed_under_it_ends_it_with_the_reason(home: Path, foreground: subprocess.Popen[str]) -> None:
     server = server_pid(home)
-    subprocess.run(["kill", "-9", str(server)], check=True)
-    _, err = foreground.communicate(timeout=40)
+    os.kill(server, signal.SIGKILL)
+    _, err = foreground.communicate()
     assert foreground.returncode != 0
     assert "killed by signal 9" in err
 

@@ -43,7 +43,7 @@ def test_a_stale_socket_and_garbage_in_the_pid_files_do_not_matter(home: Path, s
 
 
 def test_a_pid_file_that_names_a_stranger_harms_nobody(home: Path, source: EmbeddedSource) -> None:
-    with subprocess.Popen(["sleep", "60"]) as stranger:
+    with subprocess.Popen(["sleep", "600"]) as stranger:
         try:
             home.mkdir(mode=0o700)
             (home / "server.pid").write_text(f"{stranger.pid}\n")
@@ -56,18 +56,23 @@ def test_a_pid_file_that_names_a_stranger_harms_nobody(home: Path, source: Embed
 
 def test_a_server_that_outlived_its_supervisor_is_stopped_and_followed(home: Path, source: EmbeddedSource) -> None:
     """As on systems where a process is not told of its parent's death."""
-    (home / "data").mkdir(mode=0o700, parents=True)
+    home.mkdir(mode=0o700)
+    (home / "data").mkdir(mode=0o700)
     lock = os.open(home / "server.lock", os.O_RDWR | os.O_CREAT, 0o600)
     fcntl.flock(lock, fcntl.LOCK_EX)
     words = server_supervisor.server_arguments(str(home), locate(home).socket, durable=False)
     with subprocess.Popen([find_binary(), *words], cwd=home / "data", pass_fds=[lock]) as old:
-        os.close(lock)
-        (home / "server.pid").write_text(f"{old.pid}\n")
-        log = home / "server.log"
-        wait_until(lambda: log.exists() and "ready to accept" in log.read_text().lower())  # its socket exists sooner
-        call(home, "SET", "kept", "yes")
-        source.prepare()
-        assert old.poll() is not None or not alive(old.pid)
+        try:
+            os.close(lock)
+            (home / "server.pid").write_text(f"{old.pid}\n")
+            log = home / "server.log"
+            # Its socket exists before it is ready.
+            wait_until(lambda: log.exists() and "ready to accept" in log.read_text().lower())
+            call(home, "SET", "kept", "yes")
+            source.prepare()
+            assert old.poll() is not None or not alive(old.pid)
+        finally:
+            old.kill()
     assert call(home, "GET", "kept") == b"yes"
     assert "outlived" in (home / "supervisor.log").read_text()
 
@@ -114,11 +119,11 @@ def test_a_server_that_still_reads_its_file_is_waited_for(
     source.prepare()
     with RawClient(locate(home).socket) as client:
         fill = "for i = 1, 1000 do redis.call('SET', 'k' .. i + 1000 * ARGV[1], 'x') end"
-        client.execute_all(("EVAL", fill, 0, n) for n in range(40))
+        client.execute_all(("EVAL", fill, 0, n) for n in range(300))  # at least a minute of delayed reading
     source.release()
     wait_until(lambda: is_gone(home), what="the server's end")
     slow = tmp_path / "valkey-server"
-    slow.write_text(f'#!/bin/sh\nexec {find_binary()} "$@" --key-load-delay 200\n')
+    slow.write_text(f'#!/bin/sh\nexec "{find_binary()}" "$@" --key-load-delay 200\n')
     slow.chmod(0o755)
     monkeypatch.setenv("ECHOMQ_SERVER_BIN", str(slow))
     hasty = EmbeddedSource(home, start_s=0.3)
@@ -136,7 +141,7 @@ def test_a_server_that_still_reads_its_file_is_waited_for(
     assert not any("another machine" in text for text in messages)
     call(home, "CONFIG", "SET", "key-load-delay", 0)
     source.prepare()
-    assert int(call(home, "DBSIZE")) == 40_000
+    assert int(call(home, "DBSIZE")) == 300_000
     hasty.release()
     source.release()
 
@@ -148,7 +153,7 @@ def test_a_slow_machine_is_not_taken_for_a_shared_disk(
     slow = tmp_path / "valkey-server"
     slow.write_text(f"""#!/bin/sh
 case "$*" in *--unixsocket*) while [ ! -e "{gate}" ]; do sleep 0.01; done ;; esac
-exec {find_binary()} "$@"
+exec "{find_binary()}" "$@"
 """)
     slow.chmod(0o755)
     monkeypatch.setenv("ECHOMQ_SERVER_BIN", str(slow))
@@ -229,7 +234,8 @@ def test_the_folder_is_logged_once(home: Path, caplog: pytest.LogCaptureFixture)
 
 def test_a_folder_held_by_nobody_who_answers_is_explained(home: Path) -> None:
     """As with a folder on a network share whose server runs on another machine."""
-    (home / "data").mkdir(mode=0o700, parents=True)
+    home.mkdir(mode=0o700)
+    (home / "data").mkdir(mode=0o700)
     with (home / "start.lock").open("wb") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         source = EmbeddedSource(home, start_s=0.2)

@@ -84,8 +84,8 @@ def test_threads_share_one_hold_until_the_last_releases(home: Path) -> None:
     pid = server_pid(home)
     for each in sources[:-1]:
         each.release()
-    with pytest.raises(TimeoutError):
-        wait_until(lambda: is_gone(home), seconds=4 * float(IDLE))
+    time.sleep(4 * float(IDLE))
+    assert not is_gone(home)
     assert server_pid(home) == pid
     sources[-1].release()
     wait_until(lambda: is_gone(home), what="the server's end")
@@ -199,8 +199,8 @@ def test_a_forked_child_neither_keeps_the_server_nor_frees_its_parents_hold(home
     assert user.read_line() == str(home / "server.sock")
     pid = server_pid(home)
     user.kill()
-    with pytest.raises(TimeoutError):  # the child that took a hold of its own keeps the server
-        wait_until(lambda: is_gone(home), seconds=4 * float(IDLE))
+    time.sleep(4 * float(IDLE))
+    assert not is_gone(home)  # the child that took a hold of its own keeps the server
     assert server_pid(home) == pid
     assert alive(child)
     hold_open = os.open(tmp_path / "fifo", os.O_RDWR)
@@ -285,7 +285,7 @@ def test_any_folder_name_serves(name: str) -> None:
 def test_a_signal_handler_gets_the_server_whose_start_it_interrupted(
     home: Path, source: EmbeddedSource, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
-    original, inner, served = getattr(locks, step), EmbeddedSource(home, start_s=20), []
+    original, inner, served = getattr(locks, step), EmbeddedSource(home), []
 
     def interrupted(*args: object) -> object:
         monkeypatch.setattr(locks, step, original)

@@ -18,6 +18,7 @@ from echomq.wire.embedded import start_on_demand
 from echomq.wire.embedded.foreground import status
 from echomq.wire.embedded.start_on_demand import EmbeddedSource
 from support.embedded import call, is_gone, starts, stop
+from support.requirements import require_compiler
 from support.servers import Kind, available, find_binary, wait_until
 
 REFUSALS = {
@@ -47,6 +48,7 @@ def picky(path: Path, refusal: str) -> Path:
 def test_the_embedded_server_has_the_module_and_the_app_uses_it(
     home: Path, kind: Kind, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
+    require_compiler()
     monkeypatch.setenv("ECHOMQ_SERVER_BIN", str(find_binary(kind)))
     mq = EchoMQ(home=home)
     assert mq.connection().wire == 6
@@ -75,6 +77,7 @@ def test_without_a_built_module_it_starts_without_and_says_so_once_to_who_debugs
 def test_a_server_that_does_not_take_the_module_serves_without_it(
     home: Path, tmp_path: Path, refusal: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
+    require_compiler()
     monkeypatch.setenv("ECHOMQ_SERVER_BIN", str(picky(tmp_path / "valkey-server", refusal)))
     with connect(EmbeddedSource(home), wire="auto") as conn:
         assert conn.wire == 4
@@ -101,6 +104,7 @@ def test_a_file_that_is_no_module_keeps_no_server_from_starting(
 def test_what_native_commands_wrote_is_read_by_a_server_without_them(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    require_compiler()
     due, later = mint(), mint()
     with connect(EmbeddedSource(home), wire=6) as conn:
         conn.run(jobs.enqueue_at("q", due, b"p", at_ms=1))
@@ -137,9 +141,12 @@ def test_the_foreground_server_goes_on_without_a_module_that_it_does_not_take(ho
     (tmp_path / "echomq.so").write_text("no module")
     words = [sys.executable, "-c", SERVE, str(home), str(tmp_path / "echomq.so")]
     with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
-        wait_until(lambda: status(home).running, what="the server")
-        process.terminate()
-        out, err = process.communicate(timeout=40)
+        try:
+            wait_until(lambda: status(home).running, what="the server")
+            process.terminate()
+            out, err = process.communicate()
+        finally:
+            process.kill()
     assert process.returncode == 0, err
     assert "does not take the native module" in out
     assert out.splitlines()[-1] == "server stopped"

@@ -20,6 +20,7 @@ from support.flow_scenes import DEATHS, add, begun, claimed, complete, deep, die
 def test_a_death_by_its_policy(scene: Scene, dies: OnDeath) -> None:
     child, other = node(scene, dies=dies), node(scene)
     root = begun(scene, child, other)
+    before = scene.now_ms()
     die(scene, child, error="no\0way")
     if dies is OnDeath.IGNORE:
         assert (state(scene, root), waits_for(scene, root)) == (State.AWAITING_CHILDREN, 1)
@@ -31,7 +32,7 @@ def test_a_death_by_its_policy(scene: Scene, dies: OnDeath) -> None:
         assert scene.run(flows.failures(scene.queue, root.id)) == {child.id: b"no\0way"}
         row = scene.row(root.id)
         assert row[b"last_error"] == f"child {child.id} failed: no\0way".encode()
-        assert abs(int(row[b"died_ms"]) - scene.now_ms()) < 10_000
+        assert before <= int(row[b"died_ms"]) <= scene.now_ms()
         assert scene.run(metrics.counts(scene.queue)).failed == 2
 
 

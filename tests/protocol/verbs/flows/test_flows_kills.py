@@ -20,6 +20,7 @@ from echomq.protocol.verbs import flows, jobs, metrics
 from echomq.protocol.verbs.flows import Node, OnDeath
 from support.call_runner import Scene
 from support.flow_scenes import claimed, die, node
+from support.machine_load import stretched
 from support.programs import outbox_process
 from support.servers import Server
 
@@ -114,7 +115,7 @@ def test_pumps_that_are_killed_lose_nothing_and_release_every_parent_once(
     launcher: subprocess.Popen[bytes], scene: Scene, other: Scene
 ) -> None:
     _, released, doomed = thousand(scene, other)
-    random, seen, kills = Random(), Counter[str](), 0
+    random, seen, kills = Random(11), Counter[str](), 0
 
     def left() -> int:
         for job in scene.run(jobs.claim_many(scene.queue, 2)).jobs:
@@ -125,7 +126,7 @@ def test_pumps_that_are_killed_lose_nothing_and_release_every_parent_once(
 
     while count := left():
         with two_pumps(launcher):
-            goal, end = max(count - random.randint(1, outbox_process.MOST), 0), time.monotonic() + 20
+            goal, end = max(count - random.randint(1, outbox_process.MOST), 0), time.monotonic() + stretched(20)
             while left() > goal:
                 assert time.monotonic() < end, "the outbox does not shrink"
         kills += 2
