@@ -14,13 +14,17 @@ from pathlib import Path
 import pytest
 
 from echomq.wire import module_file
+from support.requirements import require_compiler
 
 ROOT = Path(__file__).parent.parent.parent
 MODULE = "echomq/wire/native/echomq.so"
 QUICK = {"CFLAGS": "-O0"}
-HAS_COMPILER = any(map(shutil.which, ("cc", "gcc", "clang")))
+needs_a_compiler = pytest.mark.usefixtures("compiler_command")
 
-needs_a_compiler = pytest.mark.skipif(not HAS_COMPILER, reason="no C compiler on this machine")
+
+@pytest.fixture
+def compiler_command() -> list[str]:
+    return require_compiler()
 
 
 def build(target: str, folder: Path, **environment: str) -> subprocess.CompletedProcess[str]:

@@ -14,6 +14,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import psutil
+
 from echomq.wire.embedded import server_supervisor
 from echomq.wire.embedded.folder import locate
 from support.raw import RawClient
@@ -79,8 +81,8 @@ class User:
 def alive(pid: int) -> bool:
     """Whether the process runs; a zombie does not."""
     try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
+        return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
         return False
 
 
@@ -146,6 +148,13 @@ def stop(home: Path) -> None:
             with contextlib.suppress(TimeoutError):
                 wait_until(lambda: is_gone(home))
     wait_until(lambda: is_gone(home), what=f"the end of what ran in {home}")
+
+
+def copy_folder(source: Path, target: Path) -> None:
+    """Copy stored data without its permissions: the server refuses a folder that the group may write to."""
+    shutil.copytree(source, target)
+    for path in (target, *target.rglob("*")):
+        path.chmod(0o700 if path.is_dir() else 0o600)
 
 
 @contextlib.contextmanager

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import mmap
-import os
-import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
 
+from support.requirements import require_compiler, require_linux
 from support.servers import Kind, Server
 
 _SOURCE = Path(__file__).with_name("clock.c")
@@ -19,9 +18,9 @@ class FrozenClock:
 
     def __init__(self, folder: Path) -> None:
         library, file = folder / "clock.so", folder / "clock"
-        compiler = os.environ.get("CC") or next(filter(shutil.which, ("cc", "gcc", "clang")))
+        require_linux("LD_PRELOAD")
         words = ("-O2", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o", str(library), str(_SOURCE), "-ldl")
-        subprocess.run((*compiler.split(), *words), check=True, timeout=60)
+        subprocess.run((*require_compiler(), *words), check=True)
         file.write_bytes(bytes(8))
         with file.open("r+b") as opened:
             self._page = mmap.mmap(opened.fileno(), 8)

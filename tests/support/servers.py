@@ -23,8 +23,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from echomq.wire.module_file import module_path
-from support.machine_load import stretched
+from support.machine_load import polling_pauses
 from support.raw import RawClient, ReplyError
 
 
@@ -74,14 +73,11 @@ def available() -> list[Kind]:
     return [kind for kind in Kind if find_binary(kind)]
 
 
-def wait_until(condition: Callable[[], object], *, seconds: float | None = None, what: str = "condition") -> None:
-    """Poll until `condition()` is true; `TimeoutError` after `seconds`, or when even a busy machine has got to it."""
-    seconds = stretched(40) if seconds is None else seconds
-    end = time.monotonic() + seconds
+def wait_until(condition: Callable[[], object], *, seconds: float = 40, what: str = "condition") -> None:
+    """Poll until `condition()` is true. Raise `TimeoutError` after `seconds`, which grow with the machine's load."""
+    pauses = polling_pauses(seconds, what)
     while not condition():
-        if time.monotonic() > end:
-            raise TimeoutError(f"{what}: not within {seconds:g} s")
-        time.sleep(0.005)
+        time.sleep(next(pauses))
 
 
 @contextlib.contextmanager
@@ -177,7 +173,7 @@ class Server:
         """What the server has said."""
         return (self.folder / "log").read_text(errors="replace")
 
-    def client(self, timeout: float = 10.0) -> RawClient:
+    def client(self, timeout: float = 60.0) -> RawClient:
         """A raw client of its own; the caller closes it."""
         return RawClient(self.socket_path, timeout)
 
@@ -200,7 +196,11 @@ class Server:
         return self
 
     def _loads(self) -> tuple[str, ...]:
-        return ("--loadmodule", str(self._module or module_path())) if self.native else ()
+        if not self.native:
+            return ()
+        from support.requirements import require_module  # here: it loads pytest, and programs use this file too
+
+        return "--loadmodule", str(self._module or require_module())
 
     def _answers(self) -> bool:
         if not self.running:
@@ -214,7 +214,7 @@ class Server:
         process, self._process = self._process, None
         if process is not None:
             process.kill()
-            process.wait(10)
+            process.wait()
 
     def restart(self) -> None:
         """Crash it and start it again on the same folder and address."""

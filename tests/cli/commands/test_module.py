@@ -9,6 +9,7 @@ import pytest
 
 from echomq.cli import program
 from echomq.wire import module_file
+from support.requirements import require_module
 
 
 def echomq(monkeypatch: pytest.MonkeyPatch, *argv: str) -> int:
@@ -21,6 +22,7 @@ def echomq(monkeypatch: pytest.MonkeyPatch, *argv: str) -> int:
 def test_it_prints_one_absolute_path_of_a_file(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
+    require_module()
     assert echomq(monkeypatch, "module", "path") == 0
     result = capsys.readouterr()
     assert result.err == ""

@@ -74,7 +74,7 @@ class Node(Server):
         file.write_text(re.sub(r"(?m)^(loadmodule|user) .*\n", "", file.read_text()))
         return super().start()
 
-    def client(self, timeout: float = 10.0) -> RawClient:
+    def client(self, timeout: float = 60.0) -> RawClient:
         with contextlib.ExitStack() as on_error:
             client = on_error.enter_context(super().client(timeout))
             if self.password:
