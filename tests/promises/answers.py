@@ -1,7 +1,7 @@
 """What the commands answer a machine: exit codes, and the fields of their JSON.
 
 `answers.txt` has command lines, each with what it is promised to answer. They are asked in this order, of the server
-that `stored/d465b2d` has left; those of `answers-970fa289.txt`, of what that version has left. To promise more, add a
+that `stored/d465b2d` has left; those of `answers-COMMIT.txt`, of what that version has left. To promise more, add a
 line with a command, and once the tests pass:
 
     PYTHONPATH=tests build/venv/bin/python -m promises.answers
@@ -13,7 +13,6 @@ import io
 import json
 import os
 import re
-import shutil
 import sys
 from collections.abc import Iterator
 from contextlib import chdir, redirect_stderr, redirect_stdout
@@ -28,7 +27,11 @@ from echomq.wire import connect
 from support import embedded
 
 HERE = Path(__file__).parent
-PROMISED = {"d465b2d": HERE / "answers.txt", "970fa289": HERE / "answers-970fa289.txt"}
+PROMISED = {
+    "d465b2d": HERE / "answers.txt",
+    "970fa289": HERE / "answers-970fa289.txt",
+    "3d8a50fa": HERE / "answers-3d8a50fa.txt",
+}
 """The files of answers, by the folder in `stored/` that they are about."""
 PROMPT = "$ "
 ID = re.compile("[A-Z]{3}[0-9A-Za-z]{11}")
@@ -52,7 +55,7 @@ def ask(stored: str, lines: list[str]) -> Answers:
     """What command lines answer now, one after the other."""
     data = HERE / "stored" / stored / "data"
     with embedded.folder() as home:
-        shutil.copytree(data, home / "data")
+        embedded.copy_folder(data.parent, home)
         with patch.dict(os.environ, ECHOMQ_HOME=str(home)), chdir(data), connect() as conn:
             # The stored worker is silent, but must not be so old that it is no longer listed.
             for worker in conn.run(workers.seen("books")):

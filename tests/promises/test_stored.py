@@ -10,7 +10,6 @@ that version, and keep `data` and `ids.json`:
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -29,7 +28,7 @@ STORED = sorted(Path(__file__).with_name("stored").glob("*/program.py"))
 @pytest.mark.parametrize("program", STORED, ids=lambda program: program.parent.name)
 def test_what_was_stored_is_worked_off(program: Path) -> None:
     with embedded.folder() as home:
-        shutil.copytree(program.parent, home)
+        embedded.copy_folder(program.parent, home)
         run = subprocess.run(
             [sys.executable, "-W", "error", program.name, "read"],
             cwd=home,  # as when it was written: a script is named by its path from here
