@@ -53,3 +53,15 @@ def test_a_malformed_wait_is_refused_and_many_names_are_folded(mq):
     page = show(mq, "jobs?waits_for=paid")
     assert (page.status, "signal:paid" in page.text) == (400, True)
     assert "nap:3 1, and 2 more)" in show(mq, "jobs?state=scheduled").text
+
+
+def test_deleting_by_text_skips_and_counts_jobs_that_match_only_by_their_wait(mq):
+    unpaid, _ = orders(mq, "signal", "nap")
+    unwanted = mq.remote("mail_settled").enqueue()
+    address = "/q/ask?do=remove&text=settled"
+    question = Seen(Site(mq), address, {}, may_write=True)
+    assert "Skipping 1 job with the text only in the name of a wait" in question.text
+    question.press("Delete 1 job")
+    assert (unpaid.state(), unwanted.state()) == ("scheduled", "absent")
+    again = Seen(Site(mq), address, {}, may_write=True)
+    assert ("Skipping 1 job" in again.text, "Nothing to do" in again.text) == (True, True)

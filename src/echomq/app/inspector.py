@@ -224,7 +224,8 @@ class Inspect:
             text: A part of the id, own id, name, arguments, `meta`, result, wait or whole error, as the dashboard
                 writes them. Case is ignored. `"order_id=17"` matches that whole name and value, so not 170, and the
                 quotes around a string may be left out. A positional argument has a name only if the app has the job's
-                function. What a codec has encoded cannot be searched.
+                function. What a codec has encoded cannot be searched. Without `waits_for`, actions such as `remove()`
+                skip the jobs that have the text only in their wait, and log how many.
             lane: The name or id of a lane.
             since: Jobs that ended at or after this time or, if they have not ended, were sent then. It is an aware
                 datetime, or seconds or a `timedelta` before now.
@@ -424,8 +425,11 @@ class JobSearch:
         return total
 
     def _apply(self, action: actions.Action, reason: str = "cancelled") -> Plan[int]:
-        chosen = yield from actions.targets((yield from _queues(self._mq, self._queue)), self._query, action)
-        outcome = yield from actions.apply(action, chosen, self._mq.scope(), reason, functions=functions_of(self._mq))
+        targets = yield from actions.targets((yield from _queues(self._mq, self._queue)), self._query, action)
+        if targets.skipped:
+            _log.warning("%s", targets.skipped_note("waits_for="))
+        functions = functions_of(self._mq)
+        outcome = yield from actions.apply(action, targets.jobs, self._mq.scope(), reason, functions=functions)
         if outcome.cancelled:
             _log.warning("%s retried%s", counted(outcome.done, "job"), outcome.besides)
         return outcome.done

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from urllib.parse import parse_qsl
 
 from echomq.app.inspect import actions
-from echomq.app.inspect.actions import Action, FoundJob
+from echomq.app.inspect.actions import Action, FoundJob, Targets
 from echomq.app.inspect.error_parts import headline
 from echomq.app.inspect.lanes import id_of_lane
 from echomq.app.inspect.queue_names import all_queues
@@ -88,9 +88,12 @@ def ask(visit: Visit) -> Page:
     if do not in _ON_JOBS:
         raise InvalidInputError(f"there is no question for {do!r:.60}: use a button on one of the pages")
     yes, no, effect = _ON_JOBS[do]
-    chosen = _targets(visit, do)
+    targets = _targets(visit, do)
+    chosen = targets.jobs
+    skipped = html("<p>{}</p>", targets.skipped_note("the filter “Waits for”")) if targets.skipped else Html()
     if not chosen:
-        return Page("No job matches", html("<p>Nothing to do. {}</p>", link(_back(visit), "Go back")), live=False)
+        text = html("{}<p>Nothing to do. {}</p>", skipped, link(_back(visit), "Go back"))
+        return Page("No job matches", text, live=False)
     clocks = (one(discovery.clock(queue)) for queue in {each.queue for each in chosen})
     asked_ms = max(visit.mq.run(together(clocks)))
     bounds = {"count": len(chosen), "newest": max(each.id for each in chosen), "asked": asked_ms}
@@ -98,7 +101,7 @@ def ask(visit: Visit) -> Page:
     hidden = join(html('<input type="hidden" name="{}" value="{}">', *each) for each in carried)
     yes = yes.format(counted(len(chosen), "job"))
     effect = " ".join([effect, *visit.mq.run(actions.remarks(do, chosen, visit.mq.scope()))])
-    text = html("<p>{}</p>{}{}", effect, _which(visit, chosen), hidden)
+    text = html("<p>{}</p>{}{}{}", effect, skipped, _which(visit, chosen), hidden)
     return _question(
         visit, f"{yes}?", text, yes, no.format("it" if len(chosen) == 1 else "them"), loses=do in ("remove", "cancel")
     )
@@ -168,7 +171,7 @@ def _change(visit: Visit, do: str) -> int:
         count = visit.number("count")
         if count is None and not visit.param("job"):
             raise InvalidInputError("a change to all matching jobs needs their count: use the button below the list")
-        outcome = mq.run(actions.apply(do, _targets(visit, do)[:count], mq.scope(), functions=mq.names))
+        outcome = mq.run(actions.apply(do, _targets(visit, do).jobs[:count], mq.scope(), functions=mq.names))
         return outcome.done + outcome.along
     if do == signal_form.ACTION:
         signal_form.send(visit)
@@ -196,9 +199,9 @@ def _change(visit: Visit, do: str) -> int:
     return 1
 
 
-def _targets(visit: Visit, action: Action) -> list[FoundJob]:
+def _targets(visit: Visit, action: Action) -> Targets:
     if visit.param("job") or visit.param("picked"):
-        return _picked(visit)
+        return Targets(_picked(visit))
     queues = [visit.queue] if visit.queue else visit.mq.run(all_queues(*visit.mq.scope()))
     return visit.mq.run(actions.targets(queues, job_filter(visit), action))
 

@@ -34,6 +34,21 @@ def test_a_search_finds_a_wait_by_its_kind_or_whole_name_and_changes_only_those(
     assert [mq.inspect.jobs(waits_for=kind).count() for kind in ("signal", "sleep", "gather")] == [0, 1, 1]
 
 
+@pytest.mark.parametrize("action", ["remove", "cancel", "promote"])
+def test_an_action_by_text_skips_jobs_that_match_only_by_their_wait(mq, caplog, action):
+    unpaid, sleeper = orders(mq, "signal", "settled")  # the sleeper has the text in its argument too
+    search = mq.inspect.jobs(state="scheduled", text="settled")
+    assert search.count() == 2
+    assert getattr(search, action)() == 1
+    assert (unpaid.info().waits_for, sleeper.info().waits_for) == (f"signal:{NAME}", None)
+    assert "Skipping 1 job with the text only in the name of a wait" in caplog.text
+    assert "use waits_for=" in caplog.text
+
+    caplog.clear()
+    assert getattr(mq.inspect.jobs(text="settled", waits_for="signal"), action)() == 1
+    assert (unpaid.info().waits_for, caplog.text) == (None, "")
+
+
 @pytest.mark.parametrize("given", ["", " ", "paid", "signal:", ":paid", "step:bill", 17])
 def test_a_malformed_wait_is_refused_with_the_form_to_write(mq, given):
     with pytest.raises(InvalidInputError, match="write signal, sleep or gather, or with a name, signal:paid"):

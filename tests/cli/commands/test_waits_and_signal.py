@@ -50,6 +50,15 @@ def test_waits_are_counted_listed_and_cancelled(run_cli, mq, queue):
     assert ("waiting for 'sleep'" in cancelled.err, cancelled.lines) == (True, ["3 jobs cancelled"])
 
 
+def test_removing_by_text_skips_and_counts_jobs_that_match_only_by_their_wait(run_cli, mq):
+    orders(mq, "nap:1", "nap:2")
+    remove = ("jobs", "--text", "sleep", "--remove", "--yes")
+    answer = run_cli(*remove, "--json")
+    assert answer.json["jobs"] == 0
+    assert re.search(r"Skipping 2 jobs .* --waits-for", answer.err)
+    assert run_cli(*remove, "--waits-for", "sleep", "--json").json["jobs"] == 2
+
+
 def test_a_row_has_its_due_time_once_and_counts_attempts_without_wakings(run_cli, mq, queue):
     jobs = orders(mq, "signal", "retry")
     rows = {cells[0]: cells for cells in (re.split(" {2,}", line) for line in run_cli("jobs", queue).lines)}

@@ -49,6 +49,23 @@ class FoundJob(NamedTuple):
     state: State
 
 
+class Targets(NamedTuple):
+    """The jobs that an action will change."""
+
+    jobs: list[FoundJob]
+    skipped: int = 0
+    """How many more jobs have the search's text only in the name of their wait."""
+
+    def skipped_note(self, wait_filter: str) -> str:
+        """Explain `skipped`, if there are any. `wait_filter` is what the user knows `waits_for` as."""
+        if not self.skipped:
+            return ""
+        return (
+            f"Skipping {counted(self.skipped, 'job')} with the text only in the name of a wait. "
+            f"To include such jobs, use {wait_filter}."
+        )
+
+
 class Outcome(NamedTuple):
     """On how many of the chosen jobs an action has worked."""
 
@@ -73,7 +90,7 @@ def check_not_blank(what: str, value: str | None) -> None:
 
 def targets(
     queues: Sequence[str], query: Query, action: Action, most: int = sys.maxsize, progress: Progress | None = None
-) -> Plan[list[FoundJob]]:
+) -> Plan[Targets]:
     """List the matching jobs that an action applies to, so that their number is known before anything changes."""
     for what, value in (("error", query.error), ("text", query.text), *(("name", name) for name in query.names)):
         check_not_blank(what, value)
@@ -87,15 +104,18 @@ def targets(
         places = ("scheduled", "failing")
     search = Search(queues, replace(query, places=places), progress=progress)
     found: dict[tuple[str, str], State] = {}
+    skipped: set[tuple[str, str]] = set()
     while search.next and len(found) < most:
         for job in (yield from search.take(most - len(found), SCAN)):
             if only_retrying and (job.waits or not job.failures):
                 continue
             if action == "promote" and job.state is not State.SCHEDULED and job.due_ms is None:
                 continue
-            if job.id.startswith("JOB") and job.created_ms is not None:
+            if query.matches_only_by_wait(job):
+                skipped.add((job.queue, job.id))
+            elif job.id.startswith("JOB") and job.created_ms is not None:
                 found[job.queue, job.id] = job.state
-    return [FoundJob(queue, job_id, state) for (queue, job_id), state in found.items()]
+    return Targets([FoundJob(queue, job_id, state) for (queue, job_id), state in found.items()], len(skipped))
 
 
 def remarks(action: Action, chosen: Sequence[FoundJob], scope: Scope) -> Plan[list[str]]:

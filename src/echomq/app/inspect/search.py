@@ -108,6 +108,12 @@ class Query:
             return False
         return self.text is None or has_text(job, self.text, self.writer)
 
+    def matches_only_by_wait(self, job: JobView) -> bool:
+        """Whether a matching job has `text` only in the name of its wait, and `waits_for` did not ask for waits."""
+        if self.text is None or self.waits_for or not job.waits:
+            return False
+        return not has_text(job, self.text, self.writer, with_wait=False)
+
 
 class Search:
     """A search under way: queue by queue, and place by place in each. The completed jobs of all queues come last.

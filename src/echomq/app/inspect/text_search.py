@@ -27,9 +27,9 @@ def names_an_argument(text: str) -> bool:
     return _ARGUMENT.fullmatch(text.strip()) is not None
 
 
-def has_text(job: JobView, text: str, writer: ValueWriter) -> bool:
+def has_text(job: JobView, text: str, writer: ValueWriter, *, with_wait: bool = True) -> bool:
     """Look for a text, ignoring case. `name=value` must have the whole name and value; quotes may be left out."""
-    return bool(_finder(text)("\n".join(_shown(job, writer)).casefold()))
+    return bool(_finder(text)("\n".join(_shown(job, writer, with_wait)).casefold()))
 
 
 @lru_cache(maxsize=16)
@@ -43,10 +43,10 @@ def _finder(text: str) -> Callable[[str], object]:
     return lambda shown: text in shown or in_json in shown
 
 
-def _shown(job: JobView, writer: ValueWriter) -> Iterator[str]:
+def _shown(job: JobView, writer: ValueWriter, with_wait: bool) -> Iterator[str]:
     """Yield the job's texts after the mask, so that a search tells no more than a page."""
     yield from (job.id, job.own_id or "", job.last_error or "")
-    if job.waits:
+    if with_wait and job.waits:
         yield from (job.waits, job.waits.replace(":", " ", 1))
     if job.result and (writer.codecs or not job.result.startswith(CODED)):
         yield writer.result(Field(job.result_bytes, job.result))

@@ -276,9 +276,13 @@ def _change(
 ) -> tuple[Outcome, int]:
     """Ask, naming `which` jobs match, and then act. Return on how many it worked, and on how many it did not."""
     from echomq.app.inspect import actions
+    from echomq.cli import output
 
     with progress() as show:
-        chosen = conn.run(actions.targets(queues, query, action, limit or sys.maxsize, show))
+        targets = conn.run(actions.targets(queues, query, action, limit or sys.maxsize, show))
+    if targets.skipped:
+        output.warn(targets.skipped_note("--waits-for"))
+    chosen = targets.jobs
     if chosen and not yes:
         remarks = conn.run(actions.remarks(action, chosen, chosen_app.scope()))
         confirm(" ".join([_WORDS[action][0].format(which(chosen)), *remarks]), yes=False)
