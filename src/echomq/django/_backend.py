@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
-from functools import partial
+from functools import cache, partial
 from typing import Any, ParamSpec, TypeVar
 
 from django.apps import apps
@@ -89,9 +90,11 @@ class Backend(BaseTaskBackend):
         args, kwargs = as_json(args), as_json(kwargs)
         db, has_outbox = connections[DEFAULT_DB_ALIAS], self._options.outbox
         waits = self._options.enqueue_on_commit and db.in_atomic_block
-        if self._options.enqueue_on_commit and _misses_the_commit(db):
+        if waits and not db.settings_dict["AUTOCOMMIT"]:
             why = 'without AUTOCOMMIT, Django tells of no commit: turn it on, or set "enqueue_on_commit": False'
             raise misconfigured(self.alias, why)
+        if self._options.enqueue_on_commit and not (waits or has_outbox or _autocommits(db)):
+            _warn_once_of_manual_commits()
         is_eager = mq.backend.eager is not None
         call = self._call(task, mint() if (waits or is_eager) and not has_outbox else None, args, kwargs)
         job_id = add_to_outbox(db, call).id if has_outbox else call.options.id or call.enqueue().id
@@ -154,8 +157,14 @@ class Backend(BaseTaskBackend):
         return [checks.Error(why, hint='Add "echomq.django" to INSTALLED_APPS.', id="echomq.E001")]
 
 
-def _misses_the_commit(db: BaseDatabaseWrapper) -> bool:
-    """Whether the project commits by hand. Unlike `get_autocommit()`, this opens no connection."""
-    if db.in_atomic_block or db.connection is None:
-        return not db.settings_dict["AUTOCOMMIT"]
-    return not db.autocommit
+def _autocommits(db: BaseDatabaseWrapper) -> bool:
+    """Like `get_autocommit()`, but opens no connection."""
+    return bool(db.settings_dict["AUTOCOMMIT"]) if db.connection is None else db.autocommit
+
+
+@cache
+def _warn_once_of_manual_commits() -> None:
+    logging.getLogger("echomq").warning(
+        "autocommit is off, so tasks are sent at once, and a rollback does not take them back: "
+        "call enqueue() after commit(), or turn autocommit on and use transaction.atomic()"
+    )

@@ -15,6 +15,7 @@ from django.utils import timezone
 from echomq.app.inspect.jobs import AttemptInfo, JobInfo
 from echomq.app.jobs.generators import collecting
 from echomq.app.jobs.job_context import JobContext, check_return, current_job, ending_of, timeout_of
+from echomq.app.jobs.retry_snooze_discard import Discard
 from echomq.app.payload.depends import signature_of
 from echomq.django._app import mq, sender_of_signals
 from echomq.django._framework import base, signals
@@ -61,7 +62,12 @@ class _Run:
         if self._job.cancelled and (late := timeout_of(self._job)) is not None:
             raise late  # the worker has failed this attempt already
         check_return(self._job)
-        value = as_stored(value)
+        try:
+            value = as_stored(value)
+        except (TypeError, ValueError, RecursionError) as error:
+            if self._job.will_retry(error):  # a retry would repeat work that is finished
+                raise Discard(f"the task's return value cannot be stored: {error}") from error
+            raise
         update(self.result, status=base.TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
         return value
 

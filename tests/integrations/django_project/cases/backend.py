@@ -137,6 +137,13 @@ class Results(Committing):
         assert [refreshed(each).status for each in results] == ["FAILED"] * 2
         assert "ValueError: Out of range float values" in results[0].errors[0].traceback
 
+    def test_a_task_is_not_retried_because_of_its_return_value(self):
+        for kind in ("nan", "surrogate", "object"):
+            result = tasks.returns_no_valid_json_with_retries.enqueue(kind)
+            drain()
+            assert (refreshed(result).status, result.attempts) == ("FAILED", 1)
+            assert "return value cannot be stored" in result.errors[0].traceback
+
     def test_enqueue_can_be_a_step(self):
         for sender, steps in ((tasks.sends_as_steps, 2), (tasks.asends_as_a_step, 1)):
             tasks.ran.clear()
@@ -435,14 +442,18 @@ class Commit(Committing):
             tasks.query.enqueue()
             assert len(mq.enqueued()) == 2
 
-    def test_without_autocommit_a_task_is_refused_since_it_would_outlive_a_rollback(self):
+    def test_without_autocommit_a_task_is_sent_at_once_with_one_warning(self):
         transaction.set_autocommit(False)
         self.addCleanup(transaction.set_autocommit, True)
-        with pytest.raises(ImproperlyConfigured, match="AUTOCOMMIT"):
+        with with_options(enqueue_on_commit=False), self.assertNoLogs("echomq", "WARNING"):
             tasks.echo.enqueue(1)
-        with with_options(enqueue_on_commit=False):
-            tasks.echo.enqueue(1)
-        assert len(mq.enqueued()) == 1
+        with self.assertLogs("echomq", "WARNING") as logs:
+            tasks.echo.enqueue(2)
+            with mock.patch.dict(connection.settings_dict, AUTOCOMMIT=False):
+                tasks.echo.enqueue(3)
+        assert len(mq.enqueued()) == 3
+        (warning,) = logs.output
+        assert "autocommit is off" in warning
 
     def test_without_autocommit_in_the_settings_an_atomic_block_does_not_help(self):
         with transaction.atomic(), mock.patch.dict(connection.settings_dict, AUTOCOMMIT=False):

@@ -158,7 +158,12 @@ def raises(how):
 
 @task
 def returns_no_valid_json(kind):
-    return {"nan": {"mean": float("nan")}, "surrogate": ["\ud800"]}[kind]
+    return {"nan": {"mean": float("nan")}, "surrogate": ["\ud800"], "object": object()}[kind]
+
+
+@task(max_attempts=3)
+def returns_no_valid_json_with_retries(kind):
+    return returns_no_valid_json.call(kind)
 
 
 @task
