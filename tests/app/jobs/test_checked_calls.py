@@ -52,12 +52,11 @@ def test_a_function_in_the_place_of_the_name_says_what_to_write(mq: EchoMQ) -> N
 
 
 FORGOTTEN = {
-    "astep": lambda job, _: job.astep("s", asyncio.sleep, 0),
-    "asleep": lambda job, _: job.asleep("nap", days=3),
-    "areceive": lambda job, _: job.areceive(PAID, timeout=5),
-    "agather": lambda job, _: job.agather("g", []),
-    "acursor": lambda job, _: job.acursor("other", 0),
-    "asave": lambda _, done: done.asave(1),
+    "astep": lambda job: job.astep("s", asyncio.sleep, 0),
+    "asleep": lambda job: job.asleep("nap", days=3),
+    "areceive": lambda job: job.areceive(PAID, timeout=5),
+    "agather": lambda job: job.agather("g", []),
+    "acursor": lambda job: job.acursor("other", 0),
 }
 
 
@@ -66,18 +65,49 @@ def test_a_forgotten_await_fails_the_run_before_its_next_step(mq: EchoMQ, name: 
     @mq.job(name="work")
     async def work() -> None:
         job = current_job()
-        FORGOTTEN[name](job, await job.acursor("c", 0))
+        FORGOTTEN[name](job)
         await job.astep("ship", asyncio.sleep, 0)
 
     job = work.enqueue()
     burst(mq)
     info = job.info()
     assert (info.state, info.failures, entries(job)) == (State.SCHEDULED, 1, set())
-    assert re.match(rf"InvalidInputError: {name}\(('\w+'|1), \.\.\.\) was never awaited", info.error or "")
+    assert re.match(rf"InvalidInputError: {name}\('\w+', \.\.\.\) was never awaited", info.error or "")
+
+
+@pytest.mark.parametrize("name", FORGOTTEN)
+def test_a_forgotten_await_noticed_at_the_return_is_not_retried(mq: EchoMQ, name: str) -> None:
+    @mq.job(name="work", max_attempts=4)
+    async def work() -> None:
+        FORGOTTEN[name](current_job())
+
+    job = work.enqueue()
+    burst(mq)
+    assert re.search(rf"{name}\(.*\) was never awaited", death(job))
+    assert job.info().attempts == 1
+
+
+@pytest.mark.parametrize("has_later_step", [False, True])
+def test_an_unawaited_asave_logs_one_warning_and_the_job_completes(mq: EchoMQ, caplog, has_later_step: bool) -> None:
+    mailed = []
+
+    @mq.job(name="work")
+    async def work() -> None:
+        done = await current_job().acursor("users", 0)
+        for user in (1, 2, 3):
+            mailed.append(user)
+            done.asave(user)
+        if has_later_step:
+            await current_job().astep("report", asyncio.sleep, 0)
+
+    job = work.enqueue()
+    burst(mq)
+    assert (job.state(), mailed) == (State.COMPLETED, [1, 2, 3])
+    assert caplog.text.count(f"{job.id}: asave() was never awaited") == 1
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_one_that_is_kept_in_a_variable_fails_the_run_at_its_end(mq: EchoMQ, is_async: bool) -> None:
+def test_an_unawaited_call_kept_in_a_variable_makes_the_job_dead(mq: EchoMQ, is_async: bool) -> None:
     def plain() -> bool:
         paid = current_job().areceive(PAID, timeout=5)
         return paid is not None
@@ -87,7 +117,7 @@ def test_one_that_is_kept_in_a_variable_fails_the_run_at_its_end(mq: EchoMQ, is_
         await current_job().astep("ship", asyncio.sleep, 0)
         return paid is not None
 
-    job = mq.job(name="work", max_attempts=1)(awaited if is_async else plain).enqueue()
+    job = mq.job(name="work")(awaited if is_async else plain).enqueue()
     burst(mq)
     assert "areceive('paid', ...) was never awaited" in death(job)
 

@@ -165,7 +165,8 @@ def test_an_error_hook_may_still_run_a_step(mq: EchoMQ) -> None:
     assert entries(job) == {"step:report"}
 
 
-def test_an_error_hook_hears_that_a_run_which_a_step_has_failed_was_the_last(mq: EchoMQ) -> None:
+@pytest.mark.parametrize(("has_later_step", "expected"), [(True, [True, False]), (False, [False])])
+def test_an_error_hook_knows_whether_a_missing_await_is_retried(mq: EchoMQ, has_later_step, expected) -> None:
     answers = list[bool]()
 
     class Ask(Middleware):
@@ -175,12 +176,14 @@ def test_an_error_hook_hears_that_a_run_which_a_step_has_failed_was_the_last(mq:
     @mq.job(name="work", max_attempts=2, backoff=0)
     def work() -> None:
         current_job().asleep("nap", 5)
+        if has_later_step:
+            current_job().step("ship", int)
 
     mq.middleware(Ask)
     work.enqueue()
     with pytest.warns(RuntimeWarning, match="never awaited"):
         burst(mq)
-    assert answers == [True, False]
+    assert answers == expected
 
 
 DEATHS = {

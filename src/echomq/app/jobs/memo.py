@@ -97,7 +97,7 @@ class Memo:
         raise Discard(reason)
 
     def expect_await(self, coroutine: CoroutineType[Any, Any, object], subject: object) -> None:
-        """Fail the run if the job never awaits this call. `subject` is its first argument."""
+        """Report it if the job never awaits this call. `subject` is its first argument."""
         self._state.expect_await((coroutine, subject))
 
     def _check_may_begin(self) -> None:

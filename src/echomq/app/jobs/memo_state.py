@@ -82,6 +82,7 @@ class MemoState:
         self._failure: object = None
         self._new_calls: deque[_Call] = deque()
         self._kept_calls: list[_Call] = []
+        self._has_warned_of_asave = False
 
     @property
     def age_ms(self) -> int:
@@ -97,11 +98,11 @@ class MemoState:
     # A forgotten `await`
 
     def expect_await(self, call: _Call) -> None:
-        """Fail the run if the job never starts this coroutine."""
+        """Report a missing `await` if the job never starts this coroutine."""
         self._new_calls.append(call)
 
     def notice_dropped_calls(self) -> None:
-        """Fail the run if it has dropped a coroutine without starting it. One that it keeps may yet be awaited."""
+        """Report the coroutines that the run has dropped without starting. One that it keeps may yet be awaited."""
         while self._new_calls:
             try:
                 coroutine, subject = self._new_calls.popleft()
@@ -111,7 +112,7 @@ class MemoState:
                 method, reference = coroutine.__name__, weakref.ref(coroutine)
                 del coroutine
                 if (kept := reference()) is None:
-                    self._fail_for_missing_await(method, subject)
+                    self._report_missing_await(method, subject, has_returned=False)
                 else:
                     self._kept_calls.append((kept, subject))
 
@@ -119,11 +120,23 @@ class MemoState:
         """Whether it has not started. A recorded step is excused: it may be the argument of a step that is skipped."""
         return is_unstarted(coroutine) and not (coroutine.__name__ == "astep" and f"step:{subject}" in self.entries)
 
-    def _fail_for_missing_await(self, method: str, subject: object) -> None:
-        """Fail the run with an error that names the call, since no traceback leads to it."""
-        if self.ending is None:
+    def _report_missing_await(self, method: str, subject: object, *, has_returned: bool) -> None:
+        """Fail the run with an error that names the call, since no traceback leads to it.
+
+        A function that has returned is not retried, which would repeat its work. A cursor that was not saved matters
+        only to a later run, so `asave` gets a warning instead.
+        """
+        if method == "asave":
+            if not self._has_warned_of_asave:
+                self._has_warned_of_asave = True
+                _log.warning("%s: asave() was never awaited, so it saved nothing: write await before it", self._id)
+        elif self.ending is None:
             call = f"{method}({subject.name if isinstance(subject, Signal) else subject!r:.200}, ...)"
-            self.ending = InvalidInputError(f"{call} was never awaited, so it did nothing: write await before it")
+            message = f"{call} was never awaited, so it did nothing: write await before it"
+            if has_returned:
+                self.death = self.death or message
+            else:
+                self.ending = InvalidInputError(message)
 
     # The end of the job's function
 
@@ -131,7 +144,7 @@ class MemoState:
         """Raise if the run must not succeed, although its function has returned."""
         for coroutine, subject in (*self._kept_calls, *self._new_calls):
             if self._is_unawaited(coroutine, subject):
-                self._fail_for_missing_await(coroutine.__name__, subject)
+                self._report_missing_await(coroutine.__name__, subject, has_returned=True)
         self._function_ended()
         if self.death is not None:
             raise Discard(self.death)
