@@ -14,11 +14,11 @@ from pathlib import Path
 import pytest
 
 from support.postgres import find_programs
-from support.servers import chosen, find_binary
+from support.requirements import require_compiler, require_linux
+from support.servers import chosen, find_binary, wait_until
 from support.subprocesses import python
 
 PEERS = Path(__file__).parent.parent / "bench" / "peers"
-needs_cc = pytest.mark.skipif(not shutil.which("cc"), reason="the relay needs a C compiler")
 
 
 @pytest.fixture(autouse=True)
@@ -31,28 +31,36 @@ def test_a_round_sends_and_runs_every_job_once(tmp_path: Path) -> None:
     import measures
     from contestant import Contestant
 
+    require_linux("the processor times in /proc")
     log = tmp_path / "log"
     ours = Contestant("ours", "ours", Path(sys.executable), str(find_binary(chosen())), log)
     drained = measures.drain(ours, 300, concurrency=10)
     assert (drained["lost"], drained["repeated"]) == (0, 0), log.read_text()
 
 
-def test_the_everyday_job_runs_under_the_command_and_keeps_its_results(tmp_path: Path) -> None:
+def test_the_everyday_job_runs_under_the_command_and_keeps_its_results(tmp_path: Path, monkeypatch) -> None:
     import measures
-    from contestant import Contestant
+    from contestant import Contestant, Server
 
+    def once_all_are_stored(server: Server, count=Server.expiring) -> int:
+        wait_until(lambda: count(server) >= 300, what="every result is stored")
+        return count(server)
+
+    monkeypatch.setattr(Server, "expiring", once_all_are_stored)
+    require_linux("the processor times in /proc")
     log = tmp_path / "log"
     ours = Contestant("ours", "ours", Path(sys.executable), str(find_binary(chosen())), log)
     drained = measures.everyday(ours, 300, kind="async")
     assert (drained["lost"], drained["repeated"]) == (0, 0), log.read_text()
-    assert drained["results"] > 200  # the last ones may still be on their way
+    assert drained["without a result"] == 0
 
 
-@needs_cc
 def test_a_worker_at_a_distance_runs_jobs_that_wait(tmp_path: Path) -> None:
     import measures
     from contestant import Contestant
 
+    require_compiler()
+    require_linux("the processor times in /proc")
     log = tmp_path / "log"
     ours = Contestant("ours", "ours", Path(sys.executable), str(find_binary(chosen())), log)
     drained = measures.everyday(ours, 100, concurrency=2, wait_ms=5, round_trip_ms=1)
@@ -61,8 +69,9 @@ def test_a_worker_at_a_distance_runs_jobs_that_wait(tmp_path: Path) -> None:
     assert drained["rate"] < 600  # two slots of 5 ms make 400 a second, and timers tell only milliseconds
 
 
-@needs_cc
 def test_the_relay_passes_bytes_on_and_ends_with_its_parent() -> None:
+    require_linux("prctl")
+    require_compiler()
     program = "import sys, relay\nwith relay.relayed(int(sys.argv[1]), 1) as port: print(port, flush=True); input()"
     with socket.create_server(("127.0.0.1", 0)) as server:
         words = [sys.executable, "-c", program, str(server.getsockname()[1])]
@@ -82,6 +91,7 @@ def test_the_relay_passes_bytes_on_and_ends_with_its_parent() -> None:
 @pytest.mark.parametrize(("program", "verdicts"), [("batches", 1), ("streams", 4)])
 def test_a_program_with_goals_comes_to_its_verdicts(program: str, verdicts: int) -> None:
     """At this scale, and beside other tests, they may be either."""
+    require_linux("prctl and /proc")
     if program == "batches" and find_programs() is None:
         pytest.skip("bench/batches.py was not run: no PostgreSQL here")
     done = python(str(PEERS), "--only", program, "--scale", "0.02")
@@ -157,6 +167,7 @@ def test_a_whole_run_is_written_into_the_pages(tmp_path: Path, monkeypatch: pyte
     from contestant import Contestant
     from rows import LIBRARIES, ROWS
 
+    require_linux("/proc/cpuinfo")
     (tmp_path / "docs" / "pictures").mkdir(parents=True)
     (tmp_path / "bench").mkdir()
     for page in ("README.md", "bench/README.md", "docs/performance.md"):

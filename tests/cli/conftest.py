@@ -90,9 +90,10 @@ def run_cli(cli_server: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.
 
 @pytest.fixture
 def quick_demo(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Shorten the waits of a demo that runs in this process."""
+    """Shorten the waits of a demo that runs in this process, and keep it from giving up on a slow worker."""
     monkeypatch.setattr("echomq.cli.demo.run.AHEAD_MS", 200)
     monkeypatch.setattr("echomq.cli.demo.run.OCCURRENCES", 1)
+    monkeypatch.setattr("echomq.cli.demo.run.STALL_S", 3_600)
 
 
 class QueueFixture:

@@ -5,14 +5,16 @@ The rest of their families run too, since they cover the most closely related ru
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
 import pytest
 
 from conformance.breaks import BREAKS, Break, damage
-from echomq.conformance import ScenarioStatus, choose, every, run
+from conformance.limits import WAITS
+from echomq.conformance import Scenario, ScenarioStatus, choose, every, run
+from echomq.conformance.scenario_queue import WAIT_S
 from echomq.conformance.server_under_test import ServerUnderTest
 from echomq.identity import minter
 from echomq.protocol.call import Call, Plan
@@ -120,8 +122,17 @@ CLIENTS = [
 def failing(server: Server, wanted: set[str], **options: Any) -> set[str]:
     """Run the families of the wanted scenarios and return the names of those that fail."""
     families = {each.act.__module__ for each in choose(sorted(wanted))}
+
+    def scenarios() -> Iterator[Scenario]:
+        for each in every():
+            if each.act.__module__ in families:
+                with pytest.MonkeyPatch.context() as patch:
+                    for limit in WAITS if each.name in wanted else ():  # it may wait in vain
+                        patch.setattr(f"echomq.conformance.{limit}", WAIT_S)
+                    yield each
+
     with ServerUnderTest(server.url, **options) as target:
-        results = list(run(target, [each for each in every() if each.act.__module__ in families]))
+        results = list(run(target, scenarios()))
     with server.client() as client:
         assert {key for key in all_keys(client) if key.startswith("emq:")} == set()
     return {result.name for result in results if result.status is ScenarioStatus.FAIL}

@@ -8,6 +8,7 @@ import pytest
 
 from echomq.conformance import ScenarioStatus, choose, every, run
 from echomq.conformance.server_under_test import ServerUnderTest
+from echomq.wire.module_file import find_module
 from support.deployments.cluster import ClusterServers
 from support.deployments.managed import RENAMED
 from support.deployments.nodes import Deployment
@@ -22,6 +23,7 @@ def passes(servers: Deployment) -> None:
         results = list(run(target, every()))
     assert {each.name: each.seen for each in results if each.status is ScenarioStatus.FAIL} == {}
     lacks = () if servers.kind is Kind.VALKEY else ("native_lock_field", "native_lock_refuses")
+    lacks += () if find_module() else ("wires_agree",)
     assert {each.name for each in results if each.status is ScenarioStatus.SKIP} == set(lacks)
     assert [key for node in servers.primaries for key in node.execute("KEYS", "emq:*")] == []
 

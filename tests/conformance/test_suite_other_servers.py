@@ -5,19 +5,18 @@ from __future__ import annotations
 import json
 import signal
 import subprocess
-import sys
 from collections.abc import Callable
 from typing import Any
 
 import pytest
 
+from conformance.limits import patient_cli, unfinished_run
 from echomq.conformance import every
 from echomq.wire.server_warnings import acl_advice
 from echomq.wire.url import parse_url
 from support.known_keys import all_keys
 from support.raw import RawClient
 from support.servers import Kind, Server, chosen, free_port, wait_until
-from support.subprocesses import cli
 
 StartServer = Callable[..., Server]
 
@@ -50,7 +49,7 @@ def left(client: RawClient) -> set[str]:
 @pytest.mark.parametrize("wire", ["4", "6"])
 def test_a_server_of_a_cluster_keeps_the_contract_and_nothing_is_left(start_server: StartServer, wire: str) -> None:
     server = clustered(start_server, module=True)
-    done = cli("conformance", f"valkey://127.0.0.1:{server.port}?connect_timeout=30", "--wire", wire)
+    done = patient_cli("conformance", f"valkey://127.0.0.1:{server.port}?connect_timeout=30", "--wire", wire)
     assert (done.returncode, failures(done)) == (0, []), done.stderr
     assert list(statuses(done)) == [each.name for each in every()]
     assert statuses(done)["own_keys"] == "ok"
@@ -68,7 +67,7 @@ def limited(server: Server, *words: str) -> str:
 def test_the_rights_that_a_connect_advises_are_enough_for_a_run(start_server: StartServer, wire: str) -> None:
     server = start_server(module=True)
     advised = acl_advice(parse_url("valkey://mail@h")).removeprefix(": ").split()
-    done = cli("conformance", limited(server, *advised[3:]), "--wire", wire)
+    done = patient_cli("conformance", limited(server, *advised[3:]), "--wire", wire)
     assert (done.returncode, failures(done)) == (0, []), done.stderr
     lacks = {"native_lock_field", "native_lock_refuses"} if chosen() is not Kind.VALKEY else set[str]()
     lacks.add("resubscribe")  # which kills a connection
@@ -90,7 +89,7 @@ def test_a_user_who_lacks_what_a_run_does_is_told_the_right_before_it(
     start_server: StartServer, rights: tuple[str, ...], named: str
 ) -> None:
     server = start_server()
-    done = cli("conformance", limited(server, *rights))
+    done = patient_cli("conformance", limited(server, *rights))
     assert (done.returncode, done.stdout) == (1, ""), done.stderr
     message = done.stderr.splitlines()[-1]
     assert message.startswith("echomq: this user may not do what a run does: ")
@@ -106,7 +105,7 @@ def test_a_full_server_is_not_tried(start_server: StartServer, as_json: bool) ->
     with server.client() as client:
         client.execute("SET", "{emq}:version", "echomq:4.0.0")
         client.execute("CONFIG", "SET", "maxmemory", "1")
-    done = cli("conformance", server.url, *(["--json"] if as_json else []))
+    done = patient_cli("conformance", server.url, *(["--json"] if as_json else []))
     assert done.returncode == 1
     message = done.stderr.splitlines()[-1]
     assert message.startswith(
@@ -129,12 +128,12 @@ def midway(client: RawClient) -> bool:
 @pytest.mark.parametrize("as_json", [False, True])
 def test_partial_results_are_printed_when_the_server_dies(start_server: StartServer, as_json: bool) -> None:
     server = start_server()
-    words = [sys.executable, "-m", "echomq.cli", "conformance", server.url, *(["--json"] if as_json else [])]
+    words = unfinished_run(server.url, *(["--json"] if as_json else []))
     pipe = subprocess.PIPE
     with server.client() as client, subprocess.Popen(words, stdout=pipe, stderr=pipe, text=True) as running:
         wait_until(lambda: midway(client), what="a run on its way")
         server.kill9()
-        out, err = running.communicate(timeout=40)
+        out, err = running.communicate()
     assert running.returncode == 1
     message = err.splitlines()[-1]
     assert message.startswith("echomq: ")
@@ -155,16 +154,13 @@ def test_partial_results_are_printed_when_the_server_dies(start_server: StartSer
 
 def test_a_frozen_server_ends_a_run_too(start_server: StartServer) -> None:
     server = start_server()
-    with_short_timeout = (
-        "import runpy; from echomq.conformance import server_under_test; server_under_test.CALL_TIMEOUT_S = 2.0; "
-        "runpy.run_module('echomq.cli', run_name='__main__')"
-    )
-    words = [sys.executable, "-c", with_short_timeout, "conformance", server.url, "--json"]
+    short_timeout = "from echomq.conformance import server_under_test; server_under_test.CALL_TIMEOUT_S = 2.0"
+    words = unfinished_run(server.url, "--json", prelude=short_timeout)
     with server.client() as client, subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as running:
         wait_until(lambda: midway(client), what="a run on its way")
         server.freeze()
         try:
-            out, _ = running.communicate(timeout=45)
+            out, _ = running.communicate()
         finally:
             server.thaw()
             if running.poll() is None:

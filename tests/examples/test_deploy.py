@@ -80,7 +80,8 @@ def test_the_probes_see_the_worker_and_only_a_missing_one_is_restarted(
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="this machine has no systemd")
 def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     unit = tmp_path / "shop-worker.service"
-    unit.write_text((DEPLOY / unit.name).read_text().replace("/srv/shop/.venv/bin", str(BIN)))
+    (programs := tmp_path / "bin").symlink_to(BIN)  # the checkout's path may have a space
+    unit.write_text((DEPLOY / unit.name).read_text().replace("/srv/shop/.venv/bin", str(programs)))
     done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
     assert done.returncode == 0
     assert unit.name not in done.stderr

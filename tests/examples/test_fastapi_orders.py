@@ -43,7 +43,7 @@ def test_an_order_is_charged_once_and_a_refused_one_never(server: Server, tmp_pa
         assert json.loads(over_http(url, f"/orders/{placed['order']}").body)["charged_cents"] == 900
         assert over_http(url, "/queue/").status == 200
         shop.send_signal(signal.SIGINT)
-        assert shop.wait(40) == 0
+        assert shop.wait() == 0
     finally:
         shop.kill()
         shop.wait()

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Callable
+from unittest import mock
 
 import pytest
 from prometheus_client import CollectorRegistry, generate_latest
@@ -15,6 +15,7 @@ from echomq import EchoMQ, InvalidInputError, admin, jobs, mint
 from echomq.prometheus import Collector
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import history
+from echomq.wire import Connector
 from support.apps import burst
 from support.deployments.cluster import ClusterServers
 from support.servers import Server, wait_until
@@ -127,9 +128,9 @@ def test_without_a_server_it_says_only_that_and_logs_it_once(
         scrape = scraper(mq)
         assert scrape()["jobs", "mail", "pending"] == 1
         server.kill9()
-        began = time.monotonic()
-        assert [scrape() for _ in range(10)] == [DOWN] * 10
-        assert time.monotonic() - began < 30  # ten waits of even a connector's default would take 50
+        with mock.patch("echomq.integrations.prometheus.Connector", wraps=Connector) as connector:
+            assert [scrape() for _ in range(10)] == [DOWN] * 10
+        assert [call.args[1].patience for call in connector.call_args_list] == [0] * 10
         server.start()
         assert scrape()["up",] == 1
     assert [each.levelno for each in caplog.records if each.name == "echomq.prometheus"] == [logging.WARNING]

@@ -6,17 +6,16 @@ from collections.abc import Iterator
 
 import pytest
 
-from echomq.wire.module_file import find_module
 from support.call_runner import Scene
 from support.native import NativeRunner, Pair
+from support.requirements import require_module
 from support.servers import Kind, Server, available
 
 
 @pytest.fixture(scope="session", params=available(), ids=str)
 def kind(request: pytest.FixtureRequest) -> Kind:
     """Each kind of server in turn."""
-    if find_module() is None:
-        pytest.skip("the native module is not built here: make native")
+    require_module()
     chosen: Kind = request.param
     return chosen
 

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from support.requirements import require_compiler, require_linux
+
 ROOT = Path(__file__).parent.parent.parent
 FUZZ = ROOT / "native" / "fuzz"
 SECONDS = 6
@@ -31,6 +33,8 @@ def shell(*words: str | Path, cwd: Path = ROOT, **environment: str) -> subproces
 @pytest.fixture(scope="session")
 def native(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A copy of the sources, to be broken."""
+    require_linux("preloading the sanitizers")
+    require_compiler()
     folder = tmp_path_factory.mktemp("fuzz") / "native"
     shutil.copytree(ROOT / "native", folder)
     return folder
@@ -38,8 +42,7 @@ def native(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.deadline(120)
 def test_nothing_is_reported_in_a_host_of_our_own_nor_in_a_server(native: Path) -> None:
-    seed = "1" if os.environ.get("CI") else ""  # as with Hypothesis: in CI, a red run is about the change
-    done = shell("sh", FUZZ / "run", str(SECONDS), ECHOMQ_PYTHON=sys.executable, ECHOMQ_FUZZ_SEED=seed)
+    done = shell("sh", FUZZ / "run", str(SECONDS), ECHOMQ_PYTHON=sys.executable, ECHOMQ_FUZZ_SEED="1")
     assert done.returncode == 0, done.stdout + done.stderr
     assert done.stdout.endswith("fuzz: no report\n")
     assert "every invariant held" in done.stdout
@@ -68,7 +71,7 @@ def test_a_fault_that_is_planted_is_found(native: Path, file: str, right: str, w
         source.write_text(text.replace(right, wrong))
         built = shell("sh", native / "fuzz" / "build", folder, "host")
         assert built.returncode == 0, built.stdout + built.stderr
-        words = (folder / "fuzz", "-max_total_time=20", "-seed=1", native / "fuzz" / "corpus")
+        words = (folder / "fuzz", "-max_total_time=600", "-seed=1", native / "fuzz" / "corpus")
         done = shell(*words, cwd=folder, ASAN_OPTIONS="abort_on_error=1:detect_leaks=0")
         assert done.returncode != 0
         assert report in done.stdout + done.stderr

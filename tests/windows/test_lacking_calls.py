@@ -44,7 +44,7 @@ for module, names in {
     "ITIMER_PROF alarm setitimer getitimer siginterrupt pthread_sigmask sigwait",
 }.items():
     for name in names.split():
-        delattr(module, name)
+        vars(module).pop(name, None)  # macOS lacks some of them too
 sys.stdout.reconfigure(encoding="cp1252")
 
 from echomq import *

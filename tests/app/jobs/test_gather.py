@@ -172,17 +172,15 @@ def test_a_renamed_gather_is_woken_whatever_the_children_of_the_old_one_do(mq: E
 
     @mq.job(name="book")
     def book() -> None:
-        current_job().gather(
-            name[0], [page.after(seconds).s(1) for seconds in ((10, 600) if name == ["old"] else (20,))]
-        )
+        current_job().gather(name[0], [page.after(minutes=n).s(1) for n in ((5, 600) if name == ["old"] else (10,))])
 
     job = book.enqueue()
     burst(mq)
     name[0] = "new"
     job.promote()
     burst(mq)
-    after(mq, seconds=10)
-    after(mq, seconds=10)
+    after(mq, minutes=5)
+    after(mq, minutes=5)  # still before a gather looks again by itself
     assert job.state() is State.COMPLETED
 
 
@@ -223,7 +221,8 @@ def test_a_child_is_sent_like_any_job_with_hooks_and_events(mq: EchoMQ) -> None:
     assert len([step for step in steps if isinstance(step, Added)]) == 1
 
 
-def test_a_full_server_puts_a_gather_off_without_a_failure(start_server, queue: str) -> None:
+def test_a_full_server_puts_a_gather_off_without_a_failure(start_server, queue: str, monkeypatch) -> None:
+    monkeypatch.setattr("echomq.app.jobs.gather._FULL_AGAIN_MS", 600_000)
     server, ran = start_server(), list[int]()
     with EchoMQ(server.url, default_queue=queue) as mq:
         page = pages(mq, ran)
@@ -236,5 +235,5 @@ def test_a_full_server_puts_a_gather_off_without_a_failure(start_server, queue: 
         job = gatherer(mq, calls, max_attempts=1).enqueue()
         burst(mq)
         assert (job.state(), ran) == (State.SCHEDULED, [])
-        after(mq, seconds=5)
+        after(mq, minutes=10)
         assert (job.get(0), ran, mq.run(metrics.counts(queue)).failed) == ([1], [1], 0)

@@ -84,14 +84,14 @@ def test_other_calls_get_the_results_by_position_with_a_warning(mq: EchoMQ, capl
 
 def test_a_record_without_fingerprints_is_paired_by_position(mq: EchoMQ, caplog) -> None:
     echo = echo_job(mq)
-    job = reversing(mq, lambda _: [echo.after(5).s(n) for n in range(3)])
+    job = reversing(mq, lambda _: [echo.after(minutes=10).s(n) for n in range(3)])
     burst(mq)
     assert [each.name for each in job.info().steps or ()] == ["all"]
     (field,) = [f"m:{each}" for each in entries(job) - {"gather:all", "sent:all"}]
     key, size = keys(job.queue).job(job.id), len(row(job)[field].partition(b" ")[2])
     mq.connection().execute("HDEL", key, field)
     mq.connection().execute("HINCRBY", key, "memo_size", -size)
-    after(mq, seconds=5)
+    after(mq, minutes=10)
     assert ([each[0] for each in job.get(0)], "by position" in caplog.text) == ([2, 1, 0], False)
 
 

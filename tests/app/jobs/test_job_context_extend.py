@@ -11,6 +11,7 @@ import pytest
 
 from echomq import Cancelled, EchoMQ, InvalidInputError, State, Worker, current_job, metrics
 from support.apps import burst, state_is
+from support.consumer_scene import until
 from support.servers import wait_until
 
 SHORT = timedelta(milliseconds=100)
@@ -34,7 +35,7 @@ def test_a_coroutine_goes_on_past_its_first_deadline(mq: EchoMQ, may_time_out: t
     async def work() -> None:
         job = current_job()
         before = job.deadline
-        after = job.extend(seconds=30)
+        after = job.extend(hours=1)
         assert before is not None
         assert after is not None
         seen.append(after - before)
@@ -43,14 +44,14 @@ def test_a_coroutine_goes_on_past_its_first_deadline(mq: EchoMQ, may_time_out: t
 
     job = work.enqueue()
     burst(mq)
-    assert (seen, job.state()) == ([timedelta(seconds=30), True], State.COMPLETED)
+    assert (seen, job.state()) == ([timedelta(hours=1), True], State.COMPLETED)
 
 
 def test_a_coroutine_is_extended_from_a_thread_of_its_own(mq: EchoMQ, may_time_out: threading.Event) -> None:
     @mq.job(timeout=SHORT)
     async def work() -> None:
         job = current_job()
-        await asyncio.to_thread(job.extend, timedelta(seconds=30))
+        await asyncio.to_thread(job.extend, timedelta(hours=1))
         await asyncio.to_thread(outlive, may_time_out)
 
     job = work.enqueue()
@@ -62,7 +63,7 @@ def test_a_plain_function_goes_on_past_its_first_deadline(mq: EchoMQ, may_time_o
     @mq.job(timeout=SHORT)
     def work() -> None:
         job = current_job()
-        job.extend(seconds=30)
+        job.extend(hours=1)
         outlive(may_time_out)
         job.raise_if_cancelled()
 
@@ -149,7 +150,7 @@ def test_a_job_that_is_cancelled_gets_no_more_time(mq: EchoMQ) -> None:
     async def serve() -> None:
         worker = Worker(mq)
         serving = asyncio.ensure_future(worker.serve())
-        await asyncio.to_thread(ready.wait)
+        await until(ready.is_set)
         await job.acancel("not wanted")
         await state_is(job, State.DEAD)
         worker.stop()

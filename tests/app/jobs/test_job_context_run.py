@@ -47,6 +47,7 @@ class Foresight(Middleware):
         (None, {"max_attempts": 2, "timeout": 0.01, "discard_on": TimeoutError}, False),
     ],
 )
+@pytest.mark.usefixtures("patient_unwinding")
 def test_will_retry_says_what_then_happens(mq: EchoMQ, error, options, again) -> None:
     mq.middleware(foresight := Foresight())
 
@@ -61,6 +62,7 @@ def test_will_retry_says_what_then_happens(mq: EchoMQ, error, options, again) ->
     assert (foresight.said, job.state()) == ([again], State.SCHEDULED if again else State.DEAD)
 
 
+@pytest.mark.usefixtures("patient_unwinding")
 async def test_a_cancelled_job_will_not_retry_but_one_that_is_handed_back_will(mq: EchoMQ, working) -> None:
     mq.middleware(foresight := Foresight())
     started = []
@@ -101,6 +103,7 @@ def test_a_run_has_timed_out_when_the_worker_says_so_whatever_the_wall_clock_doe
     assert (said, job.state()) == ([False], State.DEAD)
 
 
+@pytest.mark.usefixtures("patient_unwinding")
 async def test_whatever_a_job_raises_after_it_is_handed_back_it_will_run_again(mq: EchoMQ, working) -> None:
     mq.middleware(foresight := Foresight())
     started, stopped = [], threading.Event()

@@ -15,6 +15,9 @@ from echomq import EchoMQ, Signal, State, Worker, admin, audit, current_job, job
 from echomq.app.jobs import memo as run_memo
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import memo
+from echomq.protocol.verbs.lapses import recover
+from echomq.runtime.lease_keeper import LeaseKeeper
+from echomq.runtime.maintenance.lapse_sweep import LapseSweep
 from support.apps import burst, state_is
 from support.consumer_scene import until
 from support.deployments.cluster import ClusterServers
@@ -113,11 +116,24 @@ def test_a_stopping_worker_lets_a_job_finish_its_clean_up(mq: EchoMQ) -> None:
     assert (job.state(), entries(job)) == (State.DEAD, {"step:refund", "step:return"})
 
 
+@pytest.fixture
+def no_renewals(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep workers from renewing a lease that the test has ended."""
+    monkeypatch.setattr(LeaseKeeper, "_keep", lambda *_: None)
+
+
+@pytest.fixture
+def no_sweeps(monkeypatch: pytest.MonkeyPatch, queue: str) -> None:
+    """Keep workers from recovering or extending a lease that the test has ended: they sweep an empty queue."""
+    monkeypatch.setattr(LapseSweep, "call", lambda _: recover(f"{queue}-empty", max_stalled=1))
+
+
 def lose_lease(mq: EchoMQ) -> None:
     job = current_job()
     mq.connection().execute("ZADD", keys(job.queue).active, 1, job.id)
 
 
+@pytest.mark.usefixtures("no_renewals", "no_sweeps")
 def test_a_stale_holders_record_is_refused_and_its_run_ends(mq: EchoMQ, queue: str) -> None:
     ran = list[str]()
 
@@ -132,11 +148,12 @@ def test_a_stale_holders_record_is_refused_and_its_run_ends(mq: EchoMQ, queue: s
         current_job().step("first", overtaken)
         ran.append("went on")
 
-    job, worker = work.enqueue(), Worker(mq, concurrency=1)
+    job, worker = work.enqueue(), Worker(mq, concurrency=1, lease=3_600)
     worker.run()
     assert (ran, entries(job), row(job)["state"], row(job)["attempts"]) == ([], set(), b"active", b"2")
 
 
+@pytest.mark.usefixtures("no_renewals", "no_sweeps")
 def test_a_step_is_recorded_after_the_leases_end_but_the_next_one_does_not_start(mq: EchoMQ) -> None:
     tokens = list[bytes]()
 
@@ -146,10 +163,11 @@ def test_a_step_is_recorded_after_the_leases_end_but_the_next_one_does_not_start
         current_job().step("second", lambda: tokens.append(row(job)["attempts"]))
 
     job = work.enqueue()
-    burst(mq, concurrency=1)
+    burst(mq, concurrency=1, lease=3_600)
     assert (tokens, job.state()) == ([b"1", b"2"], State.COMPLETED)
 
 
+@pytest.mark.usefixtures("no_sweeps")
 @pytest.mark.parametrize("was_elsewhere", [False, True])
 async def test_a_job_that_comes_back_goes_on_under_its_new_token(
     mq: EchoMQ, queue: str, working, was_elsewhere

@@ -15,6 +15,7 @@ import pytest
 from echomq import EchoMQ, InvalidInputError, JobContext, Middleware, Sending, Snooze, Worker, current_job
 from echomq.app.jobs.middleware import MiddlewareStack
 from support.apps import Rows, burst
+from support.servers import wait_until
 
 variable: ContextVar[str] = ContextVar("variable", default="nothing")
 
@@ -180,7 +181,7 @@ def test_a_hook_that_blocks_does_not_block_the_loop(mq: EchoMQ) -> None:
     class Blocks(Middleware):
         def before(self, job: JobContext) -> None:
             if job.name == "held":
-                assert gate.wait(20)
+                wait_until(gate.is_set)
 
     mq.middleware(Blocks())
 
@@ -191,10 +192,10 @@ def test_a_hook_that_blocks_does_not_block_the_loop(mq: EchoMQ) -> None:
     async def opens() -> None:
         gate.set()
 
-    held.enqueue()
+    job = held.enqueue()
     opens.enqueue()
     burst(mq)
-    assert gate.is_set()
+    assert job.state() == "completed"
 
 
 @pytest.mark.parametrize("kind", ["plain", "coroutine"])
@@ -223,6 +224,7 @@ def test_context_variables_and_state_go_from_hook_to_job_and_on(mq: EchoMQ, kind
     assert variable.get() == "nothing"
 
 
+@pytest.mark.usefixtures("patient_unwinding")
 async def test_who_began_hears_of_an_interruption(mq: EchoMQ, working) -> None:
     trace: list[str] = []
     mq.middleware(awaited("it", trace))
@@ -239,6 +241,7 @@ async def test_who_began_hears_of_an_interruption(mq: EchoMQ, working) -> None:
     assert trace == ["it before work", "it error CancelledError"]
 
 
+@pytest.mark.usefixtures("patient_unwinding")
 def test_the_time_limit_is_that_of_the_job_with_its_befores(
     mq: EchoMQ, dead_rows: Rows, may_time_out: threading.Event
 ) -> None:

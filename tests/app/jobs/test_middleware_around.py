@@ -170,7 +170,8 @@ def test_it_can_translate_an_error(mq: EchoMQ, kind: str, hook: str) -> None:
 
 
 @hooks
-async def test_it_is_left_after_a_timeout_and_a_cancel(mq: EchoMQ, working, hook: str) -> None:
+@pytest.mark.usefixtures("patient_unwinding")
+async def test_it_is_left_after_a_timeout_and_a_cancel(mq: EchoMQ, working, may_time_out, hook: str) -> None:
     seen: asyncio.Queue[object] = asyncio.Queue()
 
     class Watching:
@@ -189,10 +190,11 @@ async def test_it_is_left_after_a_timeout_and_a_cancel(mq: EchoMQ, working, hook
 
     async with working():
         await hang.options(timeout=0.05).aenqueue()
-        while (first := await seen.get()) == "began":
-            pass
+        assert await seen.get() == "began"
+        may_time_out.set()
+        assert await seen.get() is TimeoutError
         job = await hang.aenqueue()
-        assert (first, await seen.get()) == (TimeoutError, "began")
+        assert await seen.get() == "began"
         await job.acancel()
         assert await seen.get() is asyncio.CancelledError
 

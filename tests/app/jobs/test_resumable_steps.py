@@ -192,12 +192,12 @@ def test_with_new_code_new_names_run_and_a_value_that_no_longer_fits_fails_the_a
                 current_job().step("gone", other_type)
             except Exception:  # noqa: BLE001
                 ran.append("taken for the step's own failure")
-        raise Snooze(1)
+        raise Snooze(hours=1)
 
     job = work.enqueue()
     burst(mq)
     code[:] = "b", "new", "a"
-    after(mq, seconds=1)
+    after(mq, hours=1)
     info = job.info()
     assert (ran, info.state, info.failures) == (["a", "b", "gone", "new"], State.SCHEDULED, 1)
     assert (info.error or "").startswith("SerializationError: the value of step 'gone' does not fit the annotation")
@@ -349,7 +349,7 @@ def test_a_codec_covers_all_values_but_not_their_names(server: Server, queue: st
             done = job.cursor("c", "")
             done.save("secret")
             values = [job.step("s", str, "secret"), done.value, job.receive(word, timeout=5)]
-            job.sleep("nap", 5)
+            job.sleep("nap", hours=1)
             return values
 
         job = work.enqueue()
@@ -357,7 +357,7 @@ def test_a_codec_covers_all_values_but_not_their_names(server: Server, queue: st
         burst(mq)
         assert entries(job) == {"cursor:c", "step:s", "signal:word"}
         assert not [value for value in row(job).values() if b"secret" in value]
-        after(mq, seconds=5)
+        after(mq, hours=1)
         assert job.get(0) == 3 * ["secret"]
 
 
@@ -367,12 +367,12 @@ def test_other_arguments_void_the_records(mq: EchoMQ) -> None:
     @mq.job(name="work")
     def work(number: int) -> None:
         seen.append(current_job().step("s", int, number))
-        raise Snooze(1)
+        raise Snooze(hours=1)
 
     job = work.enqueue(1)
     burst(mq)
     mq.run(admin.update_data(job.queue, job.id, work.s(2).payload))
-    after(mq, seconds=1)
+    after(mq, hours=1)
     assert seen == [1, 2]
 
 

@@ -52,11 +52,11 @@ def sleeper(mq: EchoMQ, ran: list[object], **options):
     return work
 
 
-def receiver(mq: EchoMQ, timeout: float = 60):
+def receiver(mq: EchoMQ, timeout: float = 7_200):
     @mq.job(name="receiver")
     async def work() -> Payment | None:
         payment = await current_job().areceive(PAID, timeout=timeout)
-        await current_job().asleep("nap", seconds=1)
+        await current_job().asleep("nap", hours=1)
         return payment
 
     return work
@@ -121,11 +121,11 @@ def test_whatever_a_job_does_with_suspended_it_waits_and_middleware_sees_that(mq
 
     def plain() -> None:
         with deaf():
-            current_job().sleep("nap", 5)
+            current_job().sleep("nap", hours=1)
 
     async def awaited() -> None:
         with deaf():
-            await current_job().asleep("nap", 5)
+            await current_job().asleep("nap", hours=1)
 
     work = mq.job(name="work")(awaited if is_async else plain)
     bare = work.enqueue()
@@ -152,7 +152,7 @@ def test_plain_finally_code_runs_at_every_wait_and_a_step_there_at_the_end(mq: E
         job = current_job()
         done = job.cursor("c", 0)
         try:
-            job.sleep("nap", 5)
+            job.sleep("nap", hours=1)
         except Exception:  # noqa: BLE001
             ran.append("caught")
         finally:
@@ -163,12 +163,12 @@ def test_plain_finally_code_runs_at_every_wait_and_a_step_there_at_the_end(mq: E
 
     work.enqueue()
     burst(mq)
-    after(mq, seconds=5)
+    after(mq, hours=1)
     assert ran == ["finally 0", "rolled back", "finally 0", "close"]
 
 
 async def nap() -> None:
-    await current_job().asleep("nap", 5)
+    await current_job().asleep("nap", hours=1)
 
 
 async def in_a_step() -> None:
@@ -222,7 +222,7 @@ def test_a_signal_is_kept_until_it_is_asked_for_even_by_a_dead_job_and_the_first
     assert dead.state() is State.DEAD
     dead.retry()
     burst(mq)
-    after(mq, seconds=1)
+    after(mq, hours=1)
     assert (early.get(0), dead.get(0)) == (Payment(1), Payment(3))
     assert not early.signal(Signal("other", int), 1)
 
@@ -234,7 +234,7 @@ def test_a_signal_is_too_late_once_the_job_has_resumed_by_timeout_or_promotion(m
     assert promoted.promote()
     burst(mq)
     assert (promoted.signal(PAID, Payment(1)), entries(timed_out)) == (False, set())
-    after(mq, seconds=60)
+    after(mq, hours=2)
     assert not timed_out.signal(PAID, Payment(1))
     assert timed_out.promote()  # out of its sleep
     burst(mq)
@@ -327,10 +327,10 @@ def test_a_signal_is_checked_when_it_is_sent(mq: EchoMQ) -> None:
 
 
 def test_the_expiry_ends_at_the_first_record_or_wait(mq: EchoMQ) -> None:
-    @mq.job(name="work", expires=600, backoff=5)
+    @mq.job(name="work", expires=600, backoff=3_600)
     def work(waits: bool) -> None:
         if waits:
-            current_job().sleep("nap", 5)
+            current_job().sleep("nap", hours=1)
         current_job().step("s", int)
         raise OSError
 

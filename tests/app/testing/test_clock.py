@@ -14,6 +14,7 @@ from echomq import CatchUp, EchoMQ, Every, Fixed, Snooze, State, Worker, current
 from echomq.errors import InvalidInputError
 from echomq.protocol.verbs.repeat import Registration
 from echomq.runtime.maintenance.schedule_runner import ScheduleRunner
+from support.consumer_scene import until
 from support.servers import Server
 
 KOLKATA = ZoneInfo("Asia/Kolkata")  # every day has 24 hours there
@@ -42,9 +43,7 @@ class Scene:
 
     async def has(self, count: int) -> None:
         """Wait until so many slots have run."""
-        async with asyncio.timeout(20):
-            while len(self.slots) < count:
-                await asyncio.sleep(0.001)
+        await until(lambda: len(self.slots) >= count, f"{count} slots have run")
 
 
 @asynccontextmanager

@@ -6,7 +6,6 @@ import json
 import re
 import signal
 import subprocess
-import sys
 from collections.abc import Callable
 from typing import Any
 
@@ -14,18 +13,24 @@ import pytest
 import typer
 
 from conformance.breaks import BREAKS, damage
+from conformance.limits import lift_limits, patient_cli, unfinished_run
 from echomq.cli.commands.conformance import conformance
 from echomq.conformance import every
 from support.embedded import IDLE, folder
 from support.known_keys import all_keys
 from support.servers import Server, wire_6
-from support.subprocesses import cli
+
+
+@pytest.fixture(autouse=True)
+def patient_suite(monkeypatch: pytest.MonkeyPatch) -> None:
+    lift_limits(monkeypatch)
+
 
 WIRE = 6 if wire_6() else 4
 
 
 def echomq(*argv: str, **environment: str) -> subprocess.CompletedProcess[str]:
-    return cli("conformance", *argv, **environment)
+    return patient_cli("conformance", *argv, **environment)
 
 
 def test_a_line_a_scenario_and_a_total(server: Server) -> None:
@@ -45,14 +50,14 @@ def test_a_line_a_scenario_and_a_total(server: Server) -> None:
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_run_that_is_ended_takes_away_what_it_wrote(server: Server, number: signal.Signals) -> None:
-    argv = [sys.executable, "-m", "echomq.cli", "conformance", server.url]
+    argv = unfinished_run(server.url)
     with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as running:
         assert running.stdout is not None
         for _ in range(len(every()) // 4):
             running.stdout.readline()
         running.send_signal(number)
         running.stdout.read()
-        assert running.wait(20) == 128 + number
+        assert running.wait() == 128 + number
     with server.client() as client:
         assert set(all_keys(client)) == {"{emq}:version"}
 

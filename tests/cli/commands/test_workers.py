@@ -10,9 +10,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from echomq.protocol.verbs import admin, jobs, lanes, repeat, workers
 from support.servers import wait_until
-from support.subprocesses import SOURCE, cli
+from support.subprocesses import PATIENT_SOURCE, cli
 
 
 def arrive(shop: Any, name: str = "w-1", *, ago_ms: int = 0, **info: object) -> None:
@@ -94,7 +96,7 @@ def test_a_worker_at_work_is_seen_with_its_active_jobs(run_cli: Any, shop: Any, 
     worker = subprocess.Popen(
         [sys.executable, "-m", "echomq.cli", "worker", "tasks:mq", "--log-level", "error"],
         cwd=tmp_path,
-        env=os.environ | {"PYTHONPATH": SOURCE},
+        env=os.environ | {"PYTHONPATH": PATIENT_SOURCE},
     )
     try:
         wait_until((tmp_path / "began").exists, what="the job begins")
@@ -106,7 +108,7 @@ def test_a_worker_at_work_is_seen_with_its_active_jobs(run_cli: Any, shop: Any, 
         (tmp_path / "go").touch()
         wait_until(lambda: run_cli("job", job_id, "--json").json["state"] == "completed", seconds=20, what="done")
         worker.terminate()
-        assert worker.wait(40) == 0
+        assert worker.wait() == 0
         assert run_cli("workers", "--json").json == {"workers": []}
     finally:
         worker.kill()
@@ -152,23 +154,25 @@ def test_what_is_due_or_lapsed_waits_too(run_cli: Any, open_queue: Callable[[str
     assert run_cli("health", laned.queue).code == 0
 
 
+@pytest.mark.usefixtures("stopped_clock")
 def test_what_is_overdue_for_too_long_is_code_4(run_cli: Any, shop: Any) -> None:
     arrive(shop)
     at_ms = shop.raw.now_ms() - 90_000
     shop.run(repeat.register(shop.queue, "r", every_ms=60_000, template=b"{}", first_run_ms=at_ms))
     result = run_cli("health")
     assert result.code == 4
-    assert "scheduled work is 1m 3" in result.lines[0]
+    assert "scheduled work is 1m 30s" in result.lines[0]
     assert run_cli("health", "--late", "300").code == 0
 
 
+@pytest.mark.usefixtures("stopped_clock")
 def test_a_lapsed_lease_that_nobody_takes_back_is_code_4(run_cli: Any, shop: Any) -> None:
     arrive(shop)
     job_id, _ = shop.hold()
     shop.raw.execute("ZADD", shop.keys.active, shop.raw.now_ms() - 90_000, job_id)
     result = run_cli("health")
     assert result.code == 4
-    assert "1 active job whose lease lapsed 1m 3" in result.lines[0]
+    assert "1 active job whose lease lapsed 1m 30s" in result.lines[0]
 
 
 def test_a_paused_queue_is_left_in_peace(run_cli: Any, shop: Any) -> None:

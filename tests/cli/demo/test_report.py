@@ -17,6 +17,7 @@ from echomq.cli.demo.report import TIMED, DeadJob, DemoCheck, DemoReport, Ended,
 from echomq.cli.demo.run import run_demo
 from echomq.cli.demo.view import silent
 from support.embedded import IDLE, folder
+from support.requirements import require_linux
 
 
 @pytest.fixture
@@ -124,6 +125,7 @@ def test_what_happens_to_files_between_listing_and_hashing_is_reported_and_forgi
 
 
 def test_a_file_that_cannot_be_read_is_reported_with_the_reason() -> None:
+    require_linux("a file in /proc that not even root can read")
     record = hash_once("/proc/self/mem", 1)
     assert record.kind is RecordKind.UNREADABLE
     assert record.error

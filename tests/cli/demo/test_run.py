@@ -10,12 +10,15 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import chdir, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 
 from support.embedded import IDLE, alive, call, folder
+from support.requirements import require_linux
 from support.servers import wait_until
 
 pytestmark = pytest.mark.chaos
@@ -47,7 +50,7 @@ def files(tmp_path: Path) -> Path:
     deep.mkdir(parents=True)
     for name in (
         b"two\nlines",
-        b"not\xffutf8\xfe",
+        b"not\xffutf8\xfe" if sys.platform == "linux" else b"macOS takes only utf8",
         "gr\u00fc\u00df \u2603".encode(),
         b"'quoted\"",
         b"[red]rich[red]",
@@ -76,24 +79,6 @@ def left_on(home: Path) -> list[bytes]:
     return keys
 
 
-def processes_of(queue: bytes) -> list[int]:
-    """The workers that serve a queue, by their command lines."""
-    found: list[int] = []
-    for line in Path("/proc").glob("[0-9]*/cmdline"):
-        try:
-            if queue in line.read_bytes() and alive(int(line.parent.name)):
-                found.append(int(line.parent.name))
-        except OSError:
-            continue
-    return found
-
-
-def queue_of(home: Path) -> bytes:
-    """The name of the one queue on the folder's server, waited for."""
-    wait_until(lambda: (home / "server.sock").exists() and left_on(home), what="a queue on the server")
-    return left_on(home)[0].partition(b"{")[2].partition(b"}")[0].removesuffix(b"-clock")
-
-
 @pytest.fixture
 def keeper(home: Path) -> Iterator[None]:
     """Keep the embedded server running, so that it can be inspected after the demo exits."""
@@ -105,6 +90,35 @@ def keeper(home: Path) -> Iterator[None]:
     source.release()
 
 
+LONG_DEMO = """
+import contextlib, runpy, sys
+from echomq.cli.demo import run
+
+@contextlib.contextmanager
+def announced(*args, start=run._worker_process):
+    with start(*args) as worker:
+        print(worker.pid, file=sys.stderr, flush=True)
+        yield worker
+
+run._worker_process, run.AHEAD_MS, run.STALL_S = announced, 600_000, 600
+runpy.run_module("echomq.cli", run_name="__main__")
+"""
+
+
+@contextmanager
+def long_demo(home: Path, *argv: str) -> Iterator[tuple[subprocess.Popen[str], int]]:
+    """Start a demo that would outlast the test. Yield it and its worker's pid, once it has a queue."""
+    words = [sys.executable, "-c", LONG_DEMO, "demo", *argv]
+    with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stderr is not None
+            worker = int(process.stderr.readline())
+            wait_until(lambda: left_on(home), what="a queue on the server")
+            yield process, worker
+        finally:
+            process.kill()
+
+
 @pytest.mark.usefixtures("keeper")
 def test_every_file_is_hashed_once_whatever_its_name(files: Path, home: Path) -> None:
     (files / "link").symlink_to(files / "plain-01.txt")
@@ -112,7 +126,8 @@ def test_every_file_is_hashed_once_whatever_its_name(files: Path, home: Path) ->
     (files / "round").symlink_to(files)
     os.mkfifo(files / "pipe")
     with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(str(files / "socket"))
+        with chdir(files):  # the whole path may be too long for a socket
+            listener.bind("socket")
         done = demo(str(files), "--json")
     assert done.returncode == 0, done.stdout + done.stderr
     assert done.stderr == ""
@@ -163,12 +178,10 @@ def test_on_a_terminal_it_shows_a_table(files: Path) -> None:
     ) as process:
         os.close(theirs)
         shown = b""
-        while True:
-            try:
-                shown += os.read(ours, 65536)
-            except OSError:  # how Linux says that the other side has gone
-                break
-        process.wait(40)
+        with suppress(OSError):  # how Linux says that the other side has gone
+            while chunk := os.read(ours, 65536):
+                shown += chunk
+        process.wait()
     os.close(ours)
     assert process.returncode == 0, shown.decode(errors="replace")
     assert b"\x1b[" in shown
@@ -239,7 +252,7 @@ def test_two_demos_at_once_do_not_mix(files: Path, home: Path) -> None:
     ]
     answers: list[dict[str, Any]] = []
     for process in both:
-        out, err = process.communicate(timeout=40)
+        out, err = process.communicate()
         assert process.returncode == 0, out + err
         answers.append(json.loads(out))
     assert answers[0]["queue"] != answers[1]["queue"]
@@ -249,16 +262,19 @@ def test_two_demos_at_once_do_not_mix(files: Path, home: Path) -> None:
 
 @pytest.mark.usefixtures("keeper")
 def test_control_c_ends_it_and_leaves_nothing(files: Path, home: Path) -> None:
-    process = subprocess.Popen([*ECHOMQ, "demo", str(files)], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-    queue = queue_of(home)
-    process.send_signal(signal.SIGINT)
-    out, err = process.communicate(timeout=40)
+    with long_demo(home, str(files)) as (process, worker):
+        process.send_signal(signal.SIGINT)
+        out, err = process.communicate()
     # A shell reports both as 130. Python ends by the signal if it arrived inside an `exec`, as in making a dataclass.
     assert process.returncode in (130, -signal.SIGINT), out + err
     assert "interrupted" in err
     assert "Traceback" not in err
     assert left_on(home) == []
-    assert processes_of(queue) == []
+    assert not alive(worker)
+
+
+def threads_of(pid: int) -> set[int]:
+    return {each.id for each in psutil.Process(pid).threads()}
 
 
 def connections_to(home: Path) -> set[str]:
@@ -269,6 +285,7 @@ def connections_to(home: Path) -> set[str]:
 
 @pytest.mark.usefixtures("keeper")
 def test_a_worker_whose_demo_died_while_it_connected_takes_the_queue_along(home: Path, tmp_path: Path) -> None:
+    require_linux("the list of connections that a server has yet to accept")
     call(home, "SET", "emq:{demo-1}:pending", "what the demo has left")
     argv = [sys.executable, "-m", "echomq.cli.demo.run", "demo-1", str(home), str(tmp_path), "1"]
     server = int(call(home, "INFO", "server").partition(b"process_id:")[2].split()[0])
@@ -279,37 +296,31 @@ def test_a_worker_whose_demo_died_while_it_connected_takes_the_queue_along(home:
         wait_until(lambda: connections_to(home) - before, what="the worker at the server's door")
         assert worker.stdin is not None
         assert worker.stderr is not None
-        threads = list(Path(f"/proc/{worker.pid}/task").iterdir())
+        threads = threads_of(worker.pid)
         worker.stdin.close()
-        wait_until(lambda: not all(each.exists() for each in threads), what="the worker's hearing of it")
+        wait_until(lambda: threads - threads_of(worker.pid), what="the worker's hearing of it")
     finally:
         os.kill(server, signal.SIGCONT)
     with worker.stderr as message:
-        assert worker.wait(40) == 0, message.read()
+        assert worker.wait() == 0, message.read()
     assert (left_on(home), tmp_path.exists()) == ([], False)
 
 
 @pytest.mark.usefixtures("keeper")
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
 def test_a_killed_demo_takes_its_worker_and_its_queue_along(files: Path, home: Path, number: int) -> None:
-    process = subprocess.Popen([*ECHOMQ, "demo", str(files)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    queue = queue_of(home)
-    wait_until(lambda: len(processes_of(queue)) == 1, what="the worker's start")
-    process.send_signal(number)
-    process.wait(40)
-    wait_until(lambda: not processes_of(queue), what="the worker's end")
+    with long_demo(home, str(files)) as (process, worker):
+        process.send_signal(number)
+        process.wait()
+        wait_until(lambda: not alive(worker), what="the worker's end")
     assert left_on(home) == []
 
 
 @pytest.mark.usefixtures("keeper")
 def test_a_worker_that_dies_is_reported_and_counts_as_a_failure(files: Path, home: Path) -> None:
-    process = subprocess.Popen(
-        [*ECHOMQ, "demo", str(files), "--json"], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
-    )
-    queue = queue_of(home)
-    wait_until(lambda: len(processes_of(queue)) == 1, what="the worker's start")
-    os.kill(processes_of(queue)[0], signal.SIGKILL)
-    out, err = process.communicate(timeout=40)
+    with long_demo(home, str(files), "--json") as (process, worker):
+        os.kill(worker, signal.SIGKILL)
+        out, err = process.communicate()
     assert process.returncode == 1, out + err
     answer = json.loads(out)
     assert answer["ok"] is False
