@@ -10,15 +10,18 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import echomq
 from support.embedded import alive
 from support.machine_load import stretched
-from support.servers import Server
+from support.servers import Server, wait_until
 
 SOURCE = str(Path(echomq.__file__).parents[1])
+
+PATIENT_SOURCE = os.pathsep.join([SOURCE, str(Path(__file__).parent / "programs" / "patient")])
+"""A `PYTHONPATH` with which a process and its children have longer limits for connecting and stopping."""
 
 NOTING = """
 import asyncio, os, sys, time
@@ -79,7 +82,7 @@ class Process:
             [sys.executable, *command, *options],
             cwd=folder,
             env=os.environ
-            | {"ECHOMQ_URL": server.url if url is None else url, "QUEUE": queue, "PYTHONPATH": SOURCE}
+            | {"ECHOMQ_URL": server.url if url is None else url, "QUEUE": queue, "PYTHONPATH": PATIENT_SOURCE}
             | ({"ECHOMQ_HOME": home} if home else {}),
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -87,7 +90,7 @@ class Process:
         )
         self.lines: queues.Queue[str] = queues.Queue()
         self.log = ""
-        self._readers = [threading.Thread(target=self._read_out), threading.Thread(target=self._read_log)]
+        self._readers = [threading.Thread(target=read, daemon=True) for read in (self._read_out, self._read_log)]
         for reader in self._readers:
             reader.start()
 
@@ -110,6 +113,10 @@ class Process:
 
     def expect(self, line: str) -> None:
         assert self.line() == line, self.log
+
+    def wait_for_log(self, text: str) -> None:
+        """Wait until `log` has this text. It lags behind the process until `wait` has returned."""
+        wait_until(lambda: text in self.log, what=f"{text!r} in the log")
 
     def signal(self, number: int) -> None:
         self.process.send_signal(number)
@@ -138,19 +145,21 @@ Start = Callable[..., Process]
 @contextmanager
 def starting(folder: Path, tasks: str, server: Server, queue: str, second: signal.Signals) -> Iterator[Start]:
     """Yield a function that starts workers. On exit, signal each twice and check that no process is left."""
-    started: list[Process] = []
 
     def start(*options: str, tasks: str = tasks) -> Process:
-        started.append(Process(folder, tasks, server, queue, *options))
-        return started[-1]
+        process = Process(folder, tasks, server, queue, *options)
+        stack.callback(stop, process)
+        return process
 
-    yield start
-    for each in started:
-        each.signal(signal.SIGTERM)
-        each.signal(second)
+    def stop(process: Process) -> None:
+        process.signal(signal.SIGTERM)
+        process.signal(second)
         try:
-            each.wait()
+            process.wait()
         finally:
-            each.close()
-            print(each.log)  # shown when the test has failed
-        assert not any(map(alive, each.workers()))
+            process.close()
+            print(process.log)  # shown when the test has failed
+        assert not any(map(alive, process.workers()))
+
+    with ExitStack() as stack:
+        yield start

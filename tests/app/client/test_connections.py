@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from datetime import timedelta
 
 import pytest
 
@@ -119,7 +118,7 @@ async def test_results_beyond_the_limit_for_subscribers_arrive_in_portions(start
 
         jobs = await mq.aenqueue_many(page.s(letter) for letter in "abcdefg")
         await Worker(mq, burst=True).serve()
-        pages = await asyncio.gather(*(job.result(timedelta(seconds=20)) for job in jobs))
+        pages = await asyncio.gather(*(job.result() for job in jobs))
         assert [(each[0], len(each)) for each in pages] == [(letter, 900_000) for letter in "abcdefg"]
         assert [each.event async for each in jobs[0].events()] == ["completed"]
         assert len(await mq.arun(statuses("default", [job.id for job in jobs], max_bytes=1_000_000))) == 2

@@ -36,7 +36,7 @@ if os.environ["AT_IMPORT"]:
 
 def application(environ, start_response):
     job = echo.enqueue(int(environ["PATH_INFO"][1:]))
-    body = f"{job.get(timeout=25)} {job.id} {os.getpid()}".encode()
+    body = f"{job.get(timeout=3_600)} {job.id} {os.getpid()}".encode()
     start_response("200 OK", [("Content-Length", str(len(body)))])
     return [body]
 """

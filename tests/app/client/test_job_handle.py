@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Awaitable
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
@@ -170,6 +171,7 @@ async def test_an_annotation_that_is_not_there_at_run_time_harms_no_job(mq: Echo
 async def test_a_result_is_kept_for_an_hour_and_for_as_long_as_configured(
     mq: EchoMQ, queue: str, server: Server, working
 ) -> None:
+    began = time.monotonic()
     hour, minute = returning(mq, int, 1), mq.job(name="minute", result_ttl=timedelta(minutes=1))(lambda: None)
     async with working():
         sent = [
@@ -181,8 +183,9 @@ async def test_a_result_is_kept_for_an_hour_and_for_as_long_as_configured(
     with server.client() as client:
         left = [client.execute("PTTL", f"{keys(queue).job(job.id)}:result") for job in sent]
         assert client.execute("GET", f"{keys(queue).job(sent[1].id)}:result") == b""
+    took_ms = (time.monotonic() - began) * 1_000 + 1
     for ttl_ms, most in zip(left, (3_600_000, 60_000, 2 * 86_400_000), strict=True):
-        assert most - 30_000 < ttl_ms <= most
+        assert most - took_ms < ttl_ms <= most
 
 
 async def test_a_late_waiter_learns_that_a_job_that_returned_nothing_is_done(mq: EchoMQ, working) -> None:

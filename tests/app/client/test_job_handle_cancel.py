@@ -22,6 +22,7 @@ from echomq import (
     mint,
 )
 from echomq.errors import IdError
+from echomq.runtime.lease_keeper import LeaseKeeper
 from support.apps import Rows, state_is
 from support.consumer_scene import until
 from support.servers import wait_until
@@ -109,7 +110,7 @@ async def test_a_plain_function_that_runs_is_asked_to_stop(mq: EchoMQ, working, 
 
     job = await work.aenqueue()
     async with working():
-        await asyncio.to_thread(started.wait)
+        await until(started.is_set)
         assert await mq.acancel(job.id) is Cancellation.REQUESTED
         await state_is(job, State.DEAD)
     (row,) = await asyncio.to_thread(dead_rows)
@@ -128,7 +129,7 @@ async def test_a_job_that_does_not_look_ends_as_it_ends(mq: EchoMQ, queue: str, 
 
     job = await work.aenqueue()
     async with working():
-        await asyncio.to_thread(started.wait)
+        await until(started.is_set)
         await job.acancel()
         go.set()
         await state_is(job, State.COMPLETED)
@@ -148,7 +149,7 @@ async def test_a_job_that_is_cancelled_has_no_further_attempt(mq: EchoMQ, queue:
 
     job = await work.aenqueue()
     async with working():
-        await asyncio.to_thread(started.wait)
+        await until(started.is_set)
         await job.acancel()
         go.set()
         await state_is(job, State.DEAD)
@@ -178,7 +179,13 @@ def test_a_reason_is_text() -> None:
         Cancelled(reason)
 
 
-async def test_a_lost_lease_tells_the_job_and_kills_nothing(mq: EchoMQ, queue: str, working) -> None:
+async def test_a_lost_lease_tells_the_job_and_kills_nothing(
+    mq: EchoMQ, queue: str, working, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The lease is too long to lapse, but is renewed often from the keeper's first beat on.
+    beat = LeaseKeeper.beat
+    monkeypatch.setattr(LeaseKeeper, "beat", lambda keeper, now: beat(keeper))
+    monkeypatch.setattr("echomq.runtime.lease_keeper._next_renewal", lambda _, now: now + 0.05)
     started, seen, ended = threading.Event(), list[str | None](), threading.Event()
 
     @mq.job(name="work")
@@ -194,12 +201,12 @@ async def test_a_lost_lease_tells_the_job_and_kills_nothing(mq: EchoMQ, queue: s
 
     job = await work.aenqueue()
     # One slot: nobody claims it before this run ends, so that its token is still the right one.
-    async with working(lease=timedelta(milliseconds=300), concurrency=1):
-        await asyncio.to_thread(started.wait)
+    async with working(lease=timedelta(hours=1), concurrency=1):
+        await until(started.is_set)
         # The lease ends over the worker's head, and the job is claimable again.
-        token = int((await mq.arun(metrics.row(queue, job.id)))["attempts"])  # a slow claim is given back unbegun
+        token = int((await mq.arun(metrics.row(queue, job.id)))["attempts"])
         assert await mq.arun(jobs.release(queue, job.id, token)) is None
-        await asyncio.to_thread(ended.wait)
+        await until(ended.is_set)
         await state_is(job, State.COMPLETED)
         await until(lambda: seen)
     assert "lease was lost" in str(seen[0])

@@ -148,7 +148,7 @@ async def test_who_stops_listening_leaves_nothing(mq: EchoMQ, queue: str, server
     await until(lambda: not any("echomq" not in task.get_name() for task in asyncio.all_tasks() - before))
 
     def first() -> None:
-        for _ in job.events():
+        for _ in job.events(SOON):
             break
 
     listening = asyncio.ensure_future(asyncio.to_thread(first))

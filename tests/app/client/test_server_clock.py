@@ -11,6 +11,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from echomq import EchoMQ, Worker, flow
+from echomq.app.client.server_clock import ServerClock
 from echomq.identity.minter import minter
 from support.servers import Server
 
@@ -56,3 +57,16 @@ def test_a_worker_goes_by_the_server(mq: EchoMQ, caplog: pytest.LogCaptureFixtur
         asyncio.run(Worker(mq, burst=True).serve())
     assert ran == ["fresh", "callback"]
     assert max(getattr(each, "lateness_ms", 0) for each in caplog.records) < HOUR_MS / 2
+
+
+@pytest.mark.parametrize(("step_ms", "is_stale"), [(-HOUR_MS, True), (1_000, False), (HOUR_MS, True)])
+def test_a_large_step_of_the_hosts_clock_either_way_makes_a_reading_due(
+    mq: EchoMQ, monkeypatch: pytest.MonkeyPatch, step_ms: int, is_stale: bool
+) -> None:
+    clock = ServerClock()
+    host_ms = clock.now_ms()
+    monkeypatch.setattr("echomq.app.client.server_clock.wall_clock_ms", lambda: host_ms)
+    mq.run(clock.read())
+    assert not clock.is_stale
+    host_ms += step_ms
+    assert clock.is_stale is is_stale

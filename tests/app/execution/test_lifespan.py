@@ -258,7 +258,11 @@ def test_whatever_is_raised_at_the_end_stops_nobody_else(mq: EchoMQ, error: Base
 
 
 @pytest.mark.parametrize("stubborn", [False, True])
-async def test_what_hangs_at_the_end_is_cut_short_by_a_second_stop(mq: EchoMQ, stubborn: bool) -> None:
+async def test_what_hangs_at_the_end_is_cut_short_by_a_second_stop(
+    mq: EchoMQ, stubborn: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not stubborn:
+        monkeypatch.setattr("echomq.app.execution.lifespan.CLEANUP_TIMEOUT_S", 3_600)
     received = noted(mq)
     hanging, freed = asyncio.Event(), asyncio.Event()
 
@@ -305,5 +309,8 @@ async def test_what_does_not_let_itself_be_cancelled_at_the_start_holds_no_stop_
     serving = asyncio.ensure_future(worker.serve())
     await begun.wait()
     worker.stop()
-    await asyncio.wait_for(serving, 20)
-    freed.set()
+    try:
+        await until(serving.done, "the stop")
+    finally:
+        freed.set()
+    await serving

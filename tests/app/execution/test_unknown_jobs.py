@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from echomq import EchoMQ, Worker, chain, current_job, jobs, metrics, mint, previous
+from echomq import EchoMQ, Fixed, Worker, chain, current_job, jobs, metrics, mint, previous
 from echomq.app import did_you_mean
 from echomq.app.did_you_mean import nearest
 from echomq.app.execution.unknown_jobs import UnknownJobs
@@ -183,15 +183,18 @@ def test_only_what_came_after_a_jobs_last_run_counts_against_it() -> None:
     assert patient.wait_ms("JOB2", 1_006, last_run=6) is None
 
 
-def test_a_job_that_has_resumed_a_thousand_times_still_waits_for_a_worker_that_knows_it(server: Server, mq) -> None:
+def test_a_job_that_has_resumed_a_thousand_times_still_waits_for_a_worker_that_knows_it(
+    server: Server, mq, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("echomq.app.execution.unknown_jobs._BACKOFF", Fixed(3_600_000))
     mq.job(name="known")(lambda: None)
     with EchoMQ(server.url, default_queue=mq.default_queue) as new:
-        job = new.job(name="old")(lambda: current_job().sleep("nap", 5)).enqueue()
-        stranger = new.job(name="stranger")(lambda: None).after(5).enqueue()
+        job = new.job(name="old")(lambda: current_job().sleep("nap", 3_600)).enqueue()
+        stranger = new.job(name="stranger")(lambda: None).after(3_600).enqueue()
         for each in (job, stranger):
             mq.connection().execute("HSET", keys(job.queue).job(each.id), "attempts", 1_000)
         burst(new)
-        mq.run(make_due(job.queue, 5_000))
+        mq.run(make_due(job.queue, 3_600_000))
         burst(mq)
         assert (job.state(), stranger.state()) == (State.SCHEDULED, State.DEAD)
 

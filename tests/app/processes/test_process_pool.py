@@ -12,7 +12,7 @@ from types import ModuleType
 
 import pytest
 
-from echomq import EchoMQ, InvalidInputError, Worker, admin, errors, jobs, metrics, mint
+from echomq import EchoMQ, Fixed, InvalidInputError, Worker, admin, errors, jobs, metrics, mint
 from echomq.app.processes.app_loader import Address
 from echomq.app.processes.process_pool import ProcessPool
 from echomq.app.worker.job_process import run_job_process
@@ -62,6 +62,12 @@ def dies(how: str) -> None:
 def sleeps(seconds: float) -> None:
     (here / "asleep").write_text(str(os.getpid()))
     time.sleep(seconds)
+
+@mq.job(name="held", process=True, max_attempts=1)
+def held() -> None:
+    (here / "asleep").write_text(str(os.getpid()))
+    while not (here / "go").exists():
+        time.sleep(0.01)
 
 @mq.job(name="notices", process=True, max_attempts=1)
 def notices() -> str:
@@ -211,7 +217,7 @@ def test_one_that_is_cancelled_is_killed(tasks: ModuleType, dead_rows: Rows, tmp
     worker = Process(tmp_path, TASKS, server, job.queue, "--burst")
     try:
         asleep = tmp_path / "asleep"
-        wait_until(lambda: asleep.exists() and asleep.read_text(), seconds=30, what="the job")
+        wait_until(lambda: asleep.exists() and asleep.read_text(), what="the job")
         assert job.cancel("enough") is admin.Cancellation.REQUESTED
         assert worker.wait() == 0
     finally:
@@ -226,7 +232,7 @@ def test_the_processes_die_with_their_worker(tasks: ModuleType, tmp_path: Path, 
     worker = Process(tmp_path, TASKS, server, queue)
     try:
         asleep = tmp_path / "asleep"
-        wait_until(lambda: asleep.exists() and asleep.read_text(), seconds=30, what="the job")
+        wait_until(lambda: asleep.exists() and asleep.read_text(), what="the job")
         worker.signal(signal.SIGKILL)
         worker.process.wait()
         wait_until(lambda: not alive(int(asleep.read_text())), what="the end of the job")
@@ -234,7 +240,11 @@ def test_the_processes_die_with_their_worker(tasks: ModuleType, tmp_path: Path, 
         worker.close()
 
 
-async def test_one_that_is_told_to_end_may_still_be_done(tasks: ModuleType, tmp_path: Path) -> None:
+async def test_one_that_is_told_to_end_may_still_be_done(
+    tasks: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("echomq.app.processes.process_pool.CANCEL_S", 3_600)
+    monkeypatch.setattr("echomq.runtime.consumer.shutdown.CANCEL_S", 3_600)
     job = await tasks.notices.aenqueue()
     worker = Worker(tasks.mq, grace=timedelta(0))
     serving = asyncio.ensure_future(worker.serve())
@@ -268,7 +278,7 @@ async def test_what_is_killed_to_be_handed_back_has_not_died_by_itself(tasks: Mo
 async def test_an_exit_of_a_task_in_a_job_process_does_not_end_it(tasks: ModuleType, queue: str) -> None:
     payload = tasks.exits.payload((), {})
     pool = ProcessPool(run_job_process, Address(f"{tasks.__name__}:mq"), 1, lambda process: False, 30)
-    outcome = await pool.run(queue, Claimed(mint(), payload, 2, 0, 1), fresh=True, limit_s=20)
+    outcome = await pool.run(queue, Claimed(mint(), payload, 2, 0, 1), fresh=True, limit_s=3_600)
     assert isinstance(outcome, Done)
     assert outcome.result == b'"SystemExit"'
     await pool.close(asyncio.Event())
@@ -278,13 +288,15 @@ async def test_an_exit_of_a_task_in_a_job_process_does_not_end_it(tasks: ModuleT
 def test_whoever_tells_all_processes_to_end_costs_no_job_anything(
     tasks: ModuleType, tmp_path: Path, server: Server, queue: str, number: int
 ) -> None:
-    job = tasks.sleeps.enqueue(1.5)
+    job = tasks.held.enqueue()
     worker = Process(tmp_path, TASKS, server, queue)
     try:
         asleep = tmp_path / "asleep"
-        wait_until(lambda: asleep.exists() and asleep.read_text(), seconds=30, what="the job")
+        wait_until(lambda: asleep.exists() and asleep.read_text(), what="the job")
         for pid in (int(asleep.read_text()), worker.process.pid):
             os.kill(pid, number)
+        worker.wait_for_log("no more claims")
+        (tmp_path / "go").touch()
         assert worker.wait() == 0
     finally:
         worker.close()
@@ -306,10 +318,10 @@ def test_a_program_of_ones_own_may_have_them(server: Server, queue: str, tmp_pat
 def test_a_function_in_a_thread_past_its_time_fails_and_is_told(
     tasks: ModuleType, dead_rows: Rows, tmp_path: Path
 ) -> None:
-    tasks.late.enqueue()
-    tasks.awaits.enqueue()
+    sent = tasks.late.enqueue(), tasks.awaits.enqueue()
     asyncio.run(Worker(tasks.mq, burst=True).serve())  # `run` ends the process while a function is in its thread
-    late, awaits = dead_rows()
+    assert len(dead_rows()) == 2
+    late, awaits = (tasks.mq.run(metrics.row(job.queue, job.id)) for job in sent)
     assert late["last_error"].decode().split("\n")[0] == (
         "TimeoutError: not done after 100 ms; its function still runs in its thread, which nothing can stop "
         "(process=True can)"
@@ -337,8 +349,9 @@ def test_a_coroutine_has_no_process_of_its_own(mq: EchoMQ) -> None:
 
 
 def test_an_app_that_a_child_cannot_import_puts_its_jobs_off(
-    tasks: ModuleType, queue: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
+    tasks: ModuleType, queue: str, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("echomq.app.execution.unknown_jobs._BACKOFF", Fixed(3_600_000))
     job = tasks.who.enqueue()
     (tmp_path / f"{tasks.__name__}.py").write_text("1 / 0")
     burst(tasks.mq)

@@ -6,13 +6,15 @@ import os
 import signal
 from collections.abc import Iterator
 from contextlib import suppress
-from datetime import timedelta
 from pathlib import Path
 
+import psutil
 import pytest
 
 from echomq import EchoMQ, metrics
 from support.embedded import alive
+from support.machine_load import stretched
+from support.requirements import require_linux
 from support.servers import Server, wait_until
 from support.subprocesses import NOTING, Process, noted
 
@@ -37,7 +39,8 @@ def starts(then: str) -> None:
         os.kill(os.getpid(), signal.SIGKILL)
     elif then == "moves":
         os.setpgid(0, os.getpgid(os.getppid()))
-        time.sleep(600)
+
+mq.job(name="hangs", process=True, max_attempts=1, timeout=0.05)(lambda: time.sleep(600))
 """
 )
 
@@ -52,11 +55,12 @@ ctypes.CDLL(None).prctl(1, 0, 0, 0, 0)  # a job process has asked for a signal a
 
 @pytest.fixture(params=["", AS_ON_MACOS], ids=["Linux", "no waitid or prctl"])
 def program(request: pytest.FixtureRequest, tmp_path: Path, server: Server, queue: str) -> Iterator[Process]:
+    require_linux("prctl")
     process = Process(tmp_path, TASKS + request.param, server, queue, "--pool", "1")
     yield process
     process.signal(signal.SIGTERM)
     try:
-        process.process.wait(20)
+        process.process.wait(stretched(30))
     finally:
         # They hold its streams open.
         for number, _ in noted(tmp_path / "sessions") + noted(tmp_path / "started") + noted(tmp_path / "holding"):
@@ -73,7 +77,7 @@ def started(tmp_path: Path) -> tuple[int, int]:
 
 
 @pytest.mark.deadline(60)
-@pytest.mark.parametrize("then", ["sleeps", "moves", "cancelled"])
+@pytest.mark.parametrize("then", ["returns", "moves", "cancelled"])
 def test_one_that_is_killed_takes_along_what_it_has_started(
     mq: EchoMQ, queue: str, program: Process, tmp_path: Path, then: str
 ) -> None:
@@ -84,10 +88,12 @@ def test_one_that_is_killed_takes_along_what_it_has_started(
         child, daemon = started(tmp_path)
         job.cancel("enough")
     else:
-        send.options(timeout=timedelta(seconds=2)).enqueue(then)
+        send.enqueue(then).get()
         child, daemon = started(tmp_path)
-    wait_until(lambda: mq.run(metrics.counts(queue)).dead == 1, seconds=30, what="the job is dead")
-    wait_until(lambda: not alive(child), seconds=20, what="so is what it has started")
+        assert alive(child)
+        mq.remote("hangs").enqueue()  # it times out in the same process
+    wait_until(lambda: mq.run(metrics.counts(queue)).dead == 1, what="the job is dead")
+    wait_until(lambda: not alive(child), what="so is what it has started")
     assert alive(daemon)
 
 
@@ -97,7 +103,7 @@ def test_so_does_one_that_dies(mq: EchoMQ, program: Process, tmp_path: Path) -> 
     mq.jobs["starts"].enqueue("dies")
     wait_until(lambda: len(noted(tmp_path / "sessions")) == 3, seconds=40, what="three lapses")
     children = [number for number, _ in noted(tmp_path / "started")]
-    wait_until(lambda: not any(map(alive, children)), seconds=20, what="nothing is left of any")
+    wait_until(lambda: not any(map(alive, children)), what="nothing is left of any")
 
 
 @pytest.mark.deadline(60)
@@ -107,11 +113,11 @@ def test_so_does_one_that_is_idle_when_its_worker_ends(
     mq.job(name="starts")(lambda then: None)
     mq.jobs["starts"].enqueue("returns")
     child, daemon = started(tmp_path)
-    wait_until(lambda: mq.run(metrics.counts(queue)).completed == 1, seconds=30, what="it is done")
+    wait_until(lambda: mq.run(metrics.counts(queue)).completed == 1, what="it is done")
     assert alive(child), "a process is used again, and so what it has started stays"
     program.signal(signal.SIGTERM)
-    assert program.process.wait(20) == 0
-    wait_until(lambda: not alive(child), seconds=20, what="it has ended with the worker")
+    assert program.process.wait() == 0
+    wait_until(lambda: not alive(child), what="it has ended with the worker")
     assert alive(daemon)
 
 
@@ -120,6 +126,6 @@ def test_one_that_holds_the_gil_ends_with_a_killed_worker(mq: EchoMQ, program: P
     mq.jobs["starts"].enqueue("holds the GIL")
     wait_until(lambda: noted(tmp_path / "holding"), what="the job has begun")
     ((pid, _),) = noted(tmp_path / "holding")
-    wait_until(lambda: Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] == "S", what="it is in the call")
+    wait_until(lambda: psutil.Process(pid).status() == psutil.STATUS_SLEEPING, what="it is in the call")
     program.process.kill()
     wait_until(lambda: not alive(pid), what="its end")

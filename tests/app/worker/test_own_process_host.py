@@ -29,7 +29,7 @@ def test_run_returns_when_stopped_with_a_job_running(
     job, worker = long.enqueue(), Worker(mq, grace=timedelta(0))
     try:
         if in_thread:
-            thread = threading.Thread(target=worker.run)
+            thread = threading.Thread(target=worker.run, daemon=True)
             thread.start()
             thread.join()
         else:

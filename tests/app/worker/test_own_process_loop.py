@@ -58,8 +58,7 @@ def test_an_exit_of_the_program_ends_the_worker(mq: EchoMQ) -> None:
         except BaseException as error:  # noqa: BLE001  (exits are what this is about)
             ended.append(error)
 
-    thread = threading.Thread(target=run)
+    thread = threading.Thread(target=run, daemon=True)
     thread.start()
-    thread.join(40)
-    assert not thread.is_alive()
+    thread.join()
     assert len(ended) == 1

@@ -83,15 +83,14 @@ def litters() -> None:
     note("begun", 0)
 
 if __name__ == "__main__":
-    Worker(mq, grace=timedelta(seconds=float(sys.argv[1])), lease=timedelta(seconds=4)).run()
+    Worker(mq, grace=timedelta(seconds=float(sys.argv[1])), lease=float(sys.argv[2])).run()
     note("returned", 0)
 """
 NO_MARGIN = "from echomq.app.worker import own_process; own_process.MARGIN_S = 0.5\n"
 PATIENT = """
 from echomq.app.processes import process_pool
-from echomq.app.worker import own_process
 from echomq.runtime.consumer import shutdown
-process_pool.CANCEL_S = shutdown.CANCEL_S = own_process.MARGIN_S = 30
+process_pool.CANCEL_S = shutdown.CANCEL_S = 30
 """
 SLOW_HOOK = """
 @mq.on_shutdown
@@ -170,7 +169,7 @@ def test_the_lease_is_kept_meanwhile_and_a_kill_costs_nothing(
 ) -> None:
     (tmp_path / "hold atexit").touch()
     job = mq.remote("plain", queue=queue).enqueue()
-    script = Process(tmp_path, TASKS, server, queue, "0", command=("tasks.py",))
+    script = Process(tmp_path, TASKS, server, queue, "0", "4", command=("tasks.py",))
     try:
         reached(tmp_path, "begun", script.process.pid)
         script.signal(signal.SIGTERM)
@@ -188,7 +187,7 @@ def test_the_lease_is_kept_meanwhile_and_a_kill_costs_nothing(
 
 def test_a_script_goes_on_if_its_job_has_left_by_itself(mq: EchoMQ, server: Server, queue: str, tmp_path: Path) -> None:
     job = mq.remote("leaves", queue=queue).enqueue()
-    script = Process(tmp_path, TASKS, server, queue, "600", command=("tasks.py",))
+    script = Process(tmp_path, TASKS, server, queue, "600", "3600", command=("tasks.py",))
     try:
         reached(tmp_path, "begun", script.process.pid)
         script.signal(signal.SIGTERM)
@@ -285,7 +284,7 @@ def test_a_supervisor_gets_the_job_back_from_a_worker_whose_hook_hangs(
 def test_a_job_process_ends_in_order(begin: Begin, tmp_path: Path, name: str, options: tuple[str, ...]) -> None:
     worker, job, pid = begin(name, "--grace", "0", *options, tasks=PATIENT + TASKS + SLOW_HOOK)
     if name == "quick":
-        job.get(30)
+        job.get()
     if not options:
         worker.signal(signal.SIGTERM)
     reached(tmp_path, "after atexit", pid)
@@ -295,7 +294,7 @@ def test_a_job_process_ends_in_order(begin: Begin, tmp_path: Path, name: str, op
 @pytest.mark.parametrize("twice", [False, True])
 def test_one_whose_hook_hangs_is_killed_and_named(begin: Begin, tmp_path: Path, twice: bool) -> None:
     worker, job, pid = begin("quick", "--grace", "0", hold="hook", tasks=(PATIENT if twice else NO_MARGIN) + TASKS)
-    job.get(30)
+    job.get()
     worker.signal(signal.SIGTERM)
     if twice:
         reached(tmp_path, "hook", pid)
@@ -314,7 +313,8 @@ def test_so_is_one_whose_job_goes_on(begin: Begin, mq: EchoMQ) -> None:
 
 
 def test_what_a_job_has_left_behind_does_not_hold_its_process_up(begin: Begin, tmp_path: Path) -> None:
-    worker, _, pid = begin("litters", "--burst", "--grace", "600")
+    short_wait = "from echomq.app.worker import own_process; own_process.CLEANUP_TIMEOUT_S = 2\n"
+    worker, _, pid = begin("litters", "--burst", "--grace", "600", tasks=short_wait + TASKS)
     assert worker.wait() == 0
     assert (0, pid) in noted(tmp_path / "after atexit")
     assert "without waiting for its threads litter" in worker.log

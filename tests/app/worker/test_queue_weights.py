@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import secrets
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -64,7 +63,7 @@ def test_in_a_strict_order_a_queue_waits_for_those_before_it(mq: EchoMQ, queue: 
 def test_a_queue_that_the_app_has_left_is_served_beside_its_own(
     mq: EchoMQ, queue: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    left = f"left-{secrets.token_urlsafe(30)}"
+    left = "left-behind-by-an-earlier-release"
     work = mq.job(name="work", result_ttl=60)(lambda: 5)
     with pytest.warns(UndeclaredQueueWarning):
         job = work.options(queue=left).enqueue()

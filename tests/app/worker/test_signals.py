@@ -12,6 +12,7 @@ import pytest
 
 from echomq import EchoMQ, metrics
 from echomq.protocol.replies import State
+from support.embedded import alive
 from support.servers import Server, wait_until
 from support.subprocesses import NOTING, Start, noted, starting
 
@@ -29,6 +30,8 @@ async def work(number: int, seconds: float = 0.0) -> None:
 @mq.job(name="block")
 async def block(number: int, seconds: float) -> None:
     note("begun", number)
+    while not (here / "go").exists():
+        time.sleep(0.01)
     time.sleep(seconds)
     note("done", number)
 """
@@ -100,6 +103,7 @@ def test_a_job_that_blocks_the_loop_is_not_lost_by_it(
     wait_for_notes(tmp_path / "begun")
     process.signal(signal.SIGTERM)
     process.signal(signal.SIGINT)
+    (tmp_path / "go").touch()
     assert process.wait() == 0
     assert len(noted(tmp_path / "done")) == 1
     assert app.run(metrics.state(queue, job.id)) is State.ABSENT
@@ -125,6 +129,7 @@ def test_a_supervisor_that_is_stopped_for_a_while_costs_no_job(
         wait_until(lambda: app.run(metrics.counts(queue)).completed == 60, what="the jobs are settled")
         (victim, _) = process.workers()
         os.kill(victim, signal.SIGKILL)
+        wait_until(lambda: not alive(victim), what="its end")
         app.enqueue_many(work.s(number, 0.01) for number in range(60, 80))
         wait_for_notes(tmp_path / "done", 80)
         assert len(process.workers()) == 2
@@ -166,4 +171,4 @@ def test_a_change_gives_running_jobs_their_grace_and_the_next_ones_the_new_code(
     wait_until(lambda: app.run(metrics.counts(queue)).completed == 2, what="both ends")
     assert {app.run(metrics.state(queue, each.id)) for each in (short, long)} == {State.ABSENT}
     assert app.run(metrics.counts(queue)).failed == 0
-    assert "tasks.py changed: the workers are started anew" in process.log
+    process.wait_for_log("tasks.py changed: the workers are started anew")

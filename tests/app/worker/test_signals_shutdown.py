@@ -15,6 +15,7 @@ import pytest
 from echomq import EchoMQ, metrics
 from echomq.protocol.replies import State
 from support.embedded import alive
+from support.requirements import require_linux
 from support.servers import Server, wait_until
 from support.subprocesses import SOURCE, Process
 
@@ -117,7 +118,7 @@ def test_a_running_job_ends_within_the_grace(
     mq: EchoMQ, queue: str, tmp_path: Path, start, name: str, number: int
 ) -> None:
     running = send(mq, f"{name}-until")
-    worker = start("--concurrency", "1")
+    worker = start("--concurrency", "1", "--grace", "600")
     worker.expect("started")
     waiting = send(mq, f"{name}-until")
     worker.signal(number)
@@ -192,9 +193,9 @@ def test_a_process_that_hands_back_ends_whatever_its_output_is(
     (tmp_path / "tasks.py").write_text(TASKS)
     job_id = send(mq, name, 60)
     words = [sys.executable, "-m", "echomq.cli", "worker", "tasks:mq", "--grace", "0.2"]
-    script = f'{{ echo $$ >pid; exec "$@"; }} {out}' if out.startswith("|") else f'echo $$ >pid; exec "$@" {out}'
+    script = f"""exec /bin/sh -c 'echo $$ >pid; exec "$@"' sh "$@" {out}"""
     environment = os.environ | {"ECHOMQ_URL": server.url, "QUEUE": queue, "PYTHONPATH": SOURCE, "PYTHONUNBUFFERED": ""}
-    command = ["/bin/bash", "-c", f"set -o pipefail; {script}".replace("$$", "$BASHPID"), "bash", *words]
+    command = ["/bin/sh", "-c", script, "sh", *words]
     with subprocess.Popen(command, cwd=tmp_path, env=environment, start_new_session=True) as shell:
         try:
             wait_until(
@@ -202,7 +203,7 @@ def test_a_process_that_hands_back_ends_whatever_its_output_is(
             )
             worker = int((tmp_path / "pid").read_text())
             os.kill(worker, signal.SIGTERM)
-            wait_until(lambda: not alive(worker), seconds=20, what="the end of the worker")
+            wait_until(lambda: not alive(worker), what="the end of the worker")
         finally:
             os.killpg(shell.pid, signal.SIGKILL)
     assert_handed_back(mq, queue, job_id)
@@ -215,11 +216,11 @@ def hears_signals(worker: Process) -> bool:
     return bool(caught >> (signal.SIGHUP - 1) & 1)
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells which signals a process catches")
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_ends_a_worker_that_waits_for_a_frozen_server(
     mq: EchoMQ, server: Server, start_server, queue: str, tmp_path: Path, number: int
 ) -> None:
+    require_linux("the signals that a process catches")
     frozen = start_server()
     frozen.freeze()
     worker = Process(tmp_path, TASKS, frozen, queue, url=f"{frozen.url}?connect_timeout=600&call_timeout=600")
@@ -234,8 +235,8 @@ def test_a_signal_ends_a_worker_that_waits_for_a_frozen_server(
     assert "Traceback" not in worker.log
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells which signals a process catches")
 def test_a_signal_ends_a_worker_that_waits_for_an_embedded_server(server: Server, queue: str, tmp_path: Path) -> None:
+    require_linux("the signals that a process catches")
     home = tmp_path / "home"
     home.mkdir(mode=0o700)
     with (home / "start.lock").open("w") as held:

@@ -24,6 +24,8 @@ from support.subprocesses import NOTING, Process, Start, noted, starting
 TASKS = (
     NOTING
     + """
+from echomq import current_job, metrics
+
 @mq.job(name="work")
 async def work(number: int, seconds: float = 0.0) -> None:
     note("begun", number)
@@ -42,6 +44,16 @@ async def held(number: int) -> None:
         await asyncio.sleep(0.01)
     await work.aenqueue(number)
 
+@mq.job(name="outlasts")
+async def outlasts(number: int) -> None:
+    # Ends a little after its worker was told to stop.
+    note("begun", number)
+    job = current_job()
+    while not (await mq.arun(metrics.row(job.queue, job.id))).get("run", b"").endswith(b"stopping"):
+        await asyncio.sleep(0.05)
+    await asyncio.sleep(0.5)
+    note("done", number)
+
 @mq.job(name="hoard")
 def hoard(number: int) -> None:
     note("begun", number)
@@ -55,7 +67,7 @@ if (here / "crash").exists():
 
 @pytest.fixture
 def start(tmp_path: Path, server: Server, queue: str) -> Iterator[Start]:
-    with starting(tmp_path, TASKS, server, queue, signal.SIGTERM) as start:
+    with starting(tmp_path, TASKS, server, queue, signal.SIGINT) as start:
         yield start
 
 
@@ -63,7 +75,7 @@ def start(tmp_path: Path, server: Server, queue: str) -> Iterator[Start]:
 def app(mq: EchoMQ) -> EchoMQ:
     """An app with the same job names as `TASKS`, for enqueuing."""
     mq.job(name="work")(lambda number, seconds=0.0: None)
-    for name in ("hoard", "hang", "held"):
+    for name in ("hoard", "hang", "held", "outlasts"):
         mq.job(name=name)(lambda number: None)
     return mq
 
@@ -75,13 +87,14 @@ def seen(mq: EchoMQ, queue: str) -> set[int]:
 
 def serving(process: Process, mq: EchoMQ, queue: str, count: int) -> set[int]:
     """The workers, once there are so many and no other."""
-    wait_until(lambda: len(seen(mq, queue)) == count, seconds=40, what=f"{count} workers")
+    wait_until(lambda: len(seen(mq, queue)) == count, what=f"{count} workers")
     return seen(mq, queue)
 
 
 def test_each_process_is_a_worker_of_its_own_and_all_end_with_one_signal(start: Start, app: EchoMQ, queue: str) -> None:
     process = start("--processes", "3")
     pids = serving(process, app, queue, 3)
+    process.wait_for_log("worker 3 is process")
     assert pids == set(process.workers())
     assert process.process.pid not in pids
     process.signal(signal.SIGTERM)
@@ -93,8 +106,8 @@ def test_one_that_is_killed_is_replaced(start: Start, app: EchoMQ, queue: str) -
     process = start("--processes", "2")
     first, second = serving(process, app, queue, 2)
     os.kill(first, signal.SIGKILL)
-    wait_until(lambda: len(seen(app, queue)) == 3, seconds=40, what="another worker")
-    assert "ended with SIGKILL after" in process.log
+    wait_until(lambda: seen(app, queue) - {first, second}, what="another worker")
+    process.wait_for_log("ended with SIGKILL after")
     assert second in process.workers()
     assert alive(second)
 
@@ -103,11 +116,12 @@ def test_one_that_keeps_dying_is_started_ever_more_slowly(start: Start, tmp_path
     (tmp_path / "crash").touch()
     process = start("--processes", "2")
     wait_until(lambda: "another one is started in 2000 ms" in process.log, seconds=50, what="three deaths")
-    waits = [line.rpartition(" in ")[2] for line in process.log.splitlines() if "another one is started" in line]
+    log = "".join(process.log.partition("started in 2000 ms")[:2])  # a fourth may have started since
+    waits = [line.rpartition(" in ")[2] for line in log.splitlines() if "another one is started" in line]
     assert waits == ["500 ms", "1000 ms", "2000 ms"]
-    assert "ended with SIGABRT" in process.log
-    assert "3 times in a row" in process.log
-    assert len(process.workers()) == 3, "the second one waits until the first can begin"
+    assert "ended with SIGABRT" in log
+    assert "3 times in a row" in log
+    assert log.count(" is process ") == 3, "the second one waits until the first can begin"
     process.signal(signal.SIGTERM)
     assert process.wait() == 0
 
@@ -115,9 +129,9 @@ def test_one_that_keeps_dying_is_started_ever_more_slowly(start: Start, tmp_path
 def test_a_first_signal_gives_jobs_their_grace_and_a_second_hands_them_back(
     start: Start, app: EchoMQ, queue: str, tmp_path: Path
 ) -> None:
-    process = start("--processes", "2", "--concurrency", "1")
-    short, long = app.jobs["work"].enqueue(1, 1.5), app.jobs["work"].enqueue(2, 600)
-    wait_until(lambda: len(noted(tmp_path / "begun")) == 2, seconds=40, what="both jobs")
+    process = start("--processes", "2", "--concurrency", "1", "--grace", "600")
+    short, long = app.jobs["outlasts"].enqueue(1), app.jobs["work"].enqueue(2, 600)
+    wait_until(lambda: len(noted(tmp_path / "begun")) == 2, what="both jobs")
     process.signal(signal.SIGINT)
     wait_until(lambda: app.run(metrics.state(queue, short.id)) is State.ABSENT, what="the end of the short one")
     assert app.run(metrics.state(queue, long.id)) is State.ACTIVE
@@ -132,10 +146,11 @@ def test_workers_end_when_their_supervisor_is_killed_and_finish_what_they_have(
 ) -> None:
     process = start("--processes", "2")
     serving(process, app, queue, 2)
-    job = app.jobs["work"].enqueue(1, 1.0)
+    job = app.jobs["outlasts"].enqueue(1)
     wait_until(lambda: noted(tmp_path / "begun"), what="the job")
+    process.wait_for_log("worker 2 is process")
     process.signal(signal.SIGKILL)
-    wait_until(lambda: not any(map(alive, process.workers())), seconds=20, what="the end of the workers")
+    wait_until(lambda: not any(map(alive, process.workers())), what="the end of the workers")
     assert app.run(metrics.state(queue, job.id)) is State.ABSENT
     assert seen(app, queue) == set()
 
@@ -172,11 +187,11 @@ def test_a_worker_ends_after_its_jobs_and_is_replaced(start: Start, app: EchoMQ,
 def test_a_worker_with_too_much_memory_is_replaced_while_it_finishes_its_jobs(
     start: Start, app: EchoMQ, queue: str, tmp_path: Path
 ) -> None:
-    process = start("--max-rss", "250M", "--concurrency", "2")
+    process = start("--max-rss", "250M", "--concurrency", "2", "--grace", "600")
     slow = app.jobs["held"].enqueue(0)
-    wait_until(lambda: noted(tmp_path / "begun"), seconds=40, what="a worker")
+    wait_until(lambda: noted(tmp_path / "begun"), what="a worker")
     app.jobs["hoard"].enqueue(1)
-    wait_until(lambda: "MB are allowed: it finishes its active jobs" in process.log, seconds=20, what="the memory")
+    wait_until(lambda: "MB are allowed: it finishes its active jobs" in process.log, what="the memory")
     app.jobs["work"].enqueue(2)
     wait_until(lambda: noted(tmp_path / "done"), what="the job in another process")
     old, new = (pid for number, pid in noted(tmp_path / "begun") if number != 1)
@@ -218,11 +233,11 @@ def test_a_worker_that_is_full_of_timed_out_threads_is_replaced(
     for number in range(2):
         app.jobs["hang"].enqueue(number)
     app.jobs["work"].enqueue(2)
-    wait_until(lambda: noted(tmp_path / "done"), seconds=40, what="the job that waits for a slot")
+    wait_until(lambda: noted(tmp_path / "done"), what="the job that waits for a slot")
     (_, old), *_ = noted(tmp_path / "begun")
     ((number, new),) = noted(tmp_path / "done")
     assert (number, old != new) == (2, True)
-    assert "all its concurrency is used up by functions that keep running after their timeout" in process.log
+    process.wait_for_log("all its concurrency is used up by functions that keep running after their timeout")
     ended = Counts(0, 0, 0, dead=2, completed=1, failed=2)
     wait_until(lambda: app.run(metrics.counts(queue)) == ended, what="the three ends")
 
@@ -231,7 +246,7 @@ def test_sighup_replaces_the_workers_one_after_another(start: Start, app: EchoMQ
     process = start("--processes", "2")
     before = serving(process, app, queue, 2)
     process.signal(signal.SIGHUP)
-    wait_until(lambda: process.log.count("and is replaced") == 2, seconds=40, what="two ends")
+    wait_until(lambda: process.log.count("and is replaced") == 2, what="two ends")
     after = serving(process, app, queue, 2)
     assert not before & after
     replaced = [n for n, line in enumerate(process.log.splitlines()) if "and is replaced" in line]
@@ -244,12 +259,12 @@ def test_a_change_starts_the_workers_anew_and_a_mistake_waits_for_the_next(
     process = start("--reload")
     (first,) = serving(process, app, queue, 1)
     (tmp_path / "tasks.py").write_text("1 / 0")
-    wait_until(lambda: "waiting for a change" in process.log, seconds=30, what="the mistake")
+    wait_until(lambda: "waiting for a change" in process.log, what="the mistake")
     assert "ZeroDivisionError" in process.log
     assert not alive(first)
     (tmp_path / "tasks.py").write_text(TASKS.replace('note("done", number)', 'note("changed", number)'))
     app.jobs["work"].enqueue(1)
-    wait_until(lambda: noted(tmp_path / "changed"), seconds=30, what="the new code")
+    wait_until(lambda: noted(tmp_path / "changed"), what="the new code")
 
 
 @pytest.mark.chaos
@@ -260,13 +275,16 @@ def test_sigterm_under_load_loses_nothing_runs_nothing_twice_and_spends_no_attem
     jobs: list[Job[None]] = []
     done: list[tuple[int, int]] = []
     work = app.jobs["work"]
-    for _ in range(3):
+    for is_last in (False, False, True):
         numbers = range(len(jobs), total := len(jobs) + 1_500)
         jobs += app.enqueue_many(work.s(number, 0.003 * (number % 20)) for number in numbers)
-        process = start("--processes", "2", "--concurrency", "40", "--grace", "20", "--log-level", "warning")
+        if is_last:  # more of these than there are slots, so that work is left however late the signal comes
+            jobs += app.enqueue_many(app.jobs["outlasts"].s(total + number) for number in range(100))
+            total = len(jobs)
+        process = start("--processes", "2", "--concurrency", "40", "--grace", "600", "--log-level", "warning")
         # Counted from here: before it has run a job it may not hear signals yet.
         enough = len(done) + 250
-        wait_until(lambda n=enough: len(noted(tmp_path / "done")) > n, seconds=40, what="some of the jobs")
+        wait_until(lambda n=enough: len(noted(tmp_path / "done")) > n, what="some of the jobs")
         process.signal(signal.SIGTERM)
         assert process.wait() == 0
         begun, done = noted(tmp_path / "begun"), noted(tmp_path / "done")
@@ -303,13 +321,14 @@ def test_in_a_program_it_is_stopped_from_any_thread(
     monkeypatch.setenv("ECHOMQ_URL", server.url)
     monkeypatch.setenv("QUEUE", queue)
     monkeypatch.syspath_prepend(tmp_path)
-    supervisor = Supervisor(f"{name}:mq", processes=1, grace=timedelta(seconds=5))
-    thread = threading.Thread(target=supervisor.run)
+    supervisor = Supervisor(f"{name}:mq", processes=1, grace=timedelta(hours=1))
+    thread = threading.Thread(target=supervisor.run, daemon=True)
     thread.start()
-    app.jobs["work"].enqueue(1)
-    wait_until(lambda: noted(tmp_path / "done"), seconds=40, what="the job")
-    (pid,) = supervisor.pids()
-    supervisor.stop()
-    thread.join(40)
-    assert not thread.is_alive()
+    try:
+        app.jobs["work"].enqueue(1)
+        wait_until(lambda: noted(tmp_path / "done"), what="the job")
+        (pid,) = supervisor.pids()
+    finally:
+        supervisor.stop()
+        thread.join()
     assert not alive(pid)

@@ -144,17 +144,18 @@ async def test_without_a_grace_a_cancelled_job_may_still_clean_up(mq: EchoMQ, wo
     assert states == [State.ACTIVE] * 3
 
 
-def test_a_burst_over_nothing_ends_every_time(mq: EchoMQ, queue: str) -> None:
+def test_a_burst_over_nothing_ends_every_time(mq: EchoMQ, queue: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in ("listener", "bundle_waits"):  # a burst that waited for a blocking call to end would hang
+        monkeypatch.setattr(f"echomq.runtime.wakes.{module}.BLOCK_S", 3_600)
+
     @mq.job
     async def never() -> None: ...
 
     @mq.job(queue=f"{queue}-other")
     async def nowhere() -> None: ...
 
-    began = time.monotonic()
     for _ in range(20):
         burst(mq)
-    assert time.monotonic() - began < 30
     assert counts(mq, queue) == Counts(0, 0, 0, 0, completed=0, failed=0)
 
 
@@ -283,7 +284,7 @@ def test_nothing_that_a_job_raises_ends_the_worker(mq: EchoMQ, dead_rows: Rows, 
 
 
 def test_a_backoff_that_fails_does_not_lose_the_job(mq: EchoMQ, queue: str, caplog: pytest.LogCaptureFixture) -> None:
-    @mq.job(backoff=lambda failures: -1)
+    @mq.job(backoff=lambda failures: -1 if failures == 1 else 3_600_000)  # a slow burst runs it again
     def fails() -> None:
         raise ValueError
 

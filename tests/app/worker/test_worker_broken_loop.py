@@ -33,14 +33,15 @@ async def cancels(which: str) -> None:
 async def beside() -> None:
     while not noted("ran"):
         await asyncio.sleep(0.01)
-    await asyncio.sleep(0.5)
+    if (here / "ran").read_text().split()[1] == str(os.getpid()):
+        await asyncio.sleep(600)  # it goes down with the first worker
     note("done", 1)
 
 def noted(what):
     return (here / what).exists()
 
 if __name__ == "__main__":
-    Supervisor(mq, processes=1, lease=timedelta(seconds=2), grace=timedelta(seconds=1)).run()
+    Supervisor(mq, processes=1, lease=timedelta(hours=1), grace=timedelta(seconds=1)).run()
 """
 )
 
@@ -64,9 +65,14 @@ def test_a_job_that_cancels_the_workers_tasks_is_counted_and_dead(
 ) -> None:
     for name in ("cancels", "beside"):
         mq.job(name=name)(lambda *_: None)
-    mq.jobs["beside"].enqueue()
-    job = mq.jobs["cancels"].enqueue(which)
+    beside = mq.jobs["beside"].enqueue()
+    job = mq.jobs["cancels"].after(hours=1).enqueue(which)
     mq.connection().execute("HSET", f"emq:{{{queue}}}:job:{job.id}", "stalled", 1)  # saves a worker's death
+    job.promote()
+    program.wait_for_log("ended with exit code 1 after")
+    for each in (beside, job):  # end the dead worker's leases
+        mq.connection().execute("HSET", f"emq:{{{queue}}}:job:{each.id}", "reprieve", 1)
+    mq.connection().execute("ZADD", f"emq:{{{queue}}}:active", "XX", 1, beside.id, 1, job.id)
     wait_until(
         lambda: mq.run(metrics.counts(queue)) == Counts(0, 0, 0, 1, completed=1, failed=1),
         seconds=60,
@@ -76,7 +82,6 @@ def test_a_job_that_cancels_the_workers_tasks_is_counted_and_dead(
     assert (row["last_error"], row["stalled"]) == (b"stalled", b"5"), program.log
     assert program.log.count("a job has cancelled the worker's own tasks") == 1, program.log
     assert "Traceback" not in program.log
-    assert "ended with exit code 1 after" in program.log
     assert len(noted(tmp_path / "ran")) == 4
 
 

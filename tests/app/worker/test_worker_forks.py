@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import signal
 from contextlib import suppress
-from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -104,18 +103,18 @@ def test_a_copy_of_a_worker_that_comes_back_from_a_job_ends(
     try:
         for kind in KINDS:
             for then in ("returns", "raises", "exits"):
-                answer = mq.jobs[kind].enqueue(then).get(timedelta(seconds=40))
+                answer = mq.jobs[kind].enqueue(then).get()
                 assert answer == noted(tmp_path / "parents")[-1][1], "the parent's answer"
-        wait_until(lambda: len(noted(tmp_path / "copies")) == 15, seconds=20, what="the copies have begun")
+        wait_until(lambda: len(noted(tmp_path / "copies")) == 15, what="the copies have begun")
         copies = [pid for _, pid in noted(tmp_path / "copies")]
-        wait_until(lambda: not any(map(alive, copies)), seconds=20, what="the copies have ended")
-        wait_until(lambda: program.log.count("came back from the job") == 15, seconds=20, what="a line for each")
+        wait_until(lambda: not any(map(alive, copies)), what="the copies have ended")
+        wait_until(lambda: program.log.count("came back from the job") == 15, what="a line for each")
         counts = mq.run(metrics.counts(queue))
         assert (counts.completed, counts.failed, counts.dead) == (15, 0, 0)
         assert len(program.log.splitlines()) == 15, program.log
         assert not set(noted(tmp_path / "after")) & {(0, pid) for pid in copies}, "no hook runs in a copy"
         program.signal(signal.SIGTERM)
-        assert program.wait(20) == 0, "it is not deaf"
+        assert program.wait() == 0, "it is not deaf"
     finally:
         for _, pid in noted(tmp_path / "copies"):
             with suppress(ProcessLookupError):
@@ -160,10 +159,10 @@ def test_a_child_that_ends_by_itself_is_left_alone(mq: EchoMQ, server: Server, q
     try:
         for kind in KINDS:
             for then in ("multiprocessing", "preexec", "os._exit"):
-                mq.jobs[kind].enqueue(then).get(timedelta(seconds=40))
+                mq.jobs[kind].enqueue(then).get()
         assert len(noted(tmp_path / "children")) == 15
         program.signal(signal.SIGTERM)
-        assert program.wait(20) == 0
+        assert program.wait() == 0
         assert program.log == ""
     finally:
         program.close()

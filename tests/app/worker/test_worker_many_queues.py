@@ -229,6 +229,4 @@ async def test_history_is_written_while_the_worker_goes_on(server: Server) -> No
     with server.client() as raw:
         async with Shop(server.url).serving() as shop:
             await shop.runs_jobs_in_every_queue()
-            await until(
-                lambda: all(raw.execute("KEYS", keys(queue).base + "*history*") for queue in QUEUES), seconds=20
-            )
+            await until(lambda: all(raw.execute("KEYS", keys(queue).base + "*history*") for queue in QUEUES))

@@ -5,12 +5,12 @@ from __future__ import annotations
 import shutil
 import signal
 import subprocess
-from datetime import timedelta
 from pathlib import Path
 
 import pytest
 
 from echomq import EchoMQ
+from support.requirements import require_linux
 from support.servers import Server, wait_until
 from support.subprocesses import NOTING, Process, python
 
@@ -72,8 +72,9 @@ def loop_handler():
     asyncio.get_running_loop().add_signal_handler(signal.SIGINT, print)
 
 def orphan():
+    import psutil
     shell = subprocess.run("sleep 0.01 & echo $!; exit 3", shell=True, capture_output=True)
-    while Path(f"/proc/{int(shell.stdout)}").exists():
+    while psutil.pid_exists(int(shell.stdout)):  # as a zombie does
         time.sleep(0.01)
     return shell.returncode
 
@@ -93,7 +94,7 @@ KINDS = ("plain", "coroutine", "process")
 
 def run(mq: EchoMQ, kind: str, what: str) -> object:
     job = mq.jobs.get(kind) or mq.job(name=kind)(lambda what: None)
-    return job.enqueue(what).get(timedelta(seconds=40))
+    return job.enqueue(what).get()
 
 
 @pytest.mark.parametrize(
@@ -187,6 +188,7 @@ def test_starting_a_process_does_not_wait_for_a_child_that_a_job_forks_meanwhile
 def test_as_pid_1_it_reaps_orphans_and_passes_signals_on(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path
 ) -> None:
+    require_linux("PID namespaces")
     unshare = ["unshare", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]
     if not shutil.which("unshare") or subprocess.run([*unshare, "true"], capture_output=True, check=False).returncode:
         pytest.skip("this machine allows no PID namespaces")
