@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 from functools import cache, cached_property
 from hashlib import sha1
-from importlib.resources import files
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -34,17 +34,26 @@ NATIVE: Final = frozenset(
 )
 """The scripts that the native module also implements as commands, such as `EMQ.SCHEDULE` (protocol §5)."""
 
-_FOLDER: Final = files("echomq.protocol") / "lua"
 _INCLUDE: Final = re.compile(r"^( *)-- @include ([\w ]+)\n", re.MULTILINE)
-_NO_CODE: Final = re.compile(r"^[ \t]*(?:--(?! @include ).*)?\n", re.MULTILINE)
-"""A blank line or a comment."""
+_NO_CODE: Final = re.compile(r"\n[ \t]*(?:--(?! @include ).*)?(?=\n)")
+"""A blank line or a comment, with the line break before it: that is much faster to search for than `^`."""
+
+
+@cache
+def _folder() -> Traversable:
+    """Return the folder of the scripts. Only a zipped package needs `importlib.resources`, which is slow to import."""
+    if (folder := Path(__file__).with_name("lua")).is_dir():
+        return folder
+    from importlib.resources import files
+
+    return files("echomq.protocol") / "lua"
 
 
 @cache
 def _files() -> dict[str, Traversable]:
     """Return the Lua files by their paths without the family: `NAME.lua` or `lib/NAME.lua`."""
     found: dict[str, Traversable] = {}
-    folders = [_FOLDER]
+    folders = [_folder()]
     for folder in folders:
         prefix = "lib/" if folder.name == "lib" else ""
         for entry in folder.iterdir():
@@ -58,8 +67,9 @@ def _files() -> dict[str, Traversable]:
 @cache
 def _pieces(path: str) -> list[str]:
     """Split a Lua file into code, and then the indent, the names and the following code of each include."""
-    text = _files().get(path, _FOLDER / path).read_text("utf-8")  # an unknown name raises FileNotFoundError
-    return _INCLUDE.split(_NO_CODE.sub("", text))
+    file = _files().get(path) or _folder() / path  # an unknown name raises FileNotFoundError
+    code = _NO_CODE.sub("", "\n" + file.read_text("utf-8"))[1:]
+    return _INCLUDE.split(code) if "@include" in code else [code]
 
 
 def _code(path: str, seen: set[str]) -> str:
@@ -70,7 +80,8 @@ def _code(path: str, seen: set[str]) -> str:
         for name in names.split():
             if name not in in_scope:
                 in_scope.add(name)
-                code += indent.join(["", *_code(f"lib/{name}.lua", in_scope).splitlines(keepends=True)])
+                included = _code(f"lib/{name}.lua", in_scope)
+                code += indent.join(["", *included.splitlines(keepends=True)]) if indent else included
         code += following
     return code
 

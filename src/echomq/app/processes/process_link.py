@@ -19,10 +19,12 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
+from importlib import import_module
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
+from echomq._startup import pause_collector, resume_collector
 from echomq._system import system
 
 _CRASH_STATUS: Final = 0xC0000000
@@ -191,5 +193,8 @@ def main() -> None:
     except LinkClosedError:
         sys.exit(1)
     sys.argv[1:] = []
+    pause_collector()
+    import_module("echomq.app.execution.dispatcher")  # most of what any child needs; unpickling may import user code
+    resume_collector()
     child_main: ChildMain = pickle.loads(pickled)  # noqa: S301  (from the process that has started this one)
     sys.exit(child_main(link))

@@ -13,7 +13,6 @@ from echomq.protocol.call import Plan
 from echomq.protocol.replies import State
 from echomq.protocol.stored_schedules import StoredSchedule, update
 from echomq.protocol.verbs import admin
-from echomq.protocol.views import job_details
 
 _CONFIRMED_MS: Final = 60_000
 _UNFINISHED: Final = (State.PENDING, State.SCHEDULED, State.ACTIVE, State.AWAITING_CHILDREN)
@@ -51,6 +50,8 @@ def _confirmed(stored: StoredSchedule) -> dict[str, str]:
 
 def _may_run(queue: str, job_id: str) -> Plan[bool]:
     """Whether a job runs or has yet to. One that waits in a queue without workers would hold its schedule forever."""
+    from echomq.protocol.views import job_details  # here, so that workers start faster
+
     try:
         call = job_details.details(queue, job_id, logs=1, children=1)
     except InvalidInputError:  # there was no such occurrence

@@ -12,7 +12,6 @@ from pathlib import Path
 from time import monotonic
 from typing import Final, TypeAlias
 
-from echomq.app.inspect.overview import overview
 from echomq.identity.errors import EchoMQError
 from echomq.runtime.consumer.consumer import Consumer
 
@@ -72,6 +71,8 @@ async def _stay_full(full: Callable[[], Consumers]) -> Consumers:
 
 async def _queue_that_waits(consumers: Consumers) -> str | None:
     """Ask the server, because a consumer without a free slot doesn't know whether jobs are left."""
+    from echomq.app.inspect.overview import overview  # here, so that workers start faster
+
     for queue, consumer in islice(consumers.items(), _MAX_QUEUES_ASKED):
         with suppress(EchoMQError):
             seen = await (await consumer.conn()).run(overview(queue, sample=10))

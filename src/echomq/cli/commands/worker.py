@@ -1,7 +1,6 @@
 """`echomq worker`: run an app's jobs."""
 
-from __future__ import annotations
-
+# Annotations are not postponed here, or Typer would compile each of them several times at every start.
 import logging
 from datetime import timedelta
 from functools import partial
@@ -9,6 +8,7 @@ from typing import Annotated, Final
 
 import typer
 
+from echomq._startup import resume_collector
 from echomq.cli import chosen_app
 from echomq.cli.log_format import Format, Level
 from echomq.cli.shared import Imports, WireText, check_not_url, integer, parse_wire, seconds, size
@@ -140,10 +140,10 @@ def worker(
     from echomq.app.processes.app_loader import Address
     from echomq.app.worker.own_process import leave_pid_1
     from echomq.app.worker.recycling import Restart
-    from echomq.app.worker.supervisor import Supervisor
     from echomq.app.worker.worker import Worker, WorkerOptionsDict, run_standalone
     from echomq.cli.log_format import configure
 
+    resume_collector()
     target = chosen_app.needed(target, "echomq worker MODULE:OBJECT")
     leave_pid_1(app_loaded=False)
     try:
@@ -174,6 +174,8 @@ def worker(
             raise InvalidInputError("--burst ends when nothing is left and --reload never ends: leave one of them out")
         # Without `exec`, only a supervisor can replace a worker that is stuck.
         if processes > 1 or reload or max_jobs is not None or max_rss is not None or not system.CAN_EXEC:
+            from echomq.app.worker.supervisor import Supervisor
+
             configure(log_level, log_format)
             Supervisor(address, processes=processes, reload=reload, **options).run()
         else:
