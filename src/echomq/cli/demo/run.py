@@ -92,9 +92,11 @@ class _Run:
     def run_to_end(self) -> Ended:
         """Enqueue all jobs, wait for them, cancel the schedule, and wait until the queue is empty."""
         trouble: tuple[str, ...] = ()
-        # Delay the first run, so that the worker's startup time does not count as lateness.
         schedule = self.demo.tick.every(PERIOD, name="tick", first_in=PERIOD)
         try:
+            # Nothing is timed until a first job has run, or the worker's startup would count as lateness.
+            self.demo.never_works.enqueue()
+            self._await(lambda _: self.check.runs[RecordKind.FAILED] > 0)
             schedule.register()
             self._begin()
             self._enqueue(self.check.roles.plain)
@@ -116,9 +118,8 @@ class _Run:
         )
 
     def _begin(self) -> None:
-        """Enqueue the failing, snoozing and scheduled jobs."""
+        """Enqueue the flaky, snoozing and scheduled jobs."""
         demo, roles = self.demo, self.check.roles
-        demo.never_works.enqueue()
         demo.hash_flaky.enqueue(roles.flaky)
         demo.hash_snoozed.enqueue(roles.snoozed)
         for target in roles.timed:
