@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import inspect
 import json
+import os
 import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -109,8 +111,8 @@ def here(shared_server: tuple[Path, str], tmp_path: Path, monkeypatch: pytest.Mo
     return tmp_path
 
 
-def run(*words: str, cwd: Path, timeout: float = 30) -> subprocess.CompletedProcess[str]:
-    done = subprocess.run(words, cwd=cwd, capture_output=True, text=True, timeout=timeout, check=False)
+def run(*words: str, cwd: Path) -> subprocess.CompletedProcess[str]:
+    done = subprocess.run(words, cwd=cwd, capture_output=True, text=True, check=False)
     assert done.returncode == 0, f"{' '.join(words)}\n{done.stdout}{done.stderr}"
     return done
 
@@ -141,13 +143,13 @@ def test_every_program_passes_the_type_checker(checker: str, tmp_path: Path, mon
     if checker == "mypy":
         monkeypatch.setenv("MYPYPATH", str(ROOT / "src"))
         cache_dir = str(ROOT / ".mypy_cache" / "docs")
-        done = run(sys.executable, "-m", checker, "--strict", "--cache-dir", cache_dir, ".", cwd=tmp_path, timeout=280)
+        done = run(sys.executable, "-m", checker, "--strict", "--cache-dir", cache_dir, ".", cwd=tmp_path)
         assert f"{len(files)} source files" in done.stdout
     else:
         settings = {"typeCheckingMode": "strict", "extraPaths": [str(ROOT / "src")]}
         (tmp_path / "pyrightconfig.json").write_text(json.dumps(settings), encoding="utf-8")
         options = ["--pythonpath", sys.executable, "--outputjson"]
-        done = run(sys.executable, "-m", checker, *options, cwd=tmp_path, timeout=280)
+        done = run(sys.executable, "-m", checker, *options, cwd=tmp_path)
         assert json.loads(done.stdout)["summary"]["filesAnalyzed"] == len(files)
 
 
@@ -227,6 +229,34 @@ def test_no_program_puts_a_payload_of_its_own_into_a_queue_that_an_app_serves() 
 
 def test_readme_says_how_to_install_try_and_test() -> None:
     assert {"pip install .", "echomq demo", "make test"} <= set(shell_lines(README))
+    beginning = "\n".join(README.read_text(encoding="utf-8").splitlines()[:20])
+    assert SHELL_LINE.findall(beginning) == ["make demo", "make test"]
+    assert "python3-venv" in beginning
+
+
+@pytest.mark.parametrize("page", [README, ROOT / "docs" / "tutorial.md"], ids=lambda page: page.name)
+def test_the_first_install_goes_into_a_virtual_environment(page: Path) -> None:
+    """Debian refuses `pip install` outside one, and has no command `python`."""
+    before_install = page.read_text(encoding="utf-8").partition("pip install")[0]
+    assert before_install.endswith("python3 -m venv .venv\n. .venv/bin/activate\n")
+
+
+@pytest.mark.extra
+@pytest.mark.deadline(600)
+def test_the_readme_installs_and_runs_its_first_job_with_the_systems_python(here: Path) -> None:
+    environment = os.environ | {"PATH": "/usr/bin:/bin", "PIP_CONSTRAINT": "pins.txt"}
+    environment.pop("PYTHONPATH", None)
+    if subprocess.run(["sh", "-c", "python3 -c 'import ensurepip, tomllib'"], env=environment).returncode:
+        pytest.skip("the system has no Python 3.11 or newer with venv")
+    for name in ("src", "native"):
+        shutil.copytree(ROOT / name, here / name, ignore=shutil.ignore_patterns("__pycache__", "*.so"))
+    for name in ("pyproject.toml", "hatch_build.py", "pins.txt", "README.md", "LICENSE"):
+        shutil.copy(ROOT / name, here)
+    section = README.read_text(encoding="utf-8").partition("## Your first job")[2].partition("\n## ")[0]
+    commands = "".join(SHELL_BLOCK.findall(section))
+    done = subprocess.run(["sh", "-ec", commands], cwd=here, env=environment, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    assert "to ada@example.org: It works" in done.stdout
 
 
 def test_every_link_and_anchor_leads_somewhere() -> None:

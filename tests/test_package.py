@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -14,10 +15,12 @@ from importlib import metadata
 from itertools import chain
 from pathlib import Path
 
+import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 import echomq
+from echomq.protocol.scripts import script
 from support import lua_files
 
 ROOT = Path(__file__).parent.parent
@@ -58,6 +61,30 @@ def test_the_source_archive_can_be_built_and_tested_from(tmp_path: Path) -> None
         names = {name.split("/", 1)[-1] for name in source.getnames()}
     assert {f"src/{name}" for name in PACKAGED} - names == set()
     assert {"pyproject.toml", "pins.txt", "README.md", "LICENSE", "Makefile", ".ci/test", "tests/conftest.py"} <= names
+
+
+@pytest.mark.slow
+def test_the_scripts_load_from_a_zipped_package(tmp_path: Path) -> None:
+    with zipfile.ZipFile(tmp_path / "echomq.zip", "w") as archive:
+        for name in PACKAGED:
+            archive.write(SOURCE / name, name)
+    program = "from echomq.protocol import scripts; print(scripts.script('claim').sha, scripts.__file__)"
+    printed = run(sys.executable, "-c", program, PYTHONPATH=str(tmp_path / "echomq.zip"))
+    assert printed.startswith(f"{script('claim').sha} {tmp_path}")
+
+
+@pytest.mark.skipif(shutil.which("git") is None, reason="needs git")
+def test_a_checkout_with_autocrlf_changes_neither_scripts_nor_stored_data(tmp_path: Path) -> None:
+    stored = "tests/promises/stored/d465b2d/data/appendonlydir/appendonly.aof.2.incr.aof"  # has CRLF
+    names = [".gitattributes", "tests/promises/.gitattributes", "Makefile", ".ci/venv", "native/build", stored]
+    for name in names:
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ROOT / name, tmp_path / name)
+    # In a git hook, variables would point these commands at the real repository.
+    environment = {"PATH": os.environ["PATH"]}
+    for command in ("init --quiet", "add .", "checkout-index --all --prefix=checkout/"):
+        subprocess.run(["git", "-c", "core.autocrlf=true", *command.split()], cwd=tmp_path, env=environment, check=True)
+    assert [name for name in names if (tmp_path / "checkout" / name).read_bytes() != (ROOT / name).read_bytes()] == []
 
 
 def test_all_that_make_installs_is_pinned() -> None:
