@@ -1,8 +1,12 @@
 # EchoMQ for Python. Needs only make and Python 3.11 or newer; everything else goes into build/.
 # Another Python than the first that is found: make PYTHON=/path/to/python3 test
 
-.PHONY: help demo dash docs test test-all test-windows check pins bench chaos native native-check differential storm fuzz dist clean
+.PHONY: help demo dash docs test test-slow test-all test-windows check pins bench chaos native native-check differential storm fuzz dist clean
+# The targets share build/venv.
+.NOTPARALLEL:
 
+# A distribution's Python is faster than a version manager's. If it is missing or too old, another one is used.
+PYTHON ?= /usr/bin/python3
 SEQUENCES ?= 10000
 COMMANDS ?= 1000000
 SECONDS ?= 60
@@ -16,8 +20,9 @@ help:
 	@echo "make demo    run the demo: a server, a worker and a job for every file of the standard library"
 	@echo "make dash    open the dashboard on a made-up shop, with a server and a worker of its own; OUTAGE=1 lets its mail fail"
 	@echo "make docs    build the manual as a site, in build/site"
-	@echo "make test    the checks and the suite, on one Python and the embedded server; needs a C compiler"
-	@echo "make test-all   that, then kills, another Python, other servers, a browser, TLS, the wheel and the site"
+	@echo "make test    ruff, mypy, import-linter and every test that is not marked slow"
+	@echo "make test-slow [ONLY=tests/cli]   the tests that are marked slow"
+	@echo "make test-all   both, then basedpyright, another Python, other servers, the wheel and the site"
 	@echo "make test-windows   a short suite on a Python for Windows; needs Wine and micromamba"
 	@echo "make check   only the checks: ruff, mypy, basedpyright, import-linter"
 	@echo "make pins    renew pins.txt, the versions of the tools and libraries that make installs"
@@ -43,10 +48,14 @@ docs:
 	@build/venv/bin/python -m docsite
 
 test:
-	@PYTHON="$(PYTHON)" sh .ci/venv build/venv dev
-	@PYTHON="$(PYTHON)" sh .ci/test
+	@PYTHON="$(PYTHON)" sh .ci/venv build/venv quick
+	@sh .ci/test
 
-test-all: test
+test-slow:
+	@PYTHON="$(PYTHON)" sh .ci/venv build/venv dev
+	@sh .ci/test-slow $(ONLY)
+
+test-all: test test-slow
 	@PYTHON="$(PYTHON)" sh .ci/test-rest
 
 test-windows:

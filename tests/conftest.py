@@ -23,7 +23,7 @@ from hypothesis import HealthCheck, settings
 
 from echomq.wire import id_node_lease
 from echomq.wire.cluster.known_clusters import KNOWN
-from echomq.wire.module_file import module_path
+from echomq.wire.module_file import find_module
 from support.deployments.cluster import ClusterServers
 from support.deployments.nodes import Deployment
 from support.deployments.sentinel import SentinelServers
@@ -37,14 +37,26 @@ from support.servers import Kind, Server, chosen, wire_6
 DEADLINE_S = 60.0
 """How long a test may take, its fixtures included, unless it carries a `deadline` marker. Both are `stretched`."""
 
+_DEVELOPER_VARIABLES = (
+    "ECHOMQ_APP",
+    "ECHOMQ_HOME",
+    "ECHOMQ_TEST_URL",
+    "ECHOMQ_URL",
+    "COLUMNS",
+    "LINES",
+    "FORCE_COLOR",
+    "NO_COLOR",
+    "PYTHONUNBUFFERED",
+)
+
 _DEADLINE = pytest.StashKey[float]()
 
-# No deadline an example: these machines are shared, and every test has one of its own. In CI the same
-# examples every time, so that a red run is about the change; by hand, new ones each run.
+# Examples have no deadline, since every test has one. They are the same in every run, so that a failure is about the
+# change. With ECHOMQ_THOROUGH, each run draws new ones.
 settings.register_profile(
     "echomq",
     deadline=None,
-    derandomize=bool(os.environ.get("CI")),
+    derandomize=not os.environ.get("ECHOMQ_THOROUGH"),
     print_blob=True,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.function_scoped_fixture],
 )
@@ -54,8 +66,11 @@ _names = itertools.count(1)
 
 
 def pytest_configure() -> None:
-    """What `nohup` and `&` make of these signals is not for the processes that tests start."""
-    os.environ.pop("ECHOMQ_TEST_URL", None)  # nor is a developer's server
+    """Keep the developer's server, terminal and umask from the tests, and from the processes that they start."""
+    for name in _DEVELOPER_VARIABLES:
+        os.environ.pop(name, None)
+    os.umask(0o022)
+    # `nohup` and `&` leave these signals ignored.
     for number, usual in ((signal.SIGHUP, signal.SIG_DFL), (signal.SIGINT, signal.default_int_handler)):
         if signal.getsignal(number) is signal.SIG_IGN:
             signal.signal(number, usual)
@@ -63,11 +78,13 @@ def pytest_configure() -> None:
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     """A test that is repeated for each kind of server is `extra` on all but the package's own. So is one that
-    uses PostgreSQL."""
+    uses PostgreSQL. Every `extra` or `chaos` test is `slow`."""
     given = item.callspec.params.values() if hasattr(item, "callspec") else ()
     other_kind = any(isinstance(value, Kind) and value is not Kind.VALKEY for value in given)
     if other_kind or "running_postgres" in getattr(item, "fixturenames", ()):
         item.add_marker(pytest.mark.extra)
+    if item.get_closest_marker("extra") or item.get_closest_marker("chaos"):
+        item.add_marker(pytest.mark.slow)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -307,15 +324,20 @@ def _own(kind: type[Deployment], item: pytest.Item) -> Iterator[Any]:
                 _check_all(each, item)
 
 
+def _module_options() -> list[str]:
+    """The options that give a server the native module, if it is built."""
+    return ["--loadmodule", str(module)] if (module := find_module()) else []
+
+
 @pytest.fixture(scope="session")
 def running_cluster() -> Iterator[ClusterServers]:
-    with ClusterServers(replicas=1, options=["--loadmodule", str(module_path())]) as running:
+    with ClusterServers(replicas=1, options=_module_options()) as running:
         yield running
 
 
 @pytest.fixture(scope="session")
 def running_sentinels() -> Iterator[SentinelServers]:
-    with SentinelServers(options=["--loadmodule", str(module_path())]) as running:
+    with SentinelServers(options=_module_options()) as running:
         yield running
 
 

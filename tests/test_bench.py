@@ -27,6 +27,7 @@ def harness(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(str(PEERS))
 
 
+@pytest.mark.slow
 def test_a_round_sends_and_runs_every_job_once(tmp_path: Path) -> None:
     import measures
     from contestant import Contestant
@@ -38,6 +39,7 @@ def test_a_round_sends_and_runs_every_job_once(tmp_path: Path) -> None:
     assert (drained["lost"], drained["repeated"]) == (0, 0), log.read_text()
 
 
+@pytest.mark.slow
 def test_the_everyday_job_runs_under_the_command_and_keeps_its_results(tmp_path: Path, monkeypatch) -> None:
     import measures
     from contestant import Contestant, Server
@@ -55,6 +57,7 @@ def test_the_everyday_job_runs_under_the_command_and_keeps_its_results(tmp_path:
     assert drained["without a result"] == 0
 
 
+@pytest.mark.slow
 def test_a_worker_at_a_distance_runs_jobs_that_wait(tmp_path: Path) -> None:
     import measures
     from contestant import Contestant

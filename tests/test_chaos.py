@@ -153,6 +153,7 @@ def test_stuck_dead_and_damaged_jobs_are_found_on_the_server() -> None:
         assert waiting in leftovers.audit_findings(servers)[0]
 
 
+@pytest.mark.slow
 def test_a_process_that_crashes_or_hangs_is_written_down(tmp_path: Path) -> None:
     with process_group() as group:
         process = AppProcess("worker-1", tmp_path, {"CHAOS_SEED": "1"}, group)  # without a URL

@@ -125,6 +125,7 @@ def test_the_first_program_runs_as_pasted_and_so_does_its_worker(here: Path) -> 
     assert "to ada@example.org: It works" in output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", LATER)
 def test_every_other_program_runs_as_pasted(name: str, here: Path) -> None:
     (here / "pasted.py").write_text(LATER[name], encoding="utf-8")
@@ -133,6 +134,7 @@ def test_every_other_program_runs_as_pasted(name: str, here: Path) -> None:
     assert re.fullmatch(r"(EchoMQ uses the embedded server in .*\n)?", said)
 
 
+@pytest.mark.slow
 @pytest.mark.deadline(300)
 @pytest.mark.parametrize("checker", ["mypy", "basedpyright"])
 def test_every_program_passes_the_type_checker(checker: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -27,6 +27,7 @@ def test_a_generated_page_is_up_to_date(docsite, name):
     assert generator.PAGE.read_text(encoding="utf-8") == generator.page(), "run make docs"
 
 
+@pytest.mark.slow
 def test_the_reference_has_every_command_and_the_flags_of_its_help(docsite):
     page = docsite("commands").page()
     assert set(re.findall(r"^## `echomq (\w+)`", page, re.MULTILINE)) == set(COMMANDS)

@@ -45,6 +45,7 @@ def test_there_are_lua_files_to_ship() -> None:
     assert {"echomq/py.typed", "echomq/dashboard/static/dash.css"} <= PACKAGED
 
 
+@pytest.mark.slow
 def test_the_wheel_ships_every_module_and_every_script(tmp_path: Path) -> None:
     run(sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", str(tmp_path), CFLAGS="-O0")
     (wheel,) = tmp_path.glob("*.whl")
@@ -54,6 +55,7 @@ def test_the_wheel_ships_every_module_and_every_script(tmp_path: Path) -> None:
     assert any(name.endswith("licenses/LICENSE") for name in names)
 
 
+@pytest.mark.slow
 def test_the_source_archive_can_be_built_and_tested_from(tmp_path: Path) -> None:
     run(sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", str(tmp_path))
     (archive,) = tmp_path.glob("*.tar.gz")
@@ -113,6 +115,7 @@ def test_every_script_says_first_what_it_is_for() -> None:
     assert [path for path in lua_files.FILES if not HEADER.match(path.read_text())] == []
 
 
+@pytest.mark.slow
 def test_every_python_that_make_would_use_runs() -> None:
     lines = run("sh", ".ci/pythons").splitlines()
     assert lines

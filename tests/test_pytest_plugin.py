@@ -99,6 +99,7 @@ def test_alone():
     assert "5 passed" in project.run()
 
 
+@pytest.mark.slow
 def test_coroutines_need_no_plugin_of_any_kind(project: Project) -> None:
     project.write("conftest.py", COROUTINES)
     project.write(
@@ -120,6 +121,7 @@ async def test_sends(echomq, n):
     assert "Warning" not in output
 
 
+@pytest.mark.slow
 def test_under_anyio_too_with_a_loop_that_outlives_a_test(project: Project) -> None:
     pytest.importorskip("anyio", reason="anyio comes with watchfiles, of the test group")
     project.write(
@@ -149,6 +151,7 @@ async def test_sends(one_loop, echomq, n):
     assert "5 passed" in project.run("-p", "anyio")
 
 
+@pytest.mark.slow
 def test_workers_of_xdist_have_a_server_each(project: Project) -> None:
     project.write(
         "test_it.py",
@@ -169,6 +172,7 @@ def test_sends(echomq, echomq_server, n):
     assert len(set((project.folder / "servers").read_text().split())) == 2
 
 
+@pytest.mark.slow
 def test_on_a_given_server_each_test_has_queues_of_its_own(project: Project, server: Server) -> None:
     project.write(
         "test_it.py",
@@ -194,6 +198,7 @@ def test_sends_again(echomq):
     assert "2 passed" in project.run()
 
 
+@pytest.mark.slow
 def test_a_fixture_of_ones_own_says_which_app(project: Project) -> None:
     project.write("pytest.ini", "[pytest]\npythonpath = .\n")
     project.write("other.py", TASKS)
@@ -219,6 +224,7 @@ class TestOther:
     assert "2 passed" in project.run()
 
 
+@pytest.mark.slow
 def test_without_an_app_it_says_what_to_write(project: Project) -> None:
     project.write("test_it.py", "def test_one(echomq): pass\n")
     project.write("pytest.ini", "[pytest]\npythonpath = .\n")
@@ -227,6 +233,7 @@ def test_without_an_app_it_says_what_to_write(project: Project) -> None:
     assert "module 'tasks' has no 'mk'; write tasks:mq" in project.run()
 
 
+@pytest.mark.slow
 def test_a_failing_assertion_shows_the_test_and_the_nearest(project: Project) -> None:
     project.write(
         "test_it.py",
@@ -244,6 +251,7 @@ def test_one(echomq):
     assert "enqueued.py" not in output
 
 
+@pytest.mark.slow
 def test_a_failing_test_ends_the_server_as_well(project: Project) -> None:
     project.write(
         "test_it.py",
@@ -262,6 +270,7 @@ def test_ends(echomq):
     assert "1 failed" in project.run()  # and `run` looks whether a server is left
 
 
+@pytest.mark.slow
 def test_it_costs_nothing_to_those_who_do_not_use_it() -> None:
     program = (
         "import sys, json, pytest; before = set(sys.modules); import echomq.pytest_plugin; "

@@ -38,10 +38,12 @@ def recipe(tmp_path, monkeypatch):
 
 
 def browser_for(app):
-    httpx = pytest.importorskip("httpx", reason="httpx comes with the dev group, not with the test group")
+    import httpx
+
     return httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://localhost")
 
 
+@pytest.mark.slow
 async def test_the_page_shows_the_progress_and_then_the_report(recipe, server):
     reports = recipe("progress")
     pages = []
@@ -129,6 +131,7 @@ def test_an_import_that_fails_goes_on_after_its_last_whole_batch(recipe, server,
         assert db.execute("SELECT count(*), count(DISTINCT sku), min(sku) FROM written").fetchone() == (3500, 3500, "0")
 
 
+@pytest.mark.slow
 def test_the_alarm_is_silent_only_after_a_recent_success(recipe, server, tmp_path, monkeypatch):
     monkeypatch.setenv("ECHOMQ_URL", server.url)
     nightly = recipe("nightly-report")
@@ -172,6 +175,7 @@ async def test_an_order_is_shipped_after_its_webhook_and_cancelled_without(recip
     assert (printed.count("Invoice"), printed.count("4200 cents paid")) == (3, 2)
 
 
+@pytest.mark.slow
 def test_each_queue_gets_a_primary_of_its_own(recipe, cluster, tmp_path, monkeypatch):
     monkeypatch.setenv("ECHOMQ_URL", cluster.url)
     events = recipe("many-primaries")

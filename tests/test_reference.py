@@ -131,6 +131,7 @@ def listed_members() -> dict[type, set[str]]:
     return shown
 
 
+@pytest.mark.slow
 def test_every_member_is_in_the_reference_or_known_to_be_left_out() -> None:
     shown = listed_members()
     left_out = {find(f"echomq.{path}"): set(names.split()) for path, names in UNLISTED.items()}

@@ -8,6 +8,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
+from support.requirements import require_compiler
+
 ROOT = Path(__file__).parent.parent
 
 CASES = """
@@ -82,6 +86,7 @@ PYTEST = ["-m", "pytest", "-c", "pyproject.toml", "-p", "conftest", "-q", "-rpEf
 ALONE = ["-p", "no:cacheprovider", "-p", "no:xdist"]
 
 
+@pytest.mark.slow
 def test_the_harness_fails_what_it_must(tmp_path: Path) -> None:
     cases = tmp_path / "test_cases.py"
     cases.write_text(CASES)
@@ -99,3 +104,33 @@ def test_the_harness_fails_what_it_must(tmp_path: Path) -> None:
     assert {name: ", ".join(verdicts) for name, verdicts in found.items()} == VERDICTS, done.stdout + done.stderr
     assert "unheard-of (string) is not in the registry" in done.stdout
     assert "test_a_function_that_hangs is not done after" in done.stdout
+
+
+@pytest.mark.parametrize(("ci", "outcome"), [("", pytest.skip.Exception), ("true", pytest.fail.Exception)])
+def test_a_missing_compiler_skips_a_test_but_fails_it_under_ci(monkeypatch, ci, outcome) -> None:
+    monkeypatch.setenv("CC", "no-such-compiler --fast")
+    monkeypatch.setenv("CI", ci)
+    with pytest.raises((pytest.skip.Exception, pytest.fail.Exception), match="needs a C compiler") as raised:
+        require_compiler()
+    assert raised.type is outcome
+
+
+STAGES = """
+set -eu
+. ./stage
+good() { echo "good ran"; }
+bad() { false; echo "bad went on"; }
+"""
+
+
+@pytest.mark.parametrize("start", ["stage", "start_stage"])
+@pytest.mark.parametrize("first", ["good", "bad"])
+def test_a_failed_stage_of_ci_fails_the_run_and_later_stages_still_run(tmp_path: Path, start: str, first: str) -> None:
+    (tmp_path / "build" / "venv" / "bin").mkdir(parents=True)
+    (tmp_path / "build" / "venv" / "bin" / "python").symlink_to(sys.executable)
+    (tmp_path / "stage").symlink_to(ROOT / ".ci" / "stage")
+    script = f"{STAGES}{start} {first}; stage good; finish"
+    done = subprocess.run(["sh", "-c", script], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == (first == "bad"), done.stderr
+    assert ("good ran" in done.stdout, "bad went on" in done.stdout) == (True, False)
+    assert re.search(rf"\d s  {first} +{'FAILED' if first == 'bad' else 'ok'}", done.stdout)

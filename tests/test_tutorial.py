@@ -17,6 +17,7 @@ def embedded_server(monkeypatch):
         yield
 
 
+@pytest.mark.slow
 @pytest.mark.deadline(180)
 def test_the_tutorial_prints_what_it_shows(tmp_path, server):
     changes = {"valkey://localhost:6379/0": server.url, "dash shop:mq": "dash shop:mq --port 0"}
@@ -25,6 +26,7 @@ def test_the_tutorial_prints_what_it_shows(tmp_path, server):
     assert "pytest -q" in typed
 
 
+@pytest.mark.slow
 def test_a_retry_a_delay_and_a_sleep_wait_in_one_list_by_their_times(tmp_path):
     assert follow(DOCS / "how-it-works.md", tmp_path) == ["python timeline.py", "echomq jobs --state scheduled"]
     listed = python("-m", "echomq", "jobs", "--state", "scheduled", folder=tmp_path).stdout

@@ -74,6 +74,7 @@ def counts(text: str) -> list[int]:
     return [text.count(line) for line in LINES]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "set_up",
     [
@@ -92,17 +93,20 @@ def test_what_a_hook_sets_up_replaces_the_workers_log(run: Run, set_up: str) -> 
     assert (counts(done.stdout), counts(done.stderr)) == (ONCE, NEVER)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("flags", "process", "hooks"), [((), False, 1), (("-p2",), False, 2), ((), True, 2)])
 def test_it_does_so_in_every_process(run: Run, tmp_path: Path, flags: tuple[str], process: bool, hooks: int) -> None:
     done = run("basicConfig(filename='own.log', level='INFO')", "--pool=1", *flags, process=process)
     assert (counts((tmp_path / "own.log").read_text()), counts(done.stderr)) == ([hooks, *ONCE[1:]], NEVER)
 
 
+@pytest.mark.slow
 def test_the_workers_log_stays_beside_a_handler_that_does_not_print(run: Run, tmp_path: Path) -> None:
     done = run("root.addHandler(logging.FileHandler('own.log')); root.addHandler(logging.handlers.MemoryHandler(9))")
     assert (counts((tmp_path / "own.log").read_text()), counts(done.stderr)) == (ONCE, ONCE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "set_up",
     [
@@ -118,11 +122,13 @@ def test_a_hook_may_use_the_workers_log(run: Run, set_up: str) -> None:
     assert ("Z INFO root: by the root logger" in said) == ("by the root" in set_up)
 
 
+@pytest.mark.slow
 def test_what_one_logger_prints_is_not_repeated(run: Run) -> None:
     done = run("to_stdout(loggers=dict(shop=dict(handlers=['own'])))")
     assert (counts(done.stdout), counts(done.stderr)) == ([1, 1, 0, 0, 0], [0, 0, 1, 1, 1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("flags", "done_lines"), [((), 0), (("--log-level=info",), 1)])
 def test_the_hooks_level_counts_unless_a_flag_gives_one(run: Run, flags: tuple[str], done_lines: int) -> None:
     said = run("basicConfig(stream=sys.stdout, level='WARNING')", *flags).stdout
@@ -135,6 +141,7 @@ def test_the_flag_for_a_format_wins_and_says_so(run: Run) -> None:
     assert "basicConfig in a startup hook has no effect" in done.stderr
 
 
+@pytest.mark.slow
 def test_basic_config_in_a_job_does_nothing(run: Run) -> None:
     done = run("", in_job="basicConfig(stream=sys.stdout)")
     assert (counts(done.stdout), counts(done.stderr)) == (NEVER, ONCE)

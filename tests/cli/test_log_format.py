@@ -64,6 +64,7 @@ def of_jobs(done: subprocess.CompletedProcess[str]) -> dict[str, dict[str, Any]]
     return {line["job_name"]: line for line in lines if line["logger"] == "echomq.worker.jobs"}
 
 
+@pytest.mark.slow
 def test_json_is_an_object_a_line_with_the_facts_of_a_job(run: Run, queue: str) -> None:
     done = run("--log-format", "json")
     assert done.returncode == 0
@@ -81,12 +82,14 @@ def test_json_is_an_object_a_line_with_the_facts_of_a_job(run: Run, queue: str) 
     assert SECRET not in done.stderr
 
 
+@pytest.mark.slow
 def test_json_is_for_the_lines_of_the_app_too(run: Run) -> None:
     lines = [json.loads(line) for line in run("--log-format", "json").stderr.splitlines()]
     (shop,) = [line for line in lines if line["logger"] == "shop"]
     assert (shop["message"], shop["order"], shop["level"]) == ("seen here", 7, "warning")
 
 
+@pytest.mark.slow
 def test_text_is_a_line_a_job_and_the_traceback_of_a_failure(run: Run) -> None:
     done = run()
     lines = done.stderr.splitlines()
@@ -100,6 +103,7 @@ def test_text_is_a_line_a_job_and_the_traceback_of_a_failure(run: Run) -> None:
     assert SECRET not in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("argv", [("--log-format", "json"), ()])
 def test_arguments_are_logged_when_asked_for(run: Run, argv: tuple[str, ...]) -> None:
     done = run("--log-payloads", *argv)
@@ -108,12 +112,14 @@ def test_arguments_are_logged_when_asked_for(run: Run, argv: tuple[str, ...]) ->
         assert json.loads(of_jobs(done)["good"]["arguments"]) == {"args": [SECRET], "kwargs": {}}
 
 
+@pytest.mark.slow
 def test_a_level_above_leaves_lines_out(run: Run) -> None:
     done = run("--log-level", "error", "--log-format", "json")
     lines = [json.loads(line) for line in done.stderr.splitlines()]
     assert {line["job_name"] for line in lines if "job_name" in line} == {"bad"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["url", "option", "variable"])
 def test_no_password_is_shown_when_there_is_no_connection(tmp_path: Path, where: str) -> None:
     url = f"valkey://me:{SECRET}@127.0.0.1:{free_port()}/0"
@@ -205,6 +211,7 @@ def trouble():
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["SystemExit('no settings')", "ValueError('no settings')"])
 def test_what_python_writes_itself_and_how_a_worker_fails_are_json_too(
     tmp_path: Path, server: Server, queue: str, end: str
@@ -219,6 +226,7 @@ def test_what_python_writes_itself_and_how_a_worker_fails_are_json_too(
     assert "trouble raised" in lines[-1]["message"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["text", "json", None])
 def test_no_password_is_in_what_python_writes_itself(
     tmp_path: Path, server: Server, queue: str, form: str | None
@@ -234,6 +242,7 @@ def test_no_password_is_in_what_python_writes_itself(
     assert SECRET not in result
 
 
+@pytest.mark.slow
 def test_invalid_input_is_reported_in_json_too(tmp_path: Path) -> None:
     done = cli("worker", "nowhere:mq", "--log-format", "json", folder=tmp_path)
     assert done.returncode == 2
@@ -320,6 +329,7 @@ migrate.enqueue()
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("at_start", "in_job"), [("mq.on_startup(set_up)", ""), ("set_up()", "set_up()")])
 def test_configuring_logging_at_any_time_does_not_silence_the_worker(
     tmp_path: Path, server: Server, queue: str, at_start: str, in_job: str

@@ -60,6 +60,7 @@ def fill(mq: EchoMQ, shop: Any) -> dict[str, str]:
     return ids | {"parent": sent.job.id, "child": sent.children[0].job.id}
 
 
+@pytest.mark.slow
 def test_the_same_filter_finds_the_same_jobs(mq: EchoMQ, shop: Any, run_cli: Any) -> None:
     ids = fill(mq, shop)
     in_acme = [each for each in ids if each.endswith("in lane")]

@@ -69,6 +69,7 @@ def tour(url: str, run_cli: Any) -> str:
     return pages["server"].body.decode()
 
 
+@pytest.mark.slow
 def test_on_a_cluster(cluster: ClusterServers, run_cli: Any) -> None:
     for node in cluster.primaries:
         node.execute("CONFIG", "RESETSTAT")
@@ -80,12 +81,14 @@ def test_on_a_cluster(cluster: ClusterServers, run_cli: Any) -> None:
     assert page.count("Commands per second") == 3
 
 
+@pytest.mark.slow
 def test_on_a_cluster_as_a_user_who_is_no_administrator(cluster: ClusterServers, run_cli: Any) -> None:
     for node in cluster.nodes:
         node.execute("ACL", "SETUSER", "shop", *NO_ADMIN)
     assert "does not let this user run INFO" in tour(f"valkey://shop:pw@{cluster.nodes[-1].address}", run_cli)
 
 
+@pytest.mark.slow
 def test_on_a_server_without_the_commands_of_administrators(start_server: Callable[..., Server], run_cli: Any) -> None:
     server = start_server(options=RENAMED, module=False)
     with within_limits(server):
@@ -93,6 +96,7 @@ def test_on_a_server_without_the_commands_of_administrators(start_server: Callab
     server.kill9()  # the tests' own check needs INFO
 
 
+@pytest.mark.slow
 async def test_large_batches_flows_and_concurrency_make_no_long_command(start_server: Callable[..., Server]) -> None:
     server, everybody = start_server(module=False), asyncio.Barrier(4_200)
     async with EchoMQ(server.url) as mq:

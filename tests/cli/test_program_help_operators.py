@@ -53,6 +53,7 @@ def test_the_program_lists_them_with_a_whole_sentence(run_cli: Any) -> None:
     assert [name for name in listed if listed[name].endswith("...")] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("module", ["echomq", "echomq.cli"])
 def test_the_program_is_a_module_too(module: str) -> None:
     done = python("-m", module, "--version")

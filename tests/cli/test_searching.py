@@ -58,6 +58,7 @@ def test_what_died_last_night_is_retried_by_one_command(run_cli: Any, shop: Any)
     assert shop.members(shop.keys.dead) == [before, after]
 
 
+@pytest.mark.slow
 def test_a_search_goes_on_to_the_end_and_tells_a_terminal_how_far_it_is(
     run_cli: Any, cli_server: Server, shop: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -26,6 +26,7 @@ def test_what_finds_no_room_stands_below_its_row() -> None:
     ]
 
 
+@pytest.mark.slow
 @given(st.lists(st.lists(st.text("a漢 ", max_size=100), min_size=3, max_size=3), min_size=1, max_size=3))
 def test_any_cells_fit_and_none_is_cut(rows: list[list[str]]) -> None:
     lines = fitted(("x", ">y", "z"), rows, 40, ())
@@ -34,6 +35,7 @@ def test_any_cells_fit_and_none_is_cut(rows: list[list[str]]) -> None:
     assert (shown["a"], shown["漢"]) == (held["a"], held["漢"])
 
 
+@pytest.mark.slow
 def test_every_table_of_the_shop_fits_80_columns(run_cli: Any, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     commands = ["queues", "queues --watch 1 --times 1", "failures", "history", "history --name shop.charge", "workers"]
     commands += ["lanes", "lanes imports", "schedules", "schedules mail --payload", "jobs", "jobs --payload"]

@@ -59,6 +59,7 @@ def test_every_scenario_passes_and_deletes_its_keys_before_the_next(server: Serv
     assert skipped == lacks | (set() if target.has_command("EMQ.SCHEDULE") else {"wires_agree"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wire", [6, "auto"])
 def test_every_scenario_passes_on_wire_6(start_server: Callable[..., Server], wire: Wire) -> None:
     server = start_server(module=True)
@@ -81,6 +82,7 @@ def test_a_contract_is_a_sentence_of_one_line() -> None:
     assert {n: c for n, c in contracts.items() if not c.endswith(".") or "\n" in c or len(c) > 120} == {}
 
 
+@pytest.mark.slow
 def test_nothing_is_left_and_nothing_else_is_touched(server: Server) -> None:
     with server.client() as client:
         theirs = {"emq:{other}:meta": "hash", "mine": "string"}
@@ -99,6 +101,7 @@ def test_nothing_is_left_and_nothing_else_is_touched(server: Server) -> None:
         client.execute("DEL", "mine")
 
 
+@pytest.mark.slow
 def test_two_runs_at_once_do_not_interfere(server: Server) -> None:
     ends: list[dict[str, str]] = []
 
@@ -114,6 +117,7 @@ def test_two_runs_at_once_do_not_interfere(server: Server) -> None:
     assert ends == [{}, {}]
 
 
+@pytest.mark.slow
 def test_three_runs_in_a_row(target: ServerUnderTest) -> None:
     for _ in range(3):
         assert failed(list(run(target, choose(["claim", "stale", "fire_once", "resubscribe", "backoff"])))) == {}

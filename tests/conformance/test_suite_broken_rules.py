@@ -138,6 +138,7 @@ def failing(server: Server, wanted: set[str], **options: Any) -> set[str]:
     return {result.name for result in results if result.status is ScenarioStatus.FAIL}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("broken", BREAKS, ids=lambda broken: broken.rule.replace(" ", "-"))
 def test_a_broken_rule_fails_its_scenarios(server: Server, monkeypatch: pytest.MonkeyPatch, broken: Break) -> None:
     damage(monkeypatch, broken)

@@ -28,14 +28,17 @@ def passes(servers: Deployment) -> None:
     assert [key for node in servers.primaries for key in node.execute("KEYS", "emq:*")] == []
 
 
+@pytest.mark.slow
 def test_on_a_cluster(cluster: ClusterServers) -> None:
     passes(cluster)
 
 
+@pytest.mark.slow
 def test_behind_sentinels(sentinels: SentinelServers) -> None:
     passes(sentinels)
 
 
+@pytest.mark.slow
 def test_a_scenario_looks_at_whichever_primary_has_its_queue(cluster: ClusterServers) -> None:
     with ServerUnderTest(cluster.url) as target:
         prefixes = [f"{target.prefix}-{number}" for number in range(100)]

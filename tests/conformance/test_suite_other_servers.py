@@ -46,6 +46,7 @@ def left(client: RawClient) -> set[str]:
     return set(all_keys(client))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wire", ["4", "6"])
 def test_a_server_of_a_cluster_keeps_the_contract_and_nothing_is_left(start_server: StartServer, wire: str) -> None:
     server = clustered(start_server, module=True)
@@ -63,6 +64,7 @@ def limited(server: Server, *words: str) -> str:
     return f"unix://mail:any@{server.socket_path}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wire", ["4", "auto"])
 def test_the_rights_that_a_connect_advises_are_enough_for_a_run(start_server: StartServer, wire: str) -> None:
     server = start_server(module=True)
@@ -77,6 +79,7 @@ def test_the_rights_that_a_connect_advises_are_enough_for_a_run(start_server: St
         assert left(client) == {"{emq}:version"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rights", "named"),
     [
@@ -99,6 +102,7 @@ def test_a_user_who_lacks_what_a_run_does_is_told_the_right_before_it(
         assert left(client) == {"{emq}:version"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("as_json", [False, True])
 def test_a_full_server_is_not_tried(start_server: StartServer, as_json: bool) -> None:
     server = start_server()
@@ -125,6 +129,7 @@ def midway(client: RawClient) -> bool:
     return any(name in key for key in left(client) for name in later)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("as_json", [False, True])
 def test_partial_results_are_printed_when_the_server_dies(start_server: StartServer, as_json: bool) -> None:
     server = start_server()
@@ -152,6 +157,7 @@ def test_partial_results_are_printed_when_the_server_dies(start_server: StartSer
     assert len(names) < len(every())
 
 
+@pytest.mark.slow
 def test_a_frozen_server_ends_a_run_too(start_server: StartServer) -> None:
     server = start_server()
     short_timeout = "from echomq.conformance import server_under_test; server_under_test.CALL_TIMEOUT_S = 2.0"

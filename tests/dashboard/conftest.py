@@ -9,14 +9,13 @@ from collections.abc import Iterator
 import pytest
 
 from echomq import EchoMQ
+from support.browser import shared_browser
 from support.servers import Server, wait_until
 
 
 @pytest.fixture(scope="session")
 def browser_runner() -> Iterator[asyncio.Runner]:
     """One Chromium for all tests. Those that have this fixture run on its loop."""
-    from support.browser import shared_browser  # skips without Playwright
-
     with shared_browser() as runner:
         yield runner
 

@@ -14,7 +14,6 @@ from support.web import by_asgi, by_wsgi, pausing
 
 @pytest.fixture
 def load(server, monkeypatch):
-    pytest.importorskip("flask", reason="the web frameworks come with the dev group, not with the test group")
     monkeypatch.setenv("ECHOMQ_URL", server.url)
     monkeypatch.setenv("SECRET_KEY", "for this test")
     with ExitStack() as stack:
@@ -39,6 +38,7 @@ def logged_in(ask, app) -> dict[str, str]:
     return {"Cookie": ask(app, "/login").headers["set-cookie"].partition(";")[0]}
 
 
+@pytest.mark.slow
 def test_fastapi(load):
     app, mq = load("dashboard_fastapi.py")
     check(by_asgi, app, mq, {"X-Forwarded-Groups": "support,operators"})

@@ -290,6 +290,7 @@ def test_many_schedules_are_each_on_one_page_and_can_be_found(mq: EchoMQ, send: 
     assert by_job.count("0 3 29 2 *") == 20
 
 
+@pytest.mark.slow
 def test_very_many_lanes_are_sampled_but_each_can_be_found(mq: EchoMQ, send: Any) -> None:
     mq.enqueue_many(send.options(lane=f"t{n}").s() for n in range(1_001))
     mq.lane("t700").pause()
@@ -299,6 +300,7 @@ def test_very_many_lanes_are_sampled_but_each_can_be_found(mq: EchoMQ, send: Any
     assert "1,001 lanes" in sample.press("Read them all").text
 
 
+@pytest.mark.slow
 def test_each_text_of_a_job_is_text(server: Server) -> None:
     odd = "\"'><marquee/onstart=x>&amp;"
     wild = odd + "\x1b[31m\u202e{0}"

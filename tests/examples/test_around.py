@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from support.examples import run
 from support.servers import Server
 
 
+@pytest.mark.slow
 def test_orders_are_announced_stored_and_followed(server: Server) -> None:
     run(server, "examples/around.py")
     out = run(server, "-m", "echomq.cli", "worker", "examples.around:mq", "--burst", "--concurrency", "1").splitlines()

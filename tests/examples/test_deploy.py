@@ -51,6 +51,7 @@ def test_the_image_leaves_out_the_embedded_server() -> None:
     assert "**/.echomq" in (DEPLOY / ".dockerignore").read_text().splitlines()
 
 
+@pytest.mark.slow
 def test_the_probes_see_the_worker_and_only_a_missing_one_is_restarted(
     tmp_path: Path, server: Server, queue: str
 ) -> None:

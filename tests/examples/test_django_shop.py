@@ -18,6 +18,7 @@ from support.subprocesses import Process, python
 SHOP = ROOT / "examples" / "django_shop"
 
 
+@pytest.mark.slow
 def test_one_command_starts_it_and_an_order_is_paid(
     server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -55,6 +56,7 @@ def test_one_command_starts_it_and_an_order_is_paid(
     assert code == 0
 
 
+@pytest.mark.slow
 def test_its_own_tests_pass_and_load_every_module(tmp_path: Path) -> None:
     modules = ["settings", "shop/models", "shop/tasks", "shop/views", "shop/tests", "shop/migrations/0001_initial"]
     done = python("-v", str(SHOP / "manage.py"), "test", "shop", folder=tmp_path, SHOP_DATA=str(tmp_path))

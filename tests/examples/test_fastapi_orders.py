@@ -18,6 +18,7 @@ from support.servers import Server, wait_until
 from support.web import Reply, over_http
 
 
+@pytest.mark.slow
 def test_an_order_is_charged_once_and_a_refused_one_never(server: Server, tmp_path: Path) -> None:
     pytest.importorskip("uvicorn", reason="uvicorn comes with the dev group, not with the test group")
     command = [sys.executable, "-m", "uvicorn", "examples.fastapi_orders.web:app", "--port", "0"]

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from support.examples import output_of
 from support.servers import Server
 
 
+@pytest.mark.slow
 def test_a_report_waits_for_its_pages(server: Server) -> None:
     assert output_of(server, "flows") == ["14 letters"]

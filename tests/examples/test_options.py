@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import re
 
+import pytest
+
 from support.examples import output_of
 from support.servers import Server
 
 
+@pytest.mark.slow
 def test_the_example_of_options_shows_how_each_job_went_on(server: Server) -> None:
     lines = output_of(server, "options")
     assert lines[0] == "one job for both letters to dan: True"
@@ -23,6 +26,7 @@ def test_the_example_of_options_shows_how_each_job_went_on(server: Server) -> No
     ]
 
 
+@pytest.mark.slow
 def test_the_example_of_a_codec_stores_little_and_runs_all(server: Server) -> None:
     stored, counted = output_of(server, "codec")
     match = re.fullmatch(r"180,000 characters, (\S+) bytes of payload", stored)

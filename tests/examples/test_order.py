@@ -7,12 +7,15 @@ import signal
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from echomq import EchoMQ
 from support.examples import ROOT, run
 from support.servers import Server, wait_until
 from support.subprocesses import Process
 
 
+@pytest.mark.slow
 def test_an_order_survives_a_kill_and_does_each_thing_once(server: Server, tmp_path: Path) -> None:
     def work() -> list[str]:
         printed = run(server, "-m", "echomq.cli", "worker", "examples.order:mq", "--burst")

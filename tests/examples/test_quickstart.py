@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from support.examples import run
 from support.servers import Server
 
 
+@pytest.mark.slow
 def test_the_quickstart_sends_and_a_burst_runs_it(server: Server) -> None:
     assert "echomq worker examples.quickstart:mq" in run(server, "examples/quickstart.py")
     out = run(server, "-m", "echomq.cli", "worker", "examples.quickstart:mq", "--burst")

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from support.examples import output_of
 from support.servers import Server
 
 
+@pytest.mark.slow
 def test_the_example_prints_what_its_jobs_returned(server: Server) -> None:
     assert output_of(server, "results") == [
         "a has 1",

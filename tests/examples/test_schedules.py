@@ -5,10 +5,13 @@ from __future__ import annotations
 import json
 import re
 
+import pytest
+
 from support.examples import run
 from support.servers import Server
 
 
+@pytest.mark.slow
 def test_the_example_registers_lists_and_runs(server: Server) -> None:
     said = run(server, "examples/schedules.py")
     assert "seconds: registered\nmornings: registered\n" in said

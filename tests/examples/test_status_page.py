@@ -14,7 +14,6 @@ from support.servers import Server
 async def test_the_page_shows_what_waits_runs_and_fails(
     server: Server, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    pytest.importorskip("httpx", reason="httpx comes with the dev group, not with the test group")
     import httpx
 
     monkeypatch.setenv("ECHOMQ_URL", server.url)

@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import echomq
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "testing"
@@ -36,12 +38,14 @@ def run(folder: Path) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.slow
 def test_its_tests_pass() -> None:
     done = run(EXAMPLE)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "5 passed" in done.stdout
 
 
+@pytest.mark.slow
 def test_and_fail_where_the_app_is_wrong(tmp_path: Path) -> None:
     folder = tmp_path / "testing"
     shutil.copytree(EXAMPLE, folder, ignore=shutil.ignore_patterns("__pycache__"))

@@ -80,6 +80,7 @@ print("ok")
 """)
 
 
+@pytest.mark.slow
 def test_forking_while_another_thread_mints_neither_hangs_nor_repeats() -> None:
     run("""
 stop = threading.Event()

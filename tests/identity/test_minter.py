@@ -46,6 +46,7 @@ def test_ids_rise_over_many_milliseconds() -> None:
     assert rising([mint() for _ in range(50_000)])
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.one_of(
@@ -202,6 +203,7 @@ def test_what_one_thread_minted_is_below_what_another_mints_later() -> None:
         assert got[0] < last
 
 
+@pytest.mark.slow
 def test_a_signal_handler_may_mint_in_the_middle_of_a_mint() -> None:
     minter = Minter(node=1)
     from_handler: list[str] = []

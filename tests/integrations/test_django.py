@@ -62,6 +62,7 @@ def test_the_cases_pass_without_the_real_database(tmp_path: Path) -> None:
     assert list(tmp_path.glob("real.*")) == []
 
 
+@pytest.mark.slow
 def test_saves_and_steps_in_atomic_blocks() -> None:
     passes("atomic", inherited=2)
 
@@ -101,6 +102,7 @@ def test_jobs_work_again_after_a_restart_of_the_database(
         print(worker.log)
 
 
+@pytest.mark.slow
 def test_the_command_takes_the_flags_of_the_worker_and_of_django(mq: EchoMQ) -> None:
     served = [mq.remote(name).enqueue() for name in ("shop.tasks.parent_process", "shop.elsewhere.imported")]
     other = mq.remote("shop.tasks.of_the_backport", queue="mail").enqueue()
@@ -114,12 +116,14 @@ def test_the_command_takes_the_flags_of_the_worker_and_of_django(mq: EchoMQ) -> 
     assert [each for each in messages if each.startswith("Task id=")] == [], "the worker has a line for each job"
 
 
+@pytest.mark.slow
 def test_with_debug_no_line_is_printed_twice(mq: EchoMQ) -> None:
     mq.remote("shop.tasks.warns").enqueue()
     done = manage("echomq_worker", "--burst", DEBUG="1")
     assert [done.stderr.count(f"a warning of {who}") for who in ("django.request", "shop")] == [1, 1], done.stderr
 
 
+@pytest.mark.slow
 def test_a_startup_hook_may_set_up_logging(mq: EchoMQ, tmp_path: Path) -> None:
     hooks = (
         "import logging\nfrom echomq.django import mq\nmq.on_startup(lambda: logging.basicConfig(filename='own.log'))"
@@ -131,12 +135,14 @@ def test_a_startup_hook_may_set_up_logging(mq: EchoMQ, tmp_path: Path) -> None:
     assert [each.count("a warning of shop") for each in logs] == [0, 1], done.stderr
 
 
+@pytest.mark.slow
 def test_a_worker_in_a_program_gives_its_job_processes_the_project(mq: EchoMQ) -> None:
     job = mq.remote("shop.tasks.parent_process").enqueue()
     done = in_project("-c", "from echomq import Worker; from echomq.django import mq; Worker(mq, burst=True).run()")
     assert job.state() == "completed", done.stderr
 
 
+@pytest.mark.slow
 def test_other_commands_take_the_app_and_say_when_settings_are_missing(mq: EchoMQ) -> None:
     send = ("-m", "echomq", "send", "echomq.django:mq", "shop.tasks.echo", "1")
     done = in_project(*send)
@@ -146,6 +152,7 @@ def test_other_commands_take_the_app_and_say_when_settings_are_missing(mq: EchoM
     assert re.fullmatch(r"echomq: .*DJANGO_SETTINGS_MODULE.*\n", done.stderr)
 
 
+@pytest.mark.slow
 def test_wrong_settings_are_named() -> None:
     program = """
 import importlib, json, sys
@@ -173,6 +180,7 @@ for tasks in json.loads(sys.argv[1]):
         assert text in line
 
 
+@pytest.mark.slow
 def test_the_apps_attempts_count_for_tasks_and_its_codec_hides_no_arguments() -> None:
     settings = """
 class Reversed:
@@ -193,6 +201,7 @@ print(found.args, found.task.queue_name, attempts, "echomq.runtime" in sys.modul
     assert done.stdout == "['secret'] mail 2 False\n", done.stderr
 
 
+@pytest.mark.slow
 def test_child_processes_know_the_same_tasks_and_have_the_script_prefix(mq: EchoMQ, tmp_path: Path) -> None:
     (tmp_path / "views.py").write_text(
         "from echomq import current_job\nfrom shop.framework import task\nfrom urls import urlpatterns\n"
@@ -205,6 +214,7 @@ def test_child_processes_know_the_same_tasks_and_have_the_script_prefix(mq: Echo
     assert [job.info().result for job in jobs] == [[[1], {"b": 2}], "MainThread", "/shop/admin/"], done.stderr
 
 
+@pytest.mark.slow
 def test_a_worker_starts_without_a_tasks_module_and_finds_tasks_and_their_callbacks(mq: EchoMQ, tmp_path: Path) -> None:
     (tmp_path / "news").mkdir()
     (tmp_path / "news" / "mail.py").write_text(
@@ -218,6 +228,7 @@ def test_a_worker_starts_without_a_tasks_module_and_finds_tasks_and_their_callba
     assert (tmp_path / "died").read_text() == job.id
 
 
+@pytest.mark.slow
 def test_the_checks_warn_of_a_foreign_tasks_module_and_of_a_misplaced_option(tmp_path: Path) -> None:
     for path, text in {
         "chat/tasks.py": "from a_missing_queue import shared_task",
@@ -237,6 +248,7 @@ def test_the_checks_warn_of_a_foreign_tasks_module_and_of_a_misplaced_option(tmp
     assert (done.returncode, done.stderr.splitlines()[-1][:19]) == (1, "ModuleNotFoundError")
 
 
+@pytest.mark.slow
 def test_the_mask_is_imported_late_and_a_wrong_one_fails_the_check(tmp_path: Path) -> None:
     (tmp_path / "masks.py").write_text("from django.contrib.auth.models import User\ndef hide(name, value): ...")
     done = in_project("-m", "django", "check", MORE_SETTINGS="TASKS['default']['OPTIONS']['mask'] = 'masks.hid'")
@@ -244,6 +256,7 @@ def test_the_mask_is_imported_late_and_a_wrong_one_fails_the_check(tmp_path: Pat
     assert re.search(r"E002\) TASKS\['default'\]: the mask 'masks.hid' cannot be imported: .*\"hid\"", done.stderr)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ["", "import backends"], ids=["the app first", "the subclass first"])
 def test_a_subclass_of_the_backend_has_its_queues_options_and_signals(first: str, tmp_path: Path) -> None:
     (tmp_path / "backends.py").write_text("from echomq.django import Backend\nclass Audited(Backend): ...")
@@ -262,6 +275,7 @@ Worker(mq, burst=True).run()
     assert done.stdout == "Audited\n", done.stderr
 
 
+@pytest.mark.slow
 def test_a_test_can_choose_another_backend_without_the_app_of_the_backport() -> None:
     program = """
 import django_tasks
@@ -277,6 +291,7 @@ with override_settings(TASKS={"default": {"BACKEND": "django_tasks.backends.dumm
     assert done.stdout == "DummyBackend\n", done.stderr
 
 
+@pytest.mark.slow
 def test_with_the_setting_eager_a_project_needs_no_server() -> None:
     program = """
 import copy
@@ -333,6 +348,7 @@ def test_the_cases_of_the_outbox_pass_on_postgresql(postgres: Database) -> None:
     passes("outbox", MORE_SETTINGS=WITH_OUTBOX, DATABASE=json.dumps(postgres.django))
 
 
+@pytest.mark.slow
 def test_the_outbox_refuses_what_would_lose_jobs_or_send_too_many() -> None:
     program = """
 from dataclasses import replace

@@ -435,6 +435,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 def test_a_job_process_exports_its_spans_when_it_ends(server: Server, tmp_path: Path) -> None:
     (tmp_path / "tasks.py").write_text(IN_PROCESS)
     where = {"folder": tmp_path, "ECHOMQ_URL": server.url}

@@ -254,14 +254,14 @@ def test_the_errors_that_a_job_logs_are_still_reported(events: Events) -> None:
 
 
 BATCHES = """
-import sentry_sdk
+import os, sentry_sdk
 from echomq import EchoMQ, Worker
 from echomq.sentry import Sentry
 
 class Printing(sentry_sdk.Transport):
     def capture_envelope(self, envelope):
         if event := envelope.get_event():
-            print(event["transaction"], event.get("user"))
+            os.write(1, f"{event['transaction']} {event.get('user')}{os.linesep}".encode())  # threads mix up prints
 
 sentry_sdk.init(dsn="http://key@127.0.0.1/1", transport=Printing, auto_enabling_integrations=False)
 mq = EchoMQ(middleware=[Sentry()], max_attempts=1)
@@ -285,6 +285,7 @@ Worker(mq, burst=True).run()
 """
 
 
+@pytest.mark.slow
 def test_what_a_batch_function_sets_does_not_reach_other_jobs(start_server) -> None:
     done = python("-c", BATCHES, ECHOMQ_URL=start_server().url)
     assert done.stdout.splitlines() == ["other None"] * 2, done.stderr

@@ -129,6 +129,7 @@ def reported(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
     return Reported(list(map(json.loads, (folder / "events").read_text().splitlines())), json.loads(sender.stdout))
 
 
+@pytest.mark.slow
 def test_one_failure_is_one_event_in_its_trace(reported: Reported) -> None:
     assert Counter(map(name_of, reported.events)) == dict.fromkeys((*IN_TRACE, *TIMED_OUT), 1)
     for name in RAISED:

@@ -619,6 +619,7 @@ def test_many_may_create_the_tables_at_once(mq: EchoMQ, url: str) -> None:
     assert [index.name for index in found.tables["echomq_once"].indexes] == ["ix_echomq_once_added_at"]
 
 
+@pytest.mark.slow
 def test_it_loads_no_runtime_and_names_its_extra() -> None:
     program = """
 import sys

@@ -49,6 +49,7 @@ def packed(folder: Path) -> tuple[str, bool]:
         return tags[0].removeprefix("Tag: "), MODULE in archive.namelist()
 
 
+@pytest.mark.slow
 @needs_a_compiler
 @pytest.mark.parametrize("setting", ["", "1"])
 def test_a_wheel_holds_the_module_and_is_for_this_platform_and_any_python(setting: str, tmp_path: Path) -> None:
@@ -61,6 +62,7 @@ def test_a_wheel_holds_the_module_and_is_for_this_platform_and_any_python(settin
     assert "manylinux" not in tag
 
 
+@pytest.mark.slow
 def test_a_module_that_is_not_wanted_is_not_built(tmp_path: Path) -> None:
     done = build("wheel", tmp_path, ECHOMQ_BUILD_NATIVE="0")
     assert done.returncode == 0, done.stderr
@@ -68,6 +70,7 @@ def test_a_module_that_is_not_wanted_is_not_built(tmp_path: Path) -> None:
     assert "native module" not in done.stderr
 
 
+@pytest.mark.slow
 def test_without_a_compiler_there_is_a_warning_and_a_wheel_of_python_alone(tmp_path: Path) -> None:
     done = build("wheel", tmp_path, CC="no-such-compiler --fast")
     assert done.returncode == 0, done.stderr
@@ -92,6 +95,7 @@ def editable(root: Path, **environment: str) -> tuple[subprocess.CompletedProces
     return done, output
 
 
+@pytest.mark.slow
 @needs_a_compiler
 def test_an_editable_install_compiles_into_the_tree(tmp_path: Path) -> None:
     done, output = editable(tmp_path)
@@ -117,6 +121,7 @@ def test_an_editable_install_without_a_module_leaves_none(
     assert not output.exists()
 
 
+@pytest.mark.slow
 @needs_a_compiler
 def test_cc_is_read_as_a_shell_does_whoever_reads_it(tmp_path: Path) -> None:
     compiler = tmp_path / "my 'own' tools" / "cc"
@@ -134,6 +139,7 @@ def test_cc_is_read_as_a_shell_does_whoever_reads_it(tmp_path: Path) -> None:
     assert output.exists()
 
 
+@pytest.mark.slow
 @needs_a_compiler
 def test_a_compiler_that_fails_is_like_none_and_its_words_are_shown(tmp_path: Path) -> None:
     done = build("wheel", tmp_path, CFLAGS="--no-such-flag")
@@ -142,6 +148,7 @@ def test_a_compiler_that_fails_is_like_none_and_its_words_are_shown(tmp_path: Pa
     assert "--no-such-flag" in done.stderr
 
 
+@pytest.mark.slow
 def test_where_the_module_must_be_built_its_absence_is_an_error(tmp_path: Path) -> None:
     done = build("wheel", tmp_path, CC="no-such-compiler", ECHOMQ_BUILD_NATIVE="1")
     assert done.returncode != 0
@@ -149,12 +156,14 @@ def test_where_the_module_must_be_built_its_absence_is_an_error(tmp_path: Path) 
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_another_setting_is_refused(tmp_path: Path) -> None:
     done = build("wheel", tmp_path, ECHOMQ_BUILD_NATIVE="yes")
     assert done.returncode != 0
     assert "ECHOMQ_BUILD_NATIVE=yes: 1 (must be built), 0 (is not built) or nothing is allowed" in done.stderr
 
 
+@pytest.mark.slow
 def test_the_source_archive_holds_what_the_module_is_made_of_and_no_module(tmp_path: Path) -> None:
     done = build("sdist", tmp_path)
     assert done.returncode == 0, done.stderr

@@ -6,6 +6,8 @@ import re
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from echomq.protocol.verbs import jobs
 from support.call_runner import Scene
 from support.native import NativeRunner
@@ -46,6 +48,7 @@ def commands_in(server: Server) -> set[str]:
     return names
 
 
+@pytest.mark.slow
 def test_an_append_only_file_loads_on_a_server_without_the_module(
     kind: Kind, start_server: Callable[..., Server]
 ) -> None:
@@ -63,6 +66,7 @@ def test_an_append_only_file_loads_on_a_server_without_the_module(
         assert everything(client) == before
 
 
+@pytest.mark.slow
 def test_a_replica_without_the_module_follows(kind: Kind, start_server: Callable[..., Server]) -> None:
     primary = start_server(kind, module=True, tcp=True, options=("--repl-diskless-sync-delay", "0"))
     replica = start_server(kind, module=False, options=("--replicaof", f"127.0.0.1 {primary.port}"))
@@ -83,6 +87,7 @@ def test_a_replica_with_the_module_refuses_to_write(kind: Kind, start_server: Ca
         assert str(scene.outcome(jobs.enqueue_at(scene.queue, scene.mint(), b"p", at_ms=5))).count("READONLY") == 1
 
 
+@pytest.mark.slow
 def test_a_promote_is_replicated_by_a_vector_for_a_thousand(kind: Kind, start_server: Callable[..., Server]) -> None:
     server = start_server(kind, module=True, aof=True, options=("--appendfsync", "always"))
     with server.client() as client:

@@ -137,6 +137,7 @@ def test_promote_removes_and_counts_a_ghost(pair: Pair) -> None:
     assert pair.native.tokens() == 1
 
 
+@pytest.mark.slow
 def test_promote_moves_thousands_in_one_call_and_leaves_at_most_64_wakes(pair: Pair) -> None:
     ids = pair.mint_many(2_345)
     for scene, words in ((pair.native, Call.native_words), (pair.script, Call.words)):

@@ -12,6 +12,7 @@ from support.servers import Kind, Server
 COMMANDS = 20_000
 
 
+@pytest.mark.slow
 @pytest.mark.deadline(120)
 def test_a_server_stays_up_and_sound_in_a_storm(kind: Kind, start_server: Callable[..., Server]) -> None:
     with Storm(start_server(kind, module=True), seed=1) as storm:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TypeVar
 
+import pytest
+
 from echomq.protocol.call import Plan
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import admin, admission, audit_lanes
@@ -29,6 +31,7 @@ def moved_after(verb: str, cluster: ClusterServers, queue: str, plan: Plan[T]) -
             cluster.move(queue)
 
 
+@pytest.mark.slow
 def test_obliterate_leaves_nothing(cluster: ClusterServers, queue: str) -> None:
     k = keys(queue)
     with connect(cluster.url + PATIENT) as conn:

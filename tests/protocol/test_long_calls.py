@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import pytest
+
 from echomq.identity.minter import minter
 from echomq.protocol.long_calls import MAX_ITEMS
 from echomq.protocol.replies import Admission, Completion
@@ -29,6 +31,7 @@ def long_batches(conn: Connector) -> None:
     assert conn.run(jobs.complete_and_claim("q", held))[0] == (Completion.GONE, Completion.RETIRED) * (MANY // 2)
 
 
+@pytest.mark.slow
 def test_on_one_server(start_server: Callable[..., Server]) -> None:
     server = start_server(module=False)
     with connect(server.url) as conn, within_limits(server):
@@ -41,6 +44,7 @@ def test_on_one_server(start_server: Callable[..., Server]) -> None:
         assert conn.run(admin.drain("q", budget=100_000)) == 2 * MANY
 
 
+@pytest.mark.slow
 def test_on_a_cluster(cluster: ClusterServers) -> None:
     with connect(cluster.url) as conn:
         long_batches(conn)

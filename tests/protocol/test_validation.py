@@ -271,6 +271,7 @@ def test_one_wrong_id_in_a_batch(build: Build) -> None:
 junk = st.none() | st.booleans() | st.integers() | st.floats() | st.text() | st.binary() | st.just([]) | st.just({})
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_junk_gives_a_call_or_a_refusal_and_never_another_error(data: st.DataObject) -> None:
     name = data.draw(st.sampled_from(sorted(BUILDERS)))

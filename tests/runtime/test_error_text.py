@@ -141,6 +141,7 @@ def load() -> None:
 """
 
 
+@pytest.mark.slow
 def test_a_cause_comes_out_of_a_job_process(server: Server, queue: str, tmp_path: Any) -> None:
     with EchoMQ(server.url, default_queue=queue) as mq:
         job = mq.job(name="tasks.load")(lambda: None).enqueue()

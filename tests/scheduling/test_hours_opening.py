@@ -25,6 +25,7 @@ def written(opens: int, closes: int) -> str:
     return "-".join(f"{each // 60 % 24:02}:{each % 60:02}" for each in (opens, closes))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tz", CLOCK_CHANGES)
 def test_the_next_opening_is_the_first_open_minute(tz: str) -> None:
     draw, zone = random.Random(tz), ZoneInfo(tz)

@@ -50,6 +50,7 @@ def test_a_doubtful_line_is_taken_with_a_warning(line: str, warning: str, caplog
     assert [warning in each for each in caplog.messages] == [True] * bool(warning)
 
 
+@pytest.mark.slow
 def test_the_terminal_shows_the_warning() -> None:
     done = cli("cron", "0 0 9 1-7 * MON")
     assert (done.returncode, "mon#1" in done.stderr) == (0, True)

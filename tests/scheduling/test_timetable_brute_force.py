@@ -223,6 +223,7 @@ def compare_one(rng: Random, clock: ObservedClock) -> bool:
     return bool(expected)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ZONES)
 def test_every_slot_is_found_and_no_other(name: str) -> None:
     rng = Random(name + os.environ.get("ECHOMQ_TEST_SEED", ""))

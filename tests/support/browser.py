@@ -1,4 +1,4 @@
-"""A page in the Chromium on PATH. Importing this skips the test file where there is no Playwright."""
+"""A page in the Chromium on PATH. Playwright is imported late, because `make test` does not install it."""
 
 from __future__ import annotations
 
@@ -16,9 +16,6 @@ import pytest
 # The headless shell is the same engine, at less cost.
 NAMES = ("chromium-headless-shell", "chromium")
 CHROMIUM = next(filter(None, map(shutil.which, NAMES)), None)
-playwright = pytest.importorskip("playwright.async_api", reason="browser tests need Playwright, from the dev group")
-expect = playwright.expect
-expect.set_options(timeout=60_000)
 
 IN_BROWSER = [
     pytest.mark.extra,
@@ -37,9 +34,18 @@ OVERFLOW = """async () => {
 _browsers: list[Any] = []
 
 
+def expect(actual: Any, message: str | None = None) -> Any:
+    """Playwright's `expect`."""
+    from playwright import async_api
+
+    return async_api.expect(actual, message)
+
+
 @contextmanager
 def shared_browser() -> Iterator[asyncio.Runner]:
     """Start the browser that `browsing` uses. It belongs to one loop, so its tests are run by the runner given here."""
+    playwright = pytest.importorskip("playwright.async_api", reason="browser tests need Playwright, from the dev group")
+    playwright.expect.set_options(timeout=60_000)
     with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
         driver = runner.run(playwright.async_playwright().start())
         try:

@@ -75,6 +75,7 @@ def output_of(program: str, **environment: str) -> list[str]:
     return done.stdout.splitlines()
 
 
+@pytest.mark.slow
 def test_sending_working_and_waiting(on_tcp: Server) -> None:
     program = """
 jobs = [greet.enqueue("東京"), greet.enqueue("x" * 20_000_000), asyncio.run(greet.aenqueue("abc"))]
@@ -84,6 +85,7 @@ print([job.get() for job in jobs])
     assert output_of(program, ECHOMQ_URL=on_tcp.tcp_url) == ["東京", "x" * 10, "abc", "[2, 20000000, 3]"]
 
 
+@pytest.mark.slow
 def test_eager_mode_and_a_test_on_a_given_server(on_tcp: Server) -> None:
     program = """
 with mq.eager():
@@ -110,11 +112,13 @@ def test_two_ctrl_cs_hand_a_job_back(on_tcp: Server, tmp_path: Path) -> None:
         assert job.state() == "pending"
 
 
+@pytest.mark.slow
 def test_round_trips_are_counted_without_a_unix_socket(on_tcp: Server) -> None:
     program = "from echomq.cli.program import run; run(['conformance', '--only', 'one_round_trip'])"
     assert "1 ok" in " ".join(output_of(program, ECHOMQ_URL=on_tcp.tcp_url))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "use",
     [
@@ -130,6 +134,7 @@ def test_what_cannot_work_says_what_to_do(use: str) -> None:
     assert all(word in said for word in ("WSL", "Docker", "valkey://", "ECHOMQ_TEST_URL"))
 
 
+@pytest.mark.slow
 def test_without_proc_the_memory_is_the_current_size_and_not_the_peak() -> None:
     program = """
 import os

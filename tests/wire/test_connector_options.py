@@ -3,7 +3,10 @@
 import subprocess
 import sys
 
+import pytest
 
+
+@pytest.mark.slow
 def test_a_connect_gets_two_seconds_unless_a_timeout_is_given():
     # In a process of its own, since `patient_connects` replaces the default in this one.
     program = (

@@ -77,19 +77,23 @@ def test_a_fork_beside_a_blocking_connector(server: Server, queue: str) -> None:
     run_program(server, queue, "blocking")
 
 
+@pytest.mark.slow
 def test_a_fork_beside_an_async_connector(server: Server, queue: str) -> None:
     run_program(server, queue, "awaited")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["blocking", "awaited"])
 def test_a_fork_that_runs_no_hooks(server: Server, queue: str, kind: str) -> None:
     run_program(server, queue, kind, "import ctypes, os; os.fork = ctypes.PyDLL(None).fork\n")
 
 
+@pytest.mark.slow
 def test_a_fork_beside_an_async_connector_on_uvloop(server: Server, queue: str) -> None:
     run_program(server, queue, "awaited", UVLOOP)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["blocking", "awaited"])
 def test_a_fork_beside_a_router(cluster: ClusterServers, kind: str) -> None:
     home = cluster.primary_of("emq")
@@ -123,6 +127,7 @@ sys.exit("the child holds the parent's connection open")
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["blocking", "awaited"])
 def test_a_child_that_uses_no_connector_holds_none_open(server: Server, queue: str, kind: str) -> None:
     done = subprocess.run(

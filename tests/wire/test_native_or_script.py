@@ -243,6 +243,7 @@ async def replaced(server: Server, native: bool, conn: AsyncConnector) -> None:
     await asyncio.to_thread(server.start)
 
 
+@pytest.mark.slow
 async def test_auto_goes_on_when_the_server_comes_back_without_the_module(
     start_server: StartServer, queue: str
 ) -> None:

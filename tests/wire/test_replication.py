@@ -85,6 +85,7 @@ def test_every_script_that_writes_waits_or_has_a_reason_not_to() -> None:
     assert writing - replication.REPLICATED == set(" ".join(DO_NOT_WAIT.values()).split())
 
 
+@pytest.mark.slow
 def test_a_packed_call_and_a_joined_one_wait_too(three: SentinelServers, queue: str) -> None:
     with connect(three.url + PATIENT, replicas=2, patience=0) as conn, frozen(three.nodes[1]):
         packed = jobs.enqueue_many(queue, [(conn.mint(), b"")] * 2_000)
@@ -241,6 +242,7 @@ def test_a_claim_waits_only_for_jobs_and_never_loses_them(three: SentinelServers
             assert calls_of("wait", primary) == after > before
 
 
+@pytest.mark.slow
 async def test_a_worker_starts_no_job_that_the_next_primary_may_lack(
     start_sentinels: Callable[..., SentinelServers], queue: str
 ) -> None:
@@ -262,6 +264,7 @@ async def test_a_worker_starts_no_job_that_the_next_primary_may_lack(
         await serving
 
 
+@pytest.mark.slow
 async def test_a_send_that_waits_goes_on_to_the_new_primary(
     start_sentinels: Callable[..., SentinelServers], three: SentinelServers, queue: str
 ) -> None:

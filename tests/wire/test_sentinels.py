@@ -123,6 +123,7 @@ def test_a_sentinel_that_names_a_dead_primary_is_not_the_last_word(
         assert conn.execute("PING") == b"PONG"
 
 
+@pytest.mark.slow
 async def test_every_connection_leaves_an_old_primary_that_says_nothing(
     start_sentinels: Callable[..., SentinelServers], queue: str
 ) -> None:
@@ -172,6 +173,7 @@ while listeners():
 """
 
 
+@pytest.mark.slow
 def test_a_process_has_one_listener_until_its_last_connector_closes(guarded: SentinelServers) -> None:
     subprocess.run([sys.executable, "-W", "ignore", "-c", ONE_LISTENER, guarded.url + LOGIN], check=True)
     wait_until(lambda: not listeners(guarded))
@@ -194,6 +196,7 @@ async def test_closing_while_the_sentinels_are_asked_logs_no_traceback(caplog: p
     assert "never retrieved" not in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_new_program_waits_for_a_primary_that_has_just_died(
     start_sentinels: Callable[..., SentinelServers],
 ) -> None:

@@ -90,6 +90,7 @@ def test_a_wire_that_is_none_is_refused_where_it_is_written() -> None:
         EchoMQ("valkey://h", wire=5)  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 def test_a_worker_takes_the_wire_from_its_command_line(start_server: StartServer, queue: str, tmp_path: Path) -> None:
     server, bare = start_server(module=True), start_server(module=False)
     (tmp_path / "tasks.py").write_text(

@@ -69,11 +69,13 @@ def run(program: str) -> tuple[str, int]:
         return done.stdout, embedded.call(home, "ZCARD", keys("default").pending)
 
 
+@pytest.mark.slow
 def test_sends_from_signal_handlers_exit_hooks_and_finalizers_arrive() -> None:
     said, arrived = run(INTERRUPTED)
     assert said.split() == [str(arrived - 200 - 3), "waited"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("server")  # so that it is emptied afterwards
 @pytest.mark.parametrize("servers", ["server", "cluster", "sentinels"])
 def test_the_first_send_may_come_when_nothing_can_be_imported(request: pytest.FixtureRequest, servers: str) -> None:
@@ -83,12 +85,14 @@ def test_the_first_send_may_come_when_nothing_can_be_imported(request: pytest.Fi
     assert done.stdout.startswith("JOB"), done.stderr
 
 
+@pytest.mark.slow
 def test_under_gevent_sends_and_waits_work_and_a_worker_names_the_way() -> None:
     said, arrived = run(GEVENT)
     assert (said.count("waited"), arrived) == (5, 6)
     assert "`echomq worker` as a separate process" in said
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", ["", "hello.enqueue()"])
 @pytest.mark.parametrize("servers", ["server", "cluster", "sentinels"])
 def test_gevent_may_patch_after_the_import_and_the_first_send(

@@ -76,6 +76,7 @@ def serving(command: tuple[str, ...], folder: Path, **environment: str) -> Itera
             web.wait()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("host", HOSTS)
 def test_each_request_has_its_own_job_and_result(server: Server, queue: str, tmp_path: Path, host: str) -> None:
     command, connects = HOSTS[host]

@@ -32,6 +32,7 @@ def test_a_follower_does_not_expire_while_the_job_before_it_runs(
     assert envelope(mq, followers[0])["expires_ms"] > ended_ms
 
 
+@pytest.mark.slow
 def test_an_occurrence_does_not_expire_while_it_waits_for_the_run_before(
     mq: EchoMQ, server: Server, queue: str
 ) -> None:

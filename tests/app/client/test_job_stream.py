@@ -173,6 +173,7 @@ async def test_listeners_that_stop_reading_hold_up_no_job_and_leave_nothing(mq: 
     assert "echomq results" not in [thread.name for thread in threading.enumerate()]
 
 
+@pytest.mark.slow
 async def test_an_outage_holds_up_no_yield_and_what_the_server_has_lost_is_written_again(start_server, queue) -> None:
     server = start_server(aof=True)
     is_down, has_yielded, go_on = threading.Event(), threading.Event(), threading.Event()

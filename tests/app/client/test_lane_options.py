@@ -255,6 +255,7 @@ def test_why_names_the_rate_or_the_pause_and_when_it_ends(mq: EchoMQ, queue: str
     assert [(each.opens, each.why) for each in mq.inspect.lanes()] == [(None, "lane geo is paused")]
 
 
+@pytest.mark.slow
 def test_many_resting_lanes_are_counted_from_a_sample(mq: EchoMQ, queue: str) -> None:
     sync = mq.job(name="sync", lane_by="shop", lane_rate="1/1h")(lambda shop: None)
     mq.enqueue_many(sync.s(shop) for shop in range(1_100) for _ in range(2))

@@ -236,6 +236,7 @@ async def test_the_subscription_ends_when_nobody_waits_for_a_while(
     await until(lambda: not any("echomq" in task.get_name() for task in asyncio.all_tasks()))
 
 
+@pytest.mark.slow
 async def test_ten_thousand_handles_and_waits_leave_nothing(mq: EchoMQ, queue: str) -> None:
     job = await number(mq).aenqueue(1)
     await finish(mq, queue, job)

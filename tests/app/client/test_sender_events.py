@@ -215,6 +215,7 @@ async def test_an_awaited_send_is_reported_too(server: Server, queue: str) -> No
     assert seen == [Added(queue, job.id, Admission.ADMITTED)]
 
 
+@pytest.mark.slow
 def test_a_program_that_only_sends_does_not_import_the_runtime(server: Server, queue: str) -> None:
     program = f"""
 import sys

@@ -196,6 +196,7 @@ def test_snooze_and_retry_are_for_the_whole_call(mq: EchoMQ, error: Exception, f
     assert (len(double.calls), {(job.state(), job.info().failures) for job in sent}) == (1, {("scheduled", failures)})
 
 
+@pytest.mark.slow
 def test_an_outage_costs_few_calls_and_kills_no_job_that_was_not_called_alone(mq: EchoMQ, unhurried) -> None:
     double = Doubler(mq, size=64, backoff=HOUR)
     double.trouble = ConnectionError("away")

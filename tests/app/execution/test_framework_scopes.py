@@ -54,6 +54,7 @@ def run(server: Server, queue: str, tmp_path: Path):
     return run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "job",
     [
@@ -77,6 +78,7 @@ if __name__ == "__main__":
     assert run(program, AGE="0") == [["completed"] * 3, []]
 
 
+@pytest.mark.slow
 def test_a_persistent_connection_is_kept_but_not_by_a_thread_that_ends(run) -> None:
     program = f"""{DJANGO}
 plain = mq.job(name="plain")(query)
@@ -97,6 +99,7 @@ print(json.dumps([[job.state() for job in jobs], [each.connection is not None fo
     assert run(program, AGE="null") == [["completed"] * 2, [True, False, False]]
 
 
+@pytest.mark.slow
 def test_no_connection_is_closed_in_an_atomic_block_or_by_an_eager_job(run) -> None:
     program = f"""{DJANGO}
 @mq.job(max_attempts=1)
@@ -147,6 +150,7 @@ async def awaited(name: str) -> str | None:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("push", ["app.app_context().push()", "mq.on_startup(lambda: app.app_context().push())"])
 def test_each_job_has_a_fresh_app_context(run, push: str) -> None:
     program = f"""{FLASK}{push}
@@ -163,6 +167,7 @@ if __name__ == "__main__":
     assert run(program) == [[None] * 5, [*([name, "NoneType"] for name in "abc"), ["failing", "KeyError"]]]
 
 
+@pytest.mark.slow
 def test_each_call_of_a_batch_function_has_a_fresh_app_context(run) -> None:
     program = f"""{FLASK}app.app_context().push()
 async def many(names): return [mark(names[0])]
@@ -189,6 +194,7 @@ with app.app_context(), mq.eager():
     assert run(program) == ["caller", "a", []]
 
 
+@pytest.mark.slow
 def test_neither_framework_is_imported(run) -> None:
     program = f"""{START}
 mq.job(name="work")(lambda: None).enqueue()

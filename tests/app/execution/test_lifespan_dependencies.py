@@ -126,6 +126,7 @@ async def test_a_stop_cancels_a_factory_that_a_job_has_waited_for(mq: EchoMQ, qu
     await mq.aclose()
 
 
+@pytest.mark.slow
 def test_each_process_builds_those_of_the_jobs_that_it_runs(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path
 ) -> None:

@@ -96,6 +96,7 @@ def test_a_member_of_a_wrong_type_buries_the_job_whatever_the_type_is(
 NO_ENVELOPE = (st.binary(max_size=60) | st.text(max_size=20).map(str.encode)).filter(lambda each: b'"job"' not in each)
 
 
+@pytest.mark.slow
 @settings(max_examples=15)
 @given(payloads=st.lists(NO_ENVELOPE, min_size=20, max_size=40))
 def test_whatever_the_bytes_are_the_worker_goes_on(server: Server, payloads: list[bytes]) -> None:
@@ -263,6 +264,7 @@ in_processes = EchoMQ("valkey://localhost:1")
 def apart() -> None: ...
 
 
+@pytest.mark.slow
 def test_a_job_process_leaves_the_patience_to_its_worker(server: Server) -> None:
     with in_processes.testing(server.url):
         job = apart.handle(mint())

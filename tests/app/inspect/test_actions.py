@@ -7,6 +7,7 @@ import pytest
 from echomq import EchoMQ, InvalidInputError, Worker, current_job
 
 
+@pytest.mark.slow
 def test_the_jobs_that_sit_out_their_backoff_run_now_and_no_others(mq: EchoMQ) -> None:
     ran, down = list[int](), [True]
 

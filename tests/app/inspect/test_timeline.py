@@ -107,6 +107,7 @@ def test_steps_of_one_millisecond_keep_their_order_and_cost_at_most_16_bytes(mq)
     assert max(len(value.partition(b" ")[0]) for name, value in row(job).items() if name.startswith("m:")) <= 13 + 16
 
 
+@pytest.mark.slow
 def test_the_times_of_runs_stay_short_however_many_there_are(mq):
     @mq.job(name="loop")
     def loop() -> None:

@@ -62,6 +62,7 @@ def test_jobs_that_die_at_once_are_trouble_but_cancelled_ones_are_not(mq):
     assert info(mq).trouble == "10+ died in the last 5 minutes"
 
 
+@pytest.mark.slow
 def test_more_retrying_jobs_than_a_queue_tracks_are_never_a_wrong_number(mq):
     retrying(mq, 205)
     assert (info(mq).failing, info(mq).failing_at_least, info(mq).trouble) == (200, True, "200+ retrying")

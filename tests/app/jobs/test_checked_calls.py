@@ -38,7 +38,7 @@ def increment(job: JobContext) -> None:
     ],
 )
 def test_a_wrong_call_says_what_to_write_and_is_retried_since_a_deploy_can_mend_it(mq: EchoMQ, call, advice) -> None:
-    job = mq.job(name="work")(lambda: call(current_job())).enqueue()
+    job = mq.job(name="work", backoff=3_600)(lambda: call(current_job())).enqueue()
     burst(mq)
     info = job.info()
     assert (info.state, info.failures) == (State.SCHEDULED, 1)
@@ -62,7 +62,7 @@ FORGOTTEN = {
 
 @pytest.mark.parametrize("name", FORGOTTEN)
 def test_a_forgotten_await_fails_the_run_before_its_next_step(mq: EchoMQ, name: str) -> None:
-    @mq.job(name="work")
+    @mq.job(name="work", backoff=3_600)
     async def work() -> None:
         job = current_job()
         FORGOTTEN[name](job)

@@ -224,6 +224,7 @@ def total(values: list[int]) -> int:
 """
 
 
+@pytest.mark.slow
 def test_a_job_in_a_process_of_its_own_takes_results_too(tmp_path, server, queue, mq) -> None:
     worker = Process(tmp_path, PROCESSES, server, queue)
     try:

@@ -117,6 +117,7 @@ def test_obliterating_the_step_leaves_nobody_waiting(mq: EchoMQ, queue: str, sho
         assert raw.execute("KEYS", f"emq:{{{queue}}}:job:*") == []
 
 
+@pytest.mark.slow
 def test_a_wide_group_and_a_long_chain(mq: EchoMQ, shop: Any) -> None:
     wide = group(shop.far.s(previous(), by) for by in range(1, 121))
     sent = chain(shop.add.s(0, 0), *[shop.add.s(previous(), 1) for _ in range(97)], wide, shop.total.s(results()))

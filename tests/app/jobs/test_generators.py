@@ -291,6 +291,7 @@ def test_a_stub_types_the_stream_of_a_remote_job(mq: EchoMQ, server, queue) -> N
             assert job.get(0) == [*job.stream(0)] == [Line(0)]
 
 
+@pytest.mark.slow
 def test_a_sender_loads_neither_the_runtime_nor_the_listener(server) -> None:
     program = f"""
 import sys

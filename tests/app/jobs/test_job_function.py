@@ -65,6 +65,7 @@ def test_a_decorated_function_keeps_its_signature(mq: EchoMQ) -> None:
         add.enqueue()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "argv", "cwd", "name"),
     [

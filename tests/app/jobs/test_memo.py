@@ -265,6 +265,7 @@ def refused() -> None:
     current_job().step("parse", int, "seven")
 
 
+@pytest.mark.slow
 def test_a_job_process_names_the_step_that_failed(server: Server) -> None:
     with in_processes.testing(server.url):
         job = refused.enqueue()
@@ -273,6 +274,7 @@ def test_a_job_process_names_the_step_that_failed(server: Server) -> None:
         assert job.info().cause.startswith("failed in step parse: ValueError")
 
 
+@pytest.mark.slow
 def test_a_job_process_waits_for_a_signal_again_and_cleans_up_after_a_death(server: Server) -> None:
     with in_processes.testing(server.url):
         job = doomed.enqueue()
@@ -281,6 +283,7 @@ def test_a_job_process_waits_for_a_signal_again_and_cleans_up_after_a_death(serv
         assert entries(job) == {"timeout:go:1", "signal:go", "step:clean up"}
 
 
+@pytest.mark.slow
 def test_a_job_process_resumes_after_its_death_and_after_waits(server: Server, tmp_path: Path) -> None:
     with in_processes.testing(server.url):
         job = apart.enqueue(str(tmp_path / "ran"))
@@ -348,6 +351,7 @@ def test_on_a_cluster_children_may_be_on_any_node(cluster: ClusterServers) -> No
     assert sorted(map(str, ran)) == ["0", "1", "2", "bill", "open"]
 
 
+@pytest.mark.slow
 def test_a_failover_in_a_step_repeats_no_step(start_sentinels: Callable[..., SentinelServers], queue: str) -> None:
     servers, ran = start_sentinels(sentinels=1), list[object]()
     with EchoMQ(servers.url, default_queue=queue, replicas=1) as mq:

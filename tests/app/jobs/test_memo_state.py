@@ -113,6 +113,7 @@ def test_a_plain_function_does_not_wait_for_a_loop_that_it_has_left(mq: EchoMQ) 
     assert "OSError: refused" in death(job)
 
 
+@pytest.mark.usefixtures("patient_unwinding")
 @pytest.mark.parametrize("limit", ["timeout", "grace", "cancel"])
 async def test_the_wait_for_open_steps_has_limits_which_cancel_them(mq, working, caplog, monkeypatch, limit) -> None:
     began, ended, limits = asyncio.Event(), list[State](), list[timeouts.Limit]()

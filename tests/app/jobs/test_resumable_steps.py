@@ -277,6 +277,7 @@ def test_a_cursor_has_the_type_of_its_start_and_goes_on_after_a_failure(mq: Echo
     assert (days, job.get(0)) == ([1, 2, 3, 3, 4], {"page": 5})
 
 
+@pytest.mark.slow
 def test_a_job_is_dead_at_one_name_too_many_and_a_full_memo_resumes(mq: EchoMQ) -> None:
     ran, seen = list[int](), list[list[str]]()
 

@@ -241,6 +241,7 @@ def test_a_signal_is_too_late_once_the_job_has_resumed_by_timeout_or_promotion(m
     assert (promoted.get(0), timed_out.get(0)) == (None, None)
 
 
+@pytest.mark.slow
 def test_a_signal_can_be_awaited_again_after_each_timeout(mq: EchoMQ) -> None:
     reminders = list[int]()
 

@@ -87,6 +87,7 @@ def test_what_json_can_say_arrives_unaltered(a, b, c) -> None:
     assert sent(anything, a, {"b": b}, c) == ((a, {"b": b}, c), {})
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_annotated_values_arrive_as_what_they_were(data) -> None:
     pick = {

@@ -32,6 +32,7 @@ def shop(tmp_path: Path, server: Server, queue: str) -> dict[str, Any]:
     return {"folder": tmp_path, "URL": server.url, "QUEUE": queue}
 
 
+@pytest.mark.slow
 def test_the_commands_and_job_processes_import_them(shop: dict[str, Any]) -> None:
     for words in ["mail.run"], ["orders.run", "--import", "shop.orders"]:
         sent = cli("send", "shop.app:mq", *words, **shop)
@@ -40,6 +41,7 @@ def test_the_commands_and_job_processes_import_them(shop: dict[str, Any]) -> Non
     assert sorted(worked.stdout.splitlines()) == ["ran shop.mail", "ran shop.orders"], worked.stderr
 
 
+@pytest.mark.slow
 def test_a_drain_imports_them(shop: dict[str, Any]) -> None:
     program = """
 from shop.app import mq, os

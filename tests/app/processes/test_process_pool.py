@@ -128,6 +128,7 @@ def pids(tmp_path: Path) -> list[tuple[int, int]]:
     return [(int(own), int(parent)) for own, parent in map(str.split, (tmp_path / "who").read_text().splitlines())]
 
 
+@pytest.mark.slow
 def test_they_know_their_worker_and_name_their_errors(tasks: ModuleType) -> None:
     whose, fails = tasks.whose.enqueue(), tasks.fails.enqueue()
     burst(tasks.mq, pool=1)
@@ -135,6 +136,7 @@ def test_they_know_their_worker_and_name_their_errors(tasks: ModuleType) -> None
     assert fails.info().failed_attempts[0].error_class == "builtins.ValueError"
 
 
+@pytest.mark.slow
 def test_they_run_in_a_few_processes_that_are_used_again(tasks: ModuleType, tmp_path: Path, queue: str) -> None:
     for _ in range(6):
         tasks.who.enqueue("a")
@@ -146,6 +148,7 @@ def test_they_run_in_a_few_processes_that_are_used_again(tasks: ModuleType, tmp_
     wait_until(lambda: not any(alive(own) for own, _ in seen), what="the end of the processes")
 
 
+@pytest.mark.slow
 def test_a_process_is_not_killed_while_its_job_has_given_itself_more_time(
     tasks: ModuleType, tmp_path: Path, queue: str
 ) -> None:
@@ -155,6 +158,7 @@ def test_a_process_is_not_killed_while_its_job_has_given_itself_more_time(
     assert tasks.mq.run(metrics.counts(queue)) == Counts(0, 0, 0, 0, completed=1, failed=0)
 
 
+@pytest.mark.slow
 def test_a_process_that_has_done_enough_is_replaced(
     tasks: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -167,6 +171,7 @@ def test_a_process_that_has_done_enough_is_replaced(
     assert len({own for own, _ in pids(tmp_path)}) == 3
 
 
+@pytest.mark.slow
 def test_what_they_return_is_their_result(tasks: ModuleType) -> None:
     job = tasks.gives.enqueue(5)
     burst(tasks.mq)
@@ -181,6 +186,7 @@ def test_a_failure_is_the_jobs_own(tasks: ModuleType, dead_rows: Rows) -> None:
     assert row["failures"] == b"1"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("how", "said"), [("exit", "exit code 7"), (str(int(signal.SIGKILL)), "SIGKILL"), ("11", "SIGSEGV")]
 )
@@ -212,6 +218,7 @@ def test_one_past_its_time_is_killed(tasks: ModuleType, dead_rows: Rows, tmp_pat
     wait_until(lambda: not (pid and alive(int(pid))))
 
 
+@pytest.mark.slow
 def test_one_that_is_cancelled_is_killed(tasks: ModuleType, dead_rows: Rows, tmp_path: Path, server: Server) -> None:
     job = tasks.sleeps.enqueue(60)
     worker = Process(tmp_path, TASKS, server, job.queue, "--burst")
@@ -227,6 +234,7 @@ def test_one_that_is_cancelled_is_killed(tasks: ModuleType, dead_rows: Rows, tmp
     wait_until(lambda: not alive(int(asleep.read_text())))
 
 
+@pytest.mark.slow
 def test_the_processes_die_with_their_worker(tasks: ModuleType, tmp_path: Path, server: Server, queue: str) -> None:
     tasks.sleeps.enqueue(60)
     worker = Process(tmp_path, TASKS, server, queue)
@@ -240,6 +248,7 @@ def test_the_processes_die_with_their_worker(tasks: ModuleType, tmp_path: Path, 
         worker.close()
 
 
+@pytest.mark.slow
 async def test_one_that_is_told_to_end_may_still_be_done(
     tasks: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -255,6 +264,7 @@ async def test_one_that_is_told_to_end_may_still_be_done(
     await tasks.mq.aclose()
 
 
+@pytest.mark.slow
 async def test_what_is_killed_to_be_handed_back_has_not_died_by_itself(tasks: ModuleType, tmp_path: Path) -> None:
     job = await tasks.sleeps.aenqueue(60)
     row = await tasks.mq.arun(metrics.row(job.queue, job.id))
@@ -275,6 +285,7 @@ async def test_what_is_killed_to_be_handed_back_has_not_died_by_itself(tasks: Mo
     await tasks.mq.aclose()
 
 
+@pytest.mark.slow
 async def test_an_exit_of_a_task_in_a_job_process_does_not_end_it(tasks: ModuleType, queue: str) -> None:
     payload = tasks.exits.payload((), {})
     pool = ProcessPool(run_job_process, Address(f"{tasks.__name__}:mq"), 1, lambda process: False, 30)
@@ -284,6 +295,7 @@ async def test_an_exit_of_a_task_in_a_job_process_does_not_end_it(tasks: ModuleT
     await pool.close(asyncio.Event())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_whoever_tells_all_processes_to_end_costs_no_job_anything(
     tasks: ModuleType, tmp_path: Path, server: Server, queue: str, number: int
@@ -304,6 +316,7 @@ def test_whoever_tells_all_processes_to_end_costs_no_job_anything(
     assert tasks.mq.run(metrics.counts(queue)).completed == 1
 
 
+@pytest.mark.slow
 def test_a_program_of_ones_own_may_have_them(server: Server, queue: str, tmp_path: Path, mq: EchoMQ) -> None:
     guarded = TASKS + '\nif __name__ == "__main__":\n    from echomq import Worker\n    Worker(mq, burst=True).run()\n'
     mq.job(name="who", process=True)(lambda word: None).enqueue("a")
@@ -348,6 +361,7 @@ def test_a_coroutine_has_no_process_of_its_own(mq: EchoMQ) -> None:
         mq.job(name="c", process=1)  # type: ignore[call-overload]  # what no type checker lets through
 
 
+@pytest.mark.slow
 def test_an_app_that_a_child_cannot_import_puts_its_jobs_off(
     tasks: ModuleType, queue: str, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:

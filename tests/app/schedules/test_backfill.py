@@ -262,6 +262,7 @@ def apart() -> tuple[datetime, datetime]:
 """
 
 
+@pytest.mark.slow
 def test_a_job_process_knows_the_interval(
     server: Server, queue: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

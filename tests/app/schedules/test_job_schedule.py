@@ -91,6 +91,7 @@ worker.run()
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wrong_s", [-3_600, 3_600])
 def test_the_first_occurrence_comes_at_once_though_the_clock_of_the_host_is_wrong(
     server: Server, queue: str, wrong_s: int

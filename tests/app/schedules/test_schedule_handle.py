@@ -130,6 +130,7 @@ def test_a_change_keeps_the_next_run_unless_it_is_one_of_the_timing(mq: EchoMQ, 
     assert (tokyo.verdict, tokyo.kept) == (UPDATED, False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("overlap", ["allow", "skip"])
 def test_a_changed_period_counts_from_the_last_slot(mq: EchoMQ, send: Any, overlap: str) -> None:
     def every(hours: int, **more: Any) -> Any:

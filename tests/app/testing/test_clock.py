@@ -102,6 +102,7 @@ def test_retries_and_snoozed_jobs_come_nearer_too(scene: Scene) -> None:
     assert mq.drain_blocking(concurrency=1).completed == 2
 
 
+@pytest.mark.slow
 @pytest.mark.deadline(120)
 def test_a_cron_line_has_its_own_slots_however_far_it_is_moved(scene: Scene) -> None:
     mq = scene.mq
@@ -273,6 +274,7 @@ def test_only_the_queues_of_the_test_are_moved(server: Server) -> None:
             assert client.execute("ZSCORE", "emq:{default}:repeat", "n") == b"10000000000000"
 
 
+@pytest.mark.slow
 def test_thousands_are_moved_at_one_instant_and_keep_their_order(scene: Scene) -> None:
     mq, tick = scene.mq, scene.tick
     sent = mq.enqueue_many(tick.after(hours=1, milliseconds=n).s(str(n)) for n in range(2_500))
@@ -300,6 +302,7 @@ def test_a_span_that_is_none_is_refused(scene: Scene) -> None:
     assert clock.ahead == timedelta(days=20 * 366)
 
 
+@pytest.mark.slow
 def test_a_drain_runs_the_slot_that_waited_for_its_last_job(
     server: Server, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

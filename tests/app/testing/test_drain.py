@@ -333,6 +333,7 @@ def dies(how: str) -> None:
     raise OddError(how)
 
 
+@pytest.mark.slow
 def test_a_job_in_a_process_has_its_error_as_text(server: Server) -> None:
     with dying.testing(server.url):
         dies.options(max_attempts=1).enqueue("raise")
@@ -343,6 +344,7 @@ def test_a_job_in_a_process_has_its_error_as_text(server: Server) -> None:
         assert "in dies" in error.traceback
 
 
+@pytest.mark.slow
 def test_a_job_that_kills_its_process_lapses_and_is_dead_by_its_last_lapse(server: Server) -> None:
     with dying.testing(server.url):
         job = dies.enqueue("exit")

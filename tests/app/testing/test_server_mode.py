@@ -214,6 +214,7 @@ def test_a_forked_child_that_leaves_the_block_takes_nothing_along(server: Server
     assert ran == ["ada"]
 
 
+@pytest.mark.slow
 def test_one_that_is_never_stopped_ends_with_its_process() -> None:
     program = "from echomq.testing import Throwaway; server = Throwaway().start(); print(server.url)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
@@ -301,6 +302,7 @@ def test_nothing_stays_open(start_server: Callable[..., Server]) -> None:
     wait_until(lambda: clients() == before, what="the end of the connections")
 
 
+@pytest.mark.slow
 def test_a_job_in_a_process_of_its_own_is_in_the_test_as_well(server: Server) -> None:
     with mq_in_module.testing(server.url) as trial:
         job = in_process.enqueue(2)

@@ -349,6 +349,7 @@ def failures_in_step(cells: dict[str, Steps], stage: Any) -> Iterator[str]:
         stage.drain()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("probe", PROBES, ids=attrgetter("name"))
 def test_an_option_holds_in_every_way(probe: Probe, server: Server, queue: str) -> None:
     failures: list[str] = []

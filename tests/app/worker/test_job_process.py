@@ -60,6 +60,7 @@ def apart(n: int, db: str = Depends(database, scope="worker")) -> int:
 """
 
 
+@pytest.mark.slow
 def test_it_begins_and_ends_in_the_process_and_is_followed_in_the_worker(
     server: Server, queue: str, tmp_path: Path
 ) -> None:
@@ -158,6 +159,7 @@ async def test_all_kinds_of_job_take_turns_in_the_main_thread(server: Server, tm
             await result_of(process, "cancels_all")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("begun", [True, False], ids=["while it waits", "as it arrives"])
 async def test_a_cancel_request_ends_a_coroutine(
     server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, begun: bool

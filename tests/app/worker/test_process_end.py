@@ -136,6 +136,7 @@ def assert_handed_back(mq: EchoMQ, job: Job[object]) -> None:
 # The worker
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "options"), [("plain", ()), ("plain", SUPERVISED), ("borrows", ()), ("breaks", ())])
 def test_a_job_in_a_thread_is_handed_back_after_hooks_and_atexit(
     begin: Begin, mq: EchoMQ, tmp_path: Path, name: str, options: tuple[str, ...]
@@ -154,6 +155,7 @@ def test_a_job_in_a_thread_is_handed_back_after_hooks_and_atexit(
     assert f"{job.id} {name} attempt 1 handed back" in worker.log
 
 
+@pytest.mark.slow
 def test_a_coroutine_that_has_ended_does_not_wait_for_them(begin: Begin, mq: EchoMQ, tmp_path: Path) -> None:
     worker, job, pid = begin("coroutine", "--grace", "0", hold="hook")
     worker.signal(signal.SIGTERM)
@@ -164,6 +166,7 @@ def test_a_coroutine_that_has_ended_does_not_wait_for_them(begin: Begin, mq: Ech
     assert noted(tmp_path / "after atexit") == [(0, pid)]
 
 
+@pytest.mark.slow
 def test_the_lease_is_kept_meanwhile_and_a_kill_costs_nothing(
     start: Start, mq: EchoMQ, server: Server, queue: str, tmp_path: Path
 ) -> None:
@@ -198,6 +201,7 @@ def test_a_script_goes_on_if_its_job_has_left_by_itself(mq: EchoMQ, server: Serv
     assert_handed_back(mq, job)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [(), SUPERVISED], ids=["alone", "supervised"])
 @pytest.mark.parametrize(("place", "name"), [("hook", "goodbye"), ("atexit", "the atexit function flush")])
 def test_a_second_signal_cuts_them_short_and_still_hands_back(
@@ -212,6 +216,7 @@ def test_a_second_signal_cuts_them_short_and_still_hands_back(
     assert_handed_back(mq, job)
 
 
+@pytest.mark.slow
 def test_so_does_one_that_came_during_the_grace_period(begin: Begin, mq: EchoMQ) -> None:
     worker, job, _ = begin("plain", "--grace", "600", hold="hook")
     worker.signal(signal.SIGTERM)
@@ -220,6 +225,7 @@ def test_so_does_one_that_came_during_the_grace_period(begin: Begin, mq: EchoMQ)
     assert_handed_back(mq, job)
 
 
+@pytest.mark.slow
 def test_an_atexit_function_that_hangs_does_not_keep_the_job(begin: Begin, mq: EchoMQ) -> None:
     worker, job, _ = begin("plain", "--grace", "0", hold="atexit", tasks=NO_MARGIN + TASKS)
     worker.signal(signal.SIGTERM)
@@ -228,6 +234,7 @@ def test_an_atexit_function_that_hangs_does_not_keep_the_job(begin: Begin, mq: E
     assert_handed_back(mq, job)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hold", ["", "hook"])
 def test_atexit_runs_before_a_stuck_worker_starts_anew(begin: Begin, tmp_path: Path, hold: str) -> None:
     worker, _, pid = begin("stuck", "--concurrency", "1", "--grace", "0" if hold else "600", hold=hold)
@@ -236,6 +243,7 @@ def test_atexit_runs_before_a_stuck_worker_starts_anew(begin: Begin, tmp_path: P
     assert ("goodbye is cut short" in worker.log) == bool(hold)
 
 
+@pytest.mark.slow
 def test_a_stop_lets_a_replaced_worker_finish_its_atexit_functions(start: Start, mq: EchoMQ, tmp_path: Path) -> None:
     (tmp_path / "hold atexit").touch()
     mq.job(name="once")(lambda: None).enqueue()
@@ -251,6 +259,7 @@ def test_a_stop_lets_a_replaced_worker_finish_its_atexit_functions(start: Start,
     assert sorted(noted(tmp_path / "after atexit")) == sorted([(0, first), (0, second)])
 
 
+@pytest.mark.slow
 def test_a_replacement_at_sighup_does_not_cancel_the_hooks(begin: Begin, tmp_path: Path) -> None:
     supervisor, _, pid = begin("coroutine", "--grace", "0.1", *SUPERVISED, tasks=TASKS + SLOW_HOOK)
     supervisor.signal(signal.SIGHUP)
@@ -258,6 +267,7 @@ def test_a_replacement_at_sighup_does_not_cancel_the_hooks(begin: Begin, tmp_pat
     assert noted(tmp_path / "slow") == [(0, pid)]
 
 
+@pytest.mark.slow
 def test_a_supervisor_gets_the_job_back_from_a_worker_whose_hook_hangs(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path
 ) -> None:
@@ -280,6 +290,7 @@ def test_a_supervisor_gets_the_job_back_from_a_worker_whose_hook_hangs(
 # Job processes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "options"), [("quick", ()), ("notices", ()), ("quick", ("--max-jobs", "1"))])
 def test_a_job_process_ends_in_order(begin: Begin, tmp_path: Path, name: str, options: tuple[str, ...]) -> None:
     worker, job, pid = begin(name, "--grace", "0", *options, tasks=PATIENT + TASKS + SLOW_HOOK)
@@ -291,6 +302,7 @@ def test_a_job_process_ends_in_order(begin: Begin, tmp_path: Path, name: str, op
     assert (0, pid) in noted(tmp_path / "slow")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("twice", [False, True])
 def test_one_whose_hook_hangs_is_killed_and_named(begin: Begin, tmp_path: Path, twice: bool) -> None:
     worker, job, pid = begin("quick", "--grace", "0", hold="hook", tasks=(PATIENT if twice else NO_MARGIN) + TASKS)
@@ -304,6 +316,7 @@ def test_one_whose_hook_hangs_is_killed_and_named(begin: Begin, tmp_path: Path, 
     wait_until(lambda: not alive(pid), what="its end")
 
 
+@pytest.mark.slow
 def test_so_is_one_whose_job_goes_on(begin: Begin, mq: EchoMQ) -> None:
     worker, job, pid = begin("apart", "--grace", "0")
     worker.signal(signal.SIGTERM)
@@ -312,6 +325,7 @@ def test_so_is_one_whose_job_goes_on(begin: Begin, mq: EchoMQ) -> None:
     assert_handed_back(mq, job)
 
 
+@pytest.mark.slow
 def test_what_a_job_has_left_behind_does_not_hold_its_process_up(begin: Begin, tmp_path: Path) -> None:
     short_wait = "from echomq.app.worker import own_process; own_process.CLEANUP_TIMEOUT_S = 2\n"
     worker, _, pid = begin("litters", "--burst", "--grace", "600", tasks=short_wait + TASKS)

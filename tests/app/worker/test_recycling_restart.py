@@ -53,6 +53,7 @@ def test_it_starts_anew_as_it_was_started_and_runs_the_jobs_that_wait(start: Sta
     assert [(job.info().attempts, job.info().failures, job.info().stalled) for job in hung] == [(1, 1, 0)] * 2
 
 
+@pytest.mark.slow
 def test_a_shutdown_hook_that_blocks_delays_it_only_for_the_grace(start: Start, mq: EchoMQ, tmp_path: Path) -> None:
     (tmp_path / "block").touch()
     for name in ("hang", "work"):
@@ -63,6 +64,7 @@ def test_a_shutdown_hook_that_blocks_delays_it_only_for_the_grace(start: Start, 
     assert worker.wait() == 0
 
 
+@pytest.mark.slow
 def test_a_signal_during_the_restart_ends_it_with_code_0(start: Start, mq: EchoMQ, tmp_path: Path) -> None:
     worker = start("--concurrency", "1")
     wait_until(mq.inspect.workers, seconds=40, what="the worker")

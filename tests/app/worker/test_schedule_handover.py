@@ -48,6 +48,7 @@ def test_it_keeps_its_next_run_count_and_pause(
     assert left in old.inspect.schedules("a")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("then", ["a", "b"])
 def test_either_version_finishes_after_a_kill_at_any_step(site: Deployment, then: str) -> None:
     versions = {queue: site.version(queue) for queue in "ab"}
@@ -61,6 +62,7 @@ def test_either_version_finishes_after_a_kill_at_any_step(site: Deployment, then
             break
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("queues", ["bb", "ab", "abb", "abc"])
 def test_workers_that_start_at_once(site: Deployment, queues: str) -> None:
     versions = {queue: site.version(queue) for queue in "abc"}

@@ -50,6 +50,7 @@ async def test_a_running_worker_mends_an_emptied_server_and_a_withdrawn_canary(
         assert [each.line for each in await mq.aschedules()] == ["0 0 1 1 *"]
 
 
+@pytest.mark.slow
 async def test_a_silent_primary_holds_up_only_its_own_schedules(
     start_cluster: Callable[..., ClusterServers], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -112,6 +112,7 @@ def assert_handed_back(mq: EchoMQ, queue: str, job_id: str) -> None:
     assert row.get("stalled", b"0") == b"0"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
 @pytest.mark.parametrize("name", ["coroutine", "plain", "apart"])
 def test_a_running_job_ends_within_the_grace(
@@ -142,6 +143,7 @@ def test_a_coroutine_that_outlasts_the_grace_is_cancelled_and_handed_back(mq: Ec
     assert_handed_back(mq, queue, job_id)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["plain", "borrowed", "apart"])
 def test_a_function_that_outlasts_the_grace_ends_with_the_process(mq: EchoMQ, queue: str, start, name: str) -> None:
     job_id = send(mq, name, 60)
@@ -153,6 +155,7 @@ def test_a_function_that_outlasts_the_grace_ends_with_the_process(mq: EchoMQ, qu
     assert_handed_back(mq, queue, job_id)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["coroutine", "plain", "apart"])
 def test_a_second_signal_hands_back_at_once(mq: EchoMQ, queue: str, start, name: str) -> None:
     job_id = send(mq, name, 60)
@@ -166,6 +169,7 @@ def test_a_second_signal_hands_back_at_once(mq: EchoMQ, queue: str, start, name:
     assert_handed_back(mq, queue, job_id)
 
 
+@pytest.mark.slow
 def test_an_idle_worker_ends_at_once(start) -> None:
     worker = start()
     wait_until(lambda: "serving" in worker.log, seconds=40, what="the worker")
@@ -182,6 +186,7 @@ def test_a_worker_that_is_killed_leaves_its_job_active(mq: EchoMQ, queue: str, s
     assert mq.run(metrics.state(queue, job_id)) is State.ACTIVE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "out"),
     [("plain", ">&-"), ("plain", ">&- 2>&-"), ("unflushed", "| exec sleep 0"), ("flood", "| exec sleep 60")],
@@ -216,6 +221,7 @@ def hears_signals(worker: Process) -> bool:
     return bool(caught >> (signal.SIGHUP - 1) & 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_ends_a_worker_that_waits_for_a_frozen_server(
     mq: EchoMQ, server: Server, start_server, queue: str, tmp_path: Path, number: int
@@ -235,6 +241,7 @@ def test_a_signal_ends_a_worker_that_waits_for_a_frozen_server(
     assert "Traceback" not in worker.log
 
 
+@pytest.mark.slow
 def test_a_signal_ends_a_worker_that_waits_for_an_embedded_server(server: Server, queue: str, tmp_path: Path) -> None:
     require_linux("the signals that a process catches")
     home = tmp_path / "home"

@@ -91,6 +91,7 @@ def serving(process: Process, mq: EchoMQ, queue: str, count: int) -> set[int]:
     return seen(mq, queue)
 
 
+@pytest.mark.slow
 def test_each_process_is_a_worker_of_its_own_and_all_end_with_one_signal(start: Start, app: EchoMQ, queue: str) -> None:
     process = start("--processes", "3")
     pids = serving(process, app, queue, 3)
@@ -102,6 +103,7 @@ def test_each_process_is_a_worker_of_its_own_and_all_end_with_one_signal(start: 
     assert seen(app, queue) == set()
 
 
+@pytest.mark.slow
 def test_one_that_is_killed_is_replaced(start: Start, app: EchoMQ, queue: str) -> None:
     process = start("--processes", "2")
     first, second = serving(process, app, queue, 2)
@@ -112,6 +114,7 @@ def test_one_that_is_killed_is_replaced(start: Start, app: EchoMQ, queue: str) -
     assert alive(second)
 
 
+@pytest.mark.slow
 def test_one_that_keeps_dying_is_started_ever_more_slowly(start: Start, tmp_path: Path) -> None:
     (tmp_path / "crash").touch()
     process = start("--processes", "2")
@@ -126,6 +129,7 @@ def test_one_that_keeps_dying_is_started_ever_more_slowly(start: Start, tmp_path
     assert process.wait() == 0
 
 
+@pytest.mark.slow
 def test_a_first_signal_gives_jobs_their_grace_and_a_second_hands_them_back(
     start: Start, app: EchoMQ, queue: str, tmp_path: Path
 ) -> None:
@@ -141,6 +145,7 @@ def test_a_first_signal_gives_jobs_their_grace_and_a_second_hands_them_back(
     assert (row["state"], row.get("failures", b"0"), row.get("stalled", b"0")) == (b"pending", b"0", b"0")
 
 
+@pytest.mark.slow
 def test_workers_end_when_their_supervisor_is_killed_and_finish_what_they_have(
     start: Start, app: EchoMQ, queue: str, tmp_path: Path
 ) -> None:
@@ -155,6 +160,7 @@ def test_workers_end_when_their_supervisor_is_killed_and_finish_what_they_have(
     assert seen(app, queue) == set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "code", "said"),
     [
@@ -170,6 +176,7 @@ def test_what_no_worker_can_begin_with_is_said_once(start: Start, options, code:
     assert said in line
 
 
+@pytest.mark.slow
 def test_a_burst_ends_when_all_have_found_nothing(start: Start, app: EchoMQ, tmp_path: Path) -> None:
     for number in range(40):
         app.jobs["work"].enqueue(number, 0.05)
@@ -177,6 +184,7 @@ def test_a_burst_ends_when_all_have_found_nothing(start: Start, app: EchoMQ, tmp
     assert Counter(number for number, _ in noted(tmp_path / "done")) == Counter(range(40))
 
 
+@pytest.mark.slow
 def test_a_worker_ends_after_its_jobs_and_is_replaced(start: Start, app: EchoMQ, tmp_path: Path) -> None:
     for number in range(7):
         app.jobs["work"].enqueue(number, 0.01)
@@ -184,6 +192,7 @@ def test_a_worker_ends_after_its_jobs_and_is_replaced(start: Start, app: EchoMQ,
     assert sorted(Counter(pid for _, pid in noted(tmp_path / "done")).values()) == [1, 3, 3]
 
 
+@pytest.mark.slow
 def test_a_worker_with_too_much_memory_is_replaced_while_it_finishes_its_jobs(
     start: Start, app: EchoMQ, queue: str, tmp_path: Path
 ) -> None:
@@ -226,6 +235,7 @@ def test_even_one_slot_gets_a_successor_but_long_jobs_do_not_pile_up_workers(sta
     assert len(process.workers()) == 2
 
 
+@pytest.mark.slow
 def test_a_worker_that_is_full_of_timed_out_threads_is_replaced(
     start: Start, app: EchoMQ, queue: str, tmp_path: Path
 ) -> None:
@@ -242,6 +252,7 @@ def test_a_worker_that_is_full_of_timed_out_threads_is_replaced(
     wait_until(lambda: app.run(metrics.counts(queue)) == ended, what="the three ends")
 
 
+@pytest.mark.slow
 def test_sighup_replaces_the_workers_one_after_another(start: Start, app: EchoMQ, queue: str) -> None:
     process = start("--processes", "2")
     before = serving(process, app, queue, 2)
@@ -253,6 +264,7 @@ def test_sighup_replaces_the_workers_one_after_another(start: Start, app: EchoMQ
     assert any("serving" in line for line in process.log.splitlines()[replaced[0] : replaced[1]])
 
 
+@pytest.mark.slow
 def test_a_change_starts_the_workers_anew_and_a_mistake_waits_for_the_next(
     start: Start, app: EchoMQ, queue: str, tmp_path: Path
 ) -> None:

@@ -144,6 +144,7 @@ async def test_without_a_grace_a_cancelled_job_may_still_clean_up(mq: EchoMQ, wo
     assert states == [State.ACTIVE] * 3
 
 
+@pytest.mark.slow
 def test_a_burst_over_nothing_ends_every_time(mq: EchoMQ, queue: str, monkeypatch: pytest.MonkeyPatch) -> None:
     for module in ("listener", "bundle_waits"):  # a burst that waited for a blocking call to end would hang
         monkeypatch.setattr(f"echomq.runtime.wakes.{module}.BLOCK_S", 3_600)

@@ -109,6 +109,7 @@ def test_each_half_in_a_job_process_has_the_whole_timeout(mq, start, tmp_path) -
     assert (sent[3].get(60)[1], sizes(tmp_path)) == (sent[3].id, [4, 2, 1, 1, 2])
 
 
+@pytest.mark.slow
 def test_a_job_process_is_killed_when_all_jobs_of_its_call_are_cancelled(mq, start, tmp_path) -> None:
     sent = send(mq, "apart", ["hangs"] * 4)
     start()
@@ -119,6 +120,7 @@ def test_a_job_process_is_killed_when_all_jobs_of_its_call_are_cancelled(mq, sta
     assert send(mq, "apart", "abcd")[0].get(60)[0] == "a"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["plain", "apart"])
 def test_after_the_grace_period_no_job_is_handed_back_while_its_call_runs(mq, start, tmp_path, name: str) -> None:
     (tmp_path / "hold hook").touch()

@@ -91,6 +91,7 @@ async def test_the_concurrency_bounds_what_runs_and_the_order_holds(mq: EchoMQ, 
     assert jam.ran == list(range(500))
 
 
+@pytest.mark.slow
 async def test_one_busy_queue_among_idle_ones_claims_ahead_on_a_cluster(cluster: ClusterServers, queue: str) -> None:
     async with EchoMQ(cluster.url, default_queue=queue, queues=[f"{queue}-{n}" for n in range(12)]) as mq:
         jam, worker = Jam(mq), Worker(mq)
@@ -222,6 +223,7 @@ async def test_max_jobs_is_exact(mq: EchoMQ, ahead) -> None:
     assert (len(jam.ran), jam.active()) == (800, 0)
 
 
+@pytest.mark.slow
 async def test_busy_queues_keep_their_weights(mq: EchoMQ, queue: str, working, ahead) -> None:
     ran: list[str] = []
 
@@ -250,6 +252,7 @@ def jam(number):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("flags", "active"), [((), 2 + MAX_AHEAD), (("--no-claim-ahead",), 2)])
 def test_job_processes_get_it_unless_the_flag_says_no(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path, flags: tuple[str, ...], active: int
@@ -263,6 +266,7 @@ def test_job_processes_get_it_unless_the_flag_says_no(
     assert len(noted(tmp_path / "begun")) == 200
 
 
+@pytest.mark.slow
 async def test_ordered_lanes_keep_their_order_and_are_not_claimed_ahead(mq: EchoMQ, working, ahead: list[int]) -> None:
     ran: dict[int, list[int]] = {account: [] for account in range(200)}
 

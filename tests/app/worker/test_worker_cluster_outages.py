@@ -70,6 +70,7 @@ def own_cluster(start_cluster: Callable[..., ClusterServers], monkeypatch: pytes
     return start_cluster()
 
 
+@pytest.mark.slow
 async def test_a_silent_primary_s_claim_gives_up_its_slots_and_never_overfills_them(
     own_cluster: ClusterServers,
 ) -> None:
@@ -92,6 +93,7 @@ async def test_a_silent_primary_s_claim_gives_up_its_slots_and_never_overfills_t
     assert scene.most_running == SLOTS
 
 
+@pytest.mark.slow
 async def test_many_busy_queues_of_a_dead_primary_do_not_each_take_a_turn(own_cluster: ClusterServers) -> None:
     scene = Scene(own_cluster, far_queues=400)
     await scene.mq.aenqueue_many(scene.hold.options(queue=queue).s("far") for queue in scene.far_queues)
@@ -103,6 +105,7 @@ async def test_many_busy_queues_of_a_dead_primary_do_not_each_take_a_turn(own_cl
         await until(lambda: scene.ticks, seconds=45)
 
 
+@pytest.mark.slow
 async def test_leases_on_other_primaries_are_still_renewed(own_cluster: ClusterServers) -> None:
     scene = Scene(own_cluster)
     await scene.hold.options(queue=scene.far_queues[0]).aenqueue("far")
@@ -119,6 +122,7 @@ async def test_leases_on_other_primaries_are_still_renewed(own_cluster: ClusterS
         assert int(scene.home.execute("TIME")[0]) * 1_000 < first - 1_000  # or it is the sweep's reprieve
 
 
+@pytest.mark.slow
 async def test_other_primaries_are_told_that_the_worker_is_stopping(own_cluster: ClusterServers) -> None:
     scene = Scene(own_cluster)
     await scene.hold.options(queue=scene.far_queues[0]).aenqueue("far")

@@ -8,6 +8,7 @@ from echomq import EchoMQ, Worker, admin, metrics
 from echomq.events import events
 from echomq.protocol.replies import State
 from echomq.protocol.verbs import workers
+from support.consumer_scene import Lockstep
 from support.servers import Server
 
 QUEUES = 3
@@ -16,8 +17,8 @@ QUEUES = 3
 async def test_all_queues_share_the_concurrency_and_none_waits_for_another(server: Server, queue: str) -> None:
     mq = EchoMQ(server.url, default_queue=queue)
     running = most = 0
-    order: list[int] = []
-    all_served = asyncio.Event()
+    lockstep, all_served = Lockstep(), asyncio.Event()
+    order = lockstep.order
 
     def job_of(number: int):
         @mq.job(name=f"job{number}", queue=f"{queue}-{number}")
@@ -25,9 +26,7 @@ async def test_all_queues_share_the_concurrency_and_none_waits_for_another(serve
             nonlocal running, most
             running += 1
             most = max(most, running)
-            order.append(number)
-            await all_served.wait()
-            await asyncio.sleep(0.001)
+            await lockstep.job(number)
             running -= 1
 
         return work
@@ -38,7 +37,10 @@ async def test_all_queues_share_the_concurrency_and_none_waits_for_another(serve
             await job.aenqueue()
     worker = Worker(mq, concurrency=4, burst=True)
     worker.tell = lambda word: all_served.set()
-    await worker.serve()
+    serving = asyncio.ensure_future(worker.serve())
+    await all_served.wait()
+    await lockstep.run(80, slots=4)
+    await serving
     assert most == 4
     assert len(order) == 110
     for number in range(1, QUEUES):

@@ -65,6 +65,7 @@ async def test_on_a_cluster_each_waits_by_itself_so_a_sender_needs_no_channels(c
     await until(lambda: connections(b":park") == 0)
 
 
+@pytest.mark.slow
 async def test_so_they_do_on_a_sharded_service_that_passes_for_one_server(
     start_cluster: Callable[..., ClusterServers],
 ) -> None:

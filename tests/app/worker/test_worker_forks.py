@@ -93,6 +93,7 @@ def returns(then: str) -> int:
     raise NotImplementedError(then)
 
 
+@pytest.mark.slow
 @pytest.mark.deadline(90)
 @pytest.mark.parametrize("before", ["", ASYNCIO, HOOKED], ids=["uvloop", "asyncio", "middleware"])
 def test_a_copy_of_a_worker_that_comes_back_from_a_job_ends(
@@ -147,12 +148,14 @@ uvloop.new_event_loop().run_until_complete(main())
 """
 
 
+@pytest.mark.slow
 def test_a_copy_takes_no_wake_from_the_worker() -> None:
     done = python("-c", WAKES)
     assert done.returncode == 0, done.stderr
     assert done.stderr.count("came back from the job") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.deadline(60)
 def test_a_child_that_ends_by_itself_is_left_alone(mq: EchoMQ, server: Server, queue: str, tmp_path: Path) -> None:
     program = begun(mq, tmp_path, server, queue, TASKS + HOOKED)

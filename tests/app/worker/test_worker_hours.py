@@ -61,6 +61,7 @@ def test_during_takes_only_hours(mq: EchoMQ) -> None:
             give(during="09:00-17:00")
 
 
+@pytest.mark.slow
 def test_jobs_wait_for_the_opening_in_their_order_and_so_does_a_retry(texts: Texts) -> None:
     names = ["flaky", *map(str, range(150))]
     sent = texts.mq.enqueue_many(texts.text.s(each) for each in names)
@@ -146,6 +147,7 @@ IN_JOB_PROCESS = EchoMQ()
 IN_JOB_PROCESS.job(name="apart", process=True)(len)
 
 
+@pytest.mark.slow
 def test_they_are_checked_again_when_a_job_process_is_ready(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
     TARGETS[mq] = f"{__name__}:IN_JOB_PROCESS"
     job = mq.job(name="apart", process=True, during=hours_from_now(-1, 1))(len).enqueue("ada")

@@ -172,6 +172,7 @@ async def runs_a_job_without_a_wake(shop: Shop, server: Server, queue: str) -> N
     await until(lambda: len(shop.ran) > before)
 
 
+@pytest.mark.slow
 async def test_on_a_cluster_wakes_are_announced(cluster: ClusterServers, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(bundle, "JointWait")
     async with Shop(cluster.url).serving() as shop:
@@ -200,6 +201,7 @@ async def test_a_queue_that_is_moving_does_not_hold_up_the_beats_of_others(clust
         await runs_a_job_without_a_wake(shop, target, "q1")
 
 
+@pytest.mark.slow
 async def test_on_a_cluster_node_that_serves_every_slot_or_passes_for_one_server(
     start_server: Callable[..., Server], request: pytest.FixtureRequest
 ) -> None:

@@ -275,6 +275,7 @@ def book(number):
 """
 
 
+@pytest.mark.slow
 def test_the_order_holds_in_job_processes_through_a_crash_a_stop_and_a_kill(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path
 ) -> None:

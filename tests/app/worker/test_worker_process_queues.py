@@ -30,6 +30,7 @@ def start(tmp_path: Path, server: Server, queue: str) -> Iterator[Start]:
         yield start
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("names", "claimed"), [(["video"], 2), (["video", "audio"], 2), (["mixed"], 4)])
 def test_it_leaves_in_the_queues_what_it_cannot_start(
     start: Start, mq: EchoMQ, queue: str, tmp_path: Path, names: list[str], claimed: int
@@ -43,6 +44,7 @@ def test_it_leaves_in_the_queues_what_it_cannot_start(
     assert {job.state() for job in jobs} == {"completed"}
 
 
+@pytest.mark.slow
 def test_its_heartbeats_give_the_slots_that_each_queue_can_use(start: Start, mq: EchoMQ, queue: str) -> None:
     def slots(*name: str) -> list[int | None]:
         return [each.concurrency for each in mq.inspect.workers(*(queue + each for each in name))]

@@ -33,6 +33,7 @@ def echomq(*argv: str, **environment: str) -> subprocess.CompletedProcess[str]:
     return patient_cli("conformance", *argv, **environment)
 
 
+@pytest.mark.slow
 def test_a_line_a_scenario_and_a_total(server: Server) -> None:
     done = echomq(server.url)
     assert done.returncode == 0, done.stderr
@@ -48,6 +49,7 @@ def test_a_line_a_scenario_and_a_total(server: Server) -> None:
     assert int(found[1]) == len(lines) == int(found[3]) + int(found[4])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_run_that_is_ended_takes_away_what_it_wrote(server: Server, number: signal.Signals) -> None:
     argv = unfinished_run(server.url)
@@ -139,6 +141,7 @@ def test_another_fence_is_an_option(run_cli: Any, server: Server) -> None:
     assert run_cli("conformance", server.url, "--only", "fence", "--fence", "theirs:1.0.0").code == 0
 
 
+@pytest.mark.slow
 def test_without_a_server_it_is_the_embedded_one() -> None:
     with folder("c") as home:
         environment = {"ECHOMQ_HOME": str(home), "ECHOMQ_IDLE_SECONDS": IDLE, "ECHOMQ_URL": ""}

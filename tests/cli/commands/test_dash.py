@@ -45,6 +45,7 @@ def test_without_an_app_it_opens_and_can_be_read_only(started, queue):
         assert over_http(url, headers={"Host": "other.example"}).status == 403
 
 
+@pytest.mark.slow
 def test_with_a_password_it_logs_who_did_what(started, queue, tmp_path):
     (tmp_path / "secret").write_text("sesame\n")
     with started(*DASH, "tasks:mq", "--password-file", "secret", stop=signal.SIGTERM) as (process, url):

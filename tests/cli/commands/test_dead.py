@@ -100,6 +100,7 @@ def test_a_job_that_lives_again_while_the_question_stands_is_left_alone(
     assert shop.raw.execute("ZCARD", shop.keys.dead) == 0
 
 
+@pytest.mark.slow
 def test_more_than_a_page_is_purged(run_cli: Any, shop: Any) -> None:
     shop.dead()
     # As another client's dead jobs: 1,200 rows at once.

@@ -195,6 +195,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 @pytest.mark.deadline(90)
 def test_a_worker_that_is_frozen_is_silent_and_its_lapse_is_named(
     run_cli: Any, shop: Any, server: Any, tmp_path: Path

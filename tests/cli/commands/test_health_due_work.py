@@ -23,6 +23,7 @@ def page(mq: EchoMQ, text: str, path: str = "/") -> str:
     return by_wsgi(pages, path).body.decode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("idle_queues", [0, 9])
 def test_timed_out_threads_in_every_slot(run_cli: Any, server: Server, queue: str, idle_queues: int) -> None:
     others, release = [f"{queue}-{n}" for n in range(idle_queues)], Event()

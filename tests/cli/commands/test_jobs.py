@@ -78,6 +78,7 @@ def test_lanes_are_shown_by_their_text_and_listed_alone(run_cli: Any, shop: Any)
     assert ids(run_cli("jobs", shop.queue, "--lane", "acme", "--state", "dead", "--json").json) == []
 
 
+@pytest.mark.slow
 def test_a_limit_ends_the_listing_and_the_reading(run_cli: Any, shop: Any) -> None:
     made = [mint() for _ in range(2_000)]
     shop.run(jobs.enqueue_many(shop.queue, [(job_id, b"x") for job_id in made]))

@@ -9,6 +9,8 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from echomq import EchoMQ, jobs, mint
 from support.servers import Server
 from support.subprocesses import NOTING, Process, cli, python
@@ -31,6 +33,7 @@ def test_it_starts_before_its_server_and_stops_on_a_signal(start_server: Callabl
     assert "Traceback" not in process.log
 
 
+@pytest.mark.slow
 def test_a_port_in_use_is_one_sentence(server: Server) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         done = cli("prometheus", "--url", server.url, "--port", str(taken.getsockname()[1]))
@@ -38,6 +41,7 @@ def test_a_port_in_use_is_one_sentence(server: Server) -> None:
     assert "give another --port" in done.stderr
 
 
+@pytest.mark.slow
 def test_the_missing_extra_is_named() -> None:
     program = "import sys; sys.modules['prometheus_client'] = None; from echomq.cli import main; main()"
     done = python("-c", program, "prometheus")

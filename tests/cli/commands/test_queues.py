@@ -207,6 +207,7 @@ def test_watch_shows_the_speed_between_two_readings(run_cli: Any, shop: Any) -> 
     assert run_cli("stats", "--times", "2").code == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("columns", [80, 160])
 def test_a_terminal_gets_a_table_that_cuts_no_id(columns: int, server: Server, shop: Any) -> None:
     job_id = shop.put("send \x1b[31mred")

@@ -184,6 +184,7 @@ def test_arguments_from_files(send: Any, shop: Any, tmp_path: Path, monkeypatch:
     assert "'day' has over 4 bytes" in send("mail", "--arg-file", "day").err
 
 
+@pytest.mark.slow
 def test_an_argument_from_standard_input(server: Any, shop: Any, tmp_path: Path) -> None:
     app = f"mq = echomq.EchoMQ({server.url!r}, default_queue={shop.queue!r})"
     (tmp_path / "tasks.py").write_text(f"import echomq\n{app}\n@mq.job\ndef ship(order: dict[str, int]): ...\n")

@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from echomq import EchoMQ
 from support.embedded import folder
 from support.subprocesses import SOURCE, cli
@@ -38,6 +40,7 @@ def test_it_serves_until_it_is_reported_to_stop() -> None:
             server.stdout.close()
 
 
+@pytest.mark.slow
 def test_a_folder_that_cannot_be_used_is_one_sentence(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     done = cli("server", "--home", str(tmp_path / "file" / "home"))

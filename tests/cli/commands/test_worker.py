@@ -90,6 +90,7 @@ def sentence(result: Any) -> str:
     return line.removeprefix("echomq: ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("argv", "message"),
     [
@@ -234,6 +235,7 @@ def test_listing_the_commands_loads_nothing_heavy() -> None:
     assert not {"asyncio", "msgspec", "rich", "echomq.wire", "echomq.runtime"} & set(done.stdout.split())
 
 
+@pytest.mark.slow
 def test_a_burst_runs_what_is_there_and_ends(run: Run, tasks: Path, server: Server, queue: str) -> None:
     with EchoMQ(server.url, default_queue=queue) as mq:
 
@@ -250,6 +252,7 @@ def test_a_burst_runs_what_is_there_and_ends(run: Run, tasks: Path, server: Serv
     assert "2 jobs were run" in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("stopped_clock")  # or a postponed job may come due within the burst
 def test_a_burst_counts_what_it_ran_and_says_until_when_the_others_are_kept(
     run: Run, tasks: Path, cli_server: Server, queue: str
@@ -266,6 +269,7 @@ def test_a_burst_counts_what_it_ran_and_says_until_when_the_others_are_kept(
         assert line.endswith("; again in 1000 ms, and dead in 300 s unless a worker has run it by then")
 
 
+@pytest.mark.slow
 def test_an_amount_of_memory_that_no_worker_can_begin_with_is_refused(run: Run, tasks: Path) -> None:
     done = run("worker", "tasks:mq", "--max-rss", "5")
     assert done.returncode == 2
@@ -273,6 +277,7 @@ def test_an_amount_of_memory_that_no_worker_can_begin_with_is_refused(run: Run, 
     assert "before its first job: allow more" in line
 
 
+@pytest.mark.slow
 def test_quiet_is_quiet(run: Run, tasks: Path) -> None:
     done = run("worker", "tasks:mq", "--burst", "--log-level", "error")
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")

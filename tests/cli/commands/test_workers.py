@@ -89,6 +89,7 @@ def wait(folder):
 """
 
 
+@pytest.mark.slow
 def test_a_worker_at_work_is_seen_with_its_active_jobs(run_cli: Any, shop: Any, server: Any, tmp_path: Path) -> None:
     (tmp_path / "tasks.py").write_text(TASKS.format(url=server.url, queue=shop.queue))
     job_id = shop.put("wait", str(tmp_path))
@@ -202,6 +203,7 @@ def test_a_server_that_cannot_be_reached_is_code_1_and_one_sentence(run_cli: Any
     assert len(result.err.splitlines()) == 1
 
 
+@pytest.mark.slow
 def test_the_exit_code_is_the_process_s(shop: Any, server: Any) -> None:
     shop.put()
     done = cli("health", shop.queue, ECHOMQ_URL=server.url)

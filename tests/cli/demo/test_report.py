@@ -105,6 +105,7 @@ def test_every_file_has_one_part(count: int, files: Path) -> None:
     assert sum(target.startswith("/") for target in targets) == count
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("quick_demo")
 def test_what_happens_to_files_between_listing_and_hashing_is_reported_and_forgiven(files: Path, home: Path) -> None:
     listing = list_files(files)

@@ -78,6 +78,7 @@ def work_off(scene: Scene, expected_jobs: ExpectedJobs) -> None:
         expected_jobs.completed[queue, job.id] += 1
 
 
+@pytest.mark.slow
 @pytest.mark.deadline(120 if not THOROUGH else 86_400)
 def test_a_crowd_of_clients_loses_nothing(server: Server, queue: str) -> None:
     steps, verbs = 0, Counter[str]()

@@ -135,6 +135,7 @@ def drive(machine: type[ModelMachine], turn: int) -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.deadline(600 if not THOROUGH else 86_400)
 def test_every_verb_does_what_the_model_says(server: Server) -> None:
     ModelMachine.steps, ModelMachine.verbs = 0, {}

@@ -258,6 +258,7 @@ def check(scene: Scene, family: Family, call: Call[Any]) -> list[str]:
     return wrong
 
 
+@pytest.mark.slow
 @pytest.mark.deadline(120)
 @pytest.mark.parametrize("on_death", OnDeath)
 @pytest.mark.parametrize("verb", sorted({*ONE, *BULK} - KILLS))
@@ -283,6 +284,7 @@ ABOVE = [("parent", verb) for verb in sorted(OF_THE_CHILD)] + [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.deadline(120)
 @pytest.mark.parametrize(("level", "verb"), ABOVE)
 def test_what_cannot_leave_the_queue_has_done_nothing(scene: Scene, verb: str, level: str) -> None:
@@ -309,6 +311,7 @@ def test_a_job_that_is_passed_by_harms_no_other(scene: Scene, verb: str, name: s
         assert scene.execute("LRANGE", scene.keys.ring, 0, -1) == [LANE.encode()]
 
 
+@pytest.mark.slow
 def test_a_thousand_that_cannot_be_told_hide_nothing_behind_them_from_a_drain(scene: Scene) -> None:
     children = tuple(Node(scene.queue, scene.mint(), b"c", on_death=OnDeath.IGNORE) for _ in range(900))
     stuck = Node(scene.queue, scene.mint(), b"p", children)

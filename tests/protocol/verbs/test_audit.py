@@ -45,6 +45,7 @@ def test_a_sound_queue_has_no_breach(scene: Scene) -> None:
     assert scene.dump() == before
 
 
+@pytest.mark.slow
 def test_a_large_queue_is_gone_through_in_steps(scene: Scene) -> None:
     scene.run(jobs.enqueue_many(scene.queue, [(i, b"p") for i in scene.minter.mint_many(3_000)]))
     ghosts = {scene.ghost("pending") for _ in range(3)}

@@ -72,6 +72,7 @@ def test_a_first_job_a_last_job_and_a_resume_do_not_search_the_ring(scene: Scene
     assert (b"rpush" in used, b"lpos" in used, b"lrem" in used) == (True, False, False)
 
 
+@pytest.mark.slow
 def test_lanes_that_close_and_open_out_of_turn_are_served_in_exact_order(scene: Scene) -> None:
     groups, chance = fill(scene, 300, 3), random.Random(1)
     order, paused, left = list(groups), set[str](), dict.fromkeys(groups, 3)
@@ -155,6 +156,7 @@ def test_names_of_an_older_version_stay_with_their_jobs_and_go_when_mended(scene
     assert scene.execute("HGETALL", scene.keys.lanes) == {A.encode(): b"a"}
 
 
+@pytest.mark.slow
 def test_mending_goes_on_after_an_interruption_and_beside_another(scene: Scene) -> None:
     groups = fill(scene, 800)
     scene.execute("DEL", scene.keys.ring)
@@ -167,6 +169,7 @@ def test_mending_goes_on_after_an_interruption_and_beside_another(scene: Scene) 
     assert sorted(scene.snapshot().ring) == sorted(groups)
 
 
+@pytest.mark.slow
 def test_an_audit_beside_workers_finds_what_is_wrong_and_nothing_else(scene: Scene) -> None:
     fill(scene, 600, 3)
     scene.run(jobs.claim_many(scene.queue, 350))

@@ -176,6 +176,7 @@ def frozen(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Runner, F
         yield Runner(client), clock
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("server")  # so that it runs on every kind of server
 @pytest.mark.parametrize("seed", range(8))
 def test_exactly_the_jobs_that_the_model_allows_are_claimed(

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 
+import pytest
+
 from echomq.runtime import Claimed
 from echomq.runtime.consumer import claim_ahead
 from support.consumer_scene import ConsumerScene, until
@@ -15,6 +17,7 @@ async def feed_until(scene: ConsumerScene, happened: list[object]) -> None:
     await until(lambda: happened or (scene.size("pending") < 200 and not scene.enqueue(count=200)))
 
 
+@pytest.mark.slow
 async def test_when_jobs_turn_long_those_that_wait_go_back_without_a_failure(scene: ConsumerScene) -> None:
     waiting: list[str] = []
     go = asyncio.Event()
@@ -37,6 +40,7 @@ async def test_when_jobs_turn_long_those_that_wait_go_back_without_a_failure(sce
         await until(lambda: not scene.size("pending") and not scene.size("active"))
 
 
+@pytest.mark.slow
 async def test_after_a_blocked_loop_the_waiting_jobs_go_back_and_it_cools_down_for_longer(scene: ConsumerScene) -> None:
     waiting: list[str] = []
     blocked_until: list[float] = []

@@ -187,6 +187,7 @@ async def test_a_queue_that_never_had_a_slot_fires_its_schedules_on_time(scenes:
         await until(lambda: clock.size("pending") == 0 and clock.size("active") == 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slots", [1, 2, 3, 10])
 async def test_who_weighs_more_is_served_more_often(scenes: list[ConsumerScene], slots: int) -> None:
     for each in scenes[:2]:

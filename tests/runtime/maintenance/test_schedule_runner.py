@@ -200,6 +200,7 @@ async def test_what_cannot_be_fired_hides_nobody_and_is_reported_once(
     assert scene.raw.execute("ZSCORE", scene.key("cron"), "alien") == b"inf"
 
 
+@pytest.mark.slow
 async def test_however_many_cannot_be_fired_they_hide_nobody(scene: ConsumerScene) -> None:
     now = scene.raw.now_ms()
     async with aconnect(scene.server.url) as conn:

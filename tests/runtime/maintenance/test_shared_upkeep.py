@@ -131,6 +131,7 @@ async def test_workers_that_fire_no_schedules_do_not_beat_for_one_that_does(scen
         await until(lambda: scene.seen)
 
 
+@pytest.mark.slow
 async def test_workers_on_the_same_queues_share_their_check(
     scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch
 ) -> None:

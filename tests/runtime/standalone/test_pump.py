@@ -90,6 +90,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wrong_ms", [-60 * MINUTE, 60 * MINUTE])
 def test_a_host_whose_clock_is_wrong_fires_what_is_due_and_no_more(scene: ConsumerScene, wrong_ms: int) -> None:
     now = scene.raw.now_ms()

@@ -128,6 +128,7 @@ def test_a_node_announced_by_address_has_a_certificate_for_that_or_for_the_url_s
     both_refuse(f"{url}&call_timeout=49", ConnectError, "is not trusted.* one of .*localhost.* cluster-announce-host")
 
 
+@pytest.mark.slow
 def test_nodes_that_lack_the_host_name_they_should_announce_are_reached_by_address(
     start_cluster: Callable[..., ClusterServers],
 ) -> None:
@@ -139,6 +140,7 @@ def test_nodes_that_lack_the_host_name_they_should_announce_are_reached_by_addre
         assert conn.execute("EXISTS", keys(queue).pending) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_listed", [True, False], ids=["a replica", "a replica that the map did not list"])
 def test_a_name_that_leads_to_the_sole_primary_and_then_to_its_replica(
     start_cluster: Callable[..., ClusterServers], is_listed: bool

@@ -48,6 +48,7 @@ def sent(conn: AsyncConnector) -> int:
 # A server that is killed with unanswered calls
 
 
+@pytest.mark.slow
 async def test_unanswered_calls_when_the_server_is_killed_fail_and_never_run_twice(
     start_server: StartServer, queue: str
 ) -> None:
@@ -75,6 +76,7 @@ async def test_unanswered_calls_when_the_server_is_killed_fail_and_never_run_twi
     assert any(isinstance(outcome, DisconnectedError) for outcome in outcomes)
 
 
+@pytest.mark.slow
 def test_a_blocking_round_trip_when_the_server_is_killed(start_server: StartServer, queue: str) -> None:
     server = start_server(aof=True, options=ALWAYS)
     names = [f"n{i}" for i in range(8_000)]

@@ -42,6 +42,7 @@ def foreground(home: Path) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
+@pytest.mark.slow
 def test_the_foreground_server_serves_users_and_ends_on_a_signal(home: Path, foreground: subprocess.Popen[str]) -> None:
     source = EmbeddedSource(home)
     source.prepare()
@@ -79,6 +80,7 @@ pathlib.Path(sys.argv[1]).write_text(str(are_null))
 """
 
 
+@pytest.mark.slow
 def test_the_foreground_server_runs_with_its_standard_files_closed(
     home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -102,6 +104,7 @@ exec "{find_binary()}" "$@"
         assert (home / name).read_bytes() == b""
 
 
+@pytest.mark.slow
 def test_the_url_it_prints_leads_to_it(home: Path, foreground: subprocess.Popen[str]) -> None:
     foreground.terminate()
     out, _ = foreground.communicate()
@@ -110,12 +113,14 @@ def test_the_url_it_prints_leads_to_it(home: Path, foreground: subprocess.Popen[
     assert status(home).url == url
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("foreground")
 def test_a_second_one_is_refused_and_names_the_first(home: Path) -> None:
     with pytest.raises(EmbeddedServerError, match=rf"supervisor pid {pid_of(home, 'supervisor.pid')}"):
         serve(home)
 
 
+@pytest.mark.slow
 def test_a_server_killed_under_it_ends_it_with_the_reason(home: Path, foreground: subprocess.Popen[str]) -> None:
     server = server_pid(home)
     os.kill(server, signal.SIGKILL)
@@ -124,6 +129,7 @@ def test_a_server_killed_under_it_ends_it_with_the_reason(home: Path, foreground
     assert "killed by signal 9" in err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prelude", ["", "import ctypes; ctypes.CDLL = lambda _: None"], ids=["Linux", "no prctl"])
 def test_the_server_ends_with_a_killed_supervisor(home: Path, prelude: str) -> None:
     with subprocess.Popen([sys.executable, "-c", prelude + SERVE, str(home)], stdout=subprocess.DEVNULL) as process:

@@ -112,6 +112,7 @@ def test_durable_means_an_fsync_on_every_write_also_when_others_came_first(home:
     careful.release()
 
 
+@pytest.mark.slow
 def test_a_server_that_still_reads_its_file_is_waited_for(
     home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -63,6 +63,7 @@ def test_a_second_use_finds_the_same_server(home: Path, source: EmbeddedSource) 
     assert server_pid(home) == before
 
 
+@pytest.mark.slow
 def test_eight_processes_at_the_same_instant_get_one_server(home: Path) -> None:
     users = [User(home) for _ in range(8)]
     try:
@@ -155,6 +156,7 @@ def test_by_default_the_server_is_gone_within_30_seconds(monkeypatch: pytest.Mon
         idle_s()
 
 
+@pytest.mark.slow
 def test_who_arrives_while_the_server_leaves_gets_one_that_stays(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ECHOMQ_IDLE_SECONDS", "0.05")
     for turn in range(12):
@@ -189,6 +191,7 @@ def test_nobody_can_arrive_at_a_server_that_is_leaving(home: Path) -> None:
     source.release()
 
 
+@pytest.mark.slow
 def test_a_forked_child_neither_keeps_the_server_nor_frees_its_parents_hold(home: Path, tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "fifo")
     user = User(home, str(tmp_path / "fifo"))
@@ -210,6 +213,7 @@ def test_a_forked_child_neither_keeps_the_server_nor_frees_its_parents_hold(home
     os.close(hold_open)
 
 
+@pytest.mark.slow
 def test_a_forked_child_that_does_not_use_the_server_does_not_keep_it(home: Path, tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "fifo")
     user = User(home, str(tmp_path / "fifo"))
@@ -224,6 +228,7 @@ def test_a_forked_child_that_does_not_use_the_server_does_not_keep_it(home: Path
         os.kill(child, signal.SIGKILL)
 
 
+@pytest.mark.slow
 def test_a_program_started_by_a_user_does_not_keep_the_server(home: Path) -> None:
     user = User(home)
     user.read_line()
@@ -264,6 +269,7 @@ source.release()
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&-", "<&- 2>&-", ">&- 2>&-", "<&- >&- 2>&-"])
 def test_a_program_that_has_closed_its_standard_files_starts_a_server(home: Path, tmp_path: Path, closed: str) -> None:
     report = tmp_path / "report"

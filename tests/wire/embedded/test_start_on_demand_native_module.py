@@ -137,6 +137,7 @@ foreground.serve(sys.argv[1], say=lambda words: print(words, flush=True))
 """
 
 
+@pytest.mark.slow
 def test_the_foreground_server_goes_on_without_a_module_that_it_does_not_take(home: Path, tmp_path: Path) -> None:
     (tmp_path / "echomq.so").write_text("no module")
     words = [sys.executable, "-c", SERVE, str(home), str(tmp_path / "echomq.so")]

@@ -105,6 +105,7 @@ def test_the_copy_of_an_earlier_version_goes_at_once_if_it_has_no_root(scene: Sc
     assert (scene.dump(), scene.run(jobs.pending_size(scene.queue))) == ({}, 0)
 
 
+@pytest.mark.slow
 def test_on_a_cluster_one_full_node_refuses_the_whole_flow(start_cluster: Callable[..., ClusterServers]) -> None:
     cluster = start_cluster()
     upper, lower, _ = cluster.primaries

@@ -68,6 +68,7 @@ def pump(other: Scene, batch: int) -> Iterator[Any]:
             yield
 
 
+@pytest.mark.slow
 def test_two_pumps_in_any_order_killed_at_any_point(scene: Scene, other: Scene) -> None:
     _, released, doomed = thousand(scene, other)
     random, seen = Random(7), Counter[str]()

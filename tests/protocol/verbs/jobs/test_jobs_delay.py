@@ -96,6 +96,7 @@ def test_promotion_takes_the_earliest_and_at_most_a_batch(scene: Scene) -> None:
     assert scene.run(jobs.promote(scene.queue)) == 0
 
 
+@pytest.mark.slow
 def test_2500_due_jobs_are_promoted_in_one_call(scene: Scene) -> None:
     ids = scene.minter.mint_many(2_500)
     for job_id in ids:
