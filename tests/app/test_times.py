@@ -22,6 +22,7 @@ mq = EchoMQ("valkey://localhost:1")
 def work() -> None: ...
 
 
+@pytest.mark.slow
 @given(st.datetimes(min_value=datetime(1970, 1, 1), timezones=st.timezones()))  # noqa: DTZ001
 def test_an_instant_is_never_early_and_less_than_a_millisecond_late(when: datetime) -> None:
     ms = instant_ms("at", when)

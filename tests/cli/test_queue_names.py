@@ -135,6 +135,7 @@ def test_queues_are_found_where_the_index_cannot_be_written(
             assert conn.run(all_queues()) == ("new", "old")
 
 
+@pytest.mark.slow
 def test_very_many_lanes_are_sampled_unless_asked_otherwise(run_cli: Any, shop: Any) -> None:
     groups = [lanes.lane_id(str(n)) for n in range(1_100)]
     shop.run(lanes.limit(shop.queue, groups[0], 1))

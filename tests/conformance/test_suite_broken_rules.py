@@ -145,6 +145,7 @@ def test_a_broken_rule_fails_its_scenarios(server: Server, monkeypatch: pytest.M
     assert failing(server, broken.fails) == broken.fails
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("broken", CLIENTS, ids=lambda broken: broken.rule.replace(" ", "-"))
 def test_a_broken_client_fails_its_scenarios(
     server: Server, monkeypatch: pytest.MonkeyPatch, broken: ClientBug

@@ -103,6 +103,7 @@ def test_an_editable_install_compiles_into_the_tree(tmp_path: Path) -> None:
     assert output.read_bytes() != b"stale"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "code", "message"),
     [

@@ -86,6 +86,7 @@ class Member(NamedTuple):
     gives: AbstractSet[type] = frozenset()
 
 
+@cache
 def face() -> Face:
     """Everything public that is there now."""
     return dict(sorted(chain(_modules(), _commands())))

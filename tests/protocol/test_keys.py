@@ -76,6 +76,7 @@ def test_the_keys_of_a_name_are_made_once() -> None:
     assert keys("mail") is keys("mail")
 
 
+@pytest.mark.slow
 @given(QUEUES)
 def test_all_keys_of_a_queue_share_the_slot_of_its_name(queue: str) -> None:
     k = keys(queue)

@@ -63,6 +63,7 @@ def test_a_round_trip_of_mixed_scripts_keeps_its_order(server: Server, queue: st
     assert notes(server, queue) == "".join(map(str, order))
 
 
+@pytest.mark.slow
 def test_a_flush_in_the_middle_of_a_round_trip_runs_nothing_twice(
     server: Server, queue: str, run_many: RunMany
 ) -> None:

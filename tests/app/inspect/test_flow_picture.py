@@ -115,6 +115,7 @@ def test_a_chain_of_100_is_folded_and_its_error_begins_with_the_cause(jobs):
     assert (sent.job.info().cause, raised.value.error.count(" failed: ")) == (cause, 99)
 
 
+@pytest.mark.slow
 def test_a_wide_and_deep_flow_stays_small_and_keeps_its_cause(jobs):
     def tree(depth, is_last):
         if not depth:

@@ -148,6 +148,7 @@ def test_calls_that_no_gather_takes_are_dead_before_any_is_sent(mq: EchoMQ, call
     assert (ran, entries(job)) == ([], set())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("far", [False, True])
 def test_after_an_interrupted_send_only_the_missing_children_are_sent(mq, queue, monkeypatch, far) -> None:
     ran, parts, admit_many = list[int](), list[object](), gather.admit_many

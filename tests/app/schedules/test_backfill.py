@@ -77,6 +77,7 @@ def test_intervals_join_across_a_weekend_a_clock_change_and_a_day_off(scene: Sce
     assert schedule.info() == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "options"),
     [

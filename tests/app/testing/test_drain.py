@@ -137,6 +137,7 @@ def test_what_a_job_has_raised_is_raised_whole(mq: EchoMQ) -> None:
     assert [error.args for error in group.value.exceptions] == [(2,), (3,)]
 
 
+@pytest.mark.slow
 def test_retries_wait_unless_they_are_asked_for(mq: EchoMQ) -> None:
     tries: list[int] = []
 

@@ -187,6 +187,7 @@ def test_what_was_run_does_not_wait(mq: EchoMQ, send: Any) -> None:
         mq.assert_enqueued(send)
 
 
+@pytest.mark.slow
 def test_many_are_all_there(mq: EchoMQ, send: Any) -> None:
     mq.enqueue_many(send.s(str(n)) for n in range(2_300))
     assert [job.args for job in mq.enqueued()] == [(str(n),) for n in range(2_300)]

@@ -43,6 +43,7 @@ def no_job_is_long(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reserved_slots, "LONG_S", 3_600.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("concurrency", [1, 4])
 def test_weights_are_shares_of_the_concurrency(mq: EchoMQ, queue: str, concurrency: int) -> None:
     steps = Lockstep()

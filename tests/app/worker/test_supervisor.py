@@ -264,7 +264,6 @@ def test_sighup_replaces_the_workers_one_after_another(start: Start, app: EchoMQ
     assert any("serving" in line for line in process.log.splitlines()[replaced[0] : replaced[1]])
 
 
-@pytest.mark.slow
 def test_a_change_starts_the_workers_anew_and_a_mistake_waits_for_the_next(
     start: Start, app: EchoMQ, queue: str, tmp_path: Path
 ) -> None:

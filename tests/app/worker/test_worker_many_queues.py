@@ -73,6 +73,7 @@ class Shop:
             await self.mq.aclose()
 
 
+@pytest.mark.slow
 async def test_queues_share_connections_and_threads_and_leave_nothing_behind(server: Server) -> None:
     with server.client() as raw:
         async with Shop(server.url).serving() as shop:
@@ -146,6 +147,7 @@ def test_the_check_names_only_the_queues_that_need_something(server: Server) -> 
     assert needs == [(1, QueueNeed.CLAIM), *((n, QueueNeed.BEAT) for n in range(4, 10)), (10, QueueNeed.RETENTION)]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("quick_beats")
 async def test_it_goes_on_after_its_connections_are_cut(server: Server) -> None:
     with server.client() as raw:
@@ -183,12 +185,14 @@ async def test_on_a_cluster_wakes_are_announced(cluster: ClusterServers, monkeyp
         await until(lambda: all(node.execute("CLIENT", "LIST").count(b"q0+9:") <= 4 for node in cluster.nodes))
 
 
+@pytest.mark.slow
 async def test_on_a_cluster_a_user_without_channels_polls(cluster: ClusterServers) -> None:
     for node in cluster.nodes:
         node.execute("ACL", "SETUSER", "deaf", *NO_ADMIN, "resetchannels")
     await is_served(f"valkey://deaf:pw@{cluster.nodes[0].address}", per_call=1)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("quick_beats")
 async def test_a_queue_that_is_moving_does_not_hold_up_the_beats_of_others(cluster: ClusterServers) -> None:
     async with Shop(cluster.url).serving() as shop:

@@ -39,6 +39,7 @@ ELSEWHERE = {
 """Scripts that write and are not among the calls: of no queue; of a plan that reads all before."""
 
 
+@pytest.mark.slow
 @pytest.mark.deadline(180)
 @pytest.mark.parametrize("verb", ALONE)
 def test_a_verb_that_fails_has_written_nothing(scene: Scene, verb: str) -> None:
