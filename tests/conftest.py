@@ -65,6 +65,7 @@ settings.load_profile("echomq")
 _names = itertools.count(1)
 
 
+@pytest.hookimpl(trylast=True)  # so that pytest's own output still honours NO_COLOR
 def pytest_configure() -> None:
     """Keep the developer's server, terminal and umask from the tests, and from the processes that they start."""
     for name in _DEVELOPER_VARIABLES:

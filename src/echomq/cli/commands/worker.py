@@ -1,6 +1,7 @@
 """`echomq worker`: run an app's jobs."""
 
 # Annotations are not postponed here, or Typer would compile each of them several times at every start.
+
 import logging
 from datetime import timedelta
 from functools import partial
