@@ -131,6 +131,37 @@ def test_nothing_of_it_harms_the_worker_or_a_later_job(
         print(worker.log)
 
 
+ALARM_DURING_WRITE = """
+import io, logging
+
+class InterruptedFile(io.FileIO):
+    def write(self, data):
+        if b"ring now" in bytes(data):
+            signal.raise_signal(signal.SIGALRM)
+        return super().write(data)
+
+def interrupted_write():
+    stream = io.TextIOWrapper(io.BufferedWriter(InterruptedFile(2, "w", closefd=False)))
+    logging.root.handlers = [logging.StreamHandler(stream)]
+    logging.warning("ring now")
+"""
+
+
+@pytest.mark.parametrize("before", ["", "import sys; sys.modules['uvloop'] = None\n"], ids=["uvloop", "asyncio"])
+def test_stray_alarm_during_a_log_write_is_logged_after_the_write(
+    mq: EchoMQ, server: Server, queue: str, tmp_path: Path, before: str
+) -> None:
+    worker = Process(tmp_path, before + TASKS + ALARM_DURING_WRITE, server, queue, "--pool", "1")
+    try:
+        run(mq, "coroutine", "interrupted_write")
+        worker.signal(signal.SIGTERM)
+        assert worker.wait() == 0
+        assert "Traceback" not in worker.log
+        assert worker.log.index("ring now") < worker.log.index("SIGALRM is ignored")
+    finally:
+        worker.close()
+
+
 RAISING_HANDLER = """
 import asyncio, selectors, signal
 from echomq.app.worker.own_process import run_until

@@ -145,7 +145,11 @@ def ignore_stop_signals() -> None:
 
 
 def _on_stray_alarm(*_: object) -> None:
-    log.warning("SIGALRM is ignored: a job has set an alarm without a handler (use process=True for alarms)")
+    """Let the event loop log the warning. The signal may have interrupted a write, and streams are not reentrant."""
+    with suppress(RuntimeError):  # the loop has stopped
+        asyncio.get_running_loop().call_soon_threadsafe(
+            log.warning, "SIGALRM is ignored: a job has set an alarm without a handler (use process=True for alarms)"
+        )
 
 
 @contextmanager
