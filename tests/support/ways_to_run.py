@@ -1,0 +1,183 @@
+"""Apps with every kind of job, for the table in `tests/app/ways/test_running.py`.
+
+A job's first argument is the outcome that it is to have. Its function, hooks and dependencies record their events in
+the file that its second argument names, so that this works from a job process too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import sys
+import time
+from pathlib import Path
+
+from echomq import Depends, Discard, EchoMQ, Snooze, current_jobs
+
+INTERRUPTIONS = ("times out", "is cancelled", "is stopped")
+
+
+def events_in(path):
+    return Path(path).read_text().splitlines()
+
+
+def record(event):
+    outcome, path = current_jobs()[0].args
+    with Path(path).open("a") as events:
+        events.write(f"{event}\n")
+    if outcome == f"fails in {event}":
+        raise OSError(event)
+
+
+# Middleware and dependencies: a plain and an async one of each, so that every job crosses between thread and loop.
+
+
+class PlainHooks:
+    def around(self, job):
+        try:
+            yield
+        finally:
+            record("hook around")
+
+    def before(self, job):
+        record("hook before")
+
+    def error(self, job, error):
+        record(f"hook error {type(error).__name__}, {'runs again' if job.will_retry(error) else 'final'}")
+
+
+class AsyncHooks:
+    async def aaround(self, job):
+        yield
+
+    async def after(self, job, result):
+        record("hook after")
+
+
+async def connection():
+    yield
+
+
+def transaction(connection=Depends(connection)):
+    record("dependency begin")
+    try:
+        yield
+    except BaseException:
+        record("dependency rollback")
+        raise
+    record("dependency commit")
+
+
+# What the functions do
+
+
+class UnboundProxy:
+    """Like a framework's lazy object outside its request: even `isinstance` raises."""
+
+    @property
+    def __class__(self):
+        raise RuntimeError("outside a request")
+
+
+def finish(outcome):
+    match outcome:
+        case "raises":
+            raise KeyError("no")
+        case "raises once" if current_jobs()[0].attempt == 1:
+            raise KeyError("no")
+        case "exits":
+            sys.exit(3)
+        case "snoozes":
+            raise Snooze(3_600)
+        case "discards":
+            raise Discard("no use")
+    record("returned")
+    return {"returns NaN": float("nan"), "returns a proxy": UnboundProxy()}.get(outcome, 7)
+
+
+def plain(outcome, path):
+    record("started")
+    job, give_up_at = current_jobs()[0], time.monotonic() + 120
+    while outcome in INTERRUPTIONS and not job.cancelled and time.monotonic() < give_up_at:
+        if Path(path).with_name("stopped").exists():
+            break
+        time.sleep(0.005)
+    if outcome == "is cancelled":
+        job.raise_if_cancelled()
+    return finish(outcome)
+
+
+async def coroutine(outcome, path):
+    record("started")
+    try:
+        await asyncio.sleep(120 if outcome in INTERRUPTIONS else 0)
+    except asyncio.CancelledError:
+        record("interrupted")
+        raise
+    return finish(outcome)
+
+
+def as_results(outcomes, value):
+    return {"returns a count": 1, "returns too many": [7, 7], "returns too few": []}.get(outcomes[0], [value])
+
+
+def decorated(function):
+    @functools.wraps(function)
+    def wrapper(*args, **kwargs):
+        return function(*args, **kwargs)
+
+    return wrapper
+
+
+def functions(default):
+    """Return a function of each kind. `default` is a dependency, or None."""
+
+    def plain_job(outcome, path, db=default):
+        return plain(outcome, path)
+
+    async def async_job(outcome, path, db=default):
+        return await coroutine(outcome, path)
+
+    def generator(outcome, path, db=default):
+        yield plain(outcome, path)
+
+    async def async_generator(outcome, path, db=default):
+        yield await coroutine(outcome, path)
+
+    def plain_batch(outcomes, path, db=default):
+        return as_results(outcomes, plain(outcomes[0], path))
+
+    async def async_batch(outcomes, path, db=default):
+        return as_results(outcomes, await coroutine(outcomes[0], path))
+
+    return {
+        "plain": plain_job,
+        "async": async_job,
+        "decorated async": decorated(async_job),
+        "plain generator": generator,
+        "async generator": async_generator,
+        "process": plain_job,
+        "plain batch": plain_batch,
+        "async batch": async_batch,
+        "decorated async batch": decorated(async_batch),
+        "process batch": plain_batch,
+    }
+
+
+KINDS = tuple(functions(None))
+
+
+def job_name(kind, has_dependency):
+    return f"{kind} with a dependency" if has_dependency else kind
+
+
+def new_app(has_middleware):
+    mq = EchoMQ(middleware=[PlainHooks(), AsyncHooks()] if has_middleware else [])
+    for default in (None, Depends(transaction)):
+        for kind, function in functions(default).items():
+            define = functools.partial(mq.batch, queue="batches", size=2, wait=0) if "batch" in kind else mq.job
+            define(name=job_name(kind, default is not None), process="process" in kind, backoff=0)(function)
+    return mq
+
+
+WITHOUT_MIDDLEWARE, WITH_MIDDLEWARE = new_app(False), new_app(True)
