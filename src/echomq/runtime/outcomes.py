@@ -139,6 +139,11 @@ DONE: Final = Done()
 RELEASED: Final = Released()
 
 
+def is_last_attempt(earlier_failures: int, max_attempts: int | None) -> bool:
+    """Return whether a job is dead if its current attempt fails. Without `max_attempts`, it has one attempt."""
+    return earlier_failures + 1 >= (max_attempts or 1)
+
+
 def _text(what: str, error: object) -> None:
     if not isinstance(error, str):
         raise InvalidInputError(f"{what} error must be str, not {type(error).__name__}: {error!r}")

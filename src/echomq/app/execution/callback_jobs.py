@@ -28,7 +28,7 @@ from echomq.protocol.replies import Claimed
 from echomq.protocol.validation import MAX_PRIORITY, payload_of
 from echomq.protocol.verbs.callbacks import Callback, OwedCallback
 from echomq.runtime.error_text import one_line
-from echomq.runtime.outcomes import DONE, Bury, Done, Later, Outcome, Retry
+from echomq.runtime.outcomes import DONE, Bury, Done, Later, Outcome, Retry, is_last_attempt
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -83,7 +83,9 @@ class CallbackFactory:
         if not isinstance(outcome, Retry | Bury):
             return outcome
         error, call = _escaped(outcome.error), _args_and_meta(job, envelope)
-        if isinstance(outcome, Retry) and attempt < (outcome.max_attempts or job.defaults.max_attempts):
+        if isinstance(outcome, Retry) and not is_last_attempt(
+            claimed.failures, outcome.max_attempts or job.defaults.max_attempts
+        ):
             failure = Failure(claimed.id, job.name, queue, attempt, error, False, outcome.delay_ms, *call)
             return replace(outcome, then=self._job(on_failure, failure))
         failure = Failure(claimed.id, job.name, queue, attempt, error, True, None, *call)

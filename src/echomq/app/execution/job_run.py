@@ -26,7 +26,7 @@ from echomq.app.jobs.transactions import OpenTransaction
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken, current
 from echomq.runtime.consumer.handler_runner import is_awaitable
-from echomq.runtime.outcomes import DONE, Bury, Done, Outcome, Retry
+from echomq.runtime.outcomes import DONE, Bury, Done, Outcome, Retry, is_last_attempt
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -206,7 +206,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         outcome = outcome_of_error(error, self._job, self._claimed, self._envelope)
         if state is not None and isinstance(outcome, Retry | Bury):
             outcome = replace(outcome, _step=state.failed_step(error))
-        is_retried = isinstance(outcome, Retry) and self._claimed.failures + 1 < (outcome.max_attempts or 0)
+        is_retried = isinstance(outcome, Retry) and not is_last_attempt(self._claimed.failures, outcome.max_attempts)
         if is_retried and state is not None:
             state.warn_of_cleanups()
         return self.ended(outcome)

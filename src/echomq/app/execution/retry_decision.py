@@ -17,7 +17,7 @@ from echomq.protocol.errors import JobCancelledError, as_cancellation
 from echomq.protocol.replies import Claimed
 from echomq.runtime.cancellation import LOST, current
 from echomq.runtime.error_text import class_path, failure_text, traceback_of, with_traceback
-from echomq.runtime.outcomes import RELEASED, Bury, Later, Outcome, Retry
+from echomq.runtime.outcomes import RELEASED, Bury, Later, Outcome, Retry, is_last_attempt
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -42,7 +42,7 @@ def outcome_of_error(error: BaseException, job: JobFunction[..., Any], claimed: 
     again = retry_in(error)
     wait_ms = None if again is None else again.delay_ms
     if wait_ms is None:
-        wait_ms = 0 if failures >= max_attempts else _backoff_ms(job, envelope, failures)
+        wait_ms = 0 if is_last_attempt(claimed.failures, max_attempts) else _backoff_ms(job, envelope, failures)
     about = error if again is None else again.about
     return Retry(failure_text(about), delay_ms=wait_ms, max_attempts=max_attempts, error_class=class_path(about))
 

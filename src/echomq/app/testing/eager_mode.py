@@ -53,7 +53,7 @@ from echomq.protocol.verbs.memo import FIELD_PREFIX
 from echomq.protocol.verbs.results import JobStatus
 from echomq.protocol.views.handle_view import progress_value
 from echomq.runtime.consumer.handler_runner import InThread, is_awaitable
-from echomq.runtime.outcomes import DONE, Bury, Done, Outcome, Retry, Waiting
+from echomq.runtime.outcomes import DONE, Bury, Done, Outcome, Retry, Waiting, is_last_attempt
 from echomq.wire.calls import run_plan_blocking
 
 T = TypeVar("T")
@@ -435,8 +435,9 @@ class Eager(Trial):
                 job.ending = JobStatus(State.ABSENT, job.result if ttl_ms else None)
                 return False, [then]
             case Retry(error, _, max_attempts, then, at_death):
+                is_last = is_last_attempt(job.failures, max_attempts)
                 job.failures += 1
-                if max_attempts is not None and job.failures < max_attempts:
+                if not is_last:
                     return True, [then]
                 job.ending = JobStatus(State.DEAD, error=error, failures=job.failures)
                 return False, [then, at_death]

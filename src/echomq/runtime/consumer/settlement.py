@@ -25,7 +25,19 @@ from echomq.runtime.error_text import LINE, one_line, shortened
 from echomq.runtime.events.observers import Cancelled, Completed, Dead, Delayed, Failed, Telemetry, hub
 from echomq.runtime.events.observers import Retried as RetriedStep
 from echomq.runtime.maintenance.parent_deaths import ParentDeaths, read_fields
-from echomq.runtime.outcomes import RELEASED, Bury, Done, Lapsed, Later, Outcome, OutsideHours, Released, Retry, Waiting
+from echomq.runtime.outcomes import (
+    RELEASED,
+    Bury,
+    Done,
+    Lapsed,
+    Later,
+    Outcome,
+    OutsideHours,
+    Released,
+    Retry,
+    Waiting,
+    is_last_attempt,
+)
 from echomq.runtime.periodic_loop import log
 from echomq.wire import AsyncConnector
 
@@ -283,7 +295,7 @@ class Settler:
                 return jobs.complete(self._queue, job.id, job.attempts)
 
     def _is_last(self, job: Claimed, max_attempts: int | None) -> bool:
-        return job.failures + 1 >= (self._max_attempts if max_attempts is None else max_attempts)
+        return is_last_attempt(job.failures, max_attempts or self._max_attempts)
 
     def _retry_delay_ms(self, failures: int) -> int:
         try:
