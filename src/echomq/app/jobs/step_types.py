@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import gc
 import inspect
-import sys
 from collections.abc import Iterable
-from contextlib import suppress
 from functools import partial
-from types import CoroutineType, FunctionType, MethodType, SimpleNamespace
-from typing import Any, Final, get_type_hints
+from types import CoroutineType, FunctionType, MethodType
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
+from echomq.app.jobs import step_mocks
 from echomq.app.payload.return_values import return_annotation
 
 _RUNNERS: Final = {
@@ -33,8 +32,8 @@ def returned_by(function: Any, args: Iterable[object] = ()) -> Any:
     """Return the type of what `function` returns when it is called with `args`. A class returns itself."""
     if type(function) is FunctionType and (known := _returned.get(function)) is not None:
         return known
-    if is_mock(mock := vars(function).get("mock") if type(function) is FunctionType else function):
-        return _returned_by_mock(function, mock)
+    if (mock := step_mocks.mock_behind(function)) is not None:
+        return step_mocks.returned_by_mock(function, mock, returned_by)
     if isinstance(function, partial):
         bound: partial[object] = function  # pyright: ignore[reportUnknownVariableType]
         return returned_by(bound.func, (*bound.args, *args, *bound.keywords.values()))
@@ -55,11 +54,6 @@ def close_unused(function: object, args: Iterable[object]) -> None:
     for each in args:
         if type(each) is CoroutineType and _is_runner(function) and is_unstarted(each):
             each.close()
-
-
-def is_mock(value: object) -> bool:
-    """Whether it is a mock of `unittest.mock`, which is not imported unless a test has done so."""
-    return (module := sys.modules.get("unittest.mock")) is not None and issubclass(type(value), module.NonCallableMock)
 
 
 def _is_runner(function: object) -> bool:
@@ -86,27 +80,9 @@ def _returned_by_first(args: Iterable[object]) -> Any:
 def _returned_by_coroutine(coroutine: Any) -> Any:
     given = inspect.getcoroutinelocals(coroutine)
     owner = given.get("self")
-    if callable(owner) and (coroutine.cr_code.co_name == "__call__" or is_mock(owner)):
+    if callable(owner) and (coroutine.cr_code.co_name == "__call__" or step_mocks.is_mock(owner)):
         return returned_by(owner)  # such as what `sync_to_async` makes
     # A coroutine refers to its function, but has no attribute for it.
     functions = (each for each in gc.get_referents(coroutine) if type(each) is FunctionType)
     function = next((each for each in functions if each.__code__ is coroutine.cr_code), None)
     return Any if function is None else returned_by(function, given.values())
-
-
-def _returned_by_mock(function: Any, mock: Any) -> Any:
-    """Go by the function that it wraps, the signature of its spec, or else by the class of its `return_value`."""
-    if (wrapped := getattr(mock, "_mock_wraps", None)) is not None:
-        return returned_by(wrapped)
-    signature = getattr(function, "__signature__", None) or getattr(mock, "_spec_signature", None)
-    value = mock.return_value
-    kind: type = type(value)  # pyright: ignore[reportUnknownVariableType]
-    if isinstance(signature, inspect.Signature) and signature.return_annotation is not signature.empty:
-        # An annotation may be text, and a mock has no globals. So try the modules of what it refers to.
-        item: Any = next(iter(value), None) if kind in (list, tuple, set) else value
-        for near in (getattr(function, "__globals__", {}).get("_checksig_"), item, mock.side_effect):
-            module = sys.modules.get(getattr(near, "__module__", None) or "builtins")
-            hints = SimpleNamespace(__annotations__={"return": signature.return_annotation})
-            with suppress(Exception):  # evaluating an annotation may raise anything
-                return get_type_hints(hints, vars(module), include_extras=True)["return"]
-    return Any if value is None or is_mock(value) or mock.side_effect is not None else kind

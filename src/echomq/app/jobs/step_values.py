@@ -12,14 +12,12 @@ from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from functools import lru_cache
-from importlib import import_module
-from types import NoneType
 from typing import Any, Final, TypeVar, cast, get_origin
 from uuid import UUID
 
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
-from echomq.app.jobs.step_types import is_mock
+from echomq.app.jobs import step_mocks
 from echomq.app.payload.adapted_types import uncarried_class
 from echomq.app.payload.memo_values import MemoValue
 from echomq.app.payload.signature import Parameter
@@ -27,7 +25,6 @@ from echomq.protocol.verbs.memo import split_type, with_type
 
 _NAMES: Final[dict[type, str]] = {each: each.__name__ for each in (UUID, datetime, date, time, timedelta, Decimal)}
 _HANDLE: Final = "Job"
-_MOCK: Final = "Mock"
 _TYPES: Final[dict[str, Any]] = {name: each for each, name in _NAMES.items()} | {
     _HANDLE: tuple[str, str, str, bool, bool]
 }
@@ -70,8 +67,8 @@ class StepValue(MemoValue):
             name, value = _HANDLE, (job.id, job.name, job.queue, job.duplicate, job.keeps_result)
         elif (named := _framework_type(kind)) is not None:
             name, value = named.name, named.write(value)
-        elif is_mock(value):  # what a test's mock returns unless it is told otherwise
-            name, value = _MOCK, None
+        elif step_mocks.is_mock(value):
+            name, value = step_mocks.TYPE_NAME, None
         elif name is None or not (self._parameter.convert is None or isinstance(self._annotation, TypeVar)):
             return super().stored(value)
         data = with_type(name, self._form_of(name).stored(value)[0])
@@ -81,8 +78,8 @@ class StepValue(MemoValue):
         name, rest = split_type(data)
         if name is None:
             return super().restored(data)
-        if name == _MOCK:
-            return None if self._annotation is NoneType else import_module("unittest.mock").MagicMock()
+        if name == step_mocks.TYPE_NAME:
+            return step_mocks.restored_mock(self._annotation)
         value = self._form_of(name).restored(rest)
         if name != _HANDLE:
             return next((each.read(value) for each in FRAMEWORK_TYPES if each.name == name), value)
