@@ -212,11 +212,11 @@ class Memo:
             if is_cleaning_up.get():
                 state.cleanups[entry] = outside
             yield entry
-        except BaseException:
+        except BaseException as error:
             for each, enclosing in list(state.taken.items()):
                 if each == entry or entry in enclosing:
                     state.taken.pop(each, None)
-            state.raised[entry] = state.step_so_far(entry)
+            state.note_failed_step(entry, error)
             raise
         finally:
             _enclosing_steps.set(

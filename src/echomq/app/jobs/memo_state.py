@@ -14,7 +14,6 @@ from collections import deque
 from contextlib import suppress
 from contextvars import ContextVar
 from itertools import islice
-from traceback import walk_tb
 from types import CoroutineType
 from typing import Any, Final, TypeAlias
 
@@ -25,13 +24,13 @@ from echomq.app.payload.memo_values import Signal, words
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.verbs import memo
 from echomq.protocol.verbs.run_notes import FailedStep
+from echomq.runtime.error_text import traceback_of
 from echomq.runtime.outcomes import RELEASED, Outcome
 
 _log: Final = logging.getLogger("echomq.worker")
 
 _POLL_S: Final = 0.01
 """How often a failing run looks whether its steps have ended."""
-_STEPS_MODULE: Final = "echomq.app.jobs.resumable"
 _MOST_ERRORS: Final = 100
 
 _has_failed: Final[ContextVar[object]] = ContextVar("echomq_has_failed", default=None)
@@ -39,6 +38,9 @@ _has_failed: Final[ContextVar[object]] = ContextVar("echomq_has_failed", default
 
 _Call: TypeAlias = "tuple[CoroutineType[Any, Any, object], object]"
 """A coroutine that the job was given, and the first argument of that call: a name, a signal or a position."""
+
+_TraceKey: TypeAlias = tuple[int, int, int]
+"""Identifies a traceback without keeping it, and so its frames, alive: its id, and its place, since ids are reused."""
 
 
 class MemoState:
@@ -71,6 +73,8 @@ class MemoState:
         """The open steps whose functions have been called, each with the run's `age_ms` at that call."""
         self.raised: dict[str, FailedStep] = {}
         """The steps that have raised in this run."""
+        self._step_by_trace: dict[_TraceKey, str] = {}
+        """The same steps, by the traceback with which each error left its step."""
         self.cleanups: dict[str, frozenset[str]] = {}
         """Like `taken`, for the steps in `except` and `finally` blocks."""
         self.timeouts: dict[str, int] = {}
@@ -94,6 +98,12 @@ class MemoState:
         now_ms = self.age_ms
         after_ms = self.running.get(entry, now_ms)
         return FailedStep(entry.partition(":")[2], after_ms, now_ms - after_ms)
+
+    def note_failed_step(self, entry: str, error: BaseException) -> None:
+        """Record that `error` is leaving an open step."""
+        self.raised[entry] = self.step_so_far(entry)
+        if keys := _trace_keys(error)[1:]:  # the first is that of `Memo.open_step`, which `contextmanager` removes
+            self._step_by_trace[keys[0]] = entry
 
     # A forgotten `await`
 
@@ -215,9 +225,10 @@ class MemoState:
 
     def failed_step(self, error: BaseException) -> FailedStep | None:
         """Return the step that the run's error or one of its causes came out of, or else one that is still running."""
-        for entry in _steps_of(error):
-            if entry in self.raised and entry not in self.entries:
-                return self.raised[entry]
+        for cause in _with_causes(error):
+            for key in reversed(_trace_keys(cause)):
+                if (entry := self._step_by_trace.get(key)) is not None and entry not in self.entries:
+                    return self.raised[entry]
         return next(map(self.step_so_far, reversed(list(self.running))), None)
 
     def warn_of_cleanups(self) -> None:
@@ -231,18 +242,21 @@ class MemoState:
                 )
 
 
-def _steps_of(error: BaseException) -> list[str]:
-    """Return the entries of the steps that an error has passed through, innermost first; then those of its causes.
+def _trace_keys(error: BaseException) -> list[_TraceKey]:
+    """Return a key for each entry of an error's traceback, outermost first."""
+    keys: list[_TraceKey] = []
+    trace = traceback_of(error)
+    while trace is not None:
+        keys.append((id(trace), trace.tb_lineno, trace.tb_lasti))
+        trace = trace.tb_next
+    return keys
 
-    Its traceback says so. Keeping each step's exception instead would keep the frames of all that the job has caught.
-    """
-    errors: list[BaseException] = [error]
-    found: list[str] = []
+
+def _with_causes(error: BaseException) -> list[BaseException]:
+    """Return the error, followed by its causes and the members of its groups."""
+    errors = [error]
     with suppress(BaseException):  # inspecting a user's exception may raise anything
-        for each in islice(errors, _MOST_ERRORS):
-            frames = [
-                frame for frame, _ in walk_tb(each.__traceback__) if frame.f_globals.get("__name__") == _STEPS_MODULE
-            ]
-            found += (frame.f_locals.get("entry", "") for frame in reversed(frames))
-            errors += filter(None, (*getattr(each, "exceptions", ()), each.__cause__ or each.__context__))
-    return found
+        for found in islice(errors, _MOST_ERRORS):
+            related = (*getattr(found, "exceptions", ()), found.__cause__ or found.__context__)
+            errors += (other for other in related if isinstance(other, BaseException))
+    return errors[:_MOST_ERRORS]

@@ -159,8 +159,6 @@ class Runner:
     def _cancel(self, active: ActiveJob, task: asyncio.Task[None]) -> None:
         active.interrupted = True
         task.cancel()
-        if inspect.iscoroutine(outer := task.get_coro()) and inspect.getcoroutinestate(outer) == inspect.CORO_CREATED:
-            _close(inspect.getcoroutinelocals(outer).get("work"))  # `_await_handler` will never get to it
         # A task cancelled before its first step never reaches `_end` by itself.
         task.add_done_callback(partial(self._ended_unstarted, active))
 
@@ -201,7 +199,7 @@ class Runner:
             current_runner.set(self)
         task = self._create_task(self._await_handler(active, work, begins))
         if active.outcome is None:
-            active.task = task
+            active.task, active.work = task, work
 
     def _into_thread(self, active: ActiveJob, function: Callable[[], object], limits: InThread | None = None) -> None:
         began: list[float] = []
@@ -302,6 +300,7 @@ class Runner:
                 self._end(active, RELEASED if is_cut_off else outcome)
 
     def _ended_unstarted(self, active: ActiveJob, _: asyncio.Task[None]) -> None:
+        _close(active.work)
         self._end(active, RELEASED if self.shutting_down else _outcome_of_error(active, asyncio.CancelledError()))
 
     def _end(self, active: ActiveJob, outcome: Outcome) -> None:
