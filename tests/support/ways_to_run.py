@@ -102,7 +102,7 @@ def plain(outcome, path):
         if Path(path).with_name("stopped").exists():
             break
         time.sleep(0.005)
-    if outcome == "is cancelled":
+    if outcome != "times out":
         job.raise_if_cancelled()
     return finish(outcome)
 

@@ -64,7 +64,7 @@ class _Run:
         check_return(self._job)
         try:
             value = as_stored(value)
-        except (TypeError, ValueError, RecursionError) as error:
+        except Exception as error:
             if self._job.will_retry(error):  # a retry would repeat work that is finished
                 raise Discard(f"the task's return value cannot be stored: {error}") from error
             raise

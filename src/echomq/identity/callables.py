@@ -1,8 +1,13 @@
-"""Tells what calling a user's object will give."""
+"""Tells what calling a user's object will give, and whether a value has to be awaited."""
 
 from __future__ import annotations
 
 import inspect
+from collections.abc import Awaitable
+from types import CoroutineType
+from typing import Any, Final, TypeGuard
+
+_PLAIN: Final = frozenset({type(None), bool, int, float, str, list, tuple, dict})
 
 
 def is_async(function: object) -> bool:
@@ -11,3 +16,11 @@ def is_async(function: object) -> bool:
         return True
     call = getattr(function, "__call__", None)  # noqa: B004  (its kind matters, not whether it exists)
     return inspect.iscoroutinefunction(call)
+
+
+def is_awaitable(value: object) -> TypeGuard[Awaitable[Any]]:
+    """Return whether `value` is awaitable, even if inspecting it raises."""
+    try:
+        return type(value) is CoroutineType or (type(value) not in _PLAIN and inspect.isawaitable(value))
+    except BaseException:  # noqa: BLE001  (a user's class may raise anything)
+        return False

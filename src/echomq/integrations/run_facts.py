@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import Final, TypeAlias
 from weakref import WeakValueDictionary
 
-from echomq.app.jobs.job_context import JobContext, is_being_cancelled, timeout_of
+from echomq.app.jobs.job_context import JobContext, is_interruption, timeout_of
 from echomq.app.jobs.retry_snooze_discard import Cancelled, Snooze, Suspended, retry_in
 from echomq.protocol.errors import JobCancelledError
 
@@ -41,6 +41,6 @@ def failure_of(job: JobContext, raised: BaseException | None) -> BaseException |
     kind = type(raised)  # not isinstance(): an exception can override `__class__`
     if raised is None or issubclass(kind, Snooze | Suspended | Cancelled | JobCancelledError):
         return None
-    if issubclass(kind, asyncio.CancelledError) and is_being_cancelled():
+    if issubclass(kind, asyncio.CancelledError) and is_interruption(job, kind):
         return None
     return raised if (again := retry_in(raised)) is None else again.about

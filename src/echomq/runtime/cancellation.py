@@ -6,9 +6,10 @@ through the lease keeper. Once set, it stays set. A coroutine can also be interr
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Final
+from typing import Any, Final
 
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.errors import JobCancelledError
@@ -53,6 +54,26 @@ class CancelToken:
         """Mark the job as cancelled. The first reason wins."""
         if self._reason is None:
             self._reason = reason
+
+
+class RunToken(CancelToken):
+    """The cancel token of a job's run or a batch's call, with what a worker needs to interrupt it."""
+
+    __slots__ = ("awaited", "interrupted")
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.awaited: asyncio.Task[Any] | None = None
+        """The task of a coroutine that a plain function has returned, while the function's thread waits for it."""
+        self.interrupted = False
+        """The worker has cancelled that task, or the job's own."""
+
+    def interrupt_awaited(self) -> bool:
+        """Cancel the `awaited` task, and return whether there is one. Call this on its loop."""
+        if self.awaited is None:
+            return False
+        self.interrupted = True
+        return self.awaited.cancel()
 
 
 current: Final[ContextVar[CancelToken]] = ContextVar("echomq_active_job")

@@ -6,6 +6,7 @@ import asyncio
 import threading
 import zlib
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -14,6 +15,7 @@ from echomq import (
     Depends,
     Discard,
     EchoMQ,
+    JobContext,
     Retry,
     Snooze,
     State,
@@ -25,13 +27,16 @@ from echomq import (
     previous,
     results,
 )
-from echomq.app.execution import batch_calls
+from echomq.app.execution import batches
+from echomq.errors import ResultError
+from echomq.runtime import current_token
 from echomq.runtime.consumer import abandoned_tasks
 from support.apps import burst, state_is
 from support.consumer_scene import until
 from support.deployments.cluster import ClusterServers
 from support.hours import hours_from_now
 from support.servers import Server
+from support.ways_to_run import UnboundProxy
 
 HOUR = 3_600
 KINDS = pytest.mark.parametrize("kind", ["plain", "async"])
@@ -71,7 +76,7 @@ class Doubler:
 
 async def held(worker: Any, count: int) -> None:
     """Wait until so many jobs are in the worker's batches."""
-    await until(lambda: worker._dispatcher.batches._held.total() == count)
+    await until(lambda: worker._host.batches._held.total() == count)
 
 
 @pytest.fixture
@@ -216,6 +221,137 @@ def test_each_job_raises_the_error_in_its_place(mq: EchoMQ, queue: str, unhurrie
     assert [each.info().failures for each in sent[1::2]] == [0, 1]
 
 
+@KINDS
+@pytest.mark.parametrize("codec", [None, Zipped()])
+@pytest.mark.parametrize("source", ["sent", "previous"])
+async def test_each_call_gets_its_arguments_as_they_were_sent(server, queue, kind, codec, source) -> None:
+    def plain(rows, *, marks):
+        assert [job.args[0] for job in current_jobs()] == rows
+        marks.append("seen")
+        for row in rows:
+            row["price"] *= 100
+        if any(row["price"] < 0 for row in rows):
+            raise ValueError("a negative price")
+        return [[row["price"], marks] for row in rows]
+
+    async def awaited(rows, *, marks):
+        return plain(rows, marks=marks)
+
+    async with EchoMQ(server.url, default_queue=f"{queue}-other", codec=codec, max_attempts=1) as mq:
+        to_cents = mq.batch(name="cents", queue=queue, size=4, wait=HOUR)(plain if kind == "plain" else awaited)
+        same = mq.job(name="same")(lambda value: value)
+        *good, bad = await mq.aenqueue_many(
+            to_cents.s(row, marks=[]) if source == "sent" else chain(same.s(row), to_cents.s(previous(), marks=[]))
+            for row in ({"price": price} for price in (5, 5, 5, -1))
+        )
+        serving = asyncio.ensure_future((worker := Worker(mq)).serve())
+        await state_is(bad, State.DEAD)
+        worker.stop()
+        await serving
+        assert [await job.result(0) for job in good] == [[500, ["seen"]]] * 3
+
+
+def test_a_job_that_cannot_be_decoded_for_its_half_is_handed_back(server, queue, unhurried, caplog) -> None:
+    outages = []
+
+    class Remote(Zipped):
+        def decode(self, data):
+            if outages:
+                raise outages.pop()
+            return zlib.decompress(data)
+
+    def echo(items):
+        if "halves" not in caplog.text:
+            outages.extend([OSError("no key service")] * 2)
+            raise KeyError
+        return items
+
+    with EchoMQ(server.url, default_queue=queue, codec=Remote(), max_attempts=1) as mq:
+        sent = mq.enqueue_many(map(mq.batch(name="echo", queue=queue, size=2, wait=HOUR)(echo).s, "ab"))
+        burst(mq)
+        assert ([job.get(0) for job in sent], caplog.text.count("cannot be decoded again")) == (["a", "b"], 2)
+
+
+@pytest.mark.parametrize("is_batch", [False, True])
+def test_a_callback_gets_the_arguments_as_they_were_sent(mq: EchoMQ, queue: str, is_batch: bool) -> None:
+    heard = []
+    follows = mq.job(name="follows", queue=f"{queue}-other")(lambda success: heard.append(success["args"]))
+    if is_batch:
+        job = mq.batch(name="clear", queue=queue, size=1, on_success=follows)(lambda rows: rows[0].clear())
+    else:
+        job = mq.job(name="clear", on_success=follows)(lambda row: row.clear())
+    job.enqueue({"price": 5})
+    burst(mq)
+    assert heard == [[{"price": 5}]]
+
+
+def test_halving_logs_each_class_of_error_once_although_the_halves_succeed(mq, queue, unhurried, caplog) -> None:
+    @mq.batch(name="upload", queue=queue, size=16, wait=HOUR)
+    def upload(items):
+        if len(items) > 2:
+            raise OSError("too large") if len(items) > 4 else MemoryError("full")
+
+    sent = mq.enqueue_many(map(upload.s, range(16)))
+    burst(mq)
+    assert [line for line in caplog.messages if "halves" in line] == [
+        "a call of upload with 16 items failed, and is repeated in halves: OSError: too large",
+        "a call of upload with 4 items failed, and is repeated in halves: MemoryError: full",
+    ]
+    assert ("in upload" in caplog.text, {job.state() for job in sent}) == (True, {"completed"})
+
+
+@pytest.mark.parametrize("items", [[-1] * 64, [-1, -1, -1, 1] * 16], ids=["all die", "three in four die"])
+def test_halving_asks_each_job_once_whether_it_would_be_retried(mq, unhurried, monkeypatch, items) -> None:
+    asked, will_retry = [], JobContext.will_retry
+    monkeypatch.setattr(JobContext, "will_retry", lambda job, error: asked.append(job.id) or will_retry(job, error))
+    sent = Doubler(mq, "async", size=64, max_attempts=1).send(items)
+    burst(mq)
+    assert (len(asked), [job.state() == "dead" for job in sent]) == (61, [item < 0 for item in items])
+
+
+# Return values
+
+
+class Scalar:
+    """Like an array without dimensions."""
+
+    def __iter__(self):
+        raise TypeError("iteration over a 0-d array")
+
+
+WRONG_SHAPES = {
+    "type int": 4,
+    "type bool": True,
+    "type str": "done",
+    "type dict": {"a": 1},
+    "type set": {0, 1, 2, 3},
+    "type Scalar": Scalar(),
+    "type UnboundProxy": UnboundProxy(),
+    "got 4 items and returned 0 results": [],
+    "got 4 items and returned 5 results": [1] * 5,
+}
+
+
+@pytest.mark.parametrize("why", WRONG_SHAPES)
+def test_a_value_of_the_wrong_shape_completes_the_jobs_without_results(mq, queue, unhurried, caplog, why) -> None:
+    seen = []
+    store = mq.batch(name="store", queue=queue, size=4, wait=HOUR)(lambda rows: seen.extend(rows) or WRONG_SHAPES[why])
+    sent = mq.enqueue_many(map(store.s, range(4)))
+    burst(mq)
+    assert (seen, caplog.text.count(why)) == ([0, 1, 2, 3], 1)
+    for job in sent:
+        with pytest.raises(ResultError, match=why):
+            job.get(0)
+
+
+def test_a_short_list_is_halved_until_the_dropped_item_fails_alone(mq, queue, unhurried, caplog) -> None:
+    keep = mq.batch(name="keep", queue=queue, size=4, wait=HOUR, max_attempts=1)(lambda rows: [*filter(None, rows)])
+    dropped, *kept = mq.enqueue_many(map(keep.s, range(4)))
+    burst(mq)
+    assert (dropped.state(), [job.get(0) for job in kept]) == ("dead", [1, 2, 3])
+    assert "halves: ValueError: job 'keep' got 4 items and returned 3 results" in caplog.text
+
+
 # Timeouts
 
 
@@ -268,7 +404,7 @@ async def test_an_item_that_hangs_dies_alone(mq: EchoMQ, queue, working, kind, t
 
 
 async def test_too_many_timed_out_calls_make_the_worker_stuck(mq: EchoMQ, queue, working, time_is_up, monkeypatch):
-    monkeypatch.setattr(batch_calls, "MAX_TIMED_OUT", 2)
+    monkeypatch.setattr(batches, "MAX_TIMED_OUT", 2)
     over = threading.Event()
 
     @mq.batch(name="hangs", queue=queue, size=1, timeout=HOUR, max_attempts=1)
@@ -288,6 +424,73 @@ async def test_too_many_timed_out_calls_make_the_worker_stuck(mq: EchoMQ, queue,
         assert await job.astate() is State.PENDING
         over.set()
         await state_is(job, State.COMPLETED)
+
+
+@KINDS
+async def test_a_call_that_returns_after_its_timeout_rolls_back(mq, queue, working, kind, time_is_up, monkeypatch):
+    monkeypatch.setattr(abandoned_tasks, "UNWIND_S", 0.01)
+    over, ends = threading.Event(), []
+
+    def transaction():
+        try:
+            yield (rows := [])
+        except TimeoutError:
+            ends.append(("rollback", rows))
+            raise
+        ends.append(("commit", rows))
+
+    def write(rows):
+        rows += [(*job.args, job.cancelled, current_token().check()) for job in current_jobs()]
+
+    def plain(items, rows=Depends(transaction)):
+        if len(items) > 1:
+            time_is_up.append(True)
+            over.wait()
+        write(rows)
+
+    async def stubborn(items, rows=Depends(transaction)):
+        if len(items) > 1:
+            time_is_up.append(True)
+            with suppress(asyncio.CancelledError):
+                await until(over.is_set)
+            await until(over.is_set)
+        write(rows)
+
+    store = mq.batch(name="store", queue=queue, size=2, wait=HOUR, timeout=HOUR)(plain if kind == "plain" else stubborn)
+    sent = await mq.aenqueue_many(map(store.s, "ab"))
+    async with working():
+        await state_is(sent[1], State.COMPLETED)
+        over.set()
+        await until(lambda: len(ends) == 3)
+    assert ends == [
+        ("commit", [("a", False, False)]),
+        ("commit", [("b", False, False)]),
+        ("rollback", [("a", True, True), ("b", True, True)]),
+    ]
+
+
+@pytest.mark.parametrize(("limit", "expected"), [(2, [8, 4, 1]), (4, [8, 4, 2, 1])])
+async def test_a_stuck_worker_stops_halving_but_settles_one_job(
+    mq, queue, working, time_is_up, monkeypatch, limit, expected
+):
+    monkeypatch.setattr(batches, "MAX_TIMED_OUT", limit)
+    over, sizes = threading.Event(), []
+
+    @mq.batch(name="hangs", queue=queue, size=8, wait=HOUR, timeout=HOUR, max_attempts=1)
+    def hangs(items):
+        sizes.append(len(items))
+        time_is_up.append(True)
+        over.wait()
+
+    first, *others = await mq.aenqueue_many(map(hangs.s, range(16)))
+    try:
+        async with working():
+            await state_is(first, State.DEAD)
+            for job in others:
+                await state_is(job, State.PENDING)
+    finally:
+        over.set()
+    assert (sizes, {(await job.ainfo()).failures for job in others}) == (expected, {0})
 
 
 # With other features
@@ -357,10 +560,11 @@ async def test_a_lanes_limit_counts_jobs_and_an_ordered_lane_keeps_its_order(mq:
 async def test_a_job_whose_time_passes_while_it_waits_is_not_called(mq: EchoMQ, working, monkeypatch, option) -> None:
     double = Doubler(mq, size=2)
     (late,) = await double.asend([1], **{option: HOUR if option == "expires" else hours_from_now(-1, 1)})
+    start_ms, ahead_ms = Worker._start_ms, 0
+    monkeypatch.setattr(Worker, "_start_ms", lambda worker, queue: start_ms(worker, queue) + ahead_ms)
     async with working() as worker:
         await held(worker, 1)
-        start_ms = worker._dispatcher.start_ms
-        worker._dispatcher.start_ms = worker._dispatcher.hours_ms = lambda queue: start_ms(queue) + 2_000 * HOUR
+        ahead_ms = 2_000 * HOUR
         assert await (await double.job.aenqueue(2)).result(60) == 4
         await state_is(late, State.DEAD if option == "expires" else State.SCHEDULED)
     info = await late.ainfo()

@@ -143,14 +143,10 @@ def test_a_job_can_become_a_batch_function_while_its_jobs_wait(mq: EchoMQ, serve
     assert [store.handle(job.id).get(0) for job in sent] == [Row(1), Row(2)]
 
 
-@pytest.mark.parametrize(
-    ("returned", "words"),
-    [([], "got 1 item and returned 0 results"), ({"a": 1}, "type dict"), ("a", "type str"), (7, "type int")],
-)
-def test_a_function_returns_none_or_one_result_for_each_item(mq: EchoMQ, queue: str, returned: Any, words: str) -> None:
-    job = mq.batch(name="wrong", queue=queue, size=5, max_attempts=1)(lambda items: returned).enqueue("a")
+def test_an_empty_list_for_a_single_item_fails_its_job(mq: EchoMQ, queue: str) -> None:
+    job = mq.batch(name="drops", queue=queue, size=5, max_attempts=1)(lambda items: []).enqueue("a")
     burst(mq)
-    assert words in job.info().error
+    assert "got 1 item and returned 0 results" in job.info().error
 
 
 @pytest.mark.parametrize("mode", ["worker", "eager"])

@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from echomq import Worker
+from echomq import EchoMQ, Worker, current_job, jobs, mint
 from echomq.errors import ResultError
 from support.apps import burst
 from support.consumer_scene import until
@@ -94,11 +94,6 @@ class Cell:
         return (self.has_middleware or "hook" not in event) and (self.has_dependency or "dependency" not in event)
 
     def has_meaning(self):
-        # Known bugs
-        if self.outcome in ("exits", "returns a count", "returns too many", "returns a proxy", "is stopped"):
-            return False
-        if self.outcome in INTERRUPTIONS and ("decorated" in self.kind or self.kind == "plain batch"):
-            return False
         if self.outcome in ("returns a count", "returns too many", "returns too few"):
             return "batch" in self.kind
         if self.outcome == "is stopped":
@@ -256,12 +251,33 @@ def test_middleware_encloses_a_batch_call_only_where_items_run_singly(mq, server
     assert result_in(host, read, server) == ("unknown" if host in ("worker", "drain") else "acme")
 
 
+@pytest.mark.parametrize("host", HOSTS[:4])
+def test_middleware_that_a_startup_hook_adds_is_used(mq, server, host):
+    mq.on_startup(lambda: mq.middleware(SimpleNamespace(before=lambda job: job.state.update(tenant="acme"))))
+    read = mq.job(name="read")(lambda item: current_job().state.get("tenant"))
+    assert result_in(host, read, server) == "acme"
+
+
+@pytest.mark.parametrize("host", HOSTS[:3])
+def test_the_apps_on_dead_hears_of_an_unknown_job(server, host):
+    heard = []
+    with EchoMQ(on_dead="page") as mq, mq.testing(server.url):
+        mq.job(name="page")(lambda failure: heard.append(failure["name"]))
+        mq.run(jobs.enqueue(mq.default_queue, mint(), b'{"v":1,"job":"gone","args":[],"kwargs":{}}'))
+        work_off(mq, host)
+    assert heard == ["gone"]
+
+
+def work_off(mq, host):
+    if host == "worker":
+        burst(mq, unknown_patience=0)
+    else:
+        mq.drain_blocking(concurrency=10 if host == "drain" else 1, raise_errors=False)
+
+
 def result_in(host, function, server):
     mq = function.mq
     with mq.eager() if host == "eager" else mq.testing(server.url):
         job = function.enqueue(1)
-        if host == "worker":
-            burst(mq)
-        else:
-            mq.drain_blocking(concurrency=10 if host == "drain" else 1)
+        work_off(mq, host)
         return job.get(0)

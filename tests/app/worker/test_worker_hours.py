@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from echomq import EchoMQ, Hours, InvalidInputError, Signal, State, Worker, current_job, jobs, mint
-from echomq.app.execution import dispatcher
+from echomq.app.execution import start_rules
 from echomq.app.processes.app_loader import TARGETS
 from echomq.runtime.consumer import claim_ahead
 from support.apps import burst, envelope, state_is
@@ -151,8 +151,8 @@ IN_JOB_PROCESS.job(name="apart", process=True)(len)
 def test_they_are_checked_again_when_a_job_process_is_ready(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
     TARGETS[mq] = f"{__name__}:IN_JOB_PROCESS"
     job = mq.job(name="apart", process=True, during=hours_from_now(-1, 1))(len).enqueue("ada")
-    opening, later = dispatcher.opening_ms, iter([0])
-    monkeypatch.setattr(dispatcher, "opening_ms", lambda hours, at: opening(hours, at + next(later, 2 * HOUR * 1_000)))
+    opening, later = start_rules.opening_ms, iter([0])
+    monkeypatch.setattr(start_rules, "opening_ms", lambda hours, at: opening(hours, at + next(later, 2 * HOUR * 1_000)))
     burst(mq)
     assert job.info().why.startswith("it is outside its hours")
 

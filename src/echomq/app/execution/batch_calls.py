@@ -1,161 +1,175 @@
-"""One call of a batch function: in a task, in a thread or in a job process. `batches.py` decides who is in it.
+"""One call of a batch function in this process, in a task or a thread. `batch_halving.py` decides which jobs it has.
 
-The timeout, the dependencies and the frameworks' scopes belong to the call.
+Like a job's run, each call has its own arguments, contexts, cancel token, timeout, dependencies and framework scopes.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from echomq.app.execution.batches import Answers, Member, may_start
+from msgspec.structs import replace
+
+from echomq.app.errors import EnvelopeError
+from echomq.app.execution import timeouts
+from echomq.app.execution.batch_halving import Answers, Member
+from echomq.app.execution.child_results import ChildResults
 from echomq.app.execution.framework_scopes import batch_call_layers
-from echomq.app.execution.lifespan import Lifespan
+from echomq.app.execution.host import Host
+from echomq.app.execution.job_run import Run
 from echomq.app.execution.middleware_runner import MiddlewareRunner
-from echomq.app.execution.side_threads import SideThreads
-from echomq.app.execution.timeouts import coroutine_error
+from echomq.app.execution.start_rules import StartRules
 from echomq.app.jobs.batch import call_with_items
-from echomq.app.jobs.job_context import JobContext, in_call, start_clocks
-from echomq.app.jobs.job_function import JobFunction
-from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUnavailableError, Outcomes, ProcessPool
+from echomq.app.jobs.job_context import in_call, start_clocks, time_out_call
+from echomq.app.jobs.middleware import Layer
+from echomq.app.payload.encoding import decode_body
 from echomq.identity.text import counted
-from echomq.protocol.replies import Claimed
+from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.cancellation import RunToken, current
 from echomq.runtime.consumer import abandoned_tasks
-from echomq.runtime.timed_out_threads import TimedOutThreads
+from echomq.runtime.outcomes import RELEASED, Outcome
 
 log: Final = logging.getLogger("echomq.worker")
 
-MAX_TIMED_OUT: Final = 32
-"""With this many calls running in threads past their timeout, a worker is stuck. Halving 5,000 items can leave 14."""
-
-_MAX_THREADS: Final = 10_000
-"""Never reached: `calls` limits the threads, and a worker that is stuck claims no more."""
-
 
 class LocalCalls:
-    """Calls batch functions in this process. Each member gives its job's arguments.
+    """Runs the jobs of batch functions in this process, and is their `Caller`. `layers` is the app's middleware."""
 
-    `in_threads` gets an entry for as long as a plain function runs.
-    """
+    def __init__(self, host: Host, rules: StartRules, layers: list[Layer]) -> None:
+        self._host = host
+        self._rules = rules
+        self._layers = layers
 
-    def __init__(self, lifespan: Lifespan, in_threads: set[object]) -> None:
-        self._lifespan = lifespan
-        self._in_threads = in_threads
-        self.threads = SideThreads(most=_MAX_THREADS, name="echomq batch")
-        self.timed_out = TimedOutThreads(MAX_TIMED_OUT)
-
-    async def call(
+    async def run(
         self,
-        job: JobFunction[..., Any],
-        side_threads: SideThreads,
-        timeout_ms: int | None,
-        members: list[Member],
-        *,
-        is_timed: bool,
-    ) -> Answers:
-        """Call the function once. Unless `is_timed`, the timeout is left to the parent worker."""
-        jobs, ((_, *others), kwargs) = tuple(member.job for member in members), members[0].given
-        args = [member.given[0][0] for member in members], *others
-        life, function = self._lifespan, partial(call_with_items, job, jobs)
-        layers = batch_call_layers() + life.layers
-        scope = MiddlewareRunner(jobs[0], layers, job.arguments.needs, life.values, side_threads)
-        start_clocks(jobs, timeout_ms)
+        run: Run,
+        active: ActiveJob | None,
+        child_results: ChildResults | None,
+        args: tuple[object, ...],
+        kwargs: dict[str, object],
+    ) -> Outcome:
+        """Run a job as a coroutine that waits for its call. Middleware encloses the wait, and no timeout limits it."""
+        host, member = self._host, Member(run, current.get(None), run.timeout_ms, child_results)
+        run.timeout_ms, run.call = None, (args, kwargs)
+        context = middleware = None
+        if self._layers or host.layers:
+            context = run.context(member.token)
+            middleware = MiddlewareRunner(context, [*self._layers, *host.layers], {}, {}, host.side_threads)
+        elif active is None:  # otherwise `current_job()` creates the context, if it is called
+            context = run.context(member.token)
+        outcome = await run.run_async(active, context, middleware, host.batches.join, (member, self), {})
+        return member.refusal or outcome
+
+    def prepare(self, member: Member) -> Outcome | None:
+        """See `Caller`."""
+        if member.was_called:
+            try:
+                member.run = _decoded_again(member.run, member.child_results)
+            except EnvelopeError as error:
+                log.warning("%s is handed back, since it cannot be decoded again: %s", member.run.claimed.id, error)
+                return RELEASED
+        member.was_called = True
+        return self._rules.check_again(member.run, member.token)
+
+    def can_interrupt(self, member: Member) -> bool:
+        """See `Caller`."""
+        return member.run.job.is_coroutine
+
+    async def call(self, members: list[Member], token: RunToken) -> Answers:
+        """See `Caller`."""
+        return await _Call(self._host, members, token).make()
+
+
+def _decoded_again(run: Run, child_results: ChildResults | None) -> Run:
+    """Return a copy of a run with its arguments as they were sent. An earlier call may have changed them."""
+    job, envelope = run.job, run.as_sent()
+    if envelope.codec is not None and (codec := job.mq.codecs.get(envelope.codec)) is not None:
+        envelope = decode_body(envelope, codec)
+    args, kwargs = (envelope.args, envelope.kwargs) if child_results is None else child_results.as_read()
+    return replace(run, envelope=envelope, call=job.arguments.decode_arguments(args, kwargs))
+
+
+class _Call:
+    def __init__(self, host: Host, members: list[Member], token: RunToken) -> None:
+        self._host = host
+        self._token = token
+        self._job = job = members[0].run.job
+        self._timeout_ms = members[0].timeout_ms
+        self._contexts = contexts = tuple([member.run.context(member.token) for member in members])
+        self._function = partial(call_with_items, job, contexts)
+        calls: list[Any] = [member.run.call for member in members]
+        (_, *other_args), self._kwargs = calls[0]
+        self._args = [args[0] for args, _ in calls], *other_args
+        layers, values = batch_call_layers() + host.lifespan.layers, host.lifespan.values
+        self._scope = MiddlewareRunner(contexts[0], layers, job.arguments.needs, values, host.side_threads)
+
+    async def make(self) -> Answers:
+        start_clocks(self._contexts, self._timeout_ms)
+        current.set(self._token)
         task: asyncio.Task[Any] = asyncio.create_task(
-            _call_async(scope, jobs, function, args, kwargs)
-            if job.is_coroutine
-            else self.threads.run(partial(self._call_plain, scope, jobs, function, args, kwargs))
+            self._call_async() if self._job.is_coroutine else self._host.batch_threads.run(self._call_plain)
         )
+        limit_s = None if self._timeout_ms is None or self._host.is_job_process else self._timeout_ms / 1_000
         try:
-            await asyncio.wait([task], timeout=timeout_ms / 1_000 if timeout_ms and is_timed else None)
+            await asyncio.wait([task], timeout=limit_s)
+            if self._token.granted_ms:  # see `take_over_from_thread`
+                await asyncio.wait([task], timeout=self._token.granted_ms / 1_000)
         except asyncio.CancelledError:
-            await _end(task)
+            await self._interrupt(task)
             raise
         if task.done():
             return task.exception() or task.result()
-        if job.is_coroutine:
-            await _end(task)
-            ended = task.result() if task.done() else asyncio.CancelledError()
-            return coroutine_error(jobs[0], ended) if isinstance(ended, BaseException) else ended
-        self._count_until_done(job, task)
-        return TimeoutError(
-            f"not done after {timeout_ms} ms; its function still runs in its thread, which nothing can stop "
-            "(process=True can)"
-        )
+        return await self._time_out_coroutine(task) if self._job.is_coroutine else self._time_out_thread(task)
 
-    def _call_plain(
-        self,
-        scope: MiddlewareRunner,
-        jobs: Sequence[JobContext],
-        function: Callable[..., Any],
-        args: tuple[object, ...],
-        kwargs: dict[str, object],
-    ) -> object:
-        self._in_threads.add(scope)
+    async def _call_async(self) -> object:
         try:
-            with in_call(jobs):
-                answers = scope.call_in_thread(function, args, kwargs)
+            with in_call(self._contexts):
+                answers = await self._scope.call(self._function, self._args, self._kwargs)
         except BaseException as error:  # noqa: BLE001  (a SystemExit is the call's failure too)
-            return scope.leave_in_thread(None, error) or error
+            return await self._scope.leave(None, error) or error
+        return await self._scope.leave(answers, None) or answers
+
+    def _call_plain(self) -> object:
+        self._host.in_threads.add(self)
+        try:
+            with in_call(self._contexts):
+                answers = self._scope.call_in_thread(self._function, self._args, self._kwargs, self._token)
+        except BaseException as error:  # noqa: BLE001  (a SystemExit is the call's failure too)
+            return self._scope.leave_in_thread(None, error) or error
         else:
-            return scope.leave_in_thread(answers, None) or answers
+            return self._scope.leave_in_thread(answers, None) or answers
         finally:
-            self._in_threads.discard(scope)
+            self._host.in_threads.discard(self)
 
-    def _count_until_done(self, job: JobFunction[..., Any], task: asyncio.Task[None]) -> None:
+    async def _interrupt(self, task: asyncio.Task[Any]) -> None:
+        """Cancel the call's coroutine, and abandon it if it goes on regardless."""
+        if not self._token.interrupt_awaited():
+            task.cancel()
+        abandoned_tasks.add(task)
+        await asyncio.wait([task], timeout=abandoned_tasks.UNWIND_S)
+
+    async def _time_out_coroutine(self, task: asyncio.Task[Any]) -> Answers:
+        await self._interrupt(task)
+        ended: Answers = task.result() if task.done() else asyncio.CancelledError()
+        if not isinstance(ended, BaseException):
+            return ended  # as in any job, a coroutine may catch the cancellation and return at once
+        time_out_call(self._contexts, self._token)
+        return timeouts.coroutine_error(self._contexts[0], ended)
+
+    def _time_out_thread(self, task: asyncio.Task[Any]) -> TimeoutError:
+        time_out_call(self._contexts, self._token)
+        timed_out, name = self._host.batches.timed_out, self._job.name
+
         def returned(_: object) -> None:
-            self.timed_out.count -= 1
+            timed_out.count -= 1
 
-        self.timed_out.count += 1
+        timed_out.count += 1
         task.add_done_callback(returned)
         abandoned_tasks.keep_alive(task)
-        running = counted(self.timed_out.count, "such call is", "such calls are")
-        log.error("a call of %s goes on past its time, in a thread that nothing can stop; %s left", job.name, running)
-        if self.timed_out.count == MAX_TIMED_OUT:
+        running = counted(timed_out.count, "such call is", "such calls are")
+        log.error("a call of %s goes on past its time, in a thread that nothing can stop; %s left", name, running)
+        if timed_out.hold_every_slot:
             log.error("no job of a batch function is claimed until such a call returns or the process is restarted")
-
-
-async def _call_async(
-    scope: MiddlewareRunner,
-    jobs: Sequence[JobContext],
-    function: Callable[..., Any],
-    args: tuple[object, ...],
-    kwargs: dict[str, object],
-) -> object:
-    try:
-        with in_call(jobs):
-            answers = await scope.call(function, args, kwargs)
-    except BaseException as error:  # noqa: BLE001  (a SystemExit is the call's failure too)
-        return await scope.leave(None, error) or error
-    return await scope.leave(answers, None) or answers
-
-
-async def _end(task: asyncio.Task[None]) -> None:
-    """Cancel a call's task, and abandon it if it goes on regardless."""
-    task.cancel()
-    abandoned_tasks.add(task)
-    await asyncio.wait([task], timeout=abandoned_tasks.UNWIND_S)
-
-
-async def call_in_process(
-    pool: ProcessPool, job: JobFunction[..., Any], timeout_ms: int | None, members: list[Member]
-) -> Answers:
-    """Run the jobs in one job process, which collects them again. Each gives its claim, and gets its outcome."""
-    claims: list[Claimed] = []
-
-    async def check() -> Outcomes | None:
-        """They may have waited long for the process."""
-        may_start(members)
-        claims.extend(member.given for member in members)
-        return None if claims else Outcomes([])
-
-    limit_s, needs_of = timeout_ms and timeout_ms / 1_000, job.name if job.arguments.needs else None
-    try:
-        ended = await pool.run(
-            members[0].job.queue, claims, fresh=False, limit_s=limit_s, check=check, needs_of=needs_of
-        )
-    except (TimeoutError, JobProcessDiedError, JobProcessUnavailableError) as error:
-        return error
-    return ended.each if isinstance(ended, Outcomes) else [ended] * len(members)
+        return TimeoutError(f"not done after {self._timeout_ms} ms; {timeouts.STILL_IN_THREAD}")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -11,11 +10,11 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from echomq.app.client.client import Client
+from echomq.app.app import App, on_dead_of
 from echomq.app.client.planned import Send, new_send
 from echomq.app.client.send_options import NO_OPTIONS, SendOptions, stored_options
 from echomq.app.client.sending import asend
-from echomq.app.client.server_clock import QueueClock, host_clock
+from echomq.app.client.server_clock import QueueClock
 from echomq.app.errors import EnvelopeError, JobDefinitionError
 from echomq.app.jobs.callback_arguments import Failure, Success
 from echomq.app.jobs.decorator_options import Callbacks
@@ -52,20 +51,12 @@ class _Chosen(NamedTuple):
 class CallbackFactory:
     """Creates the callbacks for an app's jobs."""
 
-    def __init__(self, jobs: Mapping[str, JobFunction[..., Any]], now_ms: QueueClock = host_clock) -> None:
+    def __init__(self, mq: App, now_ms: QueueClock, *, forwards: bool) -> None:
+        self._mq = mq
+        self._jobs = mq.names
         self._now_ms = now_ms
-        self._jobs = jobs
-        self.forwards = True
+        self._forwards = forwards
         """Whether a callback for another queue is first admitted to its job's, as it must be on a server."""
-        self.on_dead: str | None = None
-        """The app's own, which also hears of jobs that this worker does not know."""
-        self.app: Client | None = None
-        """A worker gives it, since it may know no job yet."""
-
-    @property
-    def _mq(self) -> Client:
-        """Any of our jobs leads to the app."""
-        return self.app or next(iter(self._jobs.values())).mq
 
     def attach(
         self, outcome: Outcome, job: JobFunction[..., Any], queue: str, claimed: Claimed, envelope: Envelope
@@ -102,7 +93,7 @@ class CallbackFactory:
                 return None
             envelope = Envelope(1, name)
         job = self._jobs.get(envelope.job)
-        own = Callbacks(on_dead=self.on_dead) if job is None else job.defaults.callbacks
+        own = Callbacks(on_dead=on_dead_of(self._mq)) if job is None else job.defaults.callbacks
         chosen = _chosen("on_dead", envelope, own)
         if isinstance(envelope.on_dead, str) and envelope.on_dead != chosen.name:
             chosen = _Chosen(envelope.on_dead)  # what the sender's code said
@@ -157,7 +148,7 @@ class CallbackFactory:
         if mq.send_hooks:
             options = options.with_hook_meta(mq.send_hooks, name, queue, (record,))
         # One step of the server cannot write to two queues.
-        forwards = self.forwards and options.queue is not None and queue != record.queue
+        forwards = self._forwards and options.queue is not None and queue != record.queue
         more = {**options.envelope_fields, "forward": options.stored} if forwards else options.envelope_fields
         write = partial(write_envelope, name) if job is None else partial(encode, job.arguments)
         payload = write((msgspec.to_builtins(record),), {}, more, codec=mq.codecs.first, max_bytes=mq.max_payload)

@@ -14,7 +14,7 @@ from functools import partial
 from types import TracebackType
 from typing import Any
 
-from echomq.app.execution.side_threads import SideThreads, await_on_loop, copy_context_back
+from echomq.app.execution.side_threads import SideThreads, await_on_loop, copy_context_back, start_on_loop
 from echomq.app.payload.depends import Dependency, FactoryKind
 
 Values = Mapping[Callable[..., object], object]
@@ -112,7 +112,7 @@ class LoopManager:
         self._leave: asyncio.Future[BaseException | None] = loop.create_future()
 
     def __enter__(self) -> object:
-        self._running = asyncio.run_coroutine_threadsafe(self._keep_open(), self._loop)
+        self._running = start_on_loop(self._loop, self._keep_open())
         self._running.add_done_callback(self._ended)
         value, context = self._entered.result()
         copy_context_back(context)

@@ -152,25 +152,25 @@ def _describe_outcome(fields: dict[str, object], end: End, outcome: Outcome | No
 class LogEntry(msgspec.Struct, eq=False):
     """The data for one run's log line."""
 
-    _claimed: Claimed
-    _job: JobFunction[..., Any]
-    _envelope: Envelope
-    _began: float = msgspec.field(default_factory=time.perf_counter)
-    _took_s: float | None = None
+    claimed: Claimed
+    job: JobFunction[..., Any]
+    envelope: Envelope
+    began: float = msgspec.field(default_factory=time.perf_counter)
+    took_s: float | None = None
 
     def start_timer(self) -> None:
-        self._began = time.perf_counter()
+        self.began = time.perf_counter()
 
     def stop_timer(self) -> None:
         """Record the duration. Only the first call counts."""
-        if self._took_s is None:
-            self._took_s = time.perf_counter() - self._began
+        if self.took_s is None:
+            self.took_s = time.perf_counter() - self.began
 
     def describe(self, queue: str, end: str, late_ms: int | None) -> tuple[str, dict[str, object]]:
         """Return what every line has, as text and as a record's fields."""
-        if self._took_s is None:
+        if self.took_s is None:
             self.stop_timer()
-        claimed, name, took_ms = self._claimed, self._job.name, (self._took_s or 0.0) * 1_000
+        claimed, name, took_ms = self.claimed, self.job.name, (self.took_s or 0.0) * 1_000
         attempt = claimed.failures + 1
         fields: dict[str, object] = {
             "job_id": claimed.id,
@@ -189,11 +189,11 @@ class LogEntry(msgspec.Struct, eq=False):
 
     def lateness_ms(self, now_ms: int, now: float) -> int | None:
         """Return how late the run began, given the present by the server's clock and by `perf_counter`."""
-        due = due_ms(self._claimed, self._envelope)
-        return None if due is None else max(0, now_ms - round((now - self._began) * 1_000) - due)
+        due = due_ms(self.claimed, self.envelope)
+        return None if due is None else max(0, now_ms - round((now - self.began) * 1_000) - due)
 
     def arguments_text(self) -> str:
-        sent = self._envelope
+        sent = self.envelope
         text = encode_value({"args": sent.args, "kwargs": sent.kwargs}).decode("utf-8", "replace")
         return one_line(text, MAX_ARGUMENTS)
 

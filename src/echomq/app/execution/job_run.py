@@ -12,20 +12,24 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Any, Final
 
+from msgspec import structs
+
 from echomq.app.execution import timeouts
 from echomq.app.execution.callback_jobs import CallbackFactory
 from echomq.app.execution.child_results import CallArguments
 from echomq.app.execution.job_log import LogEntry
 from echomq.app.execution.middleware_runner import MiddlewareRunner
 from echomq.app.execution.retry_decision import outcome_of_error
+from echomq.app.execution.returned_coroutines import unless_cancelled
 from echomq.app.jobs.job_context import ContextSource, JobContext
 from echomq.app.jobs.memo import Memo
 from echomq.app.jobs.memo_state import MemoState
 from echomq.app.jobs.retry_snooze_discard import Discard, Suspended
 from echomq.app.jobs.transactions import OpenTransaction
+from echomq.app.payload.encoding import Envelope, decode
+from echomq.identity.callables import is_awaitable
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken, current
-from echomq.runtime.consumer.handler_runner import is_awaitable
 from echomq.runtime.outcomes import DONE, Bury, Done, Outcome, Retry, is_last_attempt
 
 log: Final = logging.getLogger("echomq.worker")
@@ -75,24 +79,34 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
 
     @property
     def function(self) -> Callable[..., Any]:
-        return self._job.function
+        return self.job.function
+
+    def begin(self, active: ActiveJob | None) -> None:
+        """Start the timer, and attach the run to its job, so that it is logged and counted."""
+        self.began = time.perf_counter()
+        if active is not None:
+            active.run = self
+
+    def as_sent(self) -> Envelope:
+        """Decode the envelope again. The lists and dicts in `envelope` go to user code, which may change them."""
+        return structs.replace(decode(self.claimed.payload), job=self.job.name)
 
     def context(self, token: CancelToken | None) -> JobContext:
         """See `ContextSource`."""
         if self.state is None:
             self.state = dict(self.lifespan_state)
-        job = self._job
+        job = self.job
         return JobContext(
-            job.mq, self.queue, self._claimed, self._envelope, token, self.state, job.defaults, self.worker, self
+            job.mq, self.queue, self.claimed, self.envelope, token, self.state, job.defaults, self.worker, self
         )
 
     def memo(self, token: CancelToken | None) -> Memo:
         """See `ContextSource`."""
         if self.memo_state is None:
             with _creating_memo:
-                self.memo_state = self.memo_state or MemoState(self._claimed.id, self._began)
+                self.memo_state = self.memo_state or MemoState(self.claimed.id, self.began)
         active = token if isinstance(token, ActiveJob) and token.run is self else None
-        return Memo(self._job.mq, self.queue, self._claimed, active, self.memo_state, self.sessions)
+        return Memo(self.job.mq, self.queue, self.claimed, active, self.memo_state, self.sessions)
 
     def used_memo(self) -> MemoState | None:
         """See `ContextSource`."""
@@ -100,9 +114,9 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
 
     def arguments(self) -> CallArguments:
         """See `ContextSource`."""
-        (args, kwargs), count = self.call or ((), {}), len(self._envelope.args)
+        (args, kwargs), count = self.call or ((), {}), len(self.envelope.args)
         # The function gets as many as possible by position, also some that were sent by keyword.
-        named = {self._job.arguments.name_of(place): args[place] for place in range(count, len(args))}
+        named = {self.job.arguments.name_of(place): args[place] for place in range(count, len(args))}
         return args[:count], named | kwargs
 
     def note_dependencies(self, values: Collection[object]) -> None:
@@ -116,7 +130,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         """Return what the run ends with, now that its function has raised `error`."""
         return error if self.memo_state is None else self.memo_state.real_error(error)
 
-    async def run_async(  # noqa: C901  (hot path)
+    async def run_async(
         self,
         active: ActiveJob | None,
         context: JobContext | None,
@@ -131,9 +145,8 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
             context.enter(self.timeout_ms)
             if self.timeout_ms is not None:
                 limit = timeouts.Limit(context, self.timeout_ms, active, self.timed_out)
+                limit.start()  # a `with` block would cost every other job two calls
         try:
-            if limit is not None:  # a `with` block would cost every other job two calls
-                limit.start()
             try:
                 value = await (
                     function(*args, **kwargs) if middleware is None else middleware.call(function, args, kwargs)
@@ -148,22 +161,26 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
                     if limit is not None:
                         limit.stop(error)
                 raise
-            if limit is not None:
-                limit.stop(None)
         except asyncio.CancelledError as error:
-            if await _cancelled_by_worker():
-                if middleware is not None:
-                    await middleware.leave(None, error)
-                raise
-            return await self._fail_and_leave(middleware, self.real_error(error))
+            return await self._cancelled(middleware, error)
         except BaseException as error:  # noqa: BLE001  (also SystemExit, KeyboardInterrupt: signals go elsewhere)
             if context is not None and limit is not None and limit.expired:
                 return await self._fail_and_leave(middleware, timeouts.coroutine_error(context, error))
             return await self._fail_and_leave(middleware, self.real_error(error))
+        if limit is not None:
+            limit.stop(None)
         outcome = self.returned(value)
         if middleware is not None and (raised := await middleware.leave(value, None)) is not None:
             return await self._raised(raised)
         return outcome
+
+    async def _cancelled(self, middleware: MiddlewareRunner | None, error: asyncio.CancelledError) -> Outcome:
+        """Fail a job that has cancelled itself. If the worker has cancelled it, leave the outcome to the worker."""
+        if not await _cancelled_by_worker():
+            return await self._fail_and_leave(middleware, self.real_error(error))
+        if middleware is not None:
+            await middleware.leave(None, error)
+        raise error
 
     async def _fail_and_leave(self, middleware: MiddlewareRunner | None, error: BaseException) -> Outcome:
         outcome = self.failed(error)
@@ -172,12 +189,12 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         return outcome
 
     def returned(self, value: object) -> Outcome:
-        if self._took_s is None:
-            self._took_s = time.perf_counter() - self._began
-        ttl_ms = self._envelope.result_ttl_ms
+        if self.took_s is None:
+            self.took_s = time.perf_counter() - self.began
+        ttl_ms = self.envelope.result_ttl_ms
         if ttl_ms is None:
-            ttl_ms = self._job.defaults.result_ttl_ms
-        done = _done_without_result(ttl_ms) if value is None else Done(self._job.returns.encoded(value), ttl_ms)
+            ttl_ms = self.job.defaults.result_ttl_ms
+        done = _done_without_result(ttl_ms) if value is None else Done(self.job.returns.encoded(value), ttl_ms)
         return done if self.callback_factory is None else self.ended(done)
 
     async def _raised(self, error: BaseException) -> Outcome:
@@ -191,9 +208,9 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         self.stop_timer()
         if self.callback_factory is not None:
             try:
-                return self.callback_factory.attach(outcome, self._job, self.queue, self._claimed, self._envelope)
+                return self.callback_factory.attach(outcome, self.job, self.queue, self.claimed, self.as_sent())
             except Exception:
-                log.exception("%s: its callbacks could not be created", self._claimed.id)
+                log.exception("%s: its callbacks could not be created", self.claimed.id)
         return outcome
 
     def failed(self, error: BaseException) -> Outcome:
@@ -203,10 +220,10 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
             error = Discard(state.death)  # also if its clean-up has timed out
         if state is not None and type(error) is Suspended and isinstance(state.ending, Outcome):
             return state.ending
-        outcome = outcome_of_error(error, self._job, self._claimed, self._envelope)
+        outcome = outcome_of_error(error, self.job, self.claimed, self.envelope)
         if state is not None and isinstance(outcome, Retry | Bury):
             outcome = replace(outcome, _step=state.failed_step(error))
-        is_retried = isinstance(outcome, Retry) and not is_last_attempt(self._claimed.failures, outcome.max_attempts)
+        is_retried = isinstance(outcome, Retry) and not is_last_attempt(self.claimed.failures, outcome.max_attempts)
         if is_retried and state is not None:
             state.warn_of_cleanups()
         return self.ended(outcome)
@@ -231,46 +248,31 @@ class ThreadRun:
 
     def timed_out(self) -> Outcome:
         self._context.leave(outlasted=True)
-        return self._run.timed_out(
-            self._context, "its function still runs in its thread, which nothing can stop (process=True can)"
-        )
+        return self._run.timed_out(self._context, timeouts.STILL_IN_THREAD)
 
     def run_in_thread(self, args: tuple[object, ...], kwargs: dict[str, object]) -> object:
-        """Call a plain function. If it returns an awaitable, pass that back for the loop to await."""
-        self._run.start_timer()
-        self._run.call = args, kwargs
-        self._context.enter(self._run.timeout_ms)
-        if self._middleware is not None:
-            return self._run_with_middleware(self._middleware, args, kwargs)
+        """Call a plain function. Without middleware, an awaitable that it returns is passed back for the loop."""
+        run, active, middleware = self._run, self._active, self._middleware
+        run.start_timer()
+        run.call = args, kwargs
+        self._context.enter(run.timeout_ms)
         try:
-            value = self._run.function(*args, **kwargs)
-            if is_awaitable(value):
-                return self._run.run_async(self._active, self._context, None, lambda: value, (), {})
-            if self._run.memo_state is not None:
-                self._run.memo_state.check_return()
-        except BaseException as error:  # noqa: BLE001  (a SystemExit in a job is the job's failure)
-            return self._run.failed(self._error_after_steps(error))
-        return self._run.returned(value)
+            if middleware is not None:
+                value = middleware.call_in_thread(run.function, args, kwargs, active)
+            elif is_awaitable(value := run.function(*args, **kwargs)):
+                return run.run_async(active, self._context, None, unless_cancelled, (value, active), {})
+            if run.memo_state is not None:
+                run.memo_state.check_return()
+        except BaseException as error:  # also SystemExit, which in a job is the job's failure
+            if run.memo_state is not None:
+                run.memo_state.finish_steps()
+            if middleware and active and active.interrupted and issubclass(type(error), asyncio.CancelledError):
+                middleware.leave_in_thread(None, error)
+                raise  # the worker has cancelled the awaitable, and decides the outcome
+            return self._end(None, run.real_error(error))
+        return self._end(value, None)
 
-    def _run_with_middleware(
-        self, middleware: MiddlewareRunner, args: tuple[object, ...], kwargs: dict[str, object]
-    ) -> Outcome:
-        try:
-            value = middleware.call_in_thread(self._run.function, args, kwargs)
-            if self._run.memo_state is not None:
-                self._run.memo_state.check_return()
-        except BaseException as error:  # noqa: BLE001  (a SystemExit in a job is the job's failure)
-            return self._fail_and_leave(middleware, self._error_after_steps(error))
-        outcome = self._run.returned(value)
-        raised = middleware.leave_in_thread(value, None)
-        return outcome if raised is None else self._run.failed(raised)
-
-    def _error_after_steps(self, error: BaseException) -> BaseException:
-        if self._run.memo_state is not None:
-            self._run.memo_state.finish_steps()
-        return self._run.real_error(error)
-
-    def _fail_and_leave(self, middleware: MiddlewareRunner, error: BaseException) -> Outcome:
-        outcome = self._run.failed(error)
-        raised = middleware.leave_in_thread(None, error)
+    def _end(self, value: object, error: BaseException | None) -> Outcome:
+        outcome = self._run.returned(value) if error is None else self._run.failed(error)
+        raised = None if self._middleware is None else self._middleware.leave_in_thread(value, error)
         return outcome if raised is None else self._run.failed(raised)

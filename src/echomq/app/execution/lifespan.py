@@ -25,8 +25,8 @@ from echomq.app.hook_logging import open_to_hooks
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.jobs.middleware import Layer
 from echomq.app.payload.depends import Dependency, FactoryKind
+from echomq.identity.callables import is_awaitable
 from echomq.identity.errors import InvalidInputError
-from echomq.runtime.consumer.handler_runner import is_awaitable
 from echomq.runtime.error_text import one_line
 
 log: Final = logging.getLogger("echomq.worker")

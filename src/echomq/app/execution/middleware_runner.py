@@ -15,11 +15,13 @@ from functools import partial
 from typing import Any, Final
 
 from echomq.app.execution.dependency_injection import Created, LoopManager, Needs, Values, resolve, resolve_in_thread
+from echomq.app.execution.returned_coroutines import await_for_thread
 from echomq.app.execution.side_threads import SideThreads, await_on_loop
 from echomq.app.jobs.job_context import JobContext, check_return, run_of
 from echomq.app.jobs.middleware import Hook, Layer
+from echomq.identity.callables import is_awaitable
 from echomq.runtime import fork_guard
-from echomq.runtime.consumer.handler_runner import is_awaitable
+from echomq.runtime.cancellation import RunToken
 from echomq.runtime.error_text import one_line, traceback_of
 
 log: Final = logging.getLogger("echomq.worker")
@@ -103,7 +105,7 @@ class MiddlewareRunner:
         return raised
 
     def call_in_thread(
-        self, function: Callable[..., Any], args: tuple[object, ...], kwargs: dict[str, object]
+        self, function: Callable[..., Any], args: tuple[object, ...], kwargs: dict[str, object], token: RunToken | None
     ) -> object:
         """Like `call`, for a plain function. If it returns an awaitable, wait while the loop runs that."""
         for layer in self._layers:
@@ -115,7 +117,7 @@ class MiddlewareRunner:
                 self._hook_in_thread(layer.before)
             self._entered.append(layer)
         if not self._needs:
-            return self._awaited(function(*args, **kwargs))
+            return self._awaited(function(*args, **kwargs), token)
         value: object = None
         failure: BaseException | None = None
         run, created = run_of(self._job), Created()
@@ -123,7 +125,7 @@ class MiddlewareRunner:
             try:
                 given = resolve_in_thread(self._needs, self._values, stack, self._loop, created)
                 run.note_dependencies((*given.values(), *created.values()))
-                value = self._awaited(function(*args, **kwargs, **given))
+                value = self._awaited(function(*args, **kwargs, **given), token)
                 check_return(self._job)
             except BaseException as error:
                 fork_guard.end_if_forked(self._forks)
@@ -154,9 +156,11 @@ class MiddlewareRunner:
                     self._log_hook_error(hook, other)
         return raised
 
-    def _awaited(self, value: object) -> object:
+    def _awaited(self, value: object, token: RunToken | None) -> object:
         fork_guard.end_if_forked(self._forks)
-        return await_on_loop(self._loop, value) if is_awaitable(value) else value
+        if not is_awaitable(value):
+            return value
+        return await_on_loop(self._loop, await_for_thread(value, self._job, token or RunToken()))
 
     def _enter(self, manager: Any) -> None:
         manager.__enter__()

@@ -1,9 +1,5 @@
 """What a worker records about its runs: the history of each job name, failed attempts, and `keep_info`."""
 
-# It reads a `LogEntry`'s own fields, because a method call for each job would double the cost of history.
-# pyright: reportPrivateUsage=false
-# ruff: noqa: SLF001
-
 from __future__ import annotations
 
 import time
@@ -101,12 +97,12 @@ class RunRecorder:
         for active in ended:
             run, outcome, age_ms = active.run, active.outcome, active.age_ms(now)
             if isinstance(outcome, Done):
-                if outcome.result_ttl_ms and isinstance(run, Run) and run._job.name in self.kept:
+                if outcome.result_ttl_ms and isinstance(run, Run) and run.job.name in self.kept:
                     notes.append(RunNote(active.job, age_ms, keep_ms=outcome.result_ttl_ms))
             elif isinstance(outcome, Retry | Bury | Lapsed):
                 note = RunNote(active.job, age_ms, split_traceback(outcome.error)[0].strip() or "failed")
                 if not isinstance(outcome, Lapsed):
-                    step = FailedStep(*outcome._step) if outcome._step else None
+                    step = FailedStep(*outcome._step) if outcome._step else None  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
                     note = note._replace(error_class=outcome.error_class, step=step)
                 notes.append(note)
         return record_run_info(self._queue, self._worker, notes)
@@ -119,10 +115,10 @@ class RunRecorder:
             run: Run | None = active.run  # type: ignore[assignment]  # a cast would cost a call per job
             if run is None:
                 continue
-            if run._job is not job:
-                job = run._job
+            if run.job is not job:
+                job = run.job
                 tally = self._tallies[job.name]
-            took_s = run._took_s or 0.0
+            took_s = run.took_s or 0.0
             tally.run_s += took_s
             if took_s > tally.max_run_s:
                 tally.max_run_s = took_s
@@ -137,12 +133,12 @@ class RunRecorder:
         if end not in (End.FAILED, End.DEAD, End.LAPSED):
             # Such a run is not counted, but only a job's first run knows how long the job has waited to start.
             if isinstance(run, Run) and active.job.attempts == 1:
-                self._tallies[run._job.name].add_wait(run, self._now_ms(self._queue))
+                self._tallies[run.job.name].add_wait(run, self._now_ms(self._queue))
             return
         if isinstance(run, Run):
             run.stop_timer()
             self.completed([active])  # for its times; `totals` subtracts the failures
-            tally = self._tallies[run._job.name]
+            tally = self._tallies[run.job.name]
         else:
             name = name_in(active.job.payload, len(active.job.payload))
             tally = self._tallies[name if name and name in self._known else UNKNOWN]

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
 from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -70,9 +71,24 @@ class ExecutorThreads(SideThreads):
 
 def await_on_loop(loop: asyncio.AbstractEventLoop, work: Awaitable[T]) -> T:
     """Block until `loop` has awaited `work`, and copy back the context variables it sets."""
-    value, context = asyncio.run_coroutine_threadsafe(_with_context(work), loop).result()
+    value, context = start_on_loop(loop, _with_context(work)).result()
     copy_context_back(context)
     return value
+
+
+def start_on_loop(loop: asyncio.AbstractEventLoop, work: Awaitable[T]) -> Future[T]:
+    """Like `asyncio.run_coroutine_threadsafe`, but every exception arrives unchanged, and none stops the loop."""
+    future = Future[T]()
+
+    async def run() -> None:
+        try:
+            future.set_result(await work)
+        except BaseException as error:  # noqa: BLE001  (also SystemExit and CancelledError: the thread raises them)
+            future.set_exception(error)
+
+    # The callback matters only if the task is cancelled before its first step.
+    asyncio.run_coroutine_threadsafe(run(), loop).add_done_callback(lambda _: future.cancel())
+    return future
 
 
 async def _with_context(work: Awaitable[T]) -> tuple[T, Context]:

@@ -11,16 +11,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any
+from datetime import UTC, datetime
+from typing import Any, Final
 
 from echomq.app.jobs.job_context import JobContext
 from echomq.runtime.active_jobs import ActiveJob
-from echomq.runtime.cancellation import current
+from echomq.runtime.cancellation import CancelToken, current
 from echomq.runtime.consumer.abandoned_tasks import UNWIND_S
 from echomq.runtime.consumer.deadlines import Deadlines
 from echomq.runtime.consumer.handler_runner import current_runner
 from echomq.runtime.error_text import traceback_of
 from echomq.runtime.outcomes import Outcome
+
+STILL_IN_THREAD: Final = "its function still runs in its thread, which nothing can stop (process=True can)"
 
 
 class Limit:
@@ -44,7 +47,7 @@ class Limit:
     )
 
     def __init__(
-        self, context: JobContext, ms: int, active: ActiveJob | None, late: Callable[[JobContext, str], Outcome]
+        self, context: JobContext, ms: int, active: ActiveJob | None, late: Callable[[JobContext, str], Outcome] | None
     ) -> None:
         task: Any = asyncio.current_task()
         loop, runner = task.get_loop(), None if active is None else current_runner.get(None)
@@ -56,8 +59,9 @@ class Limit:
         self._deadlines = Deadlines(loop) if runner is None else runner.deadlines
         self.expired = False
 
-    def start(self) -> None:
-        """Begin to watch the time."""
+    def start(self, spent_s: float = 0.0) -> None:
+        """Begin to watch the time, of which `spent_s` seconds are gone already."""
+        self._began -= spent_s
         self._deadlines.watch(self, self._began + self._ms / 1_000, self._expire)
 
     def stop(self, error: BaseException | None) -> None:
@@ -78,15 +82,27 @@ class Limit:
         self._deadlines.watch(self, self._task.get_loop().time() + UNWIND_S, self._abandon)
 
     def _abandon(self) -> None:
-        if self._runner is not None and self._active is not None and self._active.outcome is None:
+        if self._runner and self._late and self._active and self._active.outcome is None:
             current.set(self._active)  # `late` may call a user's retry policy
             outcome = self._late(self._context, "its coroutine was cancelled and still runs")
             self._runner.abandon(self._active, outcome, "timeout")
 
 
-def start_for_process(context: JobContext, timeout_ms: int | None, *, is_coroutine: bool) -> float | None:
-    """Enter the job's context, and return the seconds after which its process is killed, if it has a timeout."""
-    context.enter(timeout_ms)
+def take_over_from_thread(context: JobContext, token: CancelToken) -> Limit | None:
+    """Limit the current task, for which a job's thread waits, to the rest of the job's timeout.
+
+    The thread's own limit is extended, so that it passes only if the task goes on after it was cancelled.
+    """
+    if context.limit_ms is None or context.deadline is None:
+        return None
+    token.granted_ms += round(UNWIND_S * 1_000)
+    limit = Limit(context, context.limit_ms, None, None)
+    limit.start(spent_s=context.limit_ms / 1_000 - (context.deadline - datetime.now(UTC)).total_seconds())
+    return limit
+
+
+def process_limit_s(timeout_ms: int | None, *, is_coroutine: bool) -> float | None:
+    """Return the seconds after which a job's process is killed, if the job has a timeout."""
     if timeout_ms is None:
         return None
     return timeout_ms / 1_000 + (UNWIND_S if is_coroutine else 0.0)

@@ -46,7 +46,6 @@ class AlwaysEager(Eager):
 
     def _start(self) -> None:
         _is_starting.set(True)
-        self._layers[:-1] = self.mq.middleware_stack.around
         if self._prepare_lifespan():
             self._loop.run(self._lifespan.start(self.mq.lifespan_hooks))
             atexit.register(self._close)

@@ -4,36 +4,34 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable, Container, Iterable
+from collections.abc import Callable, Container, Iterable
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Any, Final
 
 from echomq.app.app import App
+from echomq.app.client.server_clock import host_clock
 from echomq.app.errors import DrainTimeoutError, EnvelopeError, failure_of
-from echomq.app.execution.dispatcher import Dispatcher
 from echomq.app.execution.job_log import End, JobLog, end_of
-from echomq.app.execution.unknown_jobs import UnknownJobs
+from echomq.app.execution.start_rules import SET_ASIDE
 from echomq.app.inspect.actions import promote
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.middleware import Layer
-from echomq.app.payload.encoding import Envelope, decode
+from echomq.app.payload.encoding import decode
 from echomq.app.times import Seconds, limit_ms
 from echomq.app.worker.schedule_sync import ScheduleSync
 from echomq.app.worker.worker import Worker
 from echomq.identity.text import counted
 from echomq.protocol.call import Plan
-from echomq.protocol.replies import Claimed, State
+from echomq.protocol.replies import State
 from echomq.protocol.validation import flag
 from echomq.protocol.verbs import metrics
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.maintenance.heartbeat import WorkerIdentity
-from echomq.runtime.outcomes import Bury, Lapsed, Later, Outcome, Retry
+from echomq.runtime.outcomes import Bury, Lapsed, Retry
 
 _FAILED: Final = (End.FAILED, End.DEAD, End.LAPSED)
-_SET_ASIDE: Final = Later(86_400_000)
-"""For a job of another app of the test. It is made due again when the drain ends."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +158,7 @@ class _RecordingLog(JobLog):
         self._raised[job.id] = error
 
     def told(self, queue: str, active: ActiveJob, verdict: object) -> bool:
-        if active.outcome is _SET_ASIDE:
+        if active.outcome is SET_ASIDE:
             self.set_aside.add((queue, active.job.id))
             return True
         end = end_of(active, verdict)
@@ -182,15 +180,6 @@ class _RecordingLog(JobLog):
             self.told(queue, active, None)
 
 
-class _DrainDispatcher(Dispatcher):
-    """Leaves alone the jobs named in `elsewhere`, which only another app of the test knows."""
-
-    elsewhere: Container[str] = ()
-
-    def _unknown(self, queue: str, claimed: Claimed, envelope: Envelope) -> Outcome | Awaitable[Outcome]:
-        return _SET_ASIDE if envelope.job in self.elsewhere else super()._unknown(queue, claimed, envelope)
-
-
 class _DrainWorker(Worker):
     """A burst worker that serves all of a test's queues and records what it runs."""
 
@@ -210,10 +199,9 @@ class _DrainWorker(Worker):
         self._job_log = job_log
         self._schedules = schedules
         self._periodic_tasks = []  # an outbox's database may be the real one, whose jobs a test must not take
-        layers = [*mq.middleware_stack.around, job_log.layer]
-        dispatcher = _DrainDispatcher(mq.names, UnknownJobs(0), self._lifespan, layers)
-        dispatcher.elsewhere, dispatcher.hours_ms = elsewhere, self._hours_ms
-        self._dispatcher = dispatcher
+        self._host = replace(
+            self._host, layers=(job_log.layer,), set_aside=elsewhere, server_ms=host_clock, expiry_ms=host_clock
+        )
 
     def _batch_rooms(self) -> dict[str, int]:
         """With one slot, jobs run one after another, perhaps on the test's own connection. So do the items."""

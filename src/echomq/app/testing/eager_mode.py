@@ -21,6 +21,7 @@ from echomq.app.errors import EagerError, failure_of, split_traceback
 from echomq.app.execution import django_connections, django_scope
 from echomq.app.execution.callback_jobs import AppCallback
 from echomq.app.execution.dispatcher import Dispatcher
+from echomq.app.execution.host import Host
 from echomq.app.execution.lifespan import Lifespan
 from echomq.app.execution.side_threads import ExecutorThreads
 from echomq.app.execution.unknown_jobs import UnknownJobs
@@ -35,6 +36,7 @@ from echomq.app.testing.drain import Drained, DrainOptions
 from echomq.app.testing.enqueued import Enqueued, read_payload
 from echomq.app.testing.mode import Trial
 from echomq.app.testing.sent_options import by_name
+from echomq.identity.callables import is_awaitable
 from echomq.identity.id_format import unix_ms
 from echomq.identity.minter import mint, wall_clock_ms
 from echomq.identity.times import instant, utc_datetime
@@ -52,7 +54,7 @@ from echomq.protocol.verbs.lanes import lane_id
 from echomq.protocol.verbs.memo import FIELD_PREFIX
 from echomq.protocol.verbs.results import JobStatus
 from echomq.protocol.views.handle_view import progress_value
-from echomq.runtime.consumer.handler_runner import InThread, is_awaitable
+from echomq.runtime.consumer.handler_runner import InThread
 from echomq.runtime.outcomes import DONE, Bury, Done, Outcome, Retry, Waiting, is_last_attempt
 from echomq.wire.calls import run_plan_blocking
 
@@ -149,10 +151,14 @@ class Eager(Trial):
         self._loop = LoopThread()
         self._lifespan = Lifespan(in_callers_scope=True)
         self._raised: dict[str, BaseException] = {}
-        self._layers = [*mq.middleware_stack.around, Layer(None, None, self._record_error)]
-        self._dispatcher = Dispatcher(mq.names, UnknownJobs(0), self._lifespan, self._layers)
-        self._dispatcher.side_threads = ExecutorThreads()
-        self._dispatcher.callback_factory.forwards = False
+        self._host = Host(
+            lifespan=self._lifespan,
+            layers=(Layer(error=self._record_error),),
+            has_server=False,
+            side_threads=ExecutorThreads(),
+            unknown_jobs=UnknownJobs(0),
+        )
+        self._dispatcher = Dispatcher(mq, self._host)
         self._jobs: dict[str, EagerJob] = {}
         self._sent: list[Enqueued] = []
         self._throttles: dict[tuple[str, str], tuple[str, float]] = {}
@@ -502,7 +508,7 @@ class Eager(Trial):
                 self._loop.run(self._lifespan.stop())
         finally:
             self._restore_backend()
-            self._dispatcher.side_threads.close()
+            self._host.side_threads.close()
             self._loop.close()
 
     def _prepare_lifespan(self) -> bool:

@@ -35,17 +35,18 @@ class ProcessEnd:
         self._job_log = job_log
         self._limit_s = limit_s
         self._restart = restart
-        self.held: HeldJobs | None = None
+        self._held: HeldJobs | None = None
         # Neither is ever released: a second thread that comes this way waits for the first to end the process.
         self._in_order = threading.Lock()
         self._now = threading.Lock()
 
-    def hold(self, queue: str, active: ActiveJob, *, is_running: bool) -> bool:
-        """Keep a job until the end if any of it may still be running, and return whether it is kept."""
-        if self.held is None or not (is_running or _is_an_executor_busy()):
+    def hold(self, held: HeldJobs, queue: str, active: ActiveJob, *, is_running: bool) -> bool:
+        """Keep a job in `held` until the end if any of it may still be running, and return whether it is kept."""
+        if not (is_running or _is_an_executor_busy()):
             return False
         log.info("job %s may still be running, so it is handed back when this process ends", active.job.id)
-        self.held.add(queue, active)
+        self._held = held
+        held.add(queue, active)
         return True
 
     def in_order(self) -> NoReturn:
@@ -64,7 +65,7 @@ class ProcessEnd:
     def now(self, why: str | None = None) -> NoReturn:
         """Hand back the jobs that are held, and end. `why` is the reason for not waiting. Safe in any thread."""
         self._now.acquire()
-        groups = [] if self.held is None else self.held.groups()
+        groups = [] if self._held is None else self._held.groups()
         held = [(group.queue, active) for group in groups for active in group.active]
 
         def write_log() -> None:
@@ -77,7 +78,7 @@ class ProcessEnd:
         own_process.call_briefly(write_log)
         if (restart := self._restart()) is not None:
             restart()
-        own_process.end_process(0, self.held.hand_back if self.held is not None and held else None)
+        own_process.end_process(0, self._held.hand_back if self._held is not None and held else None)
 
     def _unfinished(self) -> str:
         for stack in _stacks():

@@ -11,9 +11,9 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 from types import CoroutineType
-from typing import Any, Final, TypeAlias, TypeGuard, cast
+from typing import Any, Final, TypeAlias, cast
 
-from echomq.identity.callables import is_async
+from echomq.identity.callables import is_async, is_awaitable
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import counted
 from echomq.protocol.errors import JobCancelledError
@@ -35,8 +35,6 @@ PUT_OFF_MS: Final = 1_000
 
 current_runner: Final[ContextVar[Runner]] = ContextVar("echomq_runner")
 """The runner that awaits a router's coroutine."""
-
-_PLAIN: Final = frozenset({type(None), bool, int, float, str, list, tuple, dict})
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,14 +64,6 @@ class Router:
 
 Handler: TypeAlias = Router | Callable[[Claimed], object | Awaitable[object]]
 """A coroutine function runs on the loop, a plain function in a thread, a `Router` says which."""
-
-
-def is_awaitable(value: object) -> TypeGuard[Awaitable[Any]]:
-    """Return whether `value` is awaitable, even if inspecting it raises."""
-    try:
-        return type(value) is CoroutineType or (type(value) not in _PLAIN and inspect.isawaitable(value))
-    except BaseException:  # noqa: BLE001  (a user's class may raise anything)
-        return False
 
 
 def check_handler(handler: Handler) -> Handler:
@@ -130,12 +120,14 @@ class Runner:
         """Cancel the jobs that run in tasks. Each is released when its task ends. From now on, `ended` is told."""
         self.shutting_down, self._ended = True, ended
         for active in running:
+            active.interrupt_awaited()
             if active.task is not None:
                 abandoned_tasks.keep_alive(active.task)
                 self._cancel(active, active.task)
 
     def interrupt(self, active: ActiveJob) -> None:
         """Cancel the job's task. A function in a thread has to check its cancel token itself."""
+        active.interrupt_awaited()
         if active.task is not None and active.outcome is None:
             outcome = _outcome_of_error(active, asyncio.CancelledError())
             timer = self._loop.call_later(abandoned_tasks.UNWIND_S, self.abandon, active, outcome, "cancellation")
@@ -262,6 +254,8 @@ class Runner:
             self.freed()
         if active.outcome is not None:
             _close(value)
+        elif self.shutting_down and active.interrupted and (error is not None or type(value) is Retry):
+            self._end(active, RELEASED)
         elif error is not None:
             self._end(active, _outcome_of_error(active, error))
         elif type(value) is Done:

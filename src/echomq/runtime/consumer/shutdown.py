@@ -67,7 +67,7 @@ class Shutdown:
                 log.info(
                     "queue %s: the grace period is over; %s handed back",
                     self._active_jobs.queue,
-                    counted(len(running) + len(self._runner.threaded), "job is", "jobs are"),
+                    counted(len(self._runner.threaded.union(running)), "job is", "jobs are"),
                 )
             self._runner.cancel(running, self._ended)
             self.phase, self.ends_at = ShutdownPhase.CANCELLED, now + self._cleanup_s
@@ -94,7 +94,8 @@ class Shutdown:
             self.phase = ShutdownPhase.OVER
 
     def _running(self) -> list[ActiveJob]:
-        threaded = self._runner.threaded
+        """Return the unfinished jobs that can be interrupted, or are cleaning up after that."""
+        threaded = {active for active in self._runner.threaded if active.awaited is None and not active.interrupted}
         return [
             active for active in list(self._active_jobs.active) if active.outcome is None and active not in threaded
         ]

@@ -1,0 +1,188 @@
+"""Makes the calls of one batch. A call that fails is halved, until each job that makes it fail is alone.
+
+`batches.py` collects the batch. A `Caller` makes each call: see `batch_calls.py` and `process_runs.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from types import TracebackType
+from typing import Any, Final, Protocol, TypeAlias
+
+from echomq.app.execution.child_results import ChildResults
+from echomq.app.execution.job_run import Run
+from echomq.app.jobs.batch import is_error
+from echomq.app.jobs.retry_snooze_discard import Retry, Snooze
+from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUnavailableError
+from echomq.identity.text import counted
+from echomq.runtime.cancellation import CancelToken, RunToken
+from echomq.runtime.error_text import one_line, traceback_of
+from echomq.runtime.outcomes import RELEASED, Outcome
+from echomq.runtime.timed_out_threads import TimedOutThreads
+
+log: Final = logging.getLogger("echomq.worker")
+
+_OUTAGE: Final = 3
+"""When this many jobs in a row fail alone, the cause is taken to be an outage, and not their items."""
+
+_FOR_THE_WHOLE_CALL: Final = (Retry, Snooze, JobProcessUnavailableError)
+
+Answers: TypeAlias = Sequence[object] | BaseException
+"""A result or an error for each job of a call, or the error of the call itself."""
+
+
+@dataclass(slots=True, eq=False)
+class Member:
+    """A job that waits for its call, or is in it."""
+
+    run: Run
+    token: CancelToken | None
+    timeout_ms: int | None
+    """The timeout of each call."""
+    child_results: ChildResults | None = None
+    due: float = 0.0
+    """When it has waited long enough for others, by the loop's clock."""
+    batch: RunningBatch | None = None
+    was_called: bool = False
+    refusal: Outcome | None = None
+    """The job's outcome, if it was refused a call."""
+    answer: asyncio.Future[tuple[Any, TracebackType | None]] = field(default_factory=asyncio.Future[Any])
+
+    def tell(self, value: object) -> None:
+        """Give the job its result, or the error to raise, unless it has an answer or has left."""
+        if not self.answer.done():
+            # Many jobs may raise one error, and each would add to its traceback.
+            self.answer.set_result((value, _users_frames(value) if is_error(value) else None))
+
+    def refuse(self, outcome: Outcome) -> None:
+        """End the job's wait without a call. It raises `Snooze`, which middleware does not count as a failure."""
+        self.refusal = outcome
+        self.tell(Snooze(0))
+
+
+class Caller(Protocol):
+    """Calls batch functions in one place: in this process, or in a job process."""
+
+    def prepare(self, member: Member, /) -> Outcome | None:
+        """Make a job ready for a call. Return its outcome instead if it may no longer start."""
+        ...
+
+    def can_interrupt(self, member: Member, /) -> bool:
+        """Return whether cancelling `call` stops this job's function."""
+        ...
+
+    async def call(self, members: list[Member], token: RunToken, /) -> Answers:
+        """Call the function once. If this passes `members` through `may_start`, it answers for those that remain."""
+        ...
+
+
+def may_start(members: list[Member], caller: Caller) -> bool:
+    """Take out of the list the members that have left or may no longer start, and return whether any remain."""
+    for member in members:
+        if not member.answer.done() and (refusal := caller.prepare(member)) is not None:
+            member.refuse(refusal)
+    members[:] = _unanswered(members)
+    return bool(members)
+
+
+class RunningBatch:
+    """A batch from its first call until every member has its answer. `timed_out` tells whether the worker is stuck."""
+
+    def __init__(self, members: list[Member], caller: Caller, timed_out: TimedOutThreads) -> None:
+        self._members = members
+        self._name = members[0].run.job.name
+        self._caller = caller
+        self._timed_out = timed_out
+        self._token = RunToken()
+        """The cancel token of the latest call."""
+        self._is_abandoned = False
+        self._failed_alone = 0
+        self._logged = set[type[BaseException]]()
+        self._passed_on = set[type[BaseException]]()
+        self.task = asyncio.create_task(self._answer_all())
+
+    async def leave(self, member: Member) -> None:
+        """A job was interrupted. If no job is left, cancel the call, and wait for it as for a job's own function."""
+        if not self._is_abandoned and all(other.answer.done() for other in self._members):
+            self._is_abandoned = True
+            self._token.cancel("all jobs of the call were cancelled or handed back")
+            if self._caller.can_interrupt(member) or self._token.awaited is not None:
+                self.task.cancel()
+        if self.task.cancelling():
+            await asyncio.wait([self.task])
+
+    async def _answer_all(self) -> None:
+        parts = [list(self._members)]
+        while parts and not self._timed_out.hold_every_slot:
+            parts += reversed(await self._call(parts.pop()))
+        if parts:
+            await self._hand_back(was_halved=len(parts) > 1)
+
+    async def _call(self, part: list[Member]) -> list[list[Member]]:
+        """Call the function for a part of the batch. Return the halves that are still to be called, if any."""
+        if not may_start(part, self._caller):
+            return []
+        self._token = RunToken()
+        answers = await self._caller.call(part, self._token)
+        if not isinstance(answers, BaseException):
+            self._failed_alone = 0
+            for member, answer in zip(part, answers, strict=True):
+                member.tell(answer)
+        elif isinstance(answers, _FOR_THE_WHOLE_CALL):
+            for member in part:
+                member.tell(answers)
+        elif len(part) == 1:
+            part[0].tell(answers)
+            self._failed_alone += 1
+            if self._failed_alone >= _OUTAGE:
+                self._pass_on(answers)
+        elif _unanswered(part):
+            self._log_halving(len(part), answers)
+            return [part[: len(part) // 2], part[len(part) // 2 :]]
+        return []
+
+    def _log_halving(self, size: int, error: BaseException) -> None:
+        """Log each class of error once. If the halves succeed, nothing else records it."""
+        if (kind := type(error)) not in self._logged:
+            self._logged.add(kind)
+            trace = _users_frames(error)
+            message = "a call of %s with %d items failed, and is repeated in halves: %s: %s"
+            exc_info = None if trace is None else (kind, error, trace)
+            log.warning(message, self._name, size, kind.__name__, one_line(error), exc_info=exc_info)
+
+    def _pass_on(self, error: BaseException) -> None:
+        """In an outage, fail the remaining jobs without a call, except those that would die or stall of the error.
+
+        Which jobs those are depends only on the error's class, so one pass for each class is enough.
+        """
+        if type(error) not in self._passed_on and not isinstance(error, JobProcessDiedError):
+            self._passed_on.add(type(error))
+            for member in _unanswered(self._members):
+                if member.run.context(member.token).will_retry(error):
+                    member.tell(error)
+
+    async def _hand_back(self, *, was_halved: bool) -> None:
+        """The worker is stuck, so return the remaining jobs to their queue, without using up an attempt."""
+        remaining = _unanswered(self._members)
+        # A batch that was halved in vain still calls one job. Otherwise every worker could get stuck on it in turn.
+        last_call = [remaining.pop(0)] if was_halved and len(remaining) == len(self._members) else []
+        if remaining:
+            log.warning("the worker is stuck, so it hands back %s of %s", counted(len(remaining), "job"), self._name)
+        for member in remaining:
+            member.refuse(RELEASED)
+        await self._call(last_call)
+
+
+def _unanswered(members: list[Member]) -> list[Member]:
+    return [member for member in members if not member.answer.done()]
+
+
+def _users_frames(error: BaseException) -> TracebackType | None:
+    """Return an error's traceback from the first frame that is not ours."""
+    trace = traceback_of(error)
+    while trace is not None and trace.tb_frame.f_globals.get("__name__", "").startswith("echomq."):
+        trace = trace.tb_next
+    return trace

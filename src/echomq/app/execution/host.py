@@ -1,0 +1,51 @@
+"""All that differs between the four hosts that run jobs: a worker, a drain, a job process and eager mode."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from dataclasses import dataclass, field
+
+from echomq.app.client.server_clock import QueueClock, host_clock
+from echomq.app.execution.batches import Batches
+from echomq.app.execution.lapsed_jobs import Isolation
+from echomq.app.execution.lifespan import Lifespan
+from echomq.app.execution.side_threads import SideThreads
+from echomq.app.execution.unknown_jobs import UnknownJobs
+from echomq.app.jobs.middleware import Layer
+from echomq.app.processes.process_pool import ProcessPool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Host:
+    """A dispatcher's settings, and the objects that its host opens and closes. The rest is read from the app."""
+
+    worker: str | None = None
+    """The name of the worker that claims the jobs."""
+    lifespan: Lifespan
+    layers: tuple[Layer, ...] = ()
+    """The host's own middleware, which runs inside the app's."""
+    has_server: bool = True
+    is_job_process: bool = False
+    """If so, callbacks, postponing and the timeouts of plain functions are left to the parent worker."""
+
+    # Where jobs run
+    side_threads: SideThreads
+    batch_threads: SideThreads = field(default_factory=lambda: SideThreads(most=10_000, name="echomq batch"))
+    """Where plain batch functions are called. Their `calls` and `MAX_TIMED_OUT` are what limits these threads."""
+    in_threads: set[object] = field(default_factory=set[object])
+    """Has an entry for each call of a plain function that has not returned."""
+    batches: Batches = field(default_factory=Batches)
+    pool: ProcessPool | None = None
+    """Without one, every job runs in this process."""
+
+    # Whether jobs start
+    unknown_jobs: UnknownJobs
+    set_aside: Container[str] = ()
+    """In a drain, the names of the jobs that belong to another app of the test."""
+    isolation: Isolation | None = None
+    server_ms: QueueClock = host_clock
+    """The clock from which a callback's `expires` counts."""
+    expiry_ms: QueueClock | None = host_clock
+    """The clock for `expires`. Without it, no job expires."""
+    hours_ms: QueueClock | None = None
+    """The clock for `during`. Without it, hours are ignored."""

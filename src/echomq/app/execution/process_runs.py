@@ -1,0 +1,109 @@
+"""The worker's side of a run in a job process. For the other side, see `app/worker/job_process.py`."""
+
+from __future__ import annotations
+
+import logging
+
+from echomq.app.execution import timeouts
+from echomq.app.execution.batch_halving import Answers, Member, may_start
+from echomq.app.execution.batches import Batches
+from echomq.app.execution.job_run import Run
+from echomq.app.execution.lapsed_jobs import ALONE_FROM, check_before_process
+from echomq.app.execution.start_rules import Refusal, StartRules
+from echomq.app.jobs.job_context import JobContext
+from echomq.app.jobs.retry_snooze_discard import Snooze
+from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUnavailableError, Outcomes, ProcessPool
+from echomq.protocol.replies import Claimed
+from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.cancellation import CancelToken, RunToken
+from echomq.runtime.outcomes import Lapsed, Mismatched, Outcome
+
+
+class ProcessRuns:
+    """Runs jobs with `process=True`, and jobs whose lease has lapsed twice. It is the `Caller` of their batches."""
+
+    def __init__(self, pool: ProcessPool, rules: StartRules, batches: Batches) -> None:
+        self._pool = pool
+        self._rules = rules
+        self._batches = batches
+        self.started = 0
+        """Does not count the jobs that no job process could start."""
+
+    async def run(self, run: Run, token: CancelToken | None) -> Outcome:
+        """Run a job in a job process, by itself or in a batch."""
+        self.started += 1
+        run.begin(token if isinstance(token, ActiveJob) else None)
+        context = run.context(token)
+        context.enter(run.timeout_ms)
+        try:
+            if run.claimed.stalled < ALONE_FROM and self._batches.collects(run):
+                outcome = await self._run_in_batch(Member(run, token, run.timeout_ms))
+            else:
+                outcome = await self._run_singly(run, token, context)
+        except JobProcessDiedError as error:
+            return Lapsed(str(error))
+        except TimeoutError:
+            return run.timed_out(context, "its process was killed")
+        except JobProcessUnavailableError as error:
+            self.started -= 1
+            refusal = self._rules.postpone(run.queue, run.claimed, str(error), name=run.job.name, level=logging.ERROR)
+            return await _outcome_of(refusal)
+        if isinstance(outcome, Mismatched):
+            self.started -= 1
+            outcome = await _outcome_of(self._rules.postpone(run.queue, run.claimed, outcome.error))
+        return run.ended(outcome)
+
+    async def _run_singly(self, run: Run, token: CancelToken | None, context: JobContext) -> Outcome:
+        async def check() -> Outcome | None:
+            if refusal := self._rules.check_time(run, token):
+                return await _outcome_of(refusal)
+            return await check_before_process(run.job, run.queue, token)
+
+        return await self._pool.run(
+            run.queue,
+            run.claimed,
+            fresh=run.claimed.stalled >= ALONE_FROM,
+            limit_s=timeouts.process_limit_s(run.timeout_ms, is_coroutine=run.job.is_coroutine),
+            on_extend=context.grant,
+            check=check,
+            needs_of=run.job.name if run.job.arguments.needs else None,
+        )
+
+    async def _run_in_batch(self, member: Member) -> Outcome:
+        try:
+            outcome: Outcome = await self._batches.join(member, self)
+        except Snooze:
+            assert member.refusal is not None
+            return member.refusal
+        return outcome
+
+    def prepare(self, member: Member) -> Outcome | None:
+        """See `Caller`."""
+        return self._rules.check_again(member.run, member.token)
+
+    def can_interrupt(self, _member: Member, /) -> bool:
+        """See `Caller`."""
+        return True
+
+    async def call(self, members: list[Member], _token: RunToken, /) -> Answers:
+        """Run the jobs in one job process, which decodes and collects them again. Each job's answer is its outcome."""
+        first, claims = members[0].run, list[Claimed]()
+
+        async def check() -> Outcomes | None:
+            may_start(members, self)  # they may have waited long for the process
+            claims.extend(member.run.claimed for member in members)
+            return None if claims else Outcomes([])
+
+        limit_s = timeouts.process_limit_s(first.timeout_ms, is_coroutine=False)
+        needs = first.job.name if first.job.arguments.needs else None
+        try:
+            ended = await self._pool.run(first.queue, claims, fresh=False, limit_s=limit_s, check=check, needs_of=needs)
+        except TimeoutError:
+            return TimeoutError(f"not done after {first.timeout_ms} ms; its process was killed")
+        except (JobProcessDiedError, JobProcessUnavailableError) as error:
+            return error
+        return ended.each if isinstance(ended, Outcomes) else [ended] * len(members)
+
+
+async def _outcome_of(refusal: Refusal) -> Outcome:
+    return refusal if isinstance(refusal, Outcome) else await refusal

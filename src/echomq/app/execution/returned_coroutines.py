@@ -1,0 +1,44 @@
+"""Awaits the coroutine that a plain function returns, as an `async def` under an ordinary decorator does.
+
+If the function's thread has entered middleware or dependencies, it has to wait, and then leave them itself. The
+coroutine is still cancelled like any other: at its timeout, by a cancel request, and when the grace period is over.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Awaitable
+from typing import Any
+
+from echomq.app.execution import timeouts
+from echomq.app.jobs.job_context import JobContext, run_of
+from echomq.app.jobs.retry_snooze_discard import Cancelled
+from echomq.runtime.cancellation import RunToken
+
+
+def unless_cancelled(work: Awaitable[Any], token: RunToken | None) -> Awaitable[Any]:
+    """Return `work`, or raise if the run was cancelled while its thread ran and there was no task to interrupt."""
+    if token is not None and token.reason is not None:
+        if inspect.iscoroutine(work):
+            work.close()
+        raise Cancelled(token.reason)
+    return work
+
+
+async def await_for_thread(work: Awaitable[object], job: JobContext, token: RunToken) -> object:
+    """Await `work` while the job's thread waits, within the rest of the job's timeout."""
+    limit = timeouts.take_over_from_thread(job, token)
+    token.awaited = asyncio.current_task()
+    try:
+        return await unless_cancelled(work, token)
+    except BaseException as error:
+        if (state := run_of(job).used_memo()) is not None:
+            await state.afinish_steps()
+        if limit is not None and limit.expired and not token.interrupted:
+            raise timeouts.coroutine_error(job, error) from error
+        raise
+    finally:
+        token.awaited = None
+        if limit is not None:
+            limit.stop(None)

@@ -1,0 +1,121 @@
+"""Decides whether a claimed job may start here and now, and what happens to it otherwise.
+
+It may not start if it has expired, is outside its hours, has stalled and must wait for a turn, or needs code that only
+another worker may have.
+"""
+
+from __future__ import annotations
+
+import logging
+import shlex
+from collections.abc import Awaitable
+from time import monotonic
+from typing import Final, TypeAlias
+
+from echomq.app.app import App
+from echomq.app.did_you_mean import nearest
+from echomq.app.execution.host import Host
+from echomq.app.execution.job_log import LogEntry
+from echomq.app.execution.job_run import Run
+from echomq.app.payload.encoding import Envelope
+from echomq.identity.errors import InvalidInputError
+from echomq.identity.text import cut
+from echomq.identity.times import utc_text
+from echomq.protocol.errors import WireError
+from echomq.protocol.replies import Claimed
+from echomq.protocol.verbs import memo
+from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.cancellation import CancelToken
+from echomq.runtime.consumer.stale_claims import not_begun
+from echomq.runtime.outcomes import Bury, Later, Outcome, OutsideHours
+from echomq.scheduling.hours_opening import opening_ms
+from echomq.scheduling.hours_text import hours_words
+
+log: Final = logging.getLogger("echomq.worker")
+
+SET_ASIDE: Final = Later(86_400_000)
+"""For a job of another app of the test. It is made due again when the drain ends."""
+
+Refusal: TypeAlias = Outcome | Awaitable[Outcome]
+"""The outcome of a job that does not start. It has to be awaited if it depends on the server."""
+
+
+class StartRules:
+    """Asked after the claim, and again after each wait: for a dependency, a job process or a batch."""
+
+    def __init__(self, mq: App, host: Host) -> None:
+        self._mq = mq
+        self._host = host
+
+    def check_time(self, run: Run, token: CancelToken | None) -> Refusal | None:
+        """Refuse a job that has expired or is outside its hours."""
+        refusal = self._check_expiry(run) or self._check_hours(run)
+        if refusal and isinstance(refusal, Bury | OutsideHours) and isinstance(token, ActiveJob) and token.run is None:
+            token.run = LogEntry(run.claimed, run.job, run.envelope)  # it is logged, but not counted as a run
+        return refusal
+
+    def check_turn(self, run: Run, token: CancelToken | None) -> Outcome | None:
+        """Give a stalled job a turn, or refuse it if none is free."""
+        if self._host.isolation is None or not isinstance(token, ActiveJob):
+            return None
+        return self._host.isolation.postponement(run.queue, token, run.job.name)
+
+    def check_again(self, run: Run, token: CancelToken | None) -> Outcome | None:
+        """Refuse a job whose time or lease has run out while it waited for a batch's call."""
+        if isinstance(token, ActiveJob) and token.lease_ends <= monotonic():
+            return not_begun(token)
+        refusal = self._check_expiry(run) or self._check_hours(run)
+        return refusal if isinstance(refusal, Outcome) else None
+
+    def _check_expiry(self, run: Run) -> Outcome | None:
+        expires_ms, clock = run.envelope.expires_ms, self._host.expiry_ms
+        if expires_ms is None or clock is None or clock(run.queue) <= expires_ms:
+            return None
+        return Bury(f"expired: it was not to start after {utc_text(expires_ms)}")
+
+    def _check_hours(self, run: Run) -> Refusal | None:
+        if not (hours := run.envelope.during or run.job.defaults.during) or self._host.hours_ms is None:
+            return None
+        if (ahead_ms := self._mq.ahead_ms()) is None:
+            return Later(0)  # a test is moving its clock
+        now_ms = self._host.hours_ms(run.queue) + ahead_ms
+        try:
+            opens_ms = opening_ms(hours, now_ms)
+        except InvalidInputError as error:
+            return self.postpone(run.queue, run.claimed, f"this worker cannot read its hours: {error}")
+        if opens_ms == now_ms:
+            return None
+        return OutsideHours(opens_ms - now_ms, hours=cut(hours_words(hours)), at_ms=opens_ms - ahead_ms)
+
+    def refuse_unknown(self, queue: str, claimed: Claimed, envelope: Envelope) -> Refusal:
+        """Refuse a job whose name the app does not know."""
+        if envelope.job in self._host.set_aside:
+            return SET_ASIDE
+        why = f"unknown job {cut(envelope.job)!r}; this worker knows: {nearest(envelope.job, self._mq.names)}"
+        why += "; if its module is missing, name it in EchoMQ(imports=[...]) or with --import"
+        if envelope.slot_ms is not None:
+            command = f"echomq schedules {shlex.quote(queue)}"
+            why += f"; a schedule creates it: `{command}` names it, and `{command} NAME --remove` ends it"
+        return self.postpone(queue, claimed, why)
+
+    def postpone(
+        self, queue: str, claimed: Claimed, why: str, *, name: str = "", level: int = logging.WARNING
+    ) -> Refusal:
+        """Leave a job to other workers, or mark it dead if it has waited too long. The keywords are for the log."""
+        unknown_jobs = self._host.unknown_jobs
+
+        def decide(last_run: int) -> Outcome:
+            if (wait_ms := unknown_jobs.wait_ms(claimed.id, claimed.attempts, last_run)) is None:
+                return Bury(why)
+            message = "%s: %s; again in %d ms, and dead in %g s unless a worker has run it by then"
+            log.log(level, message, f"{claimed.id} {name}".rstrip(), why, wait_ms, unknown_jobs.left_s(claimed.id))
+            return Later(wait_ms, yield_time=True)
+
+        async def ask_and_decide() -> Outcome:
+            """Before a job is given up, ask whether another worker has resumed it meanwhile."""
+            try:
+                return decide(await self._mq.arun(memo.last_run(queue, claimed.id)))
+            except WireError:
+                return decide(claimed.attempts)  # if in doubt, keep the job
+
+        return ask_and_decide() if unknown_jobs.is_over(claimed.id, claimed.attempts) else decide(0)

@@ -1,0 +1,145 @@
+"""How a worker stops: it stops claiming, gives its jobs the grace period, and hands back those that are left.
+
+For what happens to its process afterwards, see `process_owner.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from typing import Final
+
+from echomq.app.execution.host import Host
+from echomq.runtime.consumer.consumer import Consumer
+from echomq.runtime.consumer.stop_notice import StopNotice
+
+_FOREVER_MS: Final = 10 * 365 * 86_400_000
+
+
+class Stopping:
+    """Takes a worker's stop requests, and stops its consumers.
+
+    `hurry` is called, in any thread, when the worker is to stop at once and has no active jobs.
+    """
+
+    def __init__(self, grace_ms: int, hurry: Callable[[], None]) -> None:
+        self.grace_ms = grace_ms
+        self._hurry = hurry
+        self.requested = asyncio.Event()
+        self.at_once = asyncio.Event()
+        self.was_ever_requested = False
+        """Unlike `requested`, this is set even while the loop is blocked."""
+        self.may_exit = True
+        """True while no consumer is claiming or has active jobs."""
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._notice: StopNotice | None = None
+        self._consumers: Sequence[Consumer] = ()
+        self._host: Host
+        self._stop_tasks: list[asyncio.Future[None]] = []
+
+    @property
+    def takes_requests(self) -> bool:
+        """Whether the worker has begun to serve. Earlier requests are ignored."""
+        return self._loop is not None
+
+    # While the worker starts
+
+    def reset(self) -> None:
+        """Take requests from now on, for a worker that serves on the running loop."""
+        self.requested, self.at_once = asyncio.Event(), asyncio.Event()
+        self._loop = asyncio.get_running_loop()
+
+    def using(self, notice: StopNotice) -> closing[StopNotice]:
+        """Tell the server of a request through `notice`, until the returned block ends."""
+        self._notice = notice
+        return closing(notice)
+
+    def manage(self, consumers: Sequence[Consumer], host: Host) -> None:
+        """Take charge of stopping consumers that are about to start."""
+        self._consumers, self._host, self.may_exit = consumers, host, False
+
+    # Requests, from any thread
+
+    def stop(self) -> None:
+        """See `Worker.stop`."""
+        if self._loop is None:
+            return
+        if asyncio._get_running_loop() is self._loop:  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (its public twin raises)
+            self._request(at_once=self.requested.is_set())
+            self.note_request()
+        else:
+            with suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self.stop)
+                self.note_request()
+
+    def stop_soon(self, *, at_once: bool) -> bool:
+        """See `Worker.stop_soon`."""
+        if self._loop is None:
+            return False
+        try:
+            self._loop.call_soon_threadsafe(self._request, at_once)
+        except RuntimeError:  # the loop is closed
+            return False
+        self.note_request()
+        if at_once and self.may_exit:
+            self._hurry()  # a hook may be blocking the loop
+        return True
+
+    def note_request(self) -> None:
+        """Make sure that being killed from now on does not count against the active jobs."""
+        self.was_ever_requested = True
+        if self._notice is not None:
+            self._notice.start()
+
+    def limit_grace(self, grace_s: float) -> None:
+        """Shorten the grace period, before a request."""
+        self.grace_ms = int(min(self.grace_ms, grace_s * 1_000))
+
+    # On the loop
+
+    def _request(self, at_once: bool) -> None:
+        if not self.requested.is_set() and not self.may_exit:
+            self.stop_claiming()
+        self.requested.set()
+        if at_once:
+            self.at_once.set()
+            if self.may_exit:
+                self._hurry()
+
+    def stop_claiming(self) -> None:
+        """Tell the consumers now: `shut_down`, which starts the grace period, is several turns of the loop away."""
+        self._stop_tasks = self._stop_consumers(_FOREVER_MS)
+
+    async def shut_down(self, *, is_worn: bool) -> None:
+        """Stop the consumers and the job processes. A worn worker waits for its jobs until a stop is requested."""
+        # Not 0, which in a second stop leaves cancelled jobs no time to clean up.
+        grace_ms = _FOREVER_MS if is_worn and not self.requested.is_set() else max(self.grace_ms, 1)
+        stop_tasks = self._stop_consumers(grace_ms)
+        shortening = asyncio.ensure_future(self._shorten_grace(is_worn=is_worn))
+        try:
+            await asyncio.wait(stop_tasks)
+            shortening.cancel()
+            await asyncio.wait([shortening])
+            for task in stop_tasks:
+                task.result()
+            self.may_exit = True
+            if self.at_once.is_set():
+                self._hurry()
+        finally:
+            if self._host.pool is not None:
+                await self._host.pool.close(self.at_once)
+
+    async def _shorten_grace(self, *, is_worn: bool) -> None:
+        if is_worn:
+            await self.requested.wait()
+            self._stop_tasks = self._stop_consumers(self.grace_ms)
+        await self.at_once.wait()
+        if self._host.pool is not None:
+            # Kill the job processes before their jobs are handed back, so that no job overlaps with its next run.
+            self._host.pool.kill()
+        await asyncio.gather(*self._stop_consumers(0))
+
+    def _stop_consumers(self, grace_ms: int) -> list[asyncio.Future[None]]:
+        self._host.batches.hurry()
+        return [asyncio.ensure_future(consumer.stop(grace_ms)) for consumer in self._consumers]
