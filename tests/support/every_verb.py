@@ -275,6 +275,9 @@ FLAT: dict[str, Verb] = {
     "admit with a priority": lambda s: admission.admit(s.queue, s.mint(), b"p", priority=5),
     "own id": lambda s: admission.holder_of(s.queue, "o"),
     "admit now": lambda s: admission.admit(s.queue, s.mint(), b"p", dedup=admission.Dedup("k", window_ms=HOUR)),
+    "claim for batches": lambda s: _then(
+        enqueue(s, 3), lambda: lanes.with_default_weight(jobs.claim_many(s.queue, 2), 2)
+    ),
     "claim": lambda s: _then(enqueue(s, 3), lambda: jobs.claim_many(s.queue, 2)),
     "claim both": lambda s: _then((enqueue(s, 2), _two_lanes(s)), lambda: jobs.claim_many(s.queue, 3)),
     "claim from lanes": lambda s: _then(_two_lanes(s), lambda: jobs.claim(s.queue)),

@@ -15,6 +15,7 @@ from echomq import EchoMQ, Worker, flow, flows, jobs
 from echomq.errors import EnqueueManyError, InvalidInputError, ReplicationError
 from echomq.protocol.replies import Admission
 from echomq.protocol.verbs.jobs import complete_and_claim
+from echomq.protocol.verbs.lanes import with_default_weight
 from echomq.wire import aconnect, connect, replication
 from support.apps import burst
 from support.consumer_scene import until
@@ -60,7 +61,7 @@ def has(node: Node, queue: str, job_id: str | None) -> bool:
 
 
 DO_NOT_WAIT = {
-    "waits by a rule of its own": "claim",
+    "waits by a rule of its own": "claim claim_for_batches",
     "a script that waits follows in its queue": "cron_fire cron_fire_many repeat_fire",
     "the job's lease runs out instead": """delay end_delay extend extend_many low_level_lane_claim mark_lapse_cause
         memo_check put_off release renew_leases retry suspend""",
@@ -230,8 +231,10 @@ async def test_a_completion_counts_once_the_replicas_have_it(three: SentinelServ
     assert runs == [0, 1, 2, 3]
 
 
-def test_a_claim_waits_only_for_jobs_and_never_loses_them(three: SentinelServers, queue: str) -> None:
+@pytest.mark.parametrize("for_batches", [False, True])
+def test_a_claim_waits_only_for_jobs_and_never_loses_them(three: SentinelServers, queue: str, for_batches) -> None:
     primary, claim = three.primary, jobs.claim_many(queue, 1, lease_ms=300)
+    claim = with_default_weight(claim, 5) if for_batches else claim
     with connect(three.url + PATIENT, replicas=2, patience=30) as conn:
         conn.admit(queue, job_id := conn.mint(), b"")
         with frozen(three.nodes[1]):

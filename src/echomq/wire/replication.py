@@ -43,6 +43,9 @@ REMEMBER_IDS_MS: Final = 120_000
 _REPEATED_BY_WORKERS: Final = frozenset({"complete", "complete_many", "flow_deliver", "enqueue_owed_callback"})
 """These get one `WAIT` only, because a worker's other calls wait behind them."""
 
+_CLAIMS: Final = frozenset({"claim", "claim_for_batches"})
+"""These wait only if they have found jobs."""
+
 _SENT_IN_PARTS: Final = frozenset({"flow_upload", "flow_backup_store"})
 """Their second and third arguments are a part's number and the number of parts. Only the last part waits."""
 
@@ -141,7 +144,7 @@ class ReplicatedPipeline(Pipeline[S]):
             key = replicated_beside(entry.call.keys[0])
             self._write = self._append(raw("EVAL", _WRITE, 1, key), entry)
             data += self._write.packed
-        claims = (each for each in (*self._held, *self.sent) if _name(each) == "claim")
+        claims = (each for each in (*self._held, *self.sent) if _name(each) in _CLAIMS)
         seconds = min(_WAIT_S, (entry.timeout or self._options.call_timeout) / 2, *map(self._limit_s, claims))
         self._wait = self._append(raw("WAIT", self._options.replicas, max(1, int(seconds * 1_000))), entry)
         self._wait_began, self.full = time.monotonic(), True
@@ -174,7 +177,7 @@ class ReplicatedPipeline(Pipeline[S]):
     def _limit_s(self, entry: PendingCall[S]) -> float:
         if _name(entry) in _REPEATED_BY_WORKERS:
             return 0.0
-        seconds = int(entry.call.args[0]) / 3_000 if _name(entry) == "claim" else self._options.replica_wait_s
+        seconds = int(entry.call.args[0]) / 3_000 if _name(entry) in _CLAIMS else self._options.replica_wait_s
         return min(seconds, self._options.own_limit_s(entry.timeout))
 
     def _on_write(self, answer: Answer) -> None:
@@ -197,7 +200,7 @@ class ReplicatedPipeline(Pipeline[S]):
             self.broken = f"it cannot wait for its replicas: {answer!s}"
             return []
         self._overdue = answer
-        claims = [entry for entry in self._held if _name(entry) == "claim" and self._is_over(entry, answer)]
+        claims = [entry for entry in self._held if _name(entry) in _CLAIMS and self._is_over(entry, answer)]
         for entry in claims:
             if isinstance(answer, int) and entry.call.decode is claims_of:
                 entry.call = replace(entry.call, decode=_unconfirmed)
@@ -213,7 +216,7 @@ class ReplicatedPipeline(Pipeline[S]):
         outage.record_failure(self._wait_began)
         out_of_patience = outage.lasted_s() >= self._options.replica_wait_s
         for entry in tuple(self._held):
-            if _name(entry) != "claim" and (out_of_patience or self._is_over(entry, answer)):
+            if _name(entry) not in _CLAIMS and (out_of_patience or self._is_over(entry, answer)):
                 del self._held[entry]
                 self.refused.append((entry, self._error(entry.call, answer)))
 
@@ -239,7 +242,7 @@ def _is_replicated(entry: PendingCall[S]) -> bool:
 
 
 def _must_wait(entry: PendingCall[S], answer: Answer) -> bool:
-    if _name(entry) != "claim":
+    if _name(entry) not in _CLAIMS:
         return _is_replicated(entry) and not isinstance(answer, ErrorReply)
     claims = outcome(replace(entry.call, decode=claims_of), answer)
     return isinstance(claims, Claims) and bool(claims.jobs)

@@ -152,6 +152,14 @@ async def test_jobs_share_a_call_if_their_other_arguments_are_equal(server: Serv
     assert sorted(double.calls) == [[0, 1, 2, 3], [4], [5], [6, 7], [8]]
 
 
+@pytest.mark.parametrize("size", [5, 60], ids=["a turn in one claim", "a turn in several claims"])
+def test_with_lane_by_a_backlog_in_many_lanes_fills_the_calls(mq: EchoMQ, unhurried, size: int) -> None:
+    double = Doubler(mq, size=size, lane_by="tag")
+    mq.enqueue_many(double.job.s(lane, lane) for _ in range(2 * size) for lane in range(6))
+    burst(mq)
+    assert double.calls == [[lane] * size for lane in range(6)] * 2
+
+
 async def test_many_keys_do_not_wait_when_no_more_jobs_can_come(mq: EchoMQ, working) -> None:
     double = Doubler(mq, size=2)
     sent = await mq.aenqueue_many(double.job.s(each, each) for each in range(6))
@@ -654,7 +662,10 @@ async def test_a_strict_order_holds_back_the_later_queue(mq: EchoMQ, working, qu
 
 async def test_on_a_cluster(cluster: ClusterServers, queue: str) -> None:
     async with EchoMQ(cluster.url, default_queue=queue, max_attempts=1) as mq:
-        double, same = Doubler(mq, size=4), mq.job(name="same", queue=f"{queue}-other")(lambda value: value)
+        double, same = (
+            Doubler(mq, size=4, lane_by="tag"),
+            mq.job(name="same", queue=f"{queue}-other")(lambda value: value),
+        )
         (bad,) = await double.asend([-1])
         total = await chord([double.job.s(each) for each in range(3)], same.s(results())).aenqueue()
         serving = asyncio.ensure_future((worker := Worker(mq)).serve())

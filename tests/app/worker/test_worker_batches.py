@@ -43,6 +43,10 @@ options = dict(queue=os.environ["QUEUE"], size=4, wait=3600, max_attempts=1)
 mq.batch(name="apart", process=True, **options)(answers)
 mq.batch(name="plain", **options)(answers)
 
+@mq.batch(name="divide", process=True, **options)
+def divide(rows: list[dict[str, int]]):
+    return [100 // row.pop("price") for row in rows]
+
 @mq.on_shutdown
 def goodbye() -> None:
     note("hook", 0)
@@ -88,6 +92,13 @@ def test_a_job_process_calls_in_its_main_thread_and_halves_a_call_that_raises(mq
     wait_until(lambda: sent[3].state() == "dead")
     error = sent[3].info().error
     assert ("KeyError: 'poison'" in error, "in answers" in error, "batch_calls" in error) == (True, True, False)
+
+
+@pytest.mark.slow
+def test_the_halves_in_a_job_process_get_their_items_as_they_were_sent(mq, start) -> None:
+    sent = send(mq, "divide", [{"price": price} for price in (5, 5, 5, 0)])
+    start()
+    assert [job.get(60) for job in sent[:3]] == [20] * 3
 
 
 @pytest.mark.chaos

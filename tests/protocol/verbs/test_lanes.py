@@ -16,6 +16,7 @@ from echomq.protocol.errors import InvalidInputError, KindError
 from echomq.protocol.replies import Admission, Idle, State
 from echomq.protocol.verbs import admin, admission, jobs, lanes, metrics
 from support.call_runner import PAST, Scene, with_args
+from support.job_scenes import enqueue
 
 A, B, C = (lanes.lane_id(name) for name in "abc")
 HOUR = 3_600_000
@@ -212,6 +213,20 @@ def test_a_weighted_turn_stops_at_the_queues_ceiling_and_rate(scene: Scene) -> N
     assert scene.run(lanes.claim_weighted(scene.queue)).idle is Idle.RATE
     scene.run(admin.pause_queue(scene.queue))
     assert scene.run(lanes.claim_weighted(scene.queue)).idle is Idle.PAUSED
+
+
+def test_a_default_weight_spans_claims_and_yields_to_a_lanes_own(scene: Scene) -> None:
+    a, b = fill(scene, A, 6), fill(scene, B, 2)
+    scene.run(lanes.weight(scene.queue, B, 1))
+    call = lanes.with_default_weight(jobs.claim_many(scene.queue, 2), 3)
+    assert [job.id for _ in range(4) for job in scene.run(call).jobs] == [*a[:3], b[0], *a[3:], b[1]]
+
+
+def test_a_default_weight_gives_flat_jobs_as_long_a_turn_as_a_lane(scene: Scene) -> None:
+    fill(scene, A, 6)
+    enqueue(scene, 6)
+    claims = scene.run(lanes.with_default_weight(jobs.claim_many(scene.queue, 11), 3))
+    assert [job.group for job in claims.jobs] == [None] * 3 + [A] * 3 + [None] * 3 + [A] * 2
 
 
 # Pause, limit, weight

@@ -15,8 +15,8 @@ from echomq.errors import JobFailed
 from support.chaos.app import BACKOFF, journal, mq
 from support.chaos.count import BATCH_SIZE
 
-Item = tuple[str, str, str]
-"""Its send, the language that it was sent with, and its fate."""
+Item = list[str]
+"""Its send, the language that it was sent with, and its fate. Every call appends to it."""
 
 _FATES = {"works": 50, "is refused": 12, "raises": 12, "hangs": 14, "crashes": 12}
 """Of one item in each send. The others work."""
@@ -26,8 +26,13 @@ _OPTIONS = {"size": BATCH_SIZE, "wait": 0.2, "backoff": BACKOFF}
 
 
 @contextmanager
-def _call(items: list[Item], language: str) -> Iterator[tuple[float, list[str | RuntimeError]]]:
+def _call(given: list[Item], language: str) -> Iterator[tuple[float, list[str | RuntimeError]]]:
     """A call. Yields how long it works, and what it returns."""
+    items = [item[:3] for item in given]
+    for item in given:
+        if item[3:]:
+            journal.write("changed item", item=item)
+        item.append("changed by an earlier call")
     members = list(zip(current_jobs(), items, strict=True))
     journal.write("called", language=language, languages=[sent_with for _, sent_with, _ in items])
     for job, (send, _, fate) in members:
@@ -56,7 +61,7 @@ threaded_batch = mq.batch(name="threaded batch", queue="batches", **_OPTIONS)(_t
 process_batch = mq.batch(name="process batch", queue="batches-apart", process=True, **_OPTIONS)(_translate)
 
 
-@mq.batch(queue="batches", calls=2, **_OPTIONS)
+@mq.batch(queue="batches", calls=2, lane_by="language", **_OPTIONS)
 async def async_batch(items: list[Item], language: str) -> list[str | RuntimeError]:
     with _call(items, language) as (seconds, answers):
         await asyncio.sleep(seconds)  # its work
@@ -74,7 +79,7 @@ def items(send: str, dice: random.Random, *, healed: bool) -> list[Any]:
     fates = [fate] + ["works"] * dice.randint(1, 3 * BATCH_SIZE)
     dice.shuffle(fates)
     languages = dice.choices(["en", "fr"], k=len(fates))
-    return [job.s((f"{send}/{n}", languages[n], each), languages[n]) for n, each in enumerate(fates)]
+    return [job.s([f"{send}/{n}", languages[n], each], languages[n]) for n, each in enumerate(fates)]
 
 
 def collect(jobs: list[Job[str]]) -> None:

@@ -215,6 +215,7 @@ def _of_batches(events: Sequence[Event]) -> dict[str, list[str]]:
             for each in _of(events, "answered")
             if not is_own(items.get(each["id"]), each["answer"])
         ],
+        "changed item": [str(event["item"]) for event in _of(events, "changed item")],
         "call above its size": [f"{len(sent)} items" for _, sent in calls if len(sent) > BATCH_SIZE],
         "mixed call": [f"{sent} in a call for {language}" for language, sent in calls if set(sent) != {language}],
     }

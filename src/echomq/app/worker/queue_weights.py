@@ -91,6 +91,12 @@ def batch_rooms(mq: App, queues: Iterable[str]) -> dict[str, int]:
     return {queue: min(rooms[queue], MAX_CONCURRENCY) for queue in queues if queue in rooms}
 
 
+def default_lane_weight(mq: App, queue: str) -> int:
+    """Return how many jobs a lane gets per turn in `queue`: the largest `size` of a batch function with `lane_by`."""
+    options = [job.defaults for job in mq.jobs.values() if job.queue == queue and job.defaults.sends.lane_by]
+    return max((defaults.batching.size for defaults in options if defaults.batching is not None), default=1)
+
+
 def reserved_slots(concurrency: int, queues: int) -> ReservedSlots | None:
     """Return what keeps slots free of long jobs, or None if there are none to keep."""
     if queues <= 1:

@@ -31,6 +31,7 @@ _ADMIT = (
 _ALLOWED_WHEN_FULL = (
     *(
         "claim",
+        "claim_for_batches",
         "low_level_lane_claim",
         "complete",
         "complete_many",

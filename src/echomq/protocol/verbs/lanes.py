@@ -49,6 +49,7 @@ __all__ = [
 
 _ADMIT = script("admit")
 _CLAIM = script("low_level_lane_claim")
+_CLAIM_FOR_BATCHES = script("claim_for_batches")
 _PAUSE = script("lane_pause")
 _PAUSE_FOR = script("lane_pause_for")
 _END_WAIT = script("lane_end_wait")
@@ -91,6 +92,12 @@ def claim_weighted(queue: str, *, lease_ms: int = LEASE_MS) -> Call[Claims]:
     k = keys(queue)
     args = (k.base, span("lease_ms", lease_ms, least=1), "weighted")
     return Call("weighted claim", (k.ring, k.active), args, claims_of, _CLAIM, subject=queue)
+
+
+def with_default_weight(claim_many: Call[Claims], weight: int) -> Call[Claims]:
+    """Return a `jobs.claim_many` in which the flat jobs, and each lane without a weight, get `weight` jobs per turn."""
+    args = (*claim_many.args, integer("weight", weight, least=1))
+    return Call("claim", claim_many.keys, args, claims_of, _CLAIM_FOR_BATCHES, subject=claim_many.subject)
 
 
 def pause(queue: str, group: str, *, name: str | None = None) -> Call[None]:

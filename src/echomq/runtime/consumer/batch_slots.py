@@ -37,8 +37,12 @@ class _InLine:
 class BatchSlots(SharedConcurrency):
     """Lets one consumer have `room` jobs, unless the calls that `timed_out` counts have made the worker stuck."""
 
-    def __init__(self, worker: SharedConcurrency, room: int, timed_out: TimedOutThreads, *, strict: bool) -> None:
+    def __init__(
+        self, worker: SharedConcurrency, room: int, timed_out: TimedOutThreads, *, strict: bool, lane_weight: int
+    ) -> None:
         super().__init__(room, strict=strict)
+        self.lane_weight = lane_weight
+        """How many jobs a lane without a weight gets per turn."""
         self.worker = worker
         self._timed_out = timed_out
         self._in_line: Sharer

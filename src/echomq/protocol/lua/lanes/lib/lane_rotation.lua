@@ -85,12 +85,12 @@ end
 local function one() return 1 end
 
 -- Scripts are not rolled back, so jobs taken before a failure are still leased and returned.
-local function serve_in_rotation(want, ring_length)
+local function serve_in_rotation(want, ring_length, default_weight)
   lanes = ring_length
   expect_jobs(math.min(want, lanes, 1000))
   local turn = tonumber(best_effort('GET', base .. 'turn') or nil) or 0
   read_settings()
-  if has_weights then
+  if has_weights or default_weight > 1 then
     -- Included here so that a queue without weights does not create these functions.
     -- @include weighted_turns
     weighted = weighted_turns
@@ -108,7 +108,7 @@ local function serve_in_rotation(want, ring_length)
     else
       local before = taken
       if not no_flat then
-        from_flat(1)
+        from_flat(math.min(default_weight, want - taken))
         no_flat, lanes = taken == before, redis.call('LLEN', ring)
       end
       if taken > before then

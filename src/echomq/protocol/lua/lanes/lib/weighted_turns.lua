@@ -6,7 +6,7 @@ local owed_lane, owed = string.match(best_effort('GETDEL', base .. 'turn:lane') 
 owed = tonumber(owed) or 0
 
 -- Call when a lane has had its first job and is still open.
-function weighted_turns.begin(group) owed_lane, owed = group, weight_of(group) - 1 end
+function weighted_turns.begin(group) owed_lane, owed = group, weight_of(group, default_weight) - 1 end
 
 -- Take up to n jobs that a lane is owed. Returns false if none is.
 function weighted_turns.continue(n)

@@ -15,19 +15,19 @@ local function parse_claim_args(verb)
   if not wanted or wanted < 1 then return redis.error_reply('ERR ' .. verb .. ' n must be a positive integer') end
 end
 
-local function serve(want)
+local function serve(want, default_weight)
   local length = redis.call('LLEN', base .. 'ring')
   if length == 0 then return from_flat(want) end
   -- Included here so that a queue without lanes does not create these functions.
   -- @include lane_rotation
-  serve_in_rotation(want, length)
+  serve_in_rotation(want, length, default_weight)
 end
 
-local function claim_jobs()
+local function claim_jobs(default_weight)
   local want, why = allowed_claims(wanted)
   if want > 0 then
     check_claim_types()
-    local served, failure = pcall(serve, want)
+    local served, failure = pcall(serve, want, default_weight or 1)
     if not served then rare_paths().add_all_pending(pending, popped, at + 1) end
     put_back()
     if not served and taken == 0 then return caught_error(failure) end
