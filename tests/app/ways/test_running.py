@@ -8,6 +8,7 @@ in `EXPECTED`, so none of this may change anything, except as `expected_of` expl
 from __future__ import annotations
 
 import asyncio
+import gc
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from itertools import product
@@ -173,6 +174,7 @@ async def run(mq, host, cells, folder):
         for cell in too_early:
             cell.timeout_ms *= 2
         await run(mq, host, too_early, folder)
+        gc.collect()  # Python warns of the coroutines that never started, which must not happen in a later test
 
 
 async def run_and_stop(mq, cells, folder):
@@ -226,6 +228,7 @@ def patient_with_cleanups(monkeypatch):
     monkeypatch.setattr("echomq.runtime.consumer.shutdown.CANCEL_S", 60)
 
 
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 @pytest.mark.parametrize("has_middleware", [False, True], ids=["no middleware", "middleware"])
 @pytest.mark.parametrize("host", HOSTS)
 @pytest.mark.parametrize("place", ["here", pytest.param("in a job process", marks=pytest.mark.slow)])

@@ -90,13 +90,22 @@ def _missing(needs: Needs, values: Values, created: Created, arguments: dict[str
 
 async def _enter_in_thread(manager: Any, stack: AsyncExitStack, side_threads: SideThreads) -> object:
     """Let a task use a blocking context manager, by entering and leaving it in a thread."""
+    handover = Future[None]()  # decides who leaves the manager if the task is cancelled while the thread enters it
+
+    def enter() -> object:
+        value = manager.__enter__()
+        if not handover.set_running_or_notify_cancel():
+            manager.__exit__(asyncio.CancelledError, asyncio.CancelledError(), None)
+        return value
 
     async def leave(*exception: object) -> bool:
         return bool(await side_threads.run(partial(manager.__exit__, *exception)))
 
-    value = await side_threads.run(manager.__enter__)
-    stack.push_async_exit(leave)
-    return value
+    try:
+        return await side_threads.run(enter)
+    finally:
+        if not handover.cancel():
+            stack.push_async_exit(leave)
 
 
 class LoopManager:
