@@ -45,7 +45,9 @@ class StopNotice:
 
     def _run(self) -> None:
         # Go on until the end: the server may be away, and a claim may still be under way.
-        while not self._closed.is_set():
+        is_last = False
+        while not is_last:
+            is_last = self._closed.is_set()  # once more after `close`, for jobs that are held until the process ends
             try:
                 self._write()
             except (EchoMQError, OSError) as error:
