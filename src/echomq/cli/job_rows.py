@@ -36,6 +36,8 @@ def show(
         return
     if listed:
         headings = ["queue"] * (queue is None) + [*headings] + ["payload"] * payload
+        if any(info.slot for _, info in listed):
+            headings.insert(headings.index("name") + 1, "slot")
         rows = [[cells[name] for name in headings] for cells in (_cells(*each) for each in listed)]
         output.table(headings, rows, spare=(">attempts", ">failures", ">stalled", *[">age"] * ("died" in headings)))
     output.line(summary)
@@ -47,6 +49,7 @@ def _cells(job: JobView, info: JobInfo) -> dict[str, str]:
         "id": job.id,
         "name": info.name or "-",
         "state": "no row" if job.state is State.ABSENT else state_word(job),
+        "slot": utc_text(job.slot_ms),
         "died": utc_text(job.died_ms),
         "completed": utc_text(job.finished_ms),
         ">took": format_duration(job.finished_ms and job.started_ms and job.finished_ms - job.started_ms),

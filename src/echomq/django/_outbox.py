@@ -25,7 +25,15 @@ from echomq.app.times import Seconds
 from echomq.django._app import ALIAS, OPTIONS, mq
 from echomq.django._settings import misconfigured
 from echomq.identity.errors import InvalidInputError
-from echomq.integrations.outbox_relay import SCHEMA_OF_TABLE, Relay, Table, check_database, forget_before, once_key
+from echomq.integrations.outbox_relay import (
+    BYTE_ORDER,
+    SCHEMA_OF_TABLE,
+    Relay,
+    Table,
+    check_database,
+    forget_before,
+    once_key,
+)
 
 R = TypeVar("R")
 
@@ -48,6 +56,13 @@ class _Rows(Table):
     def ids_after(self, job_id: str, limit: int) -> Sequence[str]:
         with connections[DEFAULT_DB_ALIAS].cursor() as cursor:
             cursor.execute("SELECT id FROM echomq_outbox WHERE id > %s ORDER BY id LIMIT %s", [job_id, limit])
+            return [found for (found,) in cursor.fetchall()]
+
+    def oldest_ids(self, limit: int) -> Sequence[str]:
+        db = connections[DEFAULT_DB_ALIAS]
+        query = f'SELECT id FROM echomq_outbox ORDER BY id COLLATE "{BYTE_ORDER[db.vendor]}" LIMIT %s'  # noqa: S608
+        with db.cursor() as cursor:
+            cursor.execute(query, [limit])
             return [found for (found,) in cursor.fetchall()]
 
     def read(self, ids: Sequence[str]) -> dict[str, str]:

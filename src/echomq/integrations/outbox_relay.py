@@ -1,6 +1,7 @@
 """Moves jobs from an outbox's table to the server, whichever library reaches the database (protocol §14).
 
 It reads, sends and deletes without locks. Several processes may send one row: the server takes its id once.
+Each of them sends the rows of an ordered lane oldest first, so those arrive in order whoever sends them.
 """
 
 from __future__ import annotations
@@ -8,17 +9,18 @@ from __future__ import annotations
 import logging
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from datetime import datetime, timedelta
-from typing import Final, TypeVar
+from typing import Final, TypeAlias, TypeVar
 
 from msgspec.structs import replace
 
 from echomq.app.app import App
 from echomq.app.client.job_handle import Job
 from echomq.app.client.planned import Send
-from echomq.app.client.sending import Chunk, Sent, send_batches
+from echomq.app.client.send_order import Lanes, ordered_lanes
+from echomq.app.client.sending import Answer, Chunk, Sent, send_batches
 from echomq.app.client.stored_call import load_call, store_call
 from echomq.app.jobs.flow_tree import CallOrFlow, as_one
 from echomq.app.times import Seconds, nonnegative_ms
@@ -36,8 +38,15 @@ SCHEMA_OF_TABLE: Final = (
     "(pg_identify_object_as_address('pg_class'::regclass, 'echomq_outbox'::regclass, 0)).object_names[1]"
 )
 """Where PostgreSQL's search_path finds the table. An INSERT can return this, which saves a round trip."""
+BYTE_ORDER: Final = {"postgresql": "C", "sqlite": "BINARY"}
+"""For each supported database, the collation that sorts ids by age."""
 _REMIND_S: Final = 60.0
-_DATABASES: Final = ("postgresql", "sqlite")
+_IDS_PER_SORT: Final = 20_000
+_IDS_PER_COMMIT: Final = 1_000
+"""A commit does not look for older rows in a larger backlog."""
+
+Calls: TypeAlias = dict[str, tuple[Send, bytes]]
+"""The job and the payload of each row by its id, oldest first."""
 
 
 class Table(ABC):
@@ -46,6 +55,10 @@ class Table(ABC):
     @abstractmethod
     def ids_after(self, job_id: str, limit: int) -> Sequence[str]:
         """Return the next ids, in the database's own order."""
+
+    @abstractmethod
+    def oldest_ids(self, limit: int) -> Sequence[str]:
+        """Return the first ids in `BYTE_ORDER`. The table's index may not have that order, so this can be slow."""
 
     @abstractmethod
     def read(self, ids: Sequence[str]) -> dict[str, str]:
@@ -87,10 +100,24 @@ class Relay:
         count, last = 0, ""
         # Every pass starts over: rows appear in the order of their commits, not of their ids.
         while ids := table.ids_after(last, BATCH_SIZE):
-            count, last = count + self._send(table, ids), ids[-1]
+            calls = self._load(table.read(ids))
+            if _lanes_of(calls):
+                return count + self._flush_in_order(table)
+            count, last = count + self._send(table, calls), ids[-1]
             if len(ids) < BATCH_SIZE:  # or busy senders could keep it going for ever
                 break
         return count
+
+    def _flush_in_order(self, table: Table) -> int:
+        """Every query starts over, because one that went on could find a row without an earlier commit's."""
+        count, tried = 0, set[str]()
+        while True:
+            oldest = table.oldest_ids(_IDS_PER_SORT + len(self._refused))
+            ids, tried = [job_id for job_id in oldest if job_id not in tried], set(oldest)
+            for page in _pages(ids):
+                count += self._send(table, self._load(table.read(page)))
+            if len(ids) < BATCH_SIZE:
+                return count
 
     def sweep(self, table: Table) -> None:
         """Flush for a worker, which goes on whatever happens."""
@@ -101,32 +128,60 @@ class Relay:
         """Send what an ended transaction has added. The table knows what was rolled back, also by a savepoint."""
         # In eager mode an error is a job's, which the test has asked for.
         with nullcontext() if self._mq.backend.eager else self._logging_errors():
-            for start in range(0, len(ids), BATCH_SIZE):
-                self._send(table, ids[start : start + BATCH_SIZE])
+            ordered: Calls = {}
+            for page in _pages(ids):
+                calls = self._load(table.read(page))
+                # A test's database may be the real one, whose older rows it must not take.
+                if self._mq.backend.test is None and self._mq.backend.eager is None:
+                    ordered |= {job_id: calls.pop(job_id) for job_id in list(calls) if ordered_lanes(calls[job_id][0])}
+                self._send(table, calls)
+            if ordered and self._send_older(table, ordered):
+                for page in _pages(sorted(ordered)):
+                    self._send(table, {job_id: ordered[job_id] for job_id in page})
 
-    def _send(self, table: Table, ids: Sequence[str]) -> int:
-        mq, calls = self._mq, self._load(table.read(ids))
-        if not calls:
-            return 0
-        if mq.backend.eager:  # sending runs the job, which may raise
+    def _send_older(self, table: Table, own: Calls) -> bool:
+        """Send at most one page of the rows that must go before a commit's own. Return whether none is left."""
+        limit, newest = _IDS_PER_COMMIT + len(own) + len(self._refused), max(own)
+        if len(ids := table.ids_after("", limit)) == limit:
+            return False
+        older = sorted(each for each in ids if each < newest and each not in own and each not in self._refused)
+        calls, is_all = self._load(table.read(older[:BATCH_SIZE]) if older else {}), len(older) <= BATCH_SIZE
+        # A few rows of other lanes are usually those that other commits are sending right now.
+        if not is_all or _lanes_of(calls) & _lanes_of(own):
+            self._send(table, calls)
+        return is_all
+
+    def _send(self, table: Table, calls: Calls) -> int:
+        if self._mq.backend.eager:  # sending runs the job, which may raise
             for job_id, (job, payload) in calls.items():
                 table.delete([job_id])
-                table.send(mq, [([job], [payload])], lambda _: None)
+                table.send(self._mq, [([job], [payload])], lambda _: None)
             return len(calls)
-        batches: list[Sent] = []
-        table.send(mq, [([job for job, _ in calls.values()], [each for _, each in calls.values()])], batches.append)
-        answers = zip(calls, (answer for _, _, part in batches for answer in part), strict=True)
-        errors = {job_id: answer for job_id, answer in answers if isinstance(answer, EchoMQError)}
-        if sent := [job_id for job_id in calls if job_id not in errors]:
+        sent: list[str] = []
+        outages: dict[str, EchoMQError] = {}
+        while ready := {job_id: calls[job_id] for job_id in _first_in_their_lanes(calls) if job_id not in outages}:
+            for job_id, answer in zip(ready, self._answers(table, ready), strict=True):
+                if not isinstance(answer, EchoMQError):
+                    sent.append(job_id)
+                elif isinstance(answer, WireError | ServerFullError) or is_outage(answer):  # no fault of this row
+                    outages[job_id] = answer
+                else:
+                    self._log_refusal(job_id, answer)
+            calls = {job_id: call for job_id, call in calls.items() if job_id not in ready or job_id in outages}
+        if sent:
             table.delete(sent)
-        for job_id, error in errors.items():
-            if isinstance(error, WireError | ServerFullError) or is_outage(error):  # no fault of this row
-                raise error
-            self._log_refusal(job_id, error)
+        if outages:
+            raise next(iter(outages.values()))
         return len(sent)
 
-    def _load(self, rows: dict[str, str]) -> dict[str, tuple[Send, bytes]]:
-        calls: dict[str, tuple[Send, bytes]] = {}
+    def _answers(self, table: Table, calls: Calls) -> list[Answer]:
+        batches: list[Sent] = []
+        chunk = [job for job, _ in calls.values()], [payload for _, payload in calls.values()]
+        table.send(self._mq, [chunk], batches.append)
+        return [answer for _, _, answers in batches for answer in answers]
+
+    def _load(self, rows: dict[str, str]) -> Calls:
+        calls: Calls = {}
         for job_id, text in sorted(rows.items()):
             try:
                 job, payload = load_call(text)
@@ -154,6 +209,23 @@ class Relay:
                 log.warning("the outbox cannot be emptied now, and workers will try again: %s", _line(error))
 
 
+def _pages(ids: Sequence[str]) -> Iterator[Sequence[str]]:
+    return (ids[start : start + BATCH_SIZE] for start in range(0, len(ids), BATCH_SIZE))
+
+
+def _lanes_of(calls: Calls) -> Lanes:
+    return {lane for job, _ in calls.values() for lane in ordered_lanes(job)}
+
+
+def _first_in_their_lanes(calls: Calls) -> Iterator[str]:
+    """Yield the rows that may share a round trip. A server that is full may refuse one of them and take the next."""
+    seen: Lanes = set()
+    for job_id, (job, _) in calls.items():
+        if seen.isdisjoint(lanes := ordered_lanes(job)):
+            yield job_id
+        seen |= lanes
+
+
 def _line(error: Exception) -> str:
     """A database's error goes on with the statement."""
     return cut(f"{type(error).__name__}: {error}".partition("\n")[0], 500)
@@ -161,7 +233,7 @@ def _line(error: Exception) -> str:
 
 def check_database(kind: str) -> None:
     """Refuse a database that the outbox was not made for."""
-    if kind not in _DATABASES:
+    if kind not in BYTE_ORDER:
         raise InvalidInputError(f"the outbox works with PostgreSQL and SQLite, not with {kind}")
 
 

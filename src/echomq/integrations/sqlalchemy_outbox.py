@@ -25,7 +25,15 @@ from echomq.app.jobs.flow_tree import CallOrFlow
 from echomq.app.jobs.session_writes import await_in_greenlet
 from echomq.app.times import Seconds
 from echomq.identity.errors import InvalidInputError
-from echomq.integrations.outbox_relay import SCHEMA_OF_TABLE, Relay, Table, check_database, forget_before, once_key
+from echomq.integrations.outbox_relay import (
+    BYTE_ORDER,
+    SCHEMA_OF_TABLE,
+    Relay,
+    Table,
+    check_database,
+    forget_before,
+    once_key,
+)
 from echomq.integrations.sqlalchemy_connections import (
     Bind,
     autocommits,
@@ -246,11 +254,18 @@ class _Rows(Table):
             return result.all() if result.returns_rows else ()
 
     def ids_after(self, job_id: str, limit: int) -> Sequence[str]:
+        ids = _OUTBOX.c.id
+        return self._listed(sa.select(ids).where(ids > job_id).order_by(ids).limit(limit))
+
+    def oldest_ids(self, limit: int) -> Sequence[str]:
+        ids = _OUTBOX.c.id
+        return self._listed(sa.select(ids).order_by(ids.collate(BYTE_ORDER[self._bind.dialect.name])).limit(limit))
+
+    def _listed(self, query: sa.Executable) -> Sequence[str]:
         if shares_open_transaction(self._bind.engine.pool):
             self._relay.warn(_SHARED_CONNECTION)
             return ()
-        ids = _OUTBOX.c.id
-        return [row.id for row in self._execute(sa.select(ids).where(ids > job_id).order_by(ids).limit(limit))]
+        return [row.id for row in self._execute(query)]
 
     def read(self, ids: Sequence[str]) -> dict[str, str]:
         return {row.id: row.call for row in self._execute(_OUTBOX.select().where(_OUTBOX.c.id.in_(ids)))}

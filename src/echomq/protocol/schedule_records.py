@@ -167,6 +167,8 @@ class ScheduleHistory:
     """Whether it fires nothing because it has been succeeded, or waits to succeed another."""
     earlier_ids: tuple[str, ...] = field(default=(), compare=False)
     """Up to four occurrences before `last_id`, the newest first."""
+    first_interval: tuple[int, int] | None = field(default=None, compare=False)
+    """After a change of times: where the old times' intervals ended, and the first slot of the new ones."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -313,6 +315,7 @@ def history_of(fields: dict[bytes, bytes]) -> ScheduleHistory:
         ran_ahead=record.pairs("ran_ahead"),
         resting=b"resting" in fields and b"owner" not in fields and slot_ms is None,
         earlier_ids=tuple(record.text("earlier_ids").split()),
+        first_interval=max(record.pairs("first_interval"), default=None),
     )
 
 

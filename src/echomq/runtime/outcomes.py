@@ -35,6 +35,10 @@ class Done(Record, Outcome, frozen=True):
             milliseconds("Done result_ttl_ms", ttl_ms)
 
 
+class Forwarded(Done, frozen=True):
+    """The job is a callback that was only sent on to its own queue, so it spends no rate here."""
+
+
 @dataclass(frozen=True, slots=True)
 class Retry(Outcome):
     """The attempt failed. `delay_ms` and `max_attempts` override the consumer's settings.
@@ -94,6 +98,13 @@ class OutsideHours(Later):
 
     hours: str = ""
     at_ms: int = 0
+    has_started: bool = False
+    """They closed between two calls of a halved batch. Otherwise the job spends no rate."""
+
+
+@dataclass(frozen=True, slots=True)
+class NotForwarded(Later):
+    """The job is a callback that its own queue does not take now. It spends no rate here."""
 
 
 @dataclass(frozen=True, slots=True)

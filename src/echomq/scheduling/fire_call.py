@@ -11,9 +11,10 @@ from echomq.protocol.schedule_records import ScheduleDefinition, ScheduleRecord
 from echomq.protocol.schedule_store import ScheduleStore
 from echomq.protocol.validation import MAX_MS
 from echomq.protocol.verbs.cron import CronFired, Occurrence
+from echomq.scheduling.intervals import slot_before
 from echomq.scheduling.missed_runs import DueRun, due_run, schedule_times
 from echomq.scheduling.occurrence_payload import payload_for_slot
-from echomq.scheduling.outdated_slots import current_slot, slot_before, stored_slot, utc_offset_ms
+from echomq.scheduling.outdated_slots import current_slot, stored_slot, utc_offset_ms
 
 _SLOTS_PER_CALL: Final = 25
 

@@ -19,6 +19,7 @@ from echomq.scheduling.wall_clock import DAY
 _HOUR: Final = 3_600
 _DASHES: Final = re.compile("[\u2010-\u2015\u2212]")
 _SPAN: Final = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])-([01]?[0-9]|2[0-3]|24(?=:00)):([0-5][0-9])")
+_DAY_NAMES: Final = {name[:2]: name for name in ("mon", "tue", "wed", "thu", "fri", "sat", "sun")}
 
 
 def stored_hours(hours: object, days: object, tz: object, exclude: object) -> str:
@@ -50,9 +51,10 @@ def hours_words(stored: str) -> str:
 def span_of(text: str) -> tuple[int, int]:
     """Return when one span opens and closes, in seconds from the midnight before it opens."""
     if (match := _SPAN.fullmatch(text)) is None:
+        hint = "; the days go in days=, as in days='mon-fri'" if text[:2].lower() in _DAY_NAMES else ""
         raise InvalidInputError(
             f"hours has {text!r:.80}: write two times of the 24-hour clock with their minutes, as in '09:00-17:00', "
-            "'22:00-06:00' or '09:00-12:00,13:00-17:00'"
+            f"'22:00-06:00' or '09:00-12:00,13:00-17:00'{hint}"
         )
     opens, closes = (int(match[at]) * _HOUR + int(match[at + 1]) * 60 for at in (1, 3))
     if opens == closes:
@@ -93,7 +95,8 @@ def _written(opens: int, closes: int) -> str:
 
 @lru_cache(maxsize=1_024)
 def _days(typed: str) -> str:
-    field = _tidied(typed)
+    # Workers of 0.4 read only names of three letters.
+    field = re.sub("[A-Za-z]+", lambda word: _DAY_NAMES.get(word[0].lower(), word[0]), _tidied(typed))
     try:
         if len(field.split()) == 1:
             return parse_new_cron(f"0 0 * * {field}").split()[-1].lower()

@@ -72,14 +72,6 @@ def timetable_of(entry: ScheduleRecord, definition: ScheduleDefinition) -> Timet
     return Timetable.of(definition, stored_slot(entry) or entry.history.last_slot_ms or definition.start_ms or 0)
 
 
-def slot_before(entry: ScheduleRecord, definition: ScheduleDefinition, table: Timetable, slot_ms: int) -> int:
-    """Return where a slot's interval starts. With `after_end` no slot is fixed, so it is that of the last run."""
-    if not definition.after_end:
-        return table.before(slot_ms)
-    last_ms = entry.history.last_slot_ms
-    return max(slot_ms - table.shortest_ms(), 0) if last_ms is None else min(last_ms, slot_ms)
-
-
 def corrected(entry: ScheduleRecord, now_ms: int) -> ScheduleRecord:
     """Return the record as it should be, or `entry` itself. Raises `InvalidInputError` if this host cannot tell."""
     definition, stored_ms = entry.definition, stored_slot(entry)

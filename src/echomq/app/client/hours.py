@@ -18,7 +18,8 @@ class Hours:
         hours: Times of the 24-hour clock, such as `"09:00-17:00"` or `"09:00-12:00,13:00-17:00"`. Hours that pass
             midnight, such as `"22:00-06:00"`, belong to the weekday on which they open.
         tz: The time zone, as an IANA name or a `ZoneInfo`.
-        days: The weekday field of a cron line, such as `"mon-fri"`. Default: every day.
+        days: The weekday field of a cron line, such as `"mon-fri"`, which may also be written `"Mo-Fr"`.
+            Default: every day.
         exclude: What to leave out, as for a schedule: dates, cron lines, or a calendar such as `holidays.US()`.
             A calendar is read at once, for two years.
 

@@ -20,6 +20,7 @@ from echomq.app.client.concurrent_sends import bulk_ranges
 from echomq.app.client.flow_sending import FlowSent, asend_flow, flow_plan, send_flow
 from echomq.app.client.planned import Planned, Send
 from echomq.app.client.send_options import NO_OPTIONS
+from echomq.app.client.send_order import is_ordered_flow, ordered_lanes, sections
 from echomq.app.client.sender_events import announce_added, is_observed, observed
 from echomq.app.client.watched_sends import WatchedSend, is_watched
 from echomq.identity.id_format import unix_ms
@@ -246,9 +247,11 @@ class _Batch:
             yield indexes[start:end], ids[start:end], payloads[start:end]
 
     @property
-    def is_full(self) -> bool:
-        """Whether another batch may follow."""
-        return bool(self._flows) or len(self._sends) >= BATCH_SIZE or sum(map(len, self._payloads)) >= BATCH_BYTES
+    def may_overlap(self) -> bool:
+        """Whether to prepare the next batch meanwhile. Not if none is likely, or if its ids must follow a flow's."""
+        if self._flows:
+            return not any(is_ordered_flow(self._sends[at]) for at in self._flows)
+        return len(self._sends) >= BATCH_SIZE or sum(map(len, self._payloads)) >= BATCH_BYTES
 
     def plan(self) -> Plan[Sent]:
         """Send the jobs until each has its outcome, then announce them. It only yields lists, so it never raises."""
@@ -329,35 +332,38 @@ def _send_batches(mq: Connected, chunks: Iterable[Chunk], record: Callable[[Sent
         return
     batches = (
         _Batch(mq, sends, _with_expiry(sends, payloads, mq.server_ms()) if _expire(sends) else payloads)
-        for sends, payloads in chunks
+        for chunk in chunks
+        for sends, payloads in _in_sections(*chunk)
     )
     if (batch := next(batches, None)) is None:
         return
     mq.backend.connections.blocking()  # raise a connection error directly, since nothing has been sent
-    if not batch.is_full:
-        record(run(batch))
-        return
-    with ThreadPoolExecutor(1, "echomq-enqueue-many") as sender:
-        while batch is not None:
-            sending = sender.submit(run, batch)
+    while batch is not None:
+        if not batch.may_overlap:
+            record(run(batch))
             batch = next(batches, None)
-            record(sending.result())
+            continue
+        with ThreadPoolExecutor(1, "echomq-enqueue-many") as sender:
+            while batch is not None and batch.may_overlap:
+                sending = sender.submit(run, batch)
+                batch = next(batches, None)
+                record(sending.result())
 
 
 async def asend_batches(mq: Connected, chunks: Iterable[Chunk | None], record: Callable[[Sent], None]) -> None:
     """Async version of `send_batches`, which sends a batch in parts. At each None it lets other tasks run."""
+    send_chunks = _asend_batches if mq.backend.eager is None else _asend_eagerly
     with WatchedSend(mq) as watch:
-        await _asend_batches(mq, map(watch.reads, chunks), partial(watch.records, record))
+        await send_chunks(mq, map(watch.reads, chunks), partial(watch.records, record))
+
+
+async def _asend_eagerly(mq: Connected, chunks: Iterable[Chunk | None], record: Callable[[Sent], None]) -> None:
+    for (job,), (payload,) in filter(None, chunks):
+        admitted = (await asend_flow(mq, [Planned(job, payload)]))[1] if job.children else await asend(mq, job, payload)
+        record(([job], [admitted.id], [admitted]))
 
 
 async def _asend_batches(mq: Connected, chunks: Iterable[Chunk | None], record: Callable[[Sent], None]) -> None:
-    if mq.backend.eager is not None:
-        for (job,), (payload,) in filter(None, chunks):
-            admitted = (
-                (await asend_flow(mq, [Planned(job, payload)]))[1] if job.children else await asend(mq, job, payload)
-            )
-            record(([job], [admitted.id], [admitted]))
-        return
     sending: list[asyncio.Task[Sent]] = []
     try:
         for chunk in chunks:
@@ -371,15 +377,29 @@ async def _asend_batches(mq: Connected, chunks: Iterable[Chunk | None], record: 
             sends, payloads = chunk
             if _expire(sends):
                 payloads = _with_expiry(sends, payloads, await mq.aserver_ms())
-            for start in range(0, len(sends), PART_SIZE):
-                batch = _Batch(mq, sends[start : start + PART_SIZE], payloads[start : start + PART_SIZE])
-                sending.append(asyncio.ensure_future(run_plan(batch.plan(), mq.arun, partial(_arun_many, mq))))
+            is_ordered = any(map(ordered_lanes, set(sends)))
+            for part in _in_parts(sends, payloads):
+                if is_ordered and sending:  # side by side, it could overtake a flow or a repeated send
+                    record(await sending.pop())
+                plan = _Batch(mq, *part).plan()
+                sending.append(asyncio.ensure_future(run_plan(plan, mq.arun, partial(_arun_many, mq))))
                 await asyncio.sleep(0)  # let this part leave before the next is built
         while sending:
             record(await sending.pop(0))
     finally:
         for task in sending:
             task.cancel()
+
+
+def _in_sections(sends: list[Send], payloads: list[bytes]) -> list[Chunk]:
+    if not any(map(is_ordered_flow, set(sends))):
+        return [(sends, payloads)]
+    return [(sends[each], payloads[each]) for each in sections(sends)]
+
+
+def _in_parts(sends: list[Send], payloads: list[bytes]) -> Iterator[Chunk]:
+    for start in range(0, len(sends), PART_SIZE):
+        yield from _in_sections(sends[start : start + PART_SIZE], payloads[start : start + PART_SIZE])
 
 
 def _expire(sends: Sequence[Send]) -> bool:

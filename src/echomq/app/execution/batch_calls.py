@@ -70,7 +70,6 @@ class LocalCalls:
             except EnvelopeError as error:
                 log.warning("%s is handed back, since it cannot be decoded again: %s", member.run.claimed.id, error)
                 return RELEASED
-        member.was_called = True
         return self._rules.check_again(member.run, member.token)
 
     def can_interrupt(self, member: Member) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from types import TracebackType
 from typing import Any, Final, Protocol, TypeAlias
 
@@ -20,7 +20,7 @@ from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUna
 from echomq.identity.text import counted
 from echomq.runtime.cancellation import CancelToken, RunToken
 from echomq.runtime.error_text import one_line, traceback_of
-from echomq.runtime.outcomes import RELEASED, Outcome
+from echomq.runtime.outcomes import RELEASED, Outcome, OutsideHours
 from echomq.runtime.timed_out_threads import TimedOutThreads
 
 log: Final = logging.getLogger("echomq.worker")
@@ -59,6 +59,8 @@ class Member:
 
     def refuse(self, outcome: Outcome) -> None:
         """End the job's wait without a call. It raises `Snooze`, which middleware does not count as a failure."""
+        if self.was_called and isinstance(outcome, OutsideHours):
+            outcome = replace(outcome, has_started=True)
         self.refusal = outcome
         self.tell(Snooze(0))
 
@@ -127,6 +129,8 @@ class RunningBatch:
             return []
         self._token = RunToken()
         answers = await self._caller.call(part, self._token)
+        for member in part:
+            member.was_called = True
         if not isinstance(answers, BaseException):
             self._failed_alone = 0
             for member, answer in zip(part, answers, strict=True):

@@ -27,7 +27,7 @@ from echomq.protocol.replies import Claimed
 from echomq.protocol.validation import MAX_PRIORITY, payload_of
 from echomq.protocol.verbs.callbacks import Callback, OwedCallback
 from echomq.runtime.error_text import one_line
-from echomq.runtime.outcomes import DONE, Bury, Done, Later, Outcome, Retry, is_last_attempt
+from echomq.runtime.outcomes import Bury, Done, Forwarded, NotForwarded, Outcome, Retry, is_last_attempt
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -116,8 +116,8 @@ class CallbackFactory:
             return Bury(f"the options of this callback cannot be read: {error}")
         except EchoMQError as error:
             log.warning("%s: its queue does not take this callback now: %s", claimed.id, one_line(error))
-            return Later(_FORWARD_AGAIN_MS, yield_time=True)
-        return DONE
+            return NotForwarded(_FORWARD_AGAIN_MS, yield_time=True)
+        return Forwarded()
 
     def _job(self, chosen: _Chosen, record: Success | Failure) -> Callback | None:
         """Build a callback that takes `record`. If that is too large, leave out the arguments and the result."""

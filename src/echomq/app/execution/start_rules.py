@@ -26,6 +26,7 @@ from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import memo
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken
+from echomq.runtime.consumer.lane_order import is_ordered
 from echomq.runtime.consumer.stale_claims import not_begun
 from echomq.runtime.outcomes import Bury, Later, Outcome, OutsideHours
 from echomq.scheduling.hours_opening import opening_ms
@@ -49,7 +50,7 @@ class StartRules:
 
     def check_time(self, run: Run, token: CancelToken | None) -> Refusal | None:
         """Refuse a job that has expired or is outside its hours."""
-        refusal = self._check_expiry(run) or self._check_hours(run)
+        refusal = self._check_expiry(run.queue, run.envelope) or self._check_hours(run)
         if refusal and isinstance(refusal, Bury | OutsideHours) and isinstance(token, ActiveJob) and token.run is None:
             token.run = LogEntry(run.claimed, run.job, run.envelope)  # it is logged, but not counted as a run
         return refusal
@@ -64,12 +65,12 @@ class StartRules:
         """Refuse a job whose time or lease has run out while it waited for a batch's call."""
         if isinstance(token, ActiveJob) and token.lease_ends <= monotonic():
             return not_begun(token)
-        refusal = self._check_expiry(run) or self._check_hours(run)
+        refusal = self._check_expiry(run.queue, run.envelope) or self._check_hours(run)
         return refusal if isinstance(refusal, Outcome) else None
 
-    def _check_expiry(self, run: Run) -> Outcome | None:
-        expires_ms, clock = run.envelope.expires_ms, self._host.expiry_ms
-        if expires_ms is None or clock is None or clock(run.queue) <= expires_ms:
+    def _check_expiry(self, queue: str, envelope: Envelope) -> Outcome | None:
+        expires_ms, clock = envelope.expires_ms, self._host.expiry_ms
+        if expires_ms is None or clock is None or clock(queue) <= expires_ms:
             return None
         return Bury(f"expired: it was not to start after {utc_text(expires_ms)}")
 
@@ -91,6 +92,8 @@ class StartRules:
         """Refuse a job whose name the app does not know."""
         if envelope.job in self._host.set_aside:
             return SET_ASIDE
+        if is_ordered(claimed) and (expired := self._check_expiry(queue, envelope)):
+            return expired  # or its lane would go on waiting
         why = f"unknown job {cut(envelope.job)!r}; this worker knows: {nearest(envelope.job, self._mq.names)}"
         why += "; if its module is missing, name it in EchoMQ(imports=[...]) or with --import"
         if envelope.slot_ms is not None:

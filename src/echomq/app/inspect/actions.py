@@ -147,6 +147,8 @@ def apply(
     functions: Mapping[str, Any] | None = None,
 ) -> Plan[Outcome]:
     """Act on the jobs. Others may have got there first. `functions` are the app's jobs, for `send_again`."""
+    if action in ("resend", "retry"):
+        chosen = sorted(chosen)  # oldest first, for ordered lanes
     if action == "resend":
         sent = yield from _in_batches(_resend(each, functions or {}, alone=len(chosen) == 1) for each in chosen)
         return Outcome(sum(sent))

@@ -133,6 +133,8 @@ class JobInfo:
     """Its `error` in one line, led by the step or the job of its flow that failed. Listings omit the step."""
     timeline: tuple[SpanInfo, ...] | None = field(default=None, repr=False)
     """Its waits, runs and steps in order, as far as they are recorded. None in listings and in eager mode."""
+    slot: datetime | None = None
+    """Its scheduled time, if it is a run of a schedule or of a backfill."""
 
 
 @dataclass(slots=True)
@@ -274,5 +276,6 @@ def _info(job: JobView, around: _Surroundings) -> JobInfo:
         placeholders=() if envelope is None else placeholders_of(envelope),
         attempt=job.attempt,
         waits_for=job.waits,
+        slot=instant(job.slot_ms),
         cause=first_line(cause_first(job.last_error, child_name)) if job.last_error else None,
     )

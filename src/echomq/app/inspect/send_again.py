@@ -60,7 +60,9 @@ def send_again(queue: str, job_id: str, jobs: Mapping[str, Any]) -> Plan[str]:
     payload = msgspec.json.encode({name: value for name, value in stored.items() if name in COPIED})
     options = {name: value for name, value in job.options.items() if name not in _SPENT}
     if job.lane_id:
-        rule = jobs[call.job].defaults.sends.lane_rule if call.job in jobs else (yield from lane_rule_of(job))
+        # Always read, so that a lane's copies that are sent side by side stay in step, and so in order.
+        present = yield from lane_rule_of(job)
+        rule = jobs[call.job].defaults.sends.lane_rule if call.job in jobs else present
         options |= {"lane": job.lane_name or "", "lane_rule": rule or ""}
     copy = mint()
     yield admission.admit_with(queue, copy, payload, options)

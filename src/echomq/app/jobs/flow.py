@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
-from itertools import count, pairwise
+from itertools import count, groupby, pairwise
 from typing import Any, Final, Generic, TypeAlias, TypeVar, overload
 
 from msgspec import structs
@@ -18,7 +18,7 @@ from echomq.app.client.flow_sending import asend_flow, send_flow
 from echomq.app.client.job_handle import Job
 from echomq.app.client.send_options import Use
 from echomq.app.jobs.bulk_send import asend_all, send_all
-from echomq.app.jobs.flow_tree import CallOrFlow, Flow, FlowJobs, checked_tops, handles_of, shared_by
+from echomq.app.jobs.flow_tree import CallOrFlow, Flow, FlowJobs, checked_tops, handles_of, has_ordered_flow, shared_by
 from echomq.app.jobs.job_function import Bound, argument_text, call_text
 from echomq.app.payload.placeholders import TakesFrom
 from echomq.identity.errors import InvalidInputError
@@ -43,7 +43,8 @@ class Group(Generic[R_co]):
     def enqueue(self) -> list[Job[R_co]]:
         """Enqueue all members and return their handles in order. A flow's handle is that of its last job.
 
-        Flows are sent first and raise like `Flow.enqueue`; the rest raise like `EchoMQ.enqueue_many`.
+        Flows are sent first, unless one has a job in an ordered lane. They raise like `Flow.enqueue`, and the rest
+        like `EchoMQ.enqueue_many`.
         """
         if not self.members:
             return []
@@ -52,9 +53,12 @@ class Group(Generic[R_co]):
         if any(map(_waits_for_outsider, self.members)):
             tops = checked_tops(self.members)
             return [each.job for each in handles_of(mq, tops, send_flow(mq, tops))]
-        of_flows = iter([each.enqueue().job for each in self.members if each.children])
-        of_calls = iter(send_all(mq, [each.parent for each in self.members if not each.children]))
-        return [next(of_flows if each.children else of_calls) for each in self.members]
+        handles: list[Job[R_co]] = []
+        for part in self._parts():
+            of_flows = iter([each.enqueue().job for each in part if each.children])
+            of_calls = iter(send_all(mq, [each.parent for each in part if not each.children]))
+            handles += [next(of_flows if each.children else of_calls) for each in part]
+        return handles
 
     async def aenqueue(self) -> list[Job[R_co]]:
         """Async version of `enqueue`."""
@@ -64,9 +68,18 @@ class Group(Generic[R_co]):
         if any(map(_waits_for_outsider, self.members)):
             tops = checked_tops(self.members)
             return [each.job for each in handles_of(mq, tops, await asend_flow(mq, tops))]
-        of_flows = iter([(await each.aenqueue()).job for each in self.members if each.children])
-        of_calls = iter(await asend_all(mq, [each.parent for each in self.members if not each.children]))
-        return [next(of_flows if each.children else of_calls) for each in self.members]
+        handles: list[Job[R_co]] = []
+        for part in self._parts():
+            of_flows = iter([(await each.aenqueue()).job for each in part if each.children])
+            of_calls = iter(await asend_all(mq, [each.parent for each in part if not each.children]))
+            handles += [next(of_flows if each.children else of_calls) for each in part]
+        return handles
+
+    def _parts(self) -> list[tuple[Flow[R_co], ...]]:
+        """Split the members so that no flow overtakes a call in an ordered lane."""
+        if not has_ordered_flow(self.members):
+            return [self.members]
+        return [tuple(part) for _, part in groupby(self.members, lambda each: bool(each.children))]
 
     def _mq(self) -> Client:
         mq = self.members[0].mq

@@ -130,6 +130,11 @@ def planned(each: Flow[Any]) -> Planned:
     return Planned(job, call.encoded, each.on_death, shared_by(each))
 
 
+def has_ordered_flow(calls: Sequence[Flow[Any]]) -> bool:
+    """Return whether one of these has children, and a job in an ordered lane."""
+    return any(node.parent.options.lane_ordered for each in calls if each.children for node in each.nodes())
+
+
 def as_one(what: str, given: object, mq: Client) -> Planned:
     """Check what stands for one job with one result: a call, or a flow with its last job. `what` takes it."""
     if not isinstance(given, Bound | Flow):

@@ -14,10 +14,12 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from echomq.app.client.flow_sending import flow_plan
+from echomq.app.client.planned import Send
 from echomq.app.client.send_options import Use
+from echomq.app.client.send_order import sections, with_ids
 from echomq.app.client.sender_events import announce_added, is_observed
 from echomq.app.errors import ResultError
-from echomq.app.jobs.flow_tree import CallOrFlow, Flow, planned
+from echomq.app.jobs.flow_tree import CallOrFlow, Flow, has_ordered_flow, planned
 from echomq.app.jobs.gather_pairing import fingerprint, paired
 from echomq.app.jobs.job_function import Bound, call_text
 from echomq.app.jobs.memo import Memo
@@ -64,6 +66,8 @@ class Gather:
                 memo.die(f"{words(entry)}: {error}")
         self._children: dict[str, Flow[Any]] = {}
         """The calls by id."""
+        self._numbered: dict[str, Send] = {}
+        """The same with the ids of their flows' jobs, if this run has minted those to keep a lane's order."""
 
     def _checked(self, call: CallOrFlow[Any]) -> Flow[Any]:
         if len(self._calls) == MAX_GATHERED:
@@ -85,7 +89,7 @@ class Gather:
         if (recorded := memo.entries.get(entry)) is None:
             yield from memo.ask(entry)
             memo.check_holds_job()
-            minted = " ".join(minter.mint_many(count)).encode()
+            minted = " ".join(self._mint()).encode()
             recorded = yield from memo.write(entry, minted, count)
         if len(ids := recorded.decode().split()) != count:
             why = (
@@ -111,6 +115,13 @@ class Gather:
             yield from self._end_if_one_is_dead(left)
             memo.suspend(entry, _LOOK_AGAIN_MS)
         return [self._result(child, done.get(child, b"")) for child in ids]
+
+    def _mint(self) -> list[str]:
+        if not has_ordered_flow(self._calls):
+            return minter.mint_many(len(self._calls))
+        numbered = (with_ids(planned(each).job) for each in self._calls)
+        self._numbered = {job.options.id or "": job for job in numbered}
+        return list(self._numbered)
 
     @property
     def _sent(self) -> str:
@@ -161,18 +172,26 @@ class Gather:
         if expire and backend.test is None and backend.server_clock.is_stale:
             yield from backend.server_clock.read()
         try:
-            for queue, part in self._parts([child for child in children if not self._children[child].children]):
-                yield from memo.ask(self._sent)
-                memo.check_holds_job()
-                yield from self._send_part(queue, part)
-            for child in [child for child in children if self._children[child].children]:
-                yield from memo.ask(self._sent)
-                memo.check_holds_job()
-                yield from self._send_flow(child)
+            if has_ordered_flow(self._calls):
+                for section in sections([planned(self._children[child]).job for child in children]):
+                    yield from self._send_section(children[section])
+            else:
+                yield from self._send_section(children)
         except ServerFullError as error:
             _log.warning("%s: %s is put off for %d ms: %s", memo.id, words(self._entry), _FULL_AGAIN_MS, error)
             memo.end(Later(_FULL_AGAIN_MS))
         yield from memo.write(self._sent, b"")
+
+    def _send_section(self, children: list[str]) -> Plan[None]:
+        memo = self._memo
+        for queue, part in self._parts([child for child in children if not self._children[child].children]):
+            yield from memo.ask(self._sent)
+            memo.check_holds_job()
+            yield from self._send_part(queue, part)
+        for child in [child for child in children if self._children[child].children]:
+            yield from memo.ask(self._sent)
+            memo.check_holds_job()
+            yield from self._send_flow(child)
 
     def _parts(self, children: list[str]) -> Iterator[tuple[str, list[str]]]:
         by_queue: dict[str, list[str]] = {}
@@ -189,9 +208,9 @@ class Gather:
     def _send_flow(self, child: str) -> Plan[object]:
         """The flow's last job is the child. Under its recorded id, the server takes the flow once."""
         memo, top = self._memo, planned(self._children[child])
-        top = replace(top, job=replace(top.job, options=replace(top.job.options, id=child)))
+        job = self._numbered.get(child) or replace(top.job, options=replace(top.job.options, id=child))
         link = link_to(memo.id, None if top.job.queue == memo.queue else memo.queue, top.on_death)
-        return flow_plan(memo.mq.backend, [top], child, link)
+        return flow_plan(memo.mq.backend, [replace(top, job=job)], child, link)
 
     def _send_part(self, queue: str, ids: list[str]) -> Plan[None]:
         memo, calls = self._memo, [self._children[child] for child in ids]

@@ -36,28 +36,49 @@ def end_transactions(transactions: Iterable[Transaction], *, committed: bool) ->
             listener(each)
 
 
-_on_connection: Final = WeakKeyDictionary[Any, set[Transaction]]()
-"""The open transaction and savepoints of each of Django's connections, as far as a job has asked for them."""
+class _Commit:
+    """The transaction and savepoints that one commit of a Django connection ends, as far as a job has asked."""
+
+    def __init__(self) -> None:
+        self.waiting: dict[Transaction, None] = {}
+        """Those whose hooks Django has yet to call, in the order in which it will."""
+        self.reached: list[Transaction] = []
+
+
+_on_connection: Final = WeakKeyDictionary[Any, _Commit]()
 
 
 class _CommitHook:
-    """An `on_commit` callback. Django has none for a rollback, but drops these then."""
+    """An `on_commit` callback. Django has none for a rollback, but drops these then.
 
-    __slots__ = ("_all", "savepoints", "transaction")
+    Only a commit's last hook reports it, so a cursor is stored once, after the callbacks that came before its saves.
+    """
+
+    __slots__ = ("_commit", "savepoints", "transaction")
 
     def __init__(self, connection: Any) -> None:
         self.transaction = Transaction()
         self.savepoints = set(connection.savepoint_ids)
-        self._all = _on_connection.setdefault(connection, set())
-        self._all.add(self.transaction)
+        if (commit := _on_connection.get(connection)) is None or commit.reached:
+            commit = _on_connection[connection] = _Commit()
+        self._commit = commit
+        commit.waiting[self.transaction] = None
 
     def __call__(self) -> None:
-        survivors = tuple(self._all)
-        self._all.clear()
-        end_transactions(survivors, committed=True)
+        commit = self._commit
+        is_last = next(reversed(commit.waiting), None) is self.transaction
+        commit.waiting.pop(self.transaction, None)
+        commit.reached.append(self.transaction)
+        if is_last:
+            end_transactions(commit.reached, committed=True)
 
     def __del__(self) -> None:
-        self._all.discard(self.transaction)
+        commit = self._commit
+        if self.transaction not in commit.waiting:
+            return
+        del commit.waiting[self.transaction]
+        if commit.reached:  # another callback has raised after the commit, so there is no rollback to report
+            self.transaction.listeners.clear()
         end_transactions((self.transaction,), committed=False)
 
 

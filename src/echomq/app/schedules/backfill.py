@@ -47,7 +47,7 @@ class Backfill:
 
     @property
     def lane(self) -> str:
-        return self.definition.lane or self.definition.group or f"backfill:{self.name}"[:MAX_NAME]
+        return lane_of(self.name, self.definition)
 
     def send(self, *, events: bool = False) -> Plan[list[Admitted]]:
         """Enqueue the jobs, oldest first. A slot whose earlier job has not ended is answered with that job."""
@@ -61,7 +61,7 @@ class Backfill:
             lane_text=own.lane if own.group else self.lane,
             lane_rule=own.lane_rule if own.group else rule_of(self.at_once, None),
             priority=-MAX_PRIORITY if own.group else own.priority,
-            dedup=Dedup(f"backfill:{self.name}@{slot_ms}"),
+            dedup=Dedup(key_of(self.name, slot_ms)),
         )
         payload = payload_for_slot(own.template, since_ms, slot_ms, backfilled=True) or own.template
         admitted: Admitted = yield admit_with(self.queue, job_id := mint(), payload, options)
@@ -70,6 +70,16 @@ class Backfill:
         if (events or is_observed()) and (publication := announce_added(self.queue, admitted, events=events)):
             yield publication
         return admitted
+
+
+def lane_of(name: str, definition: ScheduleDefinition) -> str:
+    """Return the name of the lane that a schedule's backfills use."""
+    return definition.lane or definition.group or f"backfill:{name}"[:MAX_NAME]
+
+
+def key_of(name: str, slot_ms: int) -> str:
+    """Return the deduplication key of a backfill's job."""
+    return f"backfill:{name}@{slot_ms}"
 
 
 def planned(store: ScheduleStore, name: str, start_ms: int, end_ms: int, at_once: int) -> Plan[Backfill]:

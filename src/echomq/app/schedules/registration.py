@@ -111,11 +111,15 @@ def _put(
     *,
     old: ScheduleRecord | None,
 ) -> Call[bool]:
+    from echomq.scheduling.intervals import first_interval_field
     from echomq.scheduling.outdated_slots import state_fields
 
     stored = ScheduleHistory() if records.entry is None else records.entry.history
     history = ScheduleHistory(since_ms=records.now_ms) if old is None else old.history
     state = state_fields(stored, history, definition.tz, next_run.slot_ms)
+    if old is not None and next_run.slot_ms is not None:
+        with suppress(InvalidInputError):  # this host cannot read the old times
+            state |= first_interval_field(old, definition, next_run.slot_ms, records.now_ms)
     if next_run.waits_for:
         state["waits_for"] = next_run.waits_for
     if history.ended_ms is not None and not definition.after_end and next_run.slot_ms != history.slot_ms:
@@ -150,6 +154,7 @@ def _catch_up(
 ) -> Call[cron.CronFired | repeat.Fired] | None:
     """Return the call that fires the old timing's due slots by the new rules, or None if those allow no run."""
     from echomq.scheduling.fire_call import fire_call
+    from echomq.scheduling.intervals import slot_before
     from echomq.scheduling.occurrence_payload import payload_for_slot
     from echomq.scheduling.outdated_slots import timetable_of
 
@@ -160,7 +165,7 @@ def _catch_up(
     if old.kind is ScheduleKind.REPEAT:
         if new.catch_up == "skip":
             return None
-        since_ms = timetable_of(old, before).before(newest_ms)
+        since_ms = slot_before(old, before, timetable_of(old, before), newest_ms)
         payload = payload_for_slot(new.template, since_ms, newest_ms, new.expires_in_ms) or new.template
         return store.fire_plain(old.name, old.score or "", mint(), payload, before.template)
     rules = replace(
@@ -208,8 +213,9 @@ def resume(store: ScheduleStore, name: str) -> Plan[bool]:
 
 def run_now(store: ScheduleStore, name: str) -> Plan[tuple[str, str, bool]]:
     """Enqueue an extra occurrence. Return its id, its job's name, and whether an existing job held the dedup key."""
+    from echomq.scheduling.intervals import slot_before
     from echomq.scheduling.occurrence_payload import payload_for_slot
-    from echomq.scheduling.outdated_slots import slot_before, timetable_of
+    from echomq.scheduling.outdated_slots import timetable_of
 
     for _ in range(_TRIES):
         records: ScheduleRecords = yield store.look(name)

@@ -60,6 +60,7 @@ _TIMES: Final = (
 _HISTORY: Final = (
     *("runs", "skipped", "last_slot_ms", "last_run_ms", "last_late_ms", "last_id", "former_id", "ended_ms"),
     *("other_ids", "slot_offset", "since_ms", "gap", "ran_ahead", "left_queue", "left_id", "left_until_ms"),
+    "first_interval",
 )
 
 

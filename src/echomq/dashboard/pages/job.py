@@ -154,6 +154,7 @@ def _facts(visit: Visit, job: JobInfo) -> Html:
         "Queue": link(visit.url("queue-info", queue=job.queue), listed(job.queue)),
         "Lane": job.lane and link(visit.url("lanes", queue=job.queue, lane=job.lane), listed(job.lane)),
         "Priority": str(job.priority) if job.priority else None,
+        "Scheduled for": moment(job.slot),
         "Sent": moment(job.enqueued),
         "Due": moment(job.due),
         "Started": moment(job.started),

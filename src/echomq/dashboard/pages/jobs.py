@@ -161,9 +161,10 @@ def _row(visit: Visit, row: Row) -> list[object]:
             job.id,
         ),
         html(
-            '{} <code class="soft">{}</code>{}',
+            '{} <code class="soft">{}</code>{}{}',
             page_parts.job_link(visit, job),
             cut(", ".join(arguments(visit, row.payload)), 120),
+            job.slot and html("<small>scheduled for {}</small>", page_parts.moment(job.slot)),
             reasons,
         ),
         page_parts.queue_link(visit, job.queue),

@@ -10,7 +10,7 @@ from echomq.app.inspect.jobs import JobInfo
 from echomq.app.inspect.schedule_runs import last_runs
 from echomq.app.inspect.why import without_utc
 from echomq.app.schedules.schedule_handle import ScheduleInfo, preview, schedule_info
-from echomq.dashboard import backfill_form, page_parts, run_history
+from echomq.dashboard import backfill_form, backfill_progress, page_parts, run_history
 from echomq.dashboard.arguments import arguments
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
@@ -19,7 +19,7 @@ from echomq.dashboard.pages import schedules
 from echomq.identity.text import counted, cut
 from echomq.identity.times import format_duration, instant
 from echomq.protocol.call import Plan
-from echomq.protocol.errors import InvalidInputError
+from echomq.protocol.errors import InvalidInputError, ServerError
 from echomq.protocol.replies import State
 from echomq.protocol.schedule_records import ScheduleDefinition
 from echomq.protocol.schedule_store import ScheduleStore
@@ -45,6 +45,7 @@ class _Details(NamedTuple):
     coming: list[datetime]
     last: list[JobInfo]
     queue_paused: bool
+    backfill: backfill_progress.Progress | None
 
 
 def page(visit: Visit) -> Page:
@@ -62,11 +63,12 @@ def page(visit: Visit) -> Page:
     backfill = page_parts.button(visit, "Backfill", name, "ask", backfill_form.ACTION, queue=queue, name=name)
     body = html(
         '<div class="head"><p class="typed">{}</p><div class="acts">{}</div></div>{}{}'
-        '<div class="job typed"><div>{}{}{}</div><div>{}</div></div>{}',
+        '<div class="job typed"><div>{}{}{}{}</div><div>{}</div></div>{}',
         page_parts.sentence(cut(info.text or "its record cannot be read", 600)),
         schedules.buttons(visit, info) + (backfill if definition and not definition.after_end else Html()),
         page_parts.note("Its last run is retrying.", skipped) if info.last_retrying else None,
         paused if found.queue_paused else None,
+        found.backfill and backfill_progress.drawn(visit, queue, found.backfill),
         section("Arguments", html('<pre class="box">{}</pre>', given) if given else empty("None.")),
         section("Next runs", _coming(visit, found), link(visit.url("time", queue=queue), "On the clock")),
         section("Last runs", _last(visit, found)),
@@ -83,7 +85,11 @@ def _read(queue: str, name: str) -> Plan[_Details | None]:
     with suppress(InvalidInputError):  # this host cannot read its timing, so only the next run is known
         coming = yield from preview(store, name, _NEXT)
     last = yield from last_runs(queue, (info.last_id, *info.earlier_ids))
-    return _Details(info, coming, last, (yield queue_view.queue(queue)).paused)
+    backfill = None
+    if info.definition is not None:
+        with suppress(ServerError):  # the rest can be shown even if a set of jobs is damaged
+            backfill = yield from backfill_progress.read(queue, name, info.definition)
+    return _Details(info, coming, last, (yield queue_view.queue(queue)).paused, backfill)
 
 
 def _coming(visit: Visit, found: _Details) -> Html:

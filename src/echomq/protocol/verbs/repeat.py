@@ -12,7 +12,7 @@ from hashlib import sha1
 from echomq.protocol.call import Arg, Call, Reply
 from echomq.protocol.errors import InvalidInputError
 from echomq.protocol.keys import keys, keys_for_adding
-from echomq.protocol.replies import as_bytes, as_flag, as_int, as_list, as_text, unexpected
+from echomq.protocol.replies import as_bytes, as_flag, as_int, as_list, as_text, text_of, unexpected
 from echomq.protocol.scripts import script
 from echomq.protocol.validation import any_name, check_job, integer, milliseconds, new_name, payload_of, span
 
@@ -71,6 +71,8 @@ class Due:
     score: str
     every_ms: int
     template: bytes
+    first_interval: str = field(default="", compare=False)
+    """The record's field of that name (protocol §9)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,11 +139,17 @@ def cancel(queue: str, name: str) -> Call[bool]:
 def dues_of(reply: Reply) -> tuple[Due, ...]:
     """Decode what is due in `repeat`. The script has left out names that are not UTF-8."""
     items = as_list(reply)
-    if len(items) % 4:
+    if len(items) % 5:
         raise unexpected(reply, "schedules")
     return tuple(
-        Due(as_text(items[i]), as_text(items[i + 1]), as_int(items[i + 2]), as_bytes(items[i + 3]))
-        for i in range(0, len(items), 4)
+        Due(
+            as_text(items[i]),
+            as_text(items[i + 1]),
+            as_int(items[i + 2]),
+            as_bytes(items[i + 3]),
+            text_of(items[i + 4]),
+        )
+        for i in range(0, len(items), 5)
     )
 
 

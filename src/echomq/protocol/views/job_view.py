@@ -23,6 +23,7 @@ LONG: Final = 4_096
 """How many bytes of a payload or an error are read for a listing."""
 
 _STARTED: Final = re.compile(r"([0-9]{1,20}) ([0-9]{1,20}) (.*)")
+_SLOT: Final = re.compile(rb',"slot_ms":([0-9]{1,16})(?:,"expires_ms":[0-9]+)?}$')
 _VIEW_JOBS: Final = script("view_jobs")
 
 
@@ -82,6 +83,8 @@ class JobView(Record, frozen=True):
     """The attempts that it has begun, as `max_attempts` counts them. `attempts` counts every claim."""
     hours: str | None = None
     """The hours that it waits for, in words."""
+    slot_ms: int | None = None
+    """Its scheduled time, if a schedule created it."""
 
     @property
     def due_ms(self) -> int | None:
@@ -143,6 +146,7 @@ def from_row(
     is_ahead = state in (State.SCHEDULED, State.PENDING) and (at_ms or 0) > now_ms
     token, _, hours = (text_or_none(field(b"hours")) or "").partition(" ")
     is_closed = is_ahead and token == str(attempts)  # otherwise the note is from an earlier claim
+    slot = _SLOT.search(field(b"payload_end") or field(b"payload", b"")[-64:])
     return JobView(
         queue=queue,
         id=job_id,
@@ -173,6 +177,7 @@ def from_row(
         result_bytes=(number(field(b"result_bytes")) or 0) if completed else 0,
         waits=text_or_none(field(b"waits")) if is_ahead and not is_closed and state is State.SCHEDULED else None,
         hours=hours if is_closed else None,
+        slot_ms=int(slot[1]) if slot else None,
         options=options,
         attempt=failures + 1
         if is_within_attempt

@@ -11,6 +11,7 @@ from typing import Any, Final, Protocol, cast
 
 from echomq.identity.errors import EchoMQError
 from echomq.identity.text import first_line
+from echomq.protocol import claim_time
 from echomq.protocol.backoff import Policy, check_policy, delay_ms
 from echomq.protocol.call import Arg, Call
 from echomq.protocol.errors import FINAL, Refusal, ServerError, StaleTokenError, UnexpectedReplyError, refusal_of
@@ -29,8 +30,10 @@ from echomq.runtime.outcomes import (
     RELEASED,
     Bury,
     Done,
+    Forwarded,
     Lapsed,
     Later,
+    NotForwarded,
     Outcome,
     OutsideHours,
     Released,
@@ -259,16 +262,8 @@ class Settler:
         if isinstance(outcome, Bury):
             outcome = Retry(outcome.error, max_attempts=1, at_death=outcome.at_death)  # this attempt was the last
         match outcome:
-            case Waiting(delay, _, entry, at_ms):
-                span_ms = delay if at_ms is None else None
-                return memo.suspend(self._queue, job.id, job.attempts, entry, at_ms=at_ms, delay_ms=span_ms)
-            case OutsideHours(_, _, hours, at_ms):
-                in_order = is_ordered(job)
-                return jobs.put_off(self._queue, job.id, job.attempts, at_ms=at_ms, in_order=in_order, hours=hours)
-            case Later(delay) if is_ordered(job):
-                return jobs.put_off(self._queue, job.id, job.attempts, delay_ms=delay, in_order=True)
-            case Later(delay):
-                return jobs.delay(self._queue, job.id, job.attempts, delay_ms=delay)
+            case Later():
+                return self._delay(job, outcome, active.claimed_ms)
             case Released():
                 return jobs.release(self._queue, job.id, job.attempts)
             case Lapsed():
@@ -278,7 +273,8 @@ class Settler:
                 last = self._is_last(job, max_attempts)
                 if delay is None:
                     delay = 0 if last else self._retry_delay_ms(failures)
-                return jobs.retry(
+                in_order = not last and is_ordered(job)
+                retry = jobs.retry(
                     self._queue,
                     job.id,
                     job.attempts,
@@ -287,12 +283,31 @@ class Settler:
                     error=shortened(error),
                     then=then,
                     at_death=at_death if last else None,
-                    in_order=not last and is_ordered(job),
+                    in_order=in_order,
                 )
+                return claim_time.for_retry_in_order(retry, active.claimed_ms) if in_order else retry
+            case Forwarded():
+                return claim_time.for_forwarded(jobs.complete(self._queue, job.id, job.attempts), active.claimed_ms)
             case Done(result, ttl, then):
                 return jobs.complete(self._queue, job.id, job.attempts, result=result, result_ttl_ms=ttl, then=then)
             case _:
                 return jobs.complete(self._queue, job.id, job.attempts)
+
+    def _delay(self, job: Claimed, outcome: Later, claimed_ms: int) -> Call[Any]:
+        held, in_order = (self._queue, job.id, job.attempts), is_ordered(job)
+        match outcome:
+            case Waiting(delay, _, entry, at_ms):
+                return memo.suspend(*held, entry, at_ms=at_ms, delay_ms=delay if at_ms is None else None)
+            case OutsideHours(hours=hours, at_ms=at_ms, has_started=has_started):
+                put_off = jobs.put_off(*held, at_ms=at_ms, in_order=in_order, hours=hours)
+                return claim_time.for_put_off(put_off, claimed_ms, refund=not has_started)
+            case NotForwarded(delay):
+                return claim_time.for_put_off(jobs.put_off(*held, delay_ms=delay), claimed_ms, refund=True)
+            case Later(delay) if in_order:
+                put_off = jobs.put_off(*held, delay_ms=delay, in_order=True)
+                return claim_time.for_put_off(put_off, claimed_ms, refund=False)
+            case _:
+                return jobs.delay(*held, delay_ms=outcome.delay_ms)
 
     def _is_last(self, job: Claimed, max_attempts: int | None) -> bool:
         return is_last_attempt(job.failures, max_attempts or self._max_attempts)

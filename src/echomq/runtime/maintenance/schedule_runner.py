@@ -172,4 +172,7 @@ def _latest_interval(due: Due, now_ms: int) -> tuple[int, int] | None:
         return None
     first = int(due.score)
     slot_ms = first + max(now_ms - first, 0) // due.every_ms * due.every_ms
+    since, _, until = due.first_interval.partition(" ")
+    if until == str(slot_ms) and since.isdecimal():
+        return int(since), slot_ms
     return Timetable(every_ms=due.every_ms, base_ms=first).before(slot_ms), slot_ms

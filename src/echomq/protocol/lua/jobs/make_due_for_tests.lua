@@ -9,6 +9,7 @@
 --   only `due` and `latest`, a waiting parent's `at`, and the `due_ms` of a job that waits, even a dead one (protocol §15).
 -- @include key_prefix
 -- @include wake
+-- @include lane_wait
 local span, moved = tonumber(ARGV[1]), {}
 local waiting = { base .. 'schedule', base .. 'repeat', base .. 'cron', base .. 'plans', base .. 'resting' }
 for _, key in ipairs(waiting) do redis.call('ZCARD', key) end
@@ -42,6 +43,16 @@ for _, set in ipairs({ 'schedule', 'dead' }) do
 end
 for _, id in ipairs(best_effort('ZRANGE', base .. 'flow:parents', 0, -1) or {}) do
   if best_effort('HEXISTS', base .. 'job:' .. id, 'at') == 1 then best_effort('HINCRBY', base .. 'job:' .. id, 'at', '-' .. ARGV[1]) end
+end
+
+-- An expiry stays on real time. So a lane's wait that ends at one stays too, until the job's own time comes before it.
+for _, group in ipairs(redis.call('ZRANGE', base .. 'resting', 0, -1)) do
+  local id, ends = lane_wait(group)
+  local due = id and tonumber(best_effort('HGET', base .. 'job:' .. id, 'due_ms') or nil)
+  if due then
+    if due - span > ends then move_lane_wait(group, id, math.min(due - span, ends + span)) end
+    redis.call('HSET', base .. 'job:' .. id, 'due_ms', string.format('%.0f', math.max(due - span, now)))
+  end
 end
 
 local function move_starts(key)

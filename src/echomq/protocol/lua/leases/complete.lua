@@ -1,11 +1,13 @@
 #!lua flags=allow-oom
 -- complete: complete one job and enqueue its callback, if any (protocol §5).
--- Workers use this only for a job with a callback, and otherwise complete_many.lua or complete_and_claim.lua.
+-- Workers use this only for a job that has a callback or was forwarded, and otherwise complete_many.lua or
+-- complete_and_claim.lua.
 -- KEYS[1] -> active   KEYS[2] -> row
 -- ARGV[1] -> id       ARGV[2] -> token   ARGV[3] -> base
 -- ARGV[4] -> result to keep, optional    ARGV[5] -> its ttl in ms, 0 keeps none
 -- ARGV[6] -> id of the callback    ARGV[7] -> its payload    ARGV[8] -> its options; optional, admitted if this one
 --   is completed
+-- ARGV[9] -> optional: the time of its claim, if it was only forwarded and spends no rate
 -- returns 1; 0 gone; 2 completed with a parent notice in the outbox (only if a callback is given); EMQSTALE complete
 --   token mismatch; EMQSTATE complete not active; ERR ttl; EMQKIND for the callback
 -- @include parse_number
@@ -19,4 +21,9 @@ local answer = complete_jobs({ ARGV[1], ARGV[2], ARGV[4] or '', ttl }, 1)[1]
 if type(answer) == 'string' then return redis.error_reply(answer) end
 if not ARGV[6] then return math.min(answer, 1) end
 if answer > 0 then enqueue_callback(6) end
+if answer > 0 and ARGV[9] then
+  -- Included here so that other jobs do not create these functions.
+  -- @include refund_rate
+  refund_rate(ARGV[9])
+end
 return answer

@@ -6,7 +6,8 @@
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> delay ms   ARGV[4] -> max   ARGV[5] -> error   ARGV[6] -> base
 -- ARGV[7] -> id of the on_failure callback   ARGV[8] -> its payload   ARGV[9] -> its options   ARGV[10...] -> the same
 --   for on_dead; these six optional, an empty id for none
--- ARGV[13] -> optional: if it has a lane, it is pending again at once, and the lane waits for it (protocol §6)
+-- ARGV[13] -> optional, 1 or the time of its claim: if it has a lane, it is pending again at once, and the lane waits
+--   for it (protocol §6)
 -- returns scheduled (attempts < max, not cancelled) or dead; EMQSTALE job gone; EMQSTALE retry token mismatch;
 --   EMQSTATE retry not active; ERR arity, ERR for a delay or max that is no integer; EMQKIND for a callback
 -- @include check_shape
@@ -58,7 +59,7 @@ if row[6] then
 end
 if stay_in_lane then
   redis.call('HSET', row_of(id), 'last_error', ARGV[5])
-  opened = stay_in_lane(id, group, now + delay, ' retry', opened)
+  opened = stay_in_lane(id, group, now + delay, ' retry', opened, ARGV[13])
   record_failing(id, now + delay)
 elseif again then
   redis.call('HSET', row_of(id), 'state', 'scheduled', 'last_error', ARGV[5], 'due_ms', string.format('%.0f', now + delay))

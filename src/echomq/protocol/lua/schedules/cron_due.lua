@@ -3,7 +3,7 @@
 -- without a record are removed, as are those in `plans` that an older client has replaced.
 -- KEYS[1] -> repeat   KEYS[2] -> cron
 -- ARGV[1] -> now ms   ARGV[2] -> limit, of each   ARGV[3] -> 1: nothing is due in a paused queue
--- returns {name, score, every ms, template ...} as in repeat_due.lua, {{name, registry, schedule_record} ...}
+-- returns the reply of repeat_due.lua, and {{name, registry, schedule_record} ...}
 -- @include collect_garbage
 -- @include due_schedules
 -- @include schedule_record

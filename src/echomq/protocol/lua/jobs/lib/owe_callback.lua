@@ -5,14 +5,22 @@
 -- @include now
 -- @include best_effort
 
+-- Return the job's name as JSON, or nil unless the payload is an envelope (protocol §13). No worker would remove the
+-- entry of any other payload. An envelope that begins as ours do need not be decoded.
+local function name_in_envelope(payload)
+  local name = string.match(payload, '^{"v":1,"job":("[^"\\]*")')
+  if name or not string.find(payload, '"v"', 1, true) then return name end
+  local is_json, members = pcall(cjson.decode, payload)
+  if is_json and type(members) == 'table' and members.v == 1 and type(members.job) == 'string' then
+    return cjson.encode(members.job)
+  end
+end
+
 local function owe_callback(id, reason)
   local row = read_row(id, 'payload', 'attempts', 'failures', 'stalled')
-  local payload = row and row[1]
-  if payload and not string.find(payload, '"on_dead":', 1, true) then
-    local name = string.find(payload, '^%s*{') and string.match(payload, '"job"%s*:%s*(".-[^\\]")')
-    payload = name and '{"v":1,"job":' .. name .. '}'
-  end
-  if not payload then return end
+  local name = row and row[1] and name_in_envelope(row[1])
+  if not name then return end
+  local payload = string.find(row[1], '"on_dead":', 1, true) and row[1] or '{"v":1,"job":' .. name .. '}'
   local head = { id, row[2] or '0', row[3] or '0', row[4] or '0', string.format('%.0f', now), #reason, '' }
   best_effort('RPUSH', base .. 'owed', table.concat(head, '\0') .. reason .. payload)
 end

@@ -32,11 +32,9 @@ local function spend_rate(claimed, has_expired)
   for i = 1, claimed do n = n + (has_expired(i) and 0 or 1) end
   if n == 0 then return claimed > 0 end
   local spent = best_effort('INCRBY', base .. 'limiter', n)
-  if not spent then
-    redis.call('SET', base .. 'limiter', n, 'PX', period)
-  elseif spent == n then
-    redis.call('PEXPIRE', base .. 'limiter', period)
-  end
+  if not spent then redis.call('SET', base .. 'limiter', n) end
+  -- Counted from `now`, so that refund_rate.lua can tell when the window began.
+  if not spent or spent == n then redis.call('PEXPIREAT', base .. 'limiter', string.format('%.0f', now + period)) end
   return n < claimed
 end
 

@@ -39,7 +39,7 @@ local function each_due_schedule(key, upto, limit, each)
   end
 end
 
--- Return name, score, every ms, template per due schedule. Every ms is 0 for an unreadable record.
+-- Return name, score, every ms, template, first interval per due schedule. Every ms is 0 for an unreadable record.
 -- @include check_period
 
 local function due_repeats(key, upto, limit)
@@ -47,6 +47,7 @@ local function due_repeats(key, upto, limit)
   each_due_schedule(key, upto, limit, function(name, score)
     local n, period, template = #out, read_repeat_record(key .. ':' .. name)
     out[n + 1], out[n + 2], out[n + 3], out[n + 4] = name, score, period or 0, template or ''
+    out[n + 5] = period and redis.call('HGET', key .. ':' .. name, 'first_interval') or ''
   end)
   return out
 end

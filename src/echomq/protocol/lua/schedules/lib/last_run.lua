@@ -3,7 +3,9 @@
 
 local function last_run_fields(record)
   local fields = {}
-  for _, field in ipairs({ 'last_id', 'earlier_ids', 'last_run_ms', 'last_late_ms', 'since_ms', 'gap', 'ran_ahead' }) do
+  for _, field in ipairs({
+    'last_id', 'earlier_ids', 'last_run_ms', 'last_late_ms', 'since_ms', 'gap', 'ran_ahead', 'first_interval',
+  }) do
     local value = best_effort('HGET', record, field)
     if value then fields[#fields + 1], fields[#fields + 2] = field, value end
   end

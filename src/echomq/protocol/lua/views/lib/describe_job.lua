@@ -39,7 +39,7 @@ end
 
 -- Return id, state, score on active or schedule or '', bytes of the payload, then field, value ... of the listed fields
 -- that the row has, and of `options`. The error is cut at `error_cap` bytes, and other values at `cap`. The second
--- result is its weight in bytes.
+-- result is its weight in bytes. A payload that is cut also gives `payload_end`, where a schedule's run has its slot.
 -- A `completed` job is read from its `:info`, and also has `result` and `result_bytes`. Without a result it is absent.
 local function describe_job(id, cap, error_cap, completed)
   local row = read_row(completed and id .. ':info' or id, unpack(LISTED))
@@ -52,6 +52,7 @@ local function describe_job(id, cap, error_cap, completed)
   for n = 2, FIRST_OPTION - 1 do
     if row[n] then job[#job + 1], job[#job + 2] = LISTED[n], string.sub(row[n], 1, n == 4 and error_cap or cap) end
   end
+  if job[4] > tonumber(cap) then job[#job + 1], job[#job + 2] = 'payload_end', string.sub(row[3], -64) end
   local options = options_in(row)
   if options then job[#job + 1], job[#job + 2] = 'options', options end
   if completed and size > 0 then
