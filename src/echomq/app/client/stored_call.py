@@ -19,7 +19,7 @@ from echomq.identity.text import cut
 from echomq.protocol.verbs.flows import OnDeath
 
 REMEMBER_MS: Final = 3_600_000
-"""The least `result_ttl` of a stored call: a repeat is known as one while the result is kept."""
+"""The least `result_ttl` of a job that is stored with its id: a repeat is known as one while the result is kept."""
 
 # An own id is in both places, so that a version that would send the job without it leaves the row alone.
 _BESIDE: Final = [each.name for each in OPTIONS if each.place is not Place.ENVELOPE or each.name == "own_id"]
@@ -50,8 +50,6 @@ def store_call(job: Send, payload: bytes) -> tuple[Send, str]:
         job = with_ids(job)
     options = replace(job.options, id=job.options.id or mint(), queue=job.queue, lane_by=None)  # `lane` has its value
     top = _stored(Planned(replace(job, options=options), payload))
-    if job.result_ttl_ms < REMEMBER_MS:
-        top.envelope["result_ttl_ms"] = msgspec.Raw(b"%d" % REMEMBER_MS)
     stored = _Stored(1, wall_clock_ms(), options=top.options, envelope=top.envelope, children=top.children)
     job = replace(job, options=options, result_ttl_ms=max(job.result_ttl_ms, REMEMBER_MS))
     return job, msgspec.json.encode(stored).decode()
@@ -59,9 +57,12 @@ def store_call(job: Send, payload: bytes) -> tuple[Send, str]:
 
 def _stored(each: Planned) -> _Job:
     options = replace(each.job.options, queue=each.job.queue, lane_by=None)
+    envelope = msgspec.json.decode(each.payload, type=dict[str, msgspec.Raw])
+    if options.id and each.job.result_ttl_ms < REMEMBER_MS:
+        envelope["result_ttl_ms"] = msgspec.Raw(b"%d" % REMEMBER_MS)
     return _Job(
         options={name: value for name in _BESIDE if (value := getattr(options, name)) is not None},
-        envelope=msgspec.json.decode(each.payload, type=dict[str, msgspec.Raw]),
+        envelope=envelope,
         children=tuple(map(_stored, each.job.children)),
         on_death=each.on_death,
         shares=each.shares,

@@ -7,6 +7,7 @@ from typing import Final
 
 from echomq.conformance.scenario import scenario
 from echomq.conformance.scenario_queue import ScenarioQueue
+from echomq.protocol import claim_time
 from echomq.protocol.verbs import admin, admission, jobs, lanes
 
 _HOUR_MS: Final = 3_600_000
@@ -117,6 +118,22 @@ def _put_off(scene: ScenarioQueue) -> None:
     scene.run(jobs.put_off(scene.queue, first, 2, at_ms=at_ms))
     scene.expect("its time when not in order", scene.score("schedule", first), at_ms)
     scene.expect("claimed then", _claimed(scene), 1)
+
+
+@scenario("rate_refund", "A job that has not started gives its claim back to both rates, but only in its own window.")
+def _rate_refund(scene: ScenarioQueue) -> None:
+    scene.run(admin.set_rate(scene.queue, 2, period_ms=_HOUR_MS))
+    _send(scene, scene.lane("ruled"), f"0 2 {_HOUR_MS}", 5)
+    claims = scene.run(jobs.claim_many(scene.queue, 10))
+    first, second = (jobs.put_off(scene.queue, job.id, job.token, delay_ms=_HOUR_MS) for job in claims.jobs)
+    scene.run(claim_time.for_put_off(first, claims.now_ms - 1, refund=True))
+    scene.expect("the queue's rate is still spent", scene.run(admin.rate_ttl(scene.queue)) > 0, True)
+    refund = claim_time.for_put_off(second, claims.now_ms, refund=True)
+    scene.run(refund)
+    scene.expect_refused(refund, "EMQSTATE delay not active")
+    scene.expect("claimed after one refund", _claimed(scene), 1)
+    scene.run(admin.set_rate(scene.queue, 9, period_ms=_HOUR_MS))
+    scene.expect("claimed under the lane's rate alone", _claimed(scene), 0)
 
 
 @scenario("lane_turns", "A lane of weight w gets w jobs in a row, however many jobs each claim asks for.")
