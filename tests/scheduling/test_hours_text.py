@@ -20,7 +20,7 @@ OFFICE = Hours("09:00-17:00", days="mon-fri", tz="Europe/Berlin")
 @pytest.mark.parametrize(
     "hours", ["9:00-17:00", "09:00 - 17:00", "09:00 \u2013 17:00", "9:00\u201417:00", " 9:00\u00a0\u2212\u00a017:00\n"]
 )
-@pytest.mark.parametrize("days", ["Mon-Fri", "MON \u2013 FRI", "Monday-Friday"])
+@pytest.mark.parametrize("days", ["Mon-Fri", "MON \u2013 FRI", "Monday-Friday", "Mo-Fr", "MO - fri"])
 def test_spellings_mean_the_same(hours: str, days: str) -> None:
     typed = Hours(hours, days=days, tz=ZoneInfo("Europe/Berlin"))
     assert (typed, hash(typed)) == (OFFICE, hash(OFFICE))
@@ -30,6 +30,7 @@ def test_spellings_mean_the_same(hours: str, days: str) -> None:
     ("hours", "days", "stored"),
     [
         ("13:00-17:00, 9:00-12:00", "sat, sun", "09:00-12:00,13:00-17:00;sat,sun;UTC;"),
+        ("9:00-17:00", "Tu,We,Th-Sa,Su", "09:00-17:00;tue,wed,thu-sat,sun;UTC;"),
         ("22:00-6:00", "*", "22:00-06:00;*;UTC;"),
         ("09:00-05:00", "1-5", "09:00-05:00;1-5;UTC;"),
         ("18:00-0:00", "mon#1", "18:00-24:00;mon#1;UTC;"),
@@ -78,6 +79,7 @@ def test_every_form_that_a_refusal_offers_is_taken() -> None:
         ),
         *((each, {}, "24-hour clock") for each in ("25:00-26:00", "24:00-06:00", "09:00-24:30", "09:00-17:60")),
         ("09:00-12:00;13:00-17:00", {}, "09:00-12:00,13:00-17:00"),
+        ("Mon-Fri 09:00-17:00", {}, "the days go in days="),
         ("09:00-09:00", {}, "the whole day is '00:00-24:00'"),
         (9, {}, "hours must be a text such as '09:00-17:00', not 9"),
         ("09:00-17:00," * 100, {}, "at most 1,000"),

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from typing import Any
 
 from echomq import EchoMQ, Flow, Job, JobContext, State, Worker, metrics, mint
@@ -12,6 +14,7 @@ from echomq.app.jobs.flow_tree import checked_tops
 from echomq.flows import Node
 from echomq.identity.minter import wall_clock_ms
 from support.consumer_scene import until
+from support.servers import wait_until
 
 Rows = Callable[[], list[dict[str, bytes]]]
 """The type of the `dead_rows` fixture: returns the rows of dead jobs, oldest first."""
@@ -43,6 +46,20 @@ def facts(job: JobContext) -> tuple[object, ...]:
 def burst(mq: EchoMQ, **options: Any) -> None:
     """Runs everything that can be claimed now."""
     Worker(mq, burst=True, **options).run()
+
+
+@contextmanager
+def live_worker(mq: EchoMQ) -> Iterator[None]:
+    """Run a worker in a thread while the block lasts."""
+    worker = Worker(mq)
+    with ThreadPoolExecutor(1) as thread:
+        running = thread.submit(worker.run)
+        try:
+            wait_until(lambda: running.done() or any(each.idle or each.tally.claimed for each in worker.consumers))
+            yield
+        finally:
+            worker.stop()
+        running.result()
 
 
 def envelope(mq: EchoMQ, job: Job[Any]) -> dict[str, Any]:

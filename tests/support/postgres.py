@@ -21,6 +21,9 @@ USER = "postgres"
 _QUICK = ("fsync=off", "shared_buffers=16MB")
 """Without fsync a commit survives the end of the server, though not that of the machine."""
 
+_ENGLISH = ("--locale-provider=icu", "--icu-locale=en-US")
+"""Like most databases, these sort text as a dictionary does, and so job ids not by their age."""
+
 _ENDS_WITH_ITS_PARENT = 'exec 3<&0 </dev/null; (read -r _ <&3 || kill -QUIT $$) & exec "$@" 3<&-'
 """Runs a command, and signals it if the standard input ends without a line, as it does when the parent is killed."""
 
@@ -105,7 +108,7 @@ class Postgres:
         with (self.folder / "log").open("ab") as log:
             if not (self.folder / "data").exists():
                 initdb = [self._programs / "initdb", "-D", "data", "-U", USER, "-A", "trust", "-E", "UTF8", "--no-sync"]
-                if subprocess.run(initdb, stdout=log, stderr=log, check=False, **self._how).returncode:
+                if subprocess.run([*initdb, *_ENGLISH], stdout=log, stderr=log, check=False, **self._how).returncode:
                     raise RuntimeError(f"initdb failed:\n{self.log}")
             self._process = subprocess.Popen(
                 ["sh", "-c", _ENDS_WITH_ITS_PARENT, "sh", *server],

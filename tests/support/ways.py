@@ -7,11 +7,14 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from enum import Enum, auto
 from functools import cached_property
+from importlib import import_module
+from importlib.util import find_spec
 from inspect import isgenerator
 from pathlib import Path
 from types import SimpleNamespace
@@ -37,6 +40,8 @@ from echomq.protocol.verbs import flows
 METHODS = ("after", "at", "debounce", "throttle")
 """The options that are methods of a job. Their value here is the tuple of their arguments."""
 OF_A_SEND = {*METHODS, *BY_KEYWORD}
+USING = {"after": "run_after", "at": "run_after", "priority": "priority", "queue": "queue_name"}
+"""The options that the send of a Django task takes, with its words for them. The others go into `@task`."""
 
 
 class Wait(Enum):
@@ -92,6 +97,8 @@ class Cell:
     heard: list[Any] = field(default_factory=list)
     """What `listener` was called with."""
     declared: list[Every] = field(default_factory=list)
+    followers: list[Any] = field(default_factory=list)
+    """Calls to send right after the job. A way that sends several at once takes them along."""
 
     def __post_init__(self) -> None:
         self.mq: EchoMQ = self.stage.mq
@@ -99,6 +106,8 @@ class Cell:
         self.file = Path(os.environ["WAYS_FOLDER"], self.name)
         values = {word: value(self) if callable(value) else value for word, value in self.given.items()}
         is_sent = values.keys() <= OF_A_SEND and not self.in_definition
+        if self.way.is_task:
+            is_sent = is_sent and values.keys() <= USING.keys()
         self.sent, self.defined = (values, {}) if is_sent else ({}, values)
 
     def _run(self, tag: Any, job: JobContext | None = None) -> None:
@@ -111,6 +120,8 @@ class Cell:
 
     def define(self, **more: Any) -> Any:
         options = {"name": self.name} | self.way.defines | self.defined | more
+        if self.way.is_task:
+            return define_task(self, options)
         if self.way.is_batch:
             return self.mq.batch(**{"queue": self.mq.own_default_queue} | options)(lambda tag: self._run_each(tag))
         return self.mq.job(**options)(self._function)
@@ -134,6 +145,10 @@ class Cell:
             self.heard.append(record | {"own meta": dict(current_job().meta)})
 
         return self.mq.job(name=f"listener of {self.name}", queue=self.stage.step.defaults.queue)(listen)
+
+    def take_followers(self) -> list[Any]:
+        taken, self.followers = self.followers, []
+        return taken
 
     def with_options(self, job: Any = None) -> Any:
         job = job or self.job
@@ -224,6 +239,7 @@ EAGER = NoMeaning(
     (*TIMES, *NEWEST, "dedup", "priority", "lane_limit", "lane_rate", "lane_ordered", "during", "expires", CANCELLED),
     "a job runs when it is sent, so none ever waits",
 )
+TASK = NoMeaning(Verdict.UNWRITTEN, KEYS + IDS, "Django has no word for these, and they belong to a single send")
 MANY = NoMeaning(Verdict.FAILS, ("resuming",), "one call is for many jobs")
 NO_SERVER = NoMeaning(Verdict.ASIDE, ("process", "result_ttl", "keep_info"), "all is in the test's own process")
 
@@ -249,6 +265,10 @@ class Way:
     def is_batch(self) -> bool:
         return "size" in self.defines
 
+    @property
+    def is_task(self) -> bool:
+        return self.mode.startswith("django")
+
 
 def enqueue(cell: Cell, what: Any) -> Any:
     return what.enqueue()
@@ -259,21 +279,24 @@ def aenqueue(cell: Cell, what: Any) -> Any:
 
 
 def enqueue_many(cell: Cell, what: Any) -> Any:
-    return cell.mq.enqueue_many([cell.stage.step.s("beside"), what])
+    return cell.mq.enqueue_many([cell.stage.step.s("beside"), what, *cell.take_followers()])
 
 
 def aenqueue_many(cell: Cell, what: Any) -> Any:
-    return cell.mq.wait_for(cell.mq.aenqueue_many([cell.stage.step.s("beside"), what]))
+    return cell.mq.wait_for(cell.mq.aenqueue_many([cell.stage.step.s("beside"), what, *cell.take_followers()]))
 
 
 def outbox(cell: Cell, what: Any) -> Any:
     with cell.stage.sessions.begin() as session:
-        return cell.stage.outbox.add(session, what)
+        job, *_ = [cell.stage.outbox.add(session, each) for each in (what, *cell.take_followers())]
+    return job
 
 
 def gather(cell: Cell, what: Any) -> Any:
+    calls = [what, cell.stage.step.s("beside"), *cell.take_followers()]
+
     def gathers() -> None:
-        current_job().gather("all", [what, cell.stage.step.s("beside")])
+        current_job().gather("all", calls)
 
     return cell.mq.job(name=f"gathers {len(cell.mq.jobs)}")(gathers).enqueue()
 
@@ -398,6 +421,24 @@ def rehearsed(how: str, then: Callable[[Any], object]) -> Callable[[Cell, str], 
     return send
 
 
+def define_task(cell: Cell, options: dict[str, Any]) -> Any:
+    """Define the job under test with `@task`, which names it after its function."""
+    task = import_module("django.tasks" if find_spec("django.tasks") else "django_tasks").task
+    function = cell._function
+    function.__module__, function.__qualname__ = options.pop("name").split(".")
+    cell.task = task(queue_name=options.pop("queue", cell.other.removesuffix("-other")), **options)(function)
+    return cell.mq.jobs[cell.name]
+
+
+def django_task(cell: Cell, tag: str) -> None:
+    assert cell.job.name == cell.task.module_path
+    using = {USING[word]: value[0] if word in TIMES else value for word, value in cell.sent.items()}
+    if "after" in cell.sent:
+        using["run_after"] = timedelta(seconds=using["run_after"])
+    with import_module("django.db.transaction").atomic():
+        cell.task.using(**using).enqueue(tag)
+
+
 def batch(name: str, send: Callable[[Cell, str], Any], *without: NoMeaning, mode: str = "worker") -> Way:
     """A way for a batch function. It has a stage of its own, since its queue may have no other jobs."""
     return Way(name, send, (*without, MANY), f"{mode} with batches", {"size": 4})
@@ -457,12 +498,19 @@ WAYS = (
     batch("item in the outbox", within(alone, outbox), STORED),
     batch("item from echomq send", command, TYPED),
     batch("item in eager mode", within(alone), EAGER, NO_SERVER, mode="eager"),
+    Way("shop.task", django_task, (TASK,), mode="django"),
+    Way("shop.task_in_the_outbox", django_task, (TASK,), mode="django outbox"),
     Way("testing", within(alone), mode="testing"),
     Way("eager", within(alone), (EAGER, NO_SERVER), mode="eager"),
     Way("child in eager mode", within(child), (AWAITED, EAGER, NO_SERVER), mode="eager"),
     Way("parent in eager mode", within(parent), (LAST, EAGER, NO_SERVER), mode="eager"),
     Way("callback in eager mode", callback("on_success"), (*CALLBACK, EAGER, NO_SERVER), mode="eager"),
 )
+
+JOINS_LATER = re.compile(
+    r"parent|later in a chain|chain (middle|last|fan-out)|chord body|^on_|callback|schedule|backfill|retry|send again"
+)
+"""The ways whose job is not in its lane when the send returns, or gives way there, so that later sends may pass it."""
 
 TERMINAL = SimpleNamespace(mq=None)
 """Where `echomq send` finds the app."""

@@ -7,16 +7,21 @@ A cell that has no meaning is listed with its way, and is checked for what the l
 from __future__ import annotations
 
 import inspect
+import multiprocessing
 import os
 import re
+import subprocess
 import sys
 import traceback
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
+from functools import partial
+from importlib import import_module
 from operator import attrgetter
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 from typing import Any
 
@@ -34,10 +39,11 @@ from echomq.app.testing.clock import Clock
 from echomq.integrations.sqlalchemy_outbox import Outbox
 from echomq.protocol.discovery import queues
 from echomq.protocol.keys import keys
-from support.apps import burst
+from support.apps import burst, live_worker
 from support.hours import span_from_now
-from support.servers import Server
-from support.ways import CANCELLED, OF_A_SEND, WAYS, Cell, Steps, Verdict, Wait, Way, note, step
+from support.raw import RawClient
+from support.servers import Server, wait_until
+from support.ways import CANCELLED, JOINS_LATER, OF_A_SEND, WAYS, Cell, Steps, Verdict, Wait, Way, note, step
 
 HOUR, DAY = 3_600, 86_400
 OWN = attrgetter("name")
@@ -165,6 +171,27 @@ def is_not_overtaken_while_it_waits_for_its_retry(cell: Cell) -> Steps:
     assert cell.ran == ["first", "first", "rival"]
 
 
+@probe("order", lane=OWN, lane_ordered=True)
+def is_not_overtaken_by_the_next_send(cell: Cell) -> Steps:
+    """With a live worker the order of arrival decides, and in a paused lane that of the ids."""
+    if JOINS_LATER.search(cell.name) or cell.way.mode.startswith("eager"):
+        return
+    lane, cell.followers = cell.mq.lane(cell.name), [cell.job.s("second")]
+    yield Wait.DRAIN  # so that every job is defined
+    with live_worker(cell.mq):
+        yield from cell.send("first")
+        cell.mq.enqueue_many(cell.take_followers())
+        wait_until(lambda: len(cell.ran) == 2)
+    lane.pause()
+    cell.followers = [cell.job.s("fourth")]
+    yield from cell.send("third")
+    cell.mq.enqueue_many(cell.take_followers())
+    yield Wait.DRAIN
+    lane.resume()
+    yield Wait.DRAIN
+    assert cell.ran == ["first", "second", "third", "fourth"]
+
+
 def two_sends_while_held(cell: Cell, winner: str) -> Steps:
     yield from cell.send()
     cell.mq.lane(cell.name).pause()
@@ -273,6 +300,20 @@ def environment(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr("sys.path", [*sys.path])  # `echomq send` adds the current folder
 
 
+def django_app(queue_names: list[str], **options: Any) -> EchoMQ:
+    """Set Django up, which lasts as long as the process."""
+    database = {"ENGINE": "django.db.backends.sqlite3", "NAME": Path(os.environ["WAYS_FOLDER"], "db")}
+    import_module("django.conf").settings.configure(
+        INSTALLED_APPS=["echomq.django"],
+        DATABASES={"default": database},
+        TASKS={"default": {"BACKEND": "echomq.django.Backend", "QUEUES": queue_names, "OPTIONS": options}},
+    )
+    import_module("django").setup()
+    with import_module("django.db").connection.schema_editor() as editor:
+        editor.create_model(import_module("echomq.django.models").OutboxRow)
+    return import_module("echomq.django").mq
+
+
 @contextmanager
 def stage_for(mode: str, server: Server, queue: str, app: dict[str, Any]) -> Iterator[Any]:
     """An app with all that the ways need, and what runs its jobs and moves its clock."""
@@ -283,6 +324,8 @@ def stage_for(mode: str, server: Server, queue: str, app: dict[str, Any]) -> Ite
         mq, stranger = (
             stack.enter_context(EchoMQ(server.url, default_queue=queue, queues=[queue, other], **app)) for _ in "12"
         )
+        if mode.startswith("django"):
+            mq = django_app([queue, other], url=server.url, default_queue=queue, outbox="outbox" in mode, **app)
         stage = SimpleNamespace(mq=mq, stranger=stranger, other=other, step=mq.job(name="step", queue=own)(step))
         stage.raw = stack.enter_context(server.client())
         TARGETS[mq] = "support.ways:IN_JOB_PROCESS"
@@ -291,6 +334,7 @@ def stage_for(mode: str, server: Server, queue: str, app: dict[str, Any]) -> Ite
             stack.callback(engine.dispose)
             stage.outbox, stage.sessions = Outbox(mq, engine), sessionmaker(engine)
             stage.outbox.create_tables()
+        if mode.startswith(("worker", "django")):
             stage.drain = lambda: burst(mq, concurrency=1)
             clock = Clock(SimpleNamespace(mq=mq, queues=queues))
             stage.advance, mq.ahead_ms = clock.advance, clock.ahead_ms
@@ -353,12 +397,42 @@ def failures_in_step(cells: dict[str, Steps], stage: Any) -> Iterator[str]:
 @pytest.mark.parametrize("probe", PROBES, ids=attrgetter("name"))
 def test_an_option_holds_in_every_way(probe: Probe, server: Server, queue: str) -> None:
     failures: list[str] = []
-    for mode in dict.fromkeys(way.mode for way in WAYS):
+    for mode in dict.fromkeys(way.mode for way in WAYS if not way.is_task):
         with stage_for(mode, server, queue, probe.app) as stage:
             cells = {way.name: steps_of(probe, way, stage) for way in WAYS if way.mode == mode}
             failures += failures_in_step(cells, stage)
     if failures:
         pytest.fail("\n".join(failures), pytrace=False)
+
+
+def failures_of_a_task(way_name: str, socket_path: str, number: int) -> list[str]:
+    """Check one cell of a Django row. This needs a process of its own."""
+    probe, way = PROBES[number], next(each for each in WAYS if each.name == way_name)
+    server = SimpleNamespace(url=os.environ["ECHOMQ_URL"], client=partial(RawClient, socket_path))
+    with (
+        TemporaryDirectory() as os.environ["WAYS_FOLDER"],
+        stage_for(way.mode, server, f"q{number}", probe.app) as stage,
+    ):
+        return list(failures_in_step({f"{way.name}, {probe.name}": steps_of(probe, way, stage)}, stage))
+
+
+def check_row_of_a_task(way_name: str, socket_path: str) -> None:
+    for module in ("django.db.models", "django.urls", "django.test"):  # once, and not in every fork
+        import_module(module)
+    failures: list[str] = []
+    for number in range(len(PROBES)):
+        with multiprocessing.get_context("fork").Pool(1) as fork:
+            failures += fork.apply(failures_of_a_task, (way_name, socket_path, number))
+    sys.exit("\n".join(failures) or None)
+
+
+@pytest.mark.slow
+@pytest.mark.deadline(180)
+@pytest.mark.parametrize("way_name", [way.name for way in WAYS if way.is_task])
+def test_every_option_holds_for_a_django_task(way_name: str, server: Server) -> None:
+    program = f"import test_table; test_table.check_row_of_a_task({way_name!r}, {server.socket_path!r})"
+    path = os.pathsep.join([str(Path(__file__).parent), *sys.path])
+    subprocess.run([sys.executable, "-c", program], env=os.environ | {"PYTHONPATH": path}, check=True)
 
 
 def test_every_option_has_a_probe(server: Server, queue: str) -> None:

@@ -108,6 +108,29 @@ def test_only_its_own_lane_waits(books: Books, error: Exception) -> None:
     assert books.mq.inspect.lanes() == []
 
 
+@pytest.mark.parametrize("error", [OSError("busy"), Snooze(HOUR)], ids=repr)
+def test_it_waits_only_until_an_expiry_which_the_test_clock_does_not_move(books: Books, error: Exception) -> None:
+    books.once["bad"] = books.raises(error)
+    bad, _ = books.blocked(expires=HOUR / 4)
+    assert bad.info().due < datetime.now(UTC) + timedelta(minutes=16)
+    assert [books.drain(hours=0.4) for _ in range(3)] == [[], [], ["bad", "behind"]]
+
+
+def test_it_keeps_the_backoff_in_a_test_that_has_frozen_time_in_the_past(books: Books, monkeypatch) -> None:
+    monkeypatch.setattr("echomq.app.client.server_clock.wall_clock_ms", lambda: 1_750_000_000_000)
+    books.blocked(expires=2 * HOUR)
+    assert books.drain(hours=1.1) == ["bad", "behind"]
+
+
+def test_it_does_not_wait_for_an_unknown_job_that_has_expired(mq: EchoMQ) -> None:
+    books, new = Books(mq), mq.remote("new", lane="acme", lane_ordered=True)
+    stale = new.options(expires=HOUR).at(datetime.now(UTC) - timedelta(days=1)).enqueue()
+    burst(mq)
+    books.book.enqueue("acme", "behind")
+    burst(mq)
+    assert (books.ran, stale.info().error.startswith("expired")) == (["behind"], True)
+
+
 def test_it_waits_after_a_timeout(mq: EchoMQ, may_time_out) -> None:
     @mq.job(name="hang", lane="acme", lane_ordered=True, timeout=0.01, backoff=HOUR)
     async def hang() -> None:

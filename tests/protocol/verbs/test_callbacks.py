@@ -252,3 +252,20 @@ def test_where_nothing_can_be_admitted_nothing_is_settled(scene: Scene) -> None:
             scene.run(call)
     assert scene.execute("ZSCORE", scene.keys.active, job_id) is not None
     assert scene.execute("HGET", scene.keys.job(job_id), "failures") is None
+
+
+@pytest.mark.parametrize(
+    ("payload", "name"),
+    [
+        (b'{"job": "resize"}', None),
+        (b'{"job": "resize", "v": "2.1"}', None),
+        (b'{"data": {"v": 1, "job": "resize"}}', None),
+        (b'{"on_dead": "page"}', None),
+        (b'"v" "on_dead":', None),
+        (b'{"args": [{"job": "other"}], "job": "resize", "v": 1}', b'"resize"'),
+        (b'{"v":1,"job":"a\\"b"}', b'"a\\"b"'),
+    ],
+)
+def test_only_the_death_of_an_envelope_is_noted(scene: Scene, payload: bytes, name: bytes | None) -> None:
+    scene.run(jobs.retry(scene.queue, make_active(scene, payload), 1, delay_ms=0, max_attempts=1, error="bad"))
+    assert [each.payload for each in notes(scene)] == ([b'{"v":1,"job":%b}' % name] if name else [])

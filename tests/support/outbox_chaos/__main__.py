@@ -16,7 +16,7 @@ from pathlib import Path
 
 from support.chaos import leftovers
 from support.deployments.nodes import Deployment
-from support.outbox_chaos.common import SENDERS, is_rolled_back, noted
+from support.outbox_chaos.common import SENDERS, account_of, is_rolled_back, noted
 from support.postgres import Database, Postgres
 from support.servers import wait_until
 
@@ -120,9 +120,21 @@ class Run:
             "ran, but not committed": sorted(runs.keys() - committed),
             "committed, though rolled back": sorted(committed & rolled_back),
             "effect not exactly once": sorted(each for each in committed | effects.keys() if effects[each] != 1),
+            "out of order": overtaken(list(runs)),
             "dead": list(leftovers.dead_jobs(self.servers).items()),
             "audit": list(leftovers.audit_findings(self.servers)),
         }
+
+
+def overtaken(first_runs: list[int]) -> list[object]:
+    """Return the jobs that first ran after a later one of their ordered lane."""
+    newest, found = dict[int, int](), list[object]()
+    for number in first_runs:
+        if (account := account_of(number)) is not None:
+            if number < newest.get(account, 0):
+                found.append(number)
+            newest[account] = max(number, newest.get(account, 0))
+    return found
 
 
 def main() -> int:

@@ -10,7 +10,16 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
 from echomq import EchoMQ
 from echomq.outbox import Outbox
-from support.outbox_chaos.common import OPTIONS, RollbackError, fail_some, note, roll_back, send_forever
+from support.outbox_chaos.common import (
+    OPTIONS,
+    ORDERED,
+    RollbackError,
+    account_of,
+    fail_some,
+    note,
+    roll_back,
+    send_forever,
+)
 
 mq = EchoMQ(**OPTIONS)
 engine = create_async_engine(os.environ["DATABASE_URL"])
@@ -30,12 +39,19 @@ async def book(number: int) -> None:
     fail_some(number)
 
 
+@mq.job(**ORDERED)
+async def book_in_order(number: int, account: int) -> None:
+    await book.function(number)
+
+
 async def order(number: int) -> None:
+    account = account_of(number)
+    call = book.s(number) if account is None else book_in_order.s(number, account)
     async with AsyncSession(engine) as session, session.begin():
         with suppress(RollbackError):
             async with session.begin_nested():
                 await session.execute(text("insert into orders values (:number)"), {"number": number})
-                await outbox.aadd(session, book.s(number))
+                await outbox.aadd(session, call)
                 roll_back(number, savepoint=True)
         roll_back(number, savepoint=False)
 

@@ -12,6 +12,12 @@ from echomq import current_job
 
 SENDERS = 2
 OPTIONS = {"max_attempts": 1_000, "backoff": 0.2, "patience": 0.2}
+ORDERED = {"lane_by": "account", "lane_ordered": True}
+
+
+def account_of(number: int) -> int | None:
+    """Four fifths of the jobs go to ordered lanes. Each lane has one sender, whose commits follow one another."""
+    return number % (23 * SENDERS) if number % 5 else None
 
 
 class RollbackError(Exception):

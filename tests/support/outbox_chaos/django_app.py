@@ -10,7 +10,16 @@ from django.conf import settings
 from django.core.management import call_command
 from django.db import Error, connection, transaction
 
-from support.outbox_chaos.common import OPTIONS, RollbackError, fail_some, note, roll_back, send_forever
+from support.outbox_chaos.common import (
+    OPTIONS,
+    ORDERED,
+    RollbackError,
+    account_of,
+    fail_some,
+    note,
+    roll_back,
+    send_forever,
+)
 
 database = {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["DATABASE"], "USER": "postgres"}
 settings.configure(
@@ -41,11 +50,20 @@ def book(number: int) -> None:
     fail_some(number)
 
 
+@task(**ORDERED)
+def book_in_order(number: int, account: int) -> None:
+    book.call(number)
+
+
 def order(number: int) -> None:
+    account = account_of(number)
     with transaction.atomic():
         with suppress(RollbackError), transaction.atomic():
             insert("orders", number)
-            book.enqueue(number)
+            if account is None:
+                book.enqueue(number)
+            else:
+                book_in_order.enqueue(number, account)
             roll_back(number, savepoint=True)
         roll_back(number, savepoint=False)
 

@@ -3,6 +3,7 @@
 import logging
 import os
 from contextlib import suppress
+from functools import partial
 
 from django.contrib.auth.models import Group
 from django.db import transaction
@@ -77,6 +78,23 @@ def stopped():
     job.step("outside", seen.append, "outside")
 
 
+@app.job(backoff=0)
+def sends_on_commit():
+    job = current_job()
+    done = job.cursor("rows", 0)
+
+    def send(row):
+        assert (row, job.attempt) != (3, 1)
+        seen.append((row, position()))
+
+    with transaction.atomic():
+        for row in range(done.value + 1, 5):
+            transaction.on_commit(partial(send, row))
+            job.step(f"row {row}", int)
+            done.save(row)
+    seen.append(position())
+
+
 class OnServer:
     def setUp(self):
         self.enterContext(app.testing(os.environ["SERVER"]))
@@ -100,6 +118,13 @@ class Uncommitted(OnServer, InTransaction):
 
 
 class Committed(OnServer, Committing):
+    def test_a_cursor_is_stored_once_after_the_on_commit_work_that_it_covers(self):
+        sends_on_commit.enqueue()
+        with self.assertLogs("echomq", logging.WARNING) as logs:
+            app.drain_blocking(retries=True, raise_errors=True)
+        assert seen == [*((row, "") for row in (1, 2, 1, 2, 3, 4)), "4"]
+        assert "rolled back" not in "".join(logs.output)
+
     def test_savepoints(self):
         with_savepoints.enqueue()
         app.drain_blocking(raise_errors=True)

@@ -16,6 +16,8 @@ from cases.base import Committing, InTransaction, refreshed
 from echomq import InvalidInputError, Worker, chain, mint, previous
 from echomq.django import _outbox, drain, mq, outbox
 from echomq.django.models import OnceKey, OutboxRow
+from echomq.identity.minter import Minter
+from echomq.telemetry import hub
 from support.servers import wait_until
 
 
@@ -23,6 +25,11 @@ from support.servers import wait_until
 def note(text: str) -> str:
     tasks.ran.append(text)
     return text
+
+
+@mq.job(lane="17", lane_ordered=True)
+def book(number: int) -> None:
+    tasks.ran.append(number)
 
 
 @contextmanager
@@ -102,6 +109,14 @@ class WithCommits(Committing):
             tasks.echo.enqueue("swept")
         Worker(mq, burst=True, concurrency=1).run()
         assert tasks.ran == ["flushed", "swept"]
+
+    def test_an_ordered_backlog_is_sent_oldest_first(self):
+        ids, added = Minter(1, iter(range(1_790_000_400_000, 1_800_000_000_000, 5_000)).__next__), []
+        with dying_after_the_commit():
+            jobs = [outbox.add(connection, book.options(id=ids.mint()).s(number)) for number in range(160)]
+        self.addCleanup(hub.observe(added.append))
+        outbox.flush()
+        assert [each.job_id for each in added] == [job.id for job in jobs]
 
     def test_an_id_that_is_added_twice_makes_one_job(self):
         call = note.options(id=mint()).s("twice")

@@ -1,0 +1,179 @@
+"""Rows of an ordered lane reach the server in order, whoever sends them and however the database sorts text."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+import sqlalchemy as sa
+from sqlalchemy.orm import Session
+
+from echomq import EchoMQ, chain
+from echomq.errors import ServerFullError
+from echomq.identity.minter import Minter
+from echomq.integrations import outbox_relay
+from echomq.outbox import Outbox
+from echomq.protocol.verbs import flows
+from support.apps import burst, live_worker
+from support.servers import wait_until
+
+PAGE = 5
+
+
+class Ledger:
+    """A sender with an outbox, and an app for workers that has none, so that only the test sweeps."""
+
+    def __init__(self, web: EchoMQ, mq: EchoMQ, engine: sa.Engine) -> None:
+        self.web, self.mq, self.engine, self.ran = web, mq, engine, list[int]()
+        self.outbox = Outbox(web, engine)
+        self.outbox.create_tables()
+        mq.job(name="book", lane="17", lane_ordered=True)(lambda number: self.ran.append(number) or number)
+        mq.job(name="mail", queue="mail")(lambda: None)
+        self.book, self.mail = web.remote("book", lane="17", lane_ordered=True), web.remote("mail", queue="mail")
+
+    def commit(self, *calls: Any, crashes: bool = False) -> list[Any]:
+        """Commit calls, or for each number a call of `book`."""
+        with Session(self.engine) as session, session.begin():
+            jobs = [self.outbox.add(session, self.book.s(each) if type(each) is int else each) for each in calls]
+            if crashes:
+                session.info.clear()
+        return jobs
+
+    def rows(self) -> int:
+        with self.engine.connect() as db:
+            return db.exec_driver_sql("select count(*) from echomq_outbox").scalar()
+
+    def after_each_page(self, then: Any) -> None:
+        delete = self.outbox._rows.delete
+        self.outbox._rows.delete = lambda ids: (delete(ids), then())
+
+    def drained(self) -> list[int]:
+        burst(self.mq)
+        return self.ran
+
+
+def dictionary_order(first: str, second: str) -> int:
+    one, other = ((each.lower(), each.swapcase()) for each in (first, second))
+    return (one > other) - (one < other)
+
+
+@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.extra)])
+def ledger(request, server, tmp_path, monkeypatch) -> Iterator[Ledger]:
+    monkeypatch.setattr(outbox_relay, "BATCH_SIZE", PAGE)
+    if request.param == "postgres":
+        engine = sa.create_engine(request.getfixturevalue("postgres").url)
+    else:
+        engine = sa.create_engine(f"sqlite:///{tmp_path}/db", connect_args={"timeout": 60})
+        sa.event.listen(engine, "connect", lambda db, _: db.create_collation("english", dictionary_order))
+        sa.event.listen(engine, "connect", lambda db, _: db.execute("pragma synchronous=off"))
+        with engine.begin() as db:
+            db.exec_driver_sql("create table echomq_outbox (id text collate english primary key, call, added_at)")
+    with EchoMQ(server.url) as web, EchoMQ(server.url) as mq:
+        yield Ledger(web, mq, engine)
+    engine.dispose()
+
+
+def test_a_backlog_goes_out_oldest_first_under_an_english_collation(ledger: Ledger, monkeypatch) -> None:
+    monkeypatch.setattr(outbox_relay, "_IDS_PER_SORT", 2 * PAGE, raising=False)
+    ids = Minter(1, iter(range(1_790_000_400_000, 1_800_000_000_000, 25_000)).__next__)
+    sent = ledger.commit(*(ledger.book.options(id=ids.mint()).s(number) for number in range(32)), crashes=True)
+    assert ledger.outbox._rows.ids_after("", 99) != [job.id for job in sent]
+    ledger.after_each_page(ledger.drained)
+    assert (ledger.outbox.flush(), ledger.ran) == (32, list(range(32)))
+
+
+def test_a_commit_first_sends_a_page_of_older_rows(ledger: Ledger) -> None:
+    ledger.commit(*range(PAGE), crashes=True)
+    ledger.commit(*range(PAGE, 3 * PAGE))
+    assert (ledger.rows(), ledger.drained()) == (0, list(range(3 * PAGE)))
+
+
+@pytest.mark.parametrize(("looked_at", "sent"), [(1_000, PAGE), (PAGE, 0)])
+def test_behind_more_it_leaves_only_its_ordered_rows_to_the_sweep(ledger: Ledger, looked_at, sent, monkeypatch) -> None:
+    monkeypatch.setattr(outbox_relay, "_IDS_PER_COMMIT", looked_at)
+    ledger.commit(*range(PAGE + 1), crashes=True)
+    ordered, unordered = ledger.commit(PAGE + 1, ledger.mail.s())
+    assert (ordered.state(), unordered.state(), ledger.drained()) == ("absent", "pending", list(range(sent)))
+    ledger.outbox.flush()
+    assert ledger.drained() == list(range(PAGE + 2))
+
+
+def test_a_sweep_does_not_pass_a_row_that_is_committed_meanwhile(ledger: Ledger, monkeypatch) -> None:
+    monkeypatch.setattr(outbox_relay, "_IDS_PER_SORT", PAGE, raising=False)
+    late = [ledger.book.options(id=Minter(1, lambda: 1_790_000_400_000).mint()).s(PAGE), PAGE + 1]
+    ledger.commit(*range(PAGE), crashes=True)
+    ledger.after_each_page(lambda: (ledger.drained(), ledger.commit(*late, crashes=True), late.clear()))
+    ledger.outbox.flush()
+    assert ledger.ran == list(range(PAGE + 2))
+
+
+@pytest.mark.leaves_unsound("a key of the wrong type makes the server reject a queue's jobs")
+def test_rejected_rows_block_neither_a_sweep_nor_a_commit(ledger: Ledger, server, monkeypatch) -> None:
+    monkeypatch.setattr(outbox_relay, "_IDS_PER_SORT", PAGE, raising=False)
+    with server.client() as client:
+        client.execute("SET", "emq:{broken}:pending", "text")
+    rejected = ledger.web.remote("far", queue="broken").s()
+    ledger.commit(rejected, 0, crashes=True)
+    ledger.commit(1)
+    assert ledger.drained() == [0, 1]
+    ledger.commit(2, *[rejected] * 3 * PAGE, 3, crashes=True)
+    assert ledger.outbox.flush() == 2
+    ledger.commit(4)
+    assert (ledger.drained(), ledger.rows()) == (list(range(5)), 3 * PAGE + 1)
+
+
+def test_a_row_that_meets_a_full_server_holds_back_its_lane(ledger: Ledger, server) -> None:
+    ledger.commit(0, 1, 2, crashes=True)
+    send, limits = ledger.outbox._rows.send, iter([0, 1])
+    with server.client() as client:
+
+        def full_in_the_second_round_trip(*args: Any) -> None:
+            client.execute("CONFIG", "SET", "maxmemory", next(limits, 0))
+            try:
+                send(*args)
+            finally:
+                client.execute("CONFIG", "SET", "maxmemory", 0)
+
+        ledger.outbox._rows.send = full_in_the_second_round_trip
+        with pytest.raises(ServerFullError):
+            ledger.outbox.flush()
+        assert (ledger.drained(), ledger.rows()) == ([0], 2)
+        assert (ledger.outbox.flush(), ledger.drained()) == (2, [0, 1, 2])
+
+
+def test_flows_keep_their_place_and_run_once_while_several_processes_sweep(ledger: Ledger) -> None:
+    ledger.commit(*(chain(ledger.book.s(n), ledger.mail.s()) if n % 3 else n for n in range(30)), crashes=True)
+    with live_worker(ledger.mq), ThreadPoolExecutor() as threads:
+        list(threads.map(lambda _: ledger.outbox.flush(), range(3)))
+        wait_until(lambda: len(ledger.ran) >= 30)
+    assert (ledger.drained(), ledger.rows()) == (list(range(30)), 0)
+
+
+def test_a_second_sweep_finishes_a_flow_across_queues_before_it_goes_on(ledger: Ledger, monkeypatch) -> None:
+    ledger.commit(chain(ledger.book.options(result_ttl=0).s(0), ledger.mail.s()), 1, crashes=True)
+    add_levels = flows._add_levels
+
+    def stall_after_the_last_job(*args: Any) -> Any:
+        monkeypatch.setattr(flows, "_add_levels", add_levels)
+        ledger.outbox.flush()
+        assert ledger.drained() == [0, 1]
+        return add_levels(*args)
+
+    monkeypatch.setattr(flows, "_add_levels", stall_after_the_last_job)
+    assert (ledger.outbox.flush(), ledger.drained()) == (2, [0, 1])
+
+
+def test_a_commit_without_ordered_rows_does_not_look_at_older_ones(ledger: Ledger) -> None:
+    ledger.commit(0, crashes=True)
+    statements = []
+    sa.event.listen(ledger.engine, "before_cursor_execute", lambda *given: statements.append(given[2].split()[0]))
+    ledger.commit(ledger.mail.s())
+    assert statements == ["INSERT", "SELECT", "DELETE"]
+
+
+def test_a_commit_in_a_test_takes_no_older_rows(ledger: Ledger, server) -> None:
+    ledger.commit(0, crashes=True)
+    with ledger.web.testing(server.url):
+        assert (ledger.commit(1)[0].state(), ledger.rows()) == ("pending", 1)
