@@ -37,7 +37,7 @@ def show(
     if listed:
         headings = ["queue"] * (queue is None) + [*headings] + ["payload"] * payload
         if any(info.slot for _, info in listed):
-            headings.insert(headings.index("name") + 1, "slot")
+            headings.insert(headings.index("lane"), "slot")
         rows = [[cells[name] for name in headings] for cells in (_cells(*each) for each in listed)]
         output.table(headings, rows, spare=(">attempts", ">failures", ">stalled", *[">age"] * ("died" in headings)))
     output.line(summary)

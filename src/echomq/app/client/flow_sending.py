@@ -71,7 +71,7 @@ class _Numbering:
         chosen = tops[0].job.options.id
         # Ids that are minted together are consecutive, by which the picture of a flow finds its jobs.
         first, *others = minter.mint_many(len(_all_of(tops)))
-        self._ids: Iterator[str] = iter([minted or first, *others])
+        self._ids: Iterator[str] = iter(others if chosen else [minted or first, *others])
         self._now_ms = now_ms
         self._shared: dict[int, dict[str, str]] = {}
         """The options of each job that several wait for, by their number."""
@@ -84,9 +84,7 @@ class _Numbering:
         all_options: list[dict[str, str]] = []
         beside = 0  # the number of a child that the sibling before this one waits for
         # Siblings get ascending ids, because their results are ordered by id.
-        for each, job_id in [
-            (each, each.job.options.id or fresh) for each, fresh in zip(siblings, self._ids, strict=False)
-        ]:
+        for each, job_id in [(each, each.job.options.id or next(self._ids)) for each in siblings]:
             job, sent = each.job, each.job.options
             children: tuple[Node, ...] = ()
             options, payload = (

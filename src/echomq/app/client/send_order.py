@@ -5,7 +5,7 @@ A lane sorts the jobs that have arrived by their ids. So its jobs must both get 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TypeAlias
 
 from msgspec.structs import replace
@@ -25,9 +25,15 @@ def ordered_lanes(job: Send) -> Lanes:
     return lanes
 
 
-def is_ordered_flow(job: Send) -> bool:
-    """Return whether this is a flow that has a job in an ordered lane."""
-    return bool(job.children and ordered_lanes(job))
+def any_ordered(jobs: Iterable[Send]) -> bool:
+    """Return whether any of the jobs has `ordered_lanes`. Every bulk send asks, so this builds no sets."""
+    found = list(jobs)
+    for job in found:
+        if job.options.lane_ordered:
+            return True
+        if job.children:
+            found += [child.job for child in job.children]
+    return False
 
 
 def sections(jobs: Sequence[Send]) -> Iterator[slice]:
@@ -41,7 +47,8 @@ def sections(jobs: Sequence[Send]) -> Iterator[slice]:
         lanes = ordered_lanes(job)
         if not lanes.isdisjoint(of_flows):
             yield slice(start, at)
-            start, of_flows = at, set()
+            start = at
+            of_flows.clear()
         if job.children:
             of_flows |= lanes
     yield slice(start, len(jobs))

@@ -20,7 +20,7 @@ from echomq.app.client.concurrent_sends import bulk_ranges
 from echomq.app.client.flow_sending import FlowSent, asend_flow, flow_plan, send_flow
 from echomq.app.client.planned import Planned, Send
 from echomq.app.client.send_options import NO_OPTIONS
-from echomq.app.client.send_order import is_ordered_flow, ordered_lanes, sections
+from echomq.app.client.send_order import any_ordered, sections
 from echomq.app.client.sender_events import announce_added, is_observed, observed
 from echomq.app.client.watched_sends import WatchedSend, is_watched
 from echomq.identity.id_format import unix_ms
@@ -250,7 +250,7 @@ class _Batch:
     def may_overlap(self) -> bool:
         """Whether to prepare the next batch meanwhile. Not if none is likely, or if its ids must follow a flow's."""
         if self._flows:
-            return not any(is_ordered_flow(self._sends[at]) for at in self._flows)
+            return not any_ordered(self._sends[at] for at in self._flows)
         return len(self._sends) >= BATCH_SIZE or sum(map(len, self._payloads)) >= BATCH_BYTES
 
     def plan(self) -> Plan[Sent]:
@@ -377,7 +377,7 @@ async def _asend_batches(mq: Connected, chunks: Iterable[Chunk | None], record: 
             sends, payloads = chunk
             if _expire(sends):
                 payloads = _with_expiry(sends, payloads, await mq.aserver_ms())
-            is_ordered = any(map(ordered_lanes, set(sends)))
+            is_ordered = any_ordered(set(sends))
             for part in _in_parts(sends, payloads):
                 if is_ordered and sending:  # side by side, it could overtake a flow or a repeated send
                     record(await sending.pop())
@@ -392,7 +392,7 @@ async def _asend_batches(mq: Connected, chunks: Iterable[Chunk | None], record: 
 
 
 def _in_sections(sends: list[Send], payloads: list[bytes]) -> list[Chunk]:
-    if not any(map(is_ordered_flow, set(sends))):
+    if not any_ordered(set(sends)):
         return [(sends, payloads)]
     return [(sends[each], payloads[each]) for each in sections(sends)]
 

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from echomq.app.client.planned import Planned, Send
 from echomq.app.client.send_options import OPTIONS, Place, RunAt, SendOptions, stored_options
-from echomq.app.client.send_order import is_ordered_flow, with_ids
+from echomq.app.client.send_order import any_ordered, with_ids
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.minter import mint, wall_clock_ms
 from echomq.identity.text import cut
@@ -46,7 +46,7 @@ def store_call(job: Send, payload: bytes) -> tuple[Send, str]:
             f"job {job.name!r} would replace another's arguments, which the outbox does not take, because its rows "
             "are sent in any order: leave out debounce(...) and replace=True"
         )
-    if is_ordered_flow(job):
+    if job.children and any_ordered([job]):
         job = with_ids(job)
     options = replace(job.options, id=job.options.id or mint(), queue=job.queue, lane_by=None)  # `lane` has its value
     top = _stored(Planned(replace(job, options=options), payload))

@@ -116,7 +116,7 @@ class WithCommits(Committing):
             jobs = [outbox.add(connection, book.options(id=ids.mint()).s(number)) for number in range(160)]
         self.addCleanup(hub.observe(added.append))
         outbox.flush()
-        assert [each.job_id for each in added] == [job.id for job in jobs]
+        assert [each.job for each in added] == [job.id for job in jobs]
 
     def test_an_id_that_is_added_twice_makes_one_job(self):
         call = note.options(id=mint()).s("twice")
