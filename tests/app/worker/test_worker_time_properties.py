@@ -133,8 +133,9 @@ class Scenario:
 
 
 @pytest.mark.parametrize("seed", range(FIRST, LAST + 1))
-def test_on_the_test_clock(mq: EchoMQ, server: Server, seed: int) -> None:
-    with mq.testing(server.url):
+def test_on_the_test_clock(server: Server, queue: str, seed: int) -> None:
+    """With one queue: a worker with several may hand a job back unstarted, which counts towards rates."""
+    with EchoMQ(server.url, default_queue=queue) as mq, mq.testing(server.url):
         Scenario(mq, OnTestClock(mq, server), seed).run()
 
 
