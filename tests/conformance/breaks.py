@@ -215,7 +215,9 @@ BREAKS = [
     Break("an expired job spends no start", ("claim",), r" and not has_expired\(taken\)", "", {"expired_rate"}),
     Break("an expired job spends no rate", ("claim",), r"has_expired\(i\) and 0 or 1", "1", {"expired_rate"}),
     Break("a reprocess drops the expiry", ("reprocess",), r"(?m)^drop_expiry\(id\)", "", {"reprocess_expiry"}),
-    Break("a death is owed by name", (), r"payload = name and ", "payload = false and ", {"death_owed"}),
+    Break("a death is owed by name", (), r"name_in_envelope\(row\[1\]\)", "false", {"death_owed"}),
+    Break("a refund stays in its window", ("put_off",), r"> tonumber\(claimed\)", "< 0", {"rate_refund"}),
+    Break("a lane gets its start back", ("put_off",), r"pcall\(refund_lane_rate,", "pcall(type,", {"rate_refund"}),
     Break("a full server takes completions", ("complete",), r"#!lua flags=allow-oom", "#!lua", {"server_full"}),
     Break(
         "a lease runs from now",
