@@ -10,7 +10,7 @@ import pytest
 import sqlalchemy as sa
 from sqlalchemy.orm import Session
 
-from echomq import EchoMQ, chain
+from echomq import EchoMQ, chain, previous
 from echomq.errors import ServerFullError
 from echomq.identity.minter import Minter
 from echomq.integrations import outbox_relay
@@ -177,3 +177,11 @@ def test_a_commit_in_a_test_takes_no_older_rows(ledger: Ledger, server) -> None:
     ledger.commit(0, crashes=True)
     with ledger.web.testing(server.url):
         assert (ledger.commit(1)[0].state(), ledger.rows()) == ("pending", 1)
+
+
+def test_in_eager_mode_a_commit_runs_an_ordered_flow_and_no_older_row(ledger: Ledger) -> None:
+    ledger.commit(0, crashes=True)
+    double = ledger.web.job(name="double", lane="17", lane_ordered=True)(lambda number: 2 * number)
+    with ledger.web.eager():
+        (job,) = ledger.commit(chain(double.s(3), double.s(previous())))
+        assert (job.get(), ledger.rows()) == (12, 1)

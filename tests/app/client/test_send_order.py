@@ -11,6 +11,7 @@ from echomq.app.client import sending
 from echomq.app.client.send_order import sections
 from echomq.app.inspect import actions
 from echomq.app.jobs.flow_tree import as_one
+from echomq.errors import EnqueueManyError
 from support.apps import burst, live_worker
 from support.pages import show
 from support.servers import wait_until
@@ -60,13 +61,26 @@ def test_calls_and_flows_run_in_the_order_given(mq: EchoMQ, way: str, is_paused:
     assert ledger.ran == list(range(30))
 
 
-def test_they_do_on_a_cluster(cluster, queue: str) -> None:
+@pytest.mark.parametrize("way", TOGETHER)
+def test_they_do_on_a_cluster(cluster, queue: str, way: str) -> None:
     with EchoMQ(cluster.url, default_queue=queue, queues=[f"{queue}-other"]) as mq:
         ledger = Ledger(mq)
         with live_worker(mq):
-            mq.enqueue_many(ledger.mixed(30))
+            TOGETHER[way](mq, ledger.mixed(30))
             wait_until(lambda: len(ledger.ran) == 30)
     assert ledger.ran == list(range(30))
+
+
+@pytest.mark.leaves_unsound("a key of the wrong type makes the server reject a queue's jobs")
+@pytest.mark.parametrize("way", ["group", "awaited group"])
+def test_a_group_sends_the_members_after_a_rejected_one(mq: EchoMQ, server, way: str) -> None:
+    ledger = Ledger(mq)
+    with server.client() as client:
+        client.execute("SET", "emq:{broken}:pending", "text")
+    with pytest.raises(EnqueueManyError) as caught:
+        TOGETHER[way](mq, [mq.remote("far", queue="broken").s(), *ledger.mixed(7)])
+    burst(mq)
+    assert (list(caught.value.errors), ledger.ran) == ([0], list(range(7)))
 
 
 def test_flows_of_different_lanes_still_share_their_round_trips(mq: EchoMQ) -> None:

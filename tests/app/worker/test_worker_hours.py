@@ -13,6 +13,7 @@ import pytest
 from echomq import EchoMQ, Hours, InvalidInputError, Signal, State, Worker, current_job, jobs, mint
 from echomq.app.execution import start_rules
 from echomq.app.processes.app_loader import TARGETS
+from echomq.protocol.views import queue_view
 from echomq.runtime.consumer import claim_ahead
 from support.apps import burst, envelope, state_is
 from support.consumer_scene import until
@@ -153,8 +154,10 @@ def test_they_are_checked_again_when_a_job_process_is_ready(mq: EchoMQ, monkeypa
     job = mq.job(name="apart", process=True, during=hours_from_now(-1, 1))(len).enqueue("ada")
     opening, later = start_rules.opening_ms, iter([0])
     monkeypatch.setattr(start_rules, "opening_ms", lambda hours, at: opening(hours, at + next(later, 2 * HOUR * 1_000)))
+    mq.queue(job.queue).set(rate="9/1h")
     burst(mq)
     assert job.info().why.startswith("it is outside its hours")
+    assert mq.run(queue_view.queue(job.queue)).rate_spent == 0
 
 
 async def test_a_job_that_was_claimed_ahead_does_not_start_after_they_close(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from echomq import EchoMQ, Snooze, Worker
+from echomq import EchoMQ, Snooze, Worker, chain, current_job
 from echomq.protocol.keys import keys
 from echomq.protocol.views import queue_view
 from support.apps import burst, live_worker
@@ -38,6 +38,22 @@ def test_closed_jobs_do_not_hold_up_an_open_one(where: str, options: dict, queue
         with live_worker(mq):
             assert text.options(during=ALWAYS).enqueue("open").get() == 4
         assert spent(mq) == 1
+
+
+def test_neither_a_later_step_nor_a_resumed_job_spends_rate_outside_its_hours(mq: EchoMQ, server: Server) -> None:
+    @mq.job(name="naps", during=hours_from_now(-1, 1))
+    def naps(hours: int) -> None:
+        current_job().sleep("nap", hours * 3_600)
+
+    first = mq.job(name="first")(len)
+    with mq.testing(server.url):
+        mq.queue(mq.default_queue).set(rate="9/1d")
+        resumed = naps.enqueue(2)
+        mq.drain_blocking(concurrency=1)
+        mq.clock.advance(hours=3)
+        step = chain(first.s("ada"), naps.s(0)).enqueue().job
+        mq.drain_blocking(concurrency=1)
+        assert ([job.info().why.startswith("it is outside") for job in (resumed, step)], spent(mq)) == ([True] * 2, 2)
 
 
 def test_a_snooze_and_an_unknown_job_still_count(mq: EchoMQ, queue: str) -> None:

@@ -261,6 +261,7 @@ def test_where_nothing_can_be_admitted_nothing_is_settled(scene: Scene) -> None:
         (b'{"job": "resize", "v": "2.1"}', None),
         (b'{"data": {"v": 1, "job": "resize"}}', None),
         (b'{"on_dead": "page"}', None),
+        (b'{"v":2,"job":"newer"}', b'"newer"'),
         (b'"v" "on_dead":', None),
         (b'{"args": [{"job": "other"}], "job": "resize", "v": 1}', b'"resize"'),
         (b'{"v":1,"job":"a\\"b"}', b'"a\\"b"'),

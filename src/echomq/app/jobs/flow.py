@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
-from itertools import count, groupby, pairwise
+from itertools import count, pairwise
 from typing import Any, Final, Generic, TypeAlias, TypeVar, overload
 
 from msgspec import structs
@@ -43,8 +43,8 @@ class Group(Generic[R_co]):
     def enqueue(self) -> list[Job[R_co]]:
         """Enqueue all members and return their handles in order. A flow's handle is that of its last job.
 
-        Flows are sent first, unless one has a job in an ordered lane. They raise like `Flow.enqueue`, and the rest
-        like `EchoMQ.enqueue_many`.
+        Flows are sent first and raise like `Flow.enqueue`; the rest raise like `EchoMQ.enqueue_many`. If a flow has a
+        job in an ordered lane, all members go through `enqueue_many`, which keeps their order.
         """
         if not self.members:
             return []
@@ -53,12 +53,11 @@ class Group(Generic[R_co]):
         if any(map(_waits_for_outsider, self.members)):
             tops = checked_tops(self.members)
             return [each.job for each in handles_of(mq, tops, send_flow(mq, tops))]
-        handles: list[Job[R_co]] = []
-        for part in self._parts():
-            of_flows = iter([each.enqueue().job for each in part if each.children])
-            of_calls = iter(send_all(mq, [each.parent for each in part if not each.children]))
-            handles += [next(of_flows if each.children else of_calls) for each in part]
-        return handles
+        if has_ordered_flow(self.members):
+            return send_all(mq, self.members)
+        of_flows = iter([each.enqueue().job for each in self.members if each.children])
+        of_calls = iter(send_all(mq, [each.parent for each in self.members if not each.children]))
+        return [next(of_flows if each.children else of_calls) for each in self.members]
 
     async def aenqueue(self) -> list[Job[R_co]]:
         """Async version of `enqueue`."""
@@ -68,18 +67,11 @@ class Group(Generic[R_co]):
         if any(map(_waits_for_outsider, self.members)):
             tops = checked_tops(self.members)
             return [each.job for each in handles_of(mq, tops, await asend_flow(mq, tops))]
-        handles: list[Job[R_co]] = []
-        for part in self._parts():
-            of_flows = iter([(await each.aenqueue()).job for each in part if each.children])
-            of_calls = iter(await asend_all(mq, [each.parent for each in part if not each.children]))
-            handles += [next(of_flows if each.children else of_calls) for each in part]
-        return handles
-
-    def _parts(self) -> list[tuple[Flow[R_co], ...]]:
-        """Split the members so that no flow overtakes a call in an ordered lane."""
-        if not has_ordered_flow(self.members):
-            return [self.members]
-        return [tuple(part) for _, part in groupby(self.members, lambda each: bool(each.children))]
+        if has_ordered_flow(self.members):
+            return await asend_all(mq, self.members)
+        of_flows = iter([(await each.aenqueue()).job for each in self.members if each.children])
+        of_calls = iter(await asend_all(mq, [each.parent for each in self.members if not each.children]))
+        return [next(of_flows if each.children else of_calls) for each in self.members]
 
     def _mq(self) -> Client:
         mq = self.members[0].mq

@@ -6,9 +6,9 @@
 -- @include best_effort
 
 -- Return the job's name as JSON, or nil unless the payload is an envelope (protocol §13). No worker would remove the
--- entry of any other payload. An envelope that begins as ours do need not be decoded.
+-- entry of any other payload. An envelope that begins as ours do, in any version, need not be decoded.
 local function name_in_envelope(payload)
-  local name = string.match(payload, '^{"v":1,"job":("[^"\\]*")')
+  local name = string.match(payload, '^{"v":%d+,"job":("[^"\\]*")')
   if name or not string.find(payload, '"v"', 1, true) then return name end
   local is_json, members = pcall(cjson.decode, payload)
   if is_json and type(members) == 'table' and members.v == 1 and type(members.job) == 'string' then
