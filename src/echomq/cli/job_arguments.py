@@ -8,16 +8,21 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import msgspec
 
+from echomq.app.payload.exact_decimals import with_all_digits
 from echomq.app.payload.signature import Arguments, Parameter
 from echomq.cli import output
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.validation import MAX_PAYLOAD
 
 _WORDS: Final = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False, "none": None}
+_FILE_PAYLOADS: Final = 16
+"""A file may have this many times `max_payload`, since its indentation and escapes are not sent."""
+_PIECE_BYTES: Final = 1 << 20
 
 
 @dataclass(frozen=True)
@@ -25,16 +30,26 @@ class _File:
     """The file that holds an argument. The path `-` is standard input."""
 
     path: str
+    max_bytes: int
 
     def read(self) -> bytes:
+        data = bytearray()
         try:
             with open(0 if self.path == "-" else self.path, "rb", closefd=self.path != "-") as file:
-                data = file.read(MAX_PAYLOAD + 1)
+                self._check_size(os.fstat(file.fileno()).st_size)
+                while piece := file.read(_PIECE_BYTES):  # a pipe has no size
+                    data += piece
+                    self._check_size(len(data))
         except OSError as error:
             raise InvalidInputError(f"--arg-file {self.path!r:.200} cannot be read: {error.strerror}") from None
-        if len(data) > MAX_PAYLOAD:
-            raise InvalidInputError(f"--arg-file {self.path!r:.200} has over {MAX_PAYLOAD:,} bytes: send where it is")
-        return data
+        return bytes(data)
+
+    def _check_size(self, size: int) -> None:
+        if size > self.max_bytes:
+            raise InvalidInputError(
+                f"--arg-file {self.path!r:.200} has over {self.max_bytes:,} bytes, too many for the app's max_payload: "
+                "send where it is"
+            )
 
     def text(self) -> str:
         try:
@@ -47,15 +62,17 @@ class _File:
 
 
 def parse_arguments(
-    arguments: Arguments, words: Sequence[str], files: Sequence[str] = ()
+    arguments: Arguments, words: Sequence[str], files: Sequence[str] = (), max_payload: int = MAX_PAYLOAD
 ) -> tuple[tuple[object, ...], dict[str, object]]:
     """Return `args` and `kwargs`. `name=value` is a keyword if the function takes one of that name.
 
     `files` are further words, each with a path in the place of its value.
     """
+    file = partial(_File, max_bytes=min(_FILE_PAYLOADS * max_payload, MAX_PAYLOAD))
     args: list[str | _File] = []
     kwargs: dict[str, str | _File] = {}
-    for word, kind in (*((each, str) for each in words), *((each, _File) for each in files)):
+    for place, word in enumerate((*words, *files)):
+        kind = str if place < len(words) else file
         name, equals, value = word.partition("=")
         if not (equals and arguments.takes_keyword(name)):
             args.append(kind(word))
@@ -63,7 +80,7 @@ def parse_arguments(
             raise InvalidInputError(f"argument {name!r} is given twice: give it once")
         else:
             kwargs[name] = kind(value)
-    if [*args, *kwargs.values()].count(_File("-")) > 1:
+    if [*args, *kwargs.values()].count(file("-")) > 1:
         raise InvalidInputError("--arg-file names standard input twice: it holds one argument")
     try:
         arguments.named(tuple(args), dict(kwargs))
@@ -102,6 +119,8 @@ def _value(arguments: Arguments, place: int | str, given: str | _File) -> object
     for reading in readings:
         try:
             value = parameter.decode(reading)
+            if isinstance(reading, dict | list):
+                value = with_all_digits(parameter, text.strip(), value)
         except Exception as error:  # noqa: BLE001  (a model's own checks may raise anything)
             why = str(error) if not why or isinstance(reading, dict | list) else why
             continue

@@ -19,6 +19,7 @@ from echomq.app.inspect.overview import envelope_of
 from echomq.app.inspect.send_again import lane_rule_of
 from echomq.app.jobs.job_function import JobFunction
 from echomq.app.payload.encoding import Envelope, write_envelope
+from echomq.app.payload.unset_fields import Unset
 from echomq.dashboard.arguments import writer
 from echomq.dashboard.markup import Html, html
 from echomq.dashboard.page_context import Visit
@@ -53,11 +54,12 @@ def form(visit: Visit) -> Html:
         lane = by and f" If its lane came from the argument {by}, the copy's lane follows that argument."
     return html(
         "<p>A new job with a new id, with the same queue, lane and priority but in no flow. This one stays as it is."
-        "{}{}</p><label>"
+        "{}{}{}</p><label>"
         '<span>Arguments, as JSON</span><textarea name="call" rows="12" spellcheck="false" autofocus>{}</textarea>'
         "</label>",
         lane,
         " The copy starts afresh: the steps that this job has recorded run again." if seen.memo_fields else None,
+        " A model's field that was not set stays unset, unless you change its value." if call.unset else None,
         _as_json(visit, call),
     )
 
@@ -74,9 +76,9 @@ def send(visit: Visit) -> str:
     job = mq.run(info_of_details(seen))
     if job.lane and job.lane == seen.job.lane_id:
         raise InvalidInputError(f"nothing was sent: lane {job.lane} has no name; send the job with echomq.lanes")
-    kept = copied(call, Place.ENVELOPE)
+    kept, unset = copied(call, Place.ENVELOPE), _still_unset(visit, call, edited)
     payload = write_envelope(
-        call.job, edited.args, edited.kwargs, kept, codec=mq.codecs.first, max_bytes=mq.max_payload
+        call.job, edited.args, edited.kwargs, kept, codec=mq.codecs.first, max_bytes=mq.max_payload, unset=unset
     )
     options = SendOptions(**copied(job, Place.ROW))
     if function := _function(visit, call):
@@ -84,6 +86,26 @@ def send(visit: Visit) -> str:
     elif seen.job.lane_id:
         options = replace(options, lane_rule=mq.run(lane_rule_of(seen.job)))
     return mq.admit(call.job, job.queue, payload, options).id
+
+
+def _still_unset(visit: Visit, call: Envelope, edited: _Edited) -> Unset:
+    """Return the unset fields of the original whose values the edit has left alone."""
+    names = writer(visit).positional_names(call.job, max(len(call.args), len(edited.args)))
+    other_place: dict[Any, Any] = {**dict(enumerate(names)), **{name: place for place, name in enumerate(names)}}
+    before: dict[Any, Any] = {**dict(enumerate(call.args)), **call.kwargs}
+    after: dict[Any, Any] = {**dict(enumerate(edited.args)), **edited.kwargs}
+    unset: Unset = []
+    for (place, *steps), keys in call.unset or ():
+        with suppress(LookupError, TypeError, AttributeError):  # the edit has removed the model
+            path = [place if place in after else other_place[place]]
+            old, new = before[place], after[path[0]]
+            while steps and old != new:
+                step = steps.pop(0)
+                has_moved = isinstance(step, int) and new[step : step + 1] != [old[step]] and old[step] in new
+                path.append(new.index(old[step]) if has_moved else step)
+                old, new = old[step], new[path[-1]]
+            unset.append(((*path, *steps), [key for key in keys if old == new or old.get(key) == new.get(key)]))
+    return unset
 
 
 def _function(visit: Visit, call: Envelope) -> JobFunction[..., Any] | None:

@@ -87,7 +87,7 @@ def _decoded_again(run: Run, child_results: ChildResults | None) -> Run:
     if envelope.codec is not None and (codec := job.mq.codecs.get(envelope.codec)) is not None:
         envelope = decode_body(envelope, codec)
     args, kwargs = (envelope.args, envelope.kwargs) if child_results is None else child_results.as_read()
-    return replace(run, envelope=envelope, call=job.arguments.decode_arguments(args, kwargs))
+    return replace(run, envelope=envelope, call=job.arguments.decode_arguments(args, kwargs, envelope.unset))
 
 
 class _Call:

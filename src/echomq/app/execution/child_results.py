@@ -68,7 +68,7 @@ class ChildResults:
         arguments = with_results(self._envelope, children)
         if self._job.defaults.batching is not None:
             self._as_read = msgspec.json.encode(arguments)
-        return self._job.arguments.decode_arguments(*arguments)
+        return self._job.arguments.decode_arguments(*arguments, self._envelope.unset)
 
     def _outcome(self, error: Exception) -> Outcome:
         if isinstance(error, WireError):

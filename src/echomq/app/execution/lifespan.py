@@ -242,6 +242,11 @@ class Lifespan:
             self.closing = None
 
 
+def needs_of(job: JobFunction[..., Any]) -> str | None:
+    """Return the job's name if it has worker-scoped dependencies, which a job process must build before it."""
+    return job.name if job.arguments.needs and any(_worker_scoped(job.arguments.needs.values())) else None
+
+
 def _worker_scoped(dependencies: Iterable[Dependency]) -> Iterator[Dependency]:
     """Yield the worker-scoped dependencies, nested ones included, in the order they must be created."""
     for each in dependencies:

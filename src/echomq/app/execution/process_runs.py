@@ -9,10 +9,12 @@ from echomq.app.execution.batch_halving import Answers, Member, may_start
 from echomq.app.execution.batches import Batches
 from echomq.app.execution.job_run import Run
 from echomq.app.execution.lapsed_jobs import ALONE_FROM, check_before_process
+from echomq.app.execution.lifespan import needs_of
 from echomq.app.execution.start_rules import Refusal, StartRules
 from echomq.app.jobs.job_context import JobContext
 from echomq.app.jobs.retry_snooze_discard import Snooze
-from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUnavailableError, Outcomes, ProcessPool
+from echomq.app.processes.process_handle import Outcomes
+from echomq.app.processes.process_pool import JobProcessDiedError, JobProcessUnavailableError, ProcessPool
 from echomq.protocol.replies import Claimed
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken, RunToken
@@ -66,7 +68,8 @@ class ProcessRuns:
             limit_s=timeouts.process_limit_s(run.timeout_ms, is_coroutine=run.job.is_coroutine),
             on_extend=context.grant,
             check=check,
-            needs_of=run.job.name if run.job.arguments.needs else None,
+            needs_of=needs_of(run.job),
+            takes_place=run.job.defaults.process,
         )
 
     async def _run_in_batch(self, member: Member) -> Outcome:
@@ -94,10 +97,21 @@ class ProcessRuns:
             claims.extend(member.run.claimed for member in members)
             return None if claims else Outcomes([])
 
+        def may_finish() -> bool:
+            """A job that has lost its lease runs elsewhere, so its call must not go on."""
+            return not any(isinstance(member.token, ActiveJob) and member.token.lost for member in members)
+
         limit_s = timeouts.process_limit_s(first.timeout_ms, is_coroutine=False)
-        needs = first.job.name if first.job.arguments.needs else None
         try:
-            ended = await self._pool.run(first.queue, claims, fresh=False, limit_s=limit_s, check=check, needs_of=needs)
+            ended = await self._pool.run(
+                first.queue,
+                claims,
+                fresh=False,
+                limit_s=limit_s,
+                check=check,
+                needs_of=needs_of(first.job),
+                may_finish=may_finish,
+            )
         except TimeoutError:
             return TimeoutError(f"not done after {first.timeout_ms} ms; its process was killed")
         except (JobProcessDiedError, JobProcessUnavailableError) as error:

@@ -34,15 +34,20 @@ class QueueProblem(StrEnum):
     """A lease expired over five seconds ago, and its job has not been recovered. Exit code 4."""
     SERVER_FULL = "server_full"
     """The server is at `maxmemory`, and takes no new job. Exit code 5."""
+    NOT_LOADED = "not_loaded"
+    """No live worker can load a job process for a job that is next in line. Exit code 0, and 6 with `--here`."""
 
 
-def problems(each: QueueOverview, *, late_ms: int = LATE_MS, unknown_names: bool = False) -> tuple[QueueProblem, ...]:
-    """Judge a queue. `unknown_names` is what a look at its next jobs has found."""
+def problems(
+    each: QueueOverview, *, late_ms: int = LATE_MS, unknown_names: bool = False, not_loaded: bool = False
+) -> tuple[QueueProblem, ...]:
+    """Judge a queue. `unknown_names` and `not_loaded` are what a look at its next jobs has found."""
     runs = not each.seen.paused
     found = {
         QueueProblem.NO_WORKER: each.unserved,
         QueueProblem.WORKERS_STUCK: runs and each.seen.workers_stuck,
         QueueProblem.UNKNOWN_NAME: runs and unknown_names,
+        QueueProblem.NOT_LOADED: runs and not_loaded,
         QueueProblem.LATE: runs and each.late_ms > late_ms,
         QueueProblem.LAPSED: runs and each.lapsed_ms > min(late_ms, LAPSED_MS),
         QueueProblem.SERVER_FULL: each.server_full,

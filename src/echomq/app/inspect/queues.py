@@ -11,7 +11,7 @@ from typing import Final
 from echomq.app.inspect.health import QueueProblem, problems
 from echomq.app.inspect.overview import MANY_LANES, QueueOverview, job_name, overview
 from echomq.app.inspect.server_memory import is_full, on_full_servers
-from echomq.app.inspect.why import unknown_names, why_queue
+from echomq.app.inspect.why import load_problem, unknown_names, why_queue
 from echomq.app.inspect.workers import WorkerInfo, workers_of
 from echomq.identity.times import MS, format_duration, instant, span
 from echomq.protocol.call import Plan
@@ -194,5 +194,7 @@ def explained(each: QueueOverview) -> Plan[QueueInfo]:
         completed_kept=seen.completed_kept,
         keep_completed=limits.keep_completed,
         why=why_queue(each, names, workers),
-        problems=problems(each, unknown_names=bool(unknown_names(names, workers))),
+        problems=problems(
+            each, unknown_names=bool(unknown_names(names, workers)), not_loaded=bool(load_problem(names, workers))
+        ),
     )

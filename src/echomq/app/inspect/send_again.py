@@ -20,7 +20,7 @@ from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.queue_view import text_or_none
 
 COPIED: Final = frozenset(
-    ("v", "job", "args", "kwargs", "codec", "body", "max_attempts", "timeout_ms", "result_ttl_ms", "meta")
+    ("v", "job", "args", "kwargs", "unset", "codec", "body", "max_attempts", "timeout_ms", "result_ttl_ms", "meta")
 ) | {"on_success", "on_failure", "send_on_dead", "on_dead", "callbacks", "lane_ordered", "during"}
 """The call, and the envelope's options that `client/send_options.py` marks for a copy."""
 _SPENT: Final = ("in", "at", "expires_in")

@@ -42,6 +42,8 @@ def why_job(
     reasons: list[str] = []
     if job.state is State.ACTIVE and not ahead:
         reasons.append("its worker has stopped renewing the lease")
+    elif job.state is State.ACTIVE:
+        return load_problem([job_name(job)], workers) if any(each.cannot_run for each in workers) else None
     elif job.state not in (State.PENDING, State.SCHEDULED):
         return None
     elif first := _own_reason(job, seen):
@@ -91,7 +93,7 @@ def why_lane(lane: LaneView, job_id: str | None = None) -> str | None:
     return f"lane {name} is paused" if why else None
 
 
-def why_queue(each: QueueOverview, names: Iterable[str | None], workers: Sequence[WorkerInfo]) -> str | None:
+def why_queue(each: QueueOverview, names: Sequence[str | None], workers: Sequence[WorkerInfo]) -> str | None:
     """Return why a queue's jobs wait, or could not start; else None. `names` are those of its next jobs."""
     seen = each.seen
     if not (each.pending or each.waits or seen.scheduled or seen.paused or seen.workers_stuck):
@@ -124,6 +126,13 @@ def unknown_names(names: Iterable[str | None], workers: Sequence[WorkerInfo]) ->
     return [name for name in dict.fromkeys(names) if name and name not in theirs and not _is_path_of(name, theirs)]
 
 
+def load_problem(names: Iterable[str | None], workers: Sequence[WorkerInfo]) -> str | None:
+    """Return the cause if, for one of these jobs, the job processes of all live workers have not loaded."""
+    live = [worker for worker in workers if worker.alive]
+    is_blocked = live and any(all(name in worker.cannot_run for worker in live) for name in names)
+    return live[0].load_problem if is_blocked else None
+
+
 def _is_path_of(name: str, known: Iterable[str]) -> bool:
     """Whether it may be a known job whose file was imported from another folder. Workers do not list those names."""
     pairs = ((name, each) if len(name) < len(each) else (each, name) for each in known)
@@ -147,7 +156,7 @@ def _held_lanes(hold: Backlog) -> str:
     return f"{hold.lanes:,} lanes {of_many} ({listed}{', ...' if hold.lanes > len(names) else ''})"
 
 
-def _stopped(seen: QueueView, names: Iterable[str | None], workers: Sequence[WorkerInfo]) -> Iterator[str]:
+def _stopped(seen: QueueView, names: Sequence[str | None], workers: Sequence[WorkerInfo]) -> Iterator[str]:
     """Yield the reasons that last until somebody acts."""
     if seen.paused:
         yield "the queue is paused"
@@ -157,6 +166,8 @@ def _stopped(seen: QueueView, names: Iterable[str | None], workers: Sequence[Wor
         yield WORKERS_STUCK
     for name in unknown_names(names, workers):
         yield f"no worker knows the name {name:.200}"
+    if problem := load_problem(names, workers):
+        yield problem
 
 
 def _limited(seen: QueueView) -> Iterator[str]:

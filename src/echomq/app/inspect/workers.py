@@ -57,6 +57,10 @@ class WorkerInfo:
     """How many of its slots are held by functions that keep running in threads after their timeout."""
     stuck: bool = False
     """Whether those hold every slot, so that it starts no job."""
+    load_problem: str | None = None
+    """Why one of its job processes is not ready, such as the error of a worker-scoped dependency."""
+    cannot_run: tuple[str, ...] = field(default=(), repr=False)
+    """The names of the jobs that it cannot start for that reason."""
 
 
 def workers(queues: Sequence[str]) -> Plan[list[WorkerInfo]]:
@@ -108,6 +112,8 @@ def _merged(records: list[tuple[str, LiveWorker]], now_ms: int) -> WorkerInfo:
         alive=latest.silent_ms <= (min(LIVE_MS, max(lease_ms, QUIET_MS)) if active else LIVE_MS),
         timed_out=max(_field(one, "timed_out", int) or 0 for one in infos),
         stuck=info.get("stuck") is True,
+        load_problem=_field(info, "load_problem", str),
+        cannot_run=tuple(_texts(info, "cannot_run")),
     )
 
 

@@ -28,7 +28,7 @@ _encode: Final = msgspec.json.Encoder(order="sorted").encode
 def fingerprint(*calls: Bound[Any]) -> str:
     """Digest the job and its arguments; then the queue, the lane and the caller's `meta`; then the order of lists.
 
-    A flow is all of its calls.
+    The last part also has the unset fields of models. A flow is all of its calls.
     """
     what, where, order = (b"\n".join(part) for part in zip(*map(_parts, calls), strict=True))
     return _digest(what, _CALL) + _digest(where, _PART) + _digest(order, _PART)
@@ -42,7 +42,7 @@ def _parts(call: Bound[Any]) -> tuple[bytes, bytes, bytes]:
     return (
         b",".join([sent.job.encode(), *map(_unordered, arguments)]),
         _encode([call.queue, call.options.lane, (call.options.before_hooks or call.options).meta]),
-        _encode(arguments),
+        _encode([*arguments, sent.unset] if sent.unset else arguments),
     )
 
 

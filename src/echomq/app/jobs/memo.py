@@ -180,7 +180,7 @@ class Memo:
         if entry in self._state.taken:
             advice = f"give each its own name, as in f{name + ':{n}'!r}"
             if kind == "signal":
-                advice = "it has come already, so keep what receive has returned"
+                advice = f"it has come already: give each signal its own name, as in Signal(f{name + ':{n}'!r}, ...)"
             self.die(f"{words(entry)} is used twice in one run: {advice}")
         self._state.taken[entry] = _enclosing_steps.get()
         return entry

@@ -8,23 +8,30 @@ For how a step's type is found, see `step_types.py`; for the encoding, `app/payl
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from functools import lru_cache
-from typing import Any, Final, TypeVar, cast, get_origin
+from types import UnionType
+from typing import Any, Final, TypeVar, Union, cast, get_args, get_origin
 from uuid import UUID
 
 from echomq.app.client.client import Client
 from echomq.app.client.job_handle import Job
+from echomq.app.errors import SerializationError
 from echomq.app.jobs import step_mocks
 from echomq.app.payload.adapted_types import uncarried_class
+from echomq.app.payload.arrays import names_array
 from echomq.app.payload.memo_values import MemoValue
+from echomq.app.payload.return_types import members_of
 from echomq.app.payload.signature import Parameter
 from echomq.protocol.verbs.memo import split_type, with_type
 
 _NAMES: Final[dict[type, str]] = {each: each.__name__ for each in (UUID, datetime, date, time, timedelta, Decimal)}
 _HANDLE: Final = "Job"
+_MEMBER: Final = "|"
+"""Precedes the name of a union's member."""
 _TYPES: Final[dict[str, Any]] = {name: each for each, name in _NAMES.items()} | {
     _HANDLE: tuple[str, str, str, bool, bool]
 }
@@ -70,7 +77,7 @@ class StepValue(MemoValue):
         elif step_mocks.is_mock(value):
             name, value = step_mocks.TYPE_NAME, None
         elif name is None or not (self._parameter.convert is None or isinstance(self._annotation, TypeVar)):
-            return super().stored(value)
+            return super().stored(value) if self._why_untyped is None else self._stored_as_member(value)
         data = with_type(name, self._form_of(name).stored(value)[0])
         return data, self.restored(data)
 
@@ -80,14 +87,52 @@ class StepValue(MemoValue):
             return super().restored(data)
         if name == step_mocks.TYPE_NAME:
             return step_mocks.restored_mock(self._annotation)
+        if name.startswith(_MEMBER):
+            return self._member_named(name).restored(rest)
         value = self._form_of(name).restored(rest)
         if name != _HANDLE:
             return next((each.read(value) for each in FRAMEWORK_TYPES if each.name == name), value)
         job_id, job_name, queue, duplicate, keeps_result = value
         return cast("object", Job(job_id, job_name, queue, duplicate, self._mq, keeps_result))
 
+    def _stored_as_member(self, value: object) -> tuple[bytes, Any]:
+        """Store a value of a union whose members JSON cannot tell apart, with the name of the member that fits."""
+        with suppress(SerializationError):
+            data, restored = super().stored(value)
+            if repr(restored) == repr(value):  # plain JSON needs no name
+                return data, restored
+        for name, member in self._members().items():
+            try:
+                data, restored = self._member_named(name).stored(value)
+            except SerializationError:
+                if member is type(value):
+                    raise
+            else:
+                if type(restored) is type(value):
+                    return with_type(name, data), restored
+        return super().stored(value)
+
+    def _members(self) -> dict[str, Any]:
+        return {_MEMBER + _short_name(member): member for member in members_of(self._annotation)}
+
+    def _member_named(self, name: str) -> MemoValue:
+        member = self._members().get(name)
+        if member is None and self._why_untyped is not None:
+            raise SerializationError(f"{self._subject} does not fit the annotation, which no longer has {name[1:]}")
+        return MemoValue(self._job, member or self._annotation, self._codecs, self._max_bytes)
+
     def _form_of(self, name: str) -> MemoValue:
         return MemoValue(self._job, _TYPES.get(name, Any), self._codecs, self._max_bytes)
+
+
+def _short_name(annotation: Any) -> str:
+    """Name a type without its module, and the same under every version of Python and numpy."""
+    if names_array(annotation):
+        return "ndarray"
+    if get_origin(annotation) in (Union, UnionType):
+        return "|".join(sorted(map(_short_name, get_args(annotation))))
+    name, parts = getattr(get_origin(annotation) or annotation, "__name__", "_").replace(" ", ""), get_args(annotation)
+    return f"{name}[{','.join(map(_short_name, parts))}]" if parts else name
 
 
 def _framework_type(kind: Any) -> NamedType | None:

@@ -11,13 +11,17 @@ from collections.abc import Iterator
 from enum import Enum
 from functools import partial
 from types import UnionType
-from typing import Annotated, Any, ClassVar, Union, cast, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, ClassVar, Final, Union, cast, get_args, get_origin, get_type_hints
 
 import msgspec
 
+from echomq.app.payload.arrays import names_array, names_other_than_numbers, read_row
 from echomq.app.payload.extra_types import is_pydantic_type, reader
 from echomq.app.payload.json_values import StandIn, dec_hook, is_model
 from echomq.app.payload.value_errors import NotJsonError
+
+_OTHER_ARRAY: Final = type("an array of anything but real numbers", (), {})
+"""Like any class that cannot be made from JSON, it is refused under its name."""
 
 
 class Adapted:
@@ -44,6 +48,8 @@ class Adapted:
         return [self.with_names(item) for item in value] if issubclass(kind, list | tuple | set | frozenset) else value
 
     def _adapt(self, annotation: Any) -> Any:
+        if names_array(annotation):
+            return _OTHER_ARRAY if names_other_than_numbers(annotation) else annotation
         origin: Any = get_origin(annotation)
         if origin is not None:
             parts = get_args(annotation)
@@ -79,6 +85,13 @@ class Adapted:
         return stand_in
 
 
+def row_of(array: Any) -> StandIn:
+    """Return the type of one job's result, for a batch function that returns an array."""
+    row = StandIn("row", (), {})
+    row.read = partial(read_row, array)
+    return row
+
+
 def _stand_in_for(kind: type[object]) -> StandIn:
     return StandIn(kind.__name__, (), {"__module__": kind.__module__})
 
@@ -105,23 +118,31 @@ def _record(kind: Any, fields: dict[str, Any], value: object) -> object:
 
 def uncarried_class(annotation: Any) -> str | None:
     """Name a class that values of this annotation must hold and that cannot be made from JSON, if there is one."""
-    return next(_uncarried(msgspec.inspect.type_info(annotation), set()), None)
+    for kind in _custom_classes(msgspec.inspect.type_info(annotation), set(), optional=False):
+        if not isinstance(kind, type) or not (
+            kind is object or isinstance(kind, StandIn) or is_model(kind) or reader(kind) or names_array(kind)
+        ):
+            return getattr(kind, "__qualname__", str(kind))
+    return None
 
 
-def _uncarried(info: Any, seen: set[int]) -> Iterator[str]:
+def may_hold_models(annotation: Any) -> bool:
+    """Whether values of this annotation can have a pydantic model in them."""
+    classes = _custom_classes(msgspec.inspect.type_info(annotation), set(), optional=True)
+    return any(is_model(kind) or isinstance(kind, StandIn) for kind in classes)
+
+
+def _custom_classes(info: Any, seen: set[int], *, optional: bool) -> Iterator[Any]:
+    """Yield the classes that msgspec leaves to us. With `optional`, also those in unions and fields with defaults."""
     if id(info) in seen:
         return
     seen.add(id(info))
     if isinstance(info, msgspec.inspect.CustomType):
-        kind = info.cls
-        if not isinstance(kind, type) or not (
-            kind is object or isinstance(kind, StandIn) or is_model(kind) or reader(kind)
-        ):
-            yield getattr(kind, "__qualname__", str(kind))
+        yield info.cls
         return
-    # Not the members of a union: None can be sent for `Session | None`.
     parts = [getattr(info, name) for name in ("type", "item_type", "key_type", "value_type") if hasattr(info, name)]
     parts += getattr(info, "item_types", ())
-    parts += [each.type for each in getattr(info, "fields", ()) if each.required]
+    parts += getattr(info, "types", ()) if optional else ()
+    parts += [each.type for each in getattr(info, "fields", ()) if optional or each.required]
     for part in parts:
-        yield from _uncarried(part, seen)
+        yield from _custom_classes(part, seen, optional=optional)

@@ -8,6 +8,9 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from types import NoneType, SimpleNamespace, UnionType
 from typing import Annotated, Any, Union, cast, get_args, get_origin, get_type_hints
 
+from echomq.app.payload.adapted_types import row_of
+from echomq.app.payload.arrays import names_array
+
 
 def annotation_of(function: Callable[..., object], name: str, *, default: object) -> Any:
     """Return the type of a parameter or of "return", or `default` if it has none. Raises what evaluating it raises."""
@@ -37,6 +40,8 @@ def item_type(annotation: Any) -> Any:
 
 def item_result(returned: Any) -> Any:
     """Return the type of one job's result, given that of a batch function: `R` for `list[R | SomeError]`."""
+    if names_array(returned):
+        return row_of(returned)
     item = item_type(returned) or Any
     kinds = get_args(item) if get_origin(item) in (Union, UnionType) else (item,)
     results = tuple(kind for kind in kinds if not _is_error(kind))

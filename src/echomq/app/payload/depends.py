@@ -10,12 +10,13 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from enum import Enum
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, TypeAlias, TypeVar, overload
 
 from echomq.app.errors import JobDefinitionError
+from echomq.app.payload.annotations import annotation_of
 from echomq.identity.errors import InvalidInputError
 
 if TYPE_CHECKING:
@@ -87,7 +88,7 @@ class Dependency:
             if parameter.default is _EMPTY and not many:
                 raise JobDefinitionError(
                     f"dependency {self.name} needs an argument {parameter.name!r}: give it a default, "
-                    "which may be a Depends(...) of its own"
+                    f"which may be a Depends(...) of its own{annotated_advice(self.factory)}"
                 )
         for need in needs.values():
             if self.scope == "worker" and need.scope == "job":
@@ -155,6 +156,17 @@ def injected(what: str, function: Callable[..., object]) -> dict[str, Dependency
                 "Depends(...) last, or behind a *"
             )
     return found
+
+
+def annotated_advice(function: Callable[..., object]) -> str:
+    """Return an addition to an error message if a parameter has FastAPI's spelling, `Annotated[T, Depends(...)]`."""
+    annotated: Any = getattr(function, "__init__", None) if isinstance(function, type) else function
+    for parameter in _parameters(function):
+        with suppress(Exception):  # evaluating an annotation may raise anything
+            for extra in getattr(annotation_of(annotated, parameter.name, default=None), "__metadata__", ()):
+                if isinstance(extra, Dependency) and parameter.default is _EMPTY:
+                    return f"; Depends has no effect in Annotated[...]: write `{parameter.name}: T = Depends(...)`"
+    return ""
 
 
 def signature_of(function: Callable[..., object], *, follow_wrapped: bool = True) -> inspect.Signature:

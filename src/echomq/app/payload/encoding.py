@@ -13,6 +13,7 @@ import msgspec
 from echomq.app.errors import EnvelopeError, SerializationError
 from echomq.app.payload.json_values import encode_value
 from echomq.app.payload.signature import Arguments
+from echomq.app.payload.unset_fields import Unset, find_unset
 from echomq.app.payload.user_codecs import Codec, decoded, encoded
 from echomq.app.payload.value_errors import reason_without_value
 from echomq.identity.id_format import unix_ms
@@ -62,11 +63,14 @@ class Envelope(msgspec.Struct, frozen=True):
     """The options of this send's callbacks, by keyword."""
     forward: Any = None
     """The options of a callback that is on its way to another queue."""
+    unset: Unset | None = None
+    """The fields of pydantic models that the sender did not set."""
 
 
 class _Body(msgspec.Struct, frozen=True):
     args: list[Any] = []
     kwargs: dict[str, Any] = {}
+    unset: Unset | None = None
 
 
 _decode: Final = msgspec.json.Decoder(Envelope).decode
@@ -87,10 +91,11 @@ def encode(
     `more` has the envelope fields set by options (protocol §13).
     """
     arguments.encode_arguments(args, kwargs)
+    unset = find_unset(args, kwargs) if arguments.has_models else None
     if arguments.names_enums:
         args, kwargs = arguments.with_names(args, kwargs)
     try:
-        return write_envelope(arguments.job, args, kwargs, more, codec=codec, max_bytes=max_bytes)
+        return write_envelope(arguments.job, args, kwargs, more, codec=codec, max_bytes=max_bytes, unset=unset)
     except (SerializationError, PayloadTooLargeError):
         raise
     except Exception as error:
@@ -105,14 +110,20 @@ def write_envelope(
     *,
     codec: Codec | None,
     max_bytes: int,
+    unset: Unset | None = None,
 ) -> bytes:
-    """Encode a call by job name, without checking it against a signature."""
+    """Encode a call by job name, without checking it against a signature. `unset` does not count towards its size."""
     call = b'"args":%b,"kwargs":%b' % (encode_value(args), encode_value(kwargs) if kwargs else b"{}")
+    if unset:
+        call += b',"unset":%b' % encode_value(unset)
     if codec is not None:
         body = encoded(codec, job, b"{%b}" % call)
         call = b'"codec":%b,"body":%b' % (encode_value(codec.name), encode_value(body))
     payload = b"%b,%b%b" % (envelope_head(job), call, b",%b" % encode_value(more)[1:] if more else b"}")
     if len(payload) > max_bytes:
+        if unset:
+            write_envelope(job, args, kwargs, more, codec=codec, max_bytes=max_bytes)  # raises if it is still too large
+            return payload
         raise PayloadTooLargeError(
             f"the payload of job {job!r} is {len(payload):,} bytes; "
             f"at most {max_bytes:,} are allowed: keep large data elsewhere and send where it is"
@@ -146,7 +157,7 @@ def decode(payload: bytes) -> Envelope:
 
 
 def decode_body(envelope: Envelope, codec: Codec) -> Envelope:
-    """Return the envelope with `args` and `kwargs` decoded from its body."""
+    """Return the envelope with `args`, `kwargs` and `unset` decoded from its body."""
     body = decoded(codec, envelope.body or "")
     try:
         call = _decode_body(body)
@@ -154,7 +165,7 @@ def decode_body(envelope: Envelope, codec: Codec) -> Envelope:
         raise EnvelopeError(
             f"the body, decoded by {codec.name!r}, is not a call: {reason_without_value(error)}"
         ) from None
-    return msgspec.structs.replace(envelope, args=call.args, kwargs=call.kwargs)
+    return msgspec.structs.replace(envelope, args=call.args, kwargs=call.kwargs, unset=call.unset)
 
 
 def _clamped(envelope: Envelope) -> Envelope:

@@ -16,6 +16,7 @@ from typing import Any, Final, cast
 
 import msgspec
 
+from echomq.app.payload.arrays import is_numeric_array
 from echomq.app.payload.value_errors import NotJsonError
 
 # The methods of the base classes: a subclass may print itself differently.
@@ -32,11 +33,12 @@ _WRITERS: Final[dict[type, Callable[[Any], object]]] = {
     timedelta: timedelta.__pos__,
 }
 _ADVICE: Final = {
-    ("numpy", "ndarray"): "its .tolist()",
+    ("numpy", "ndarray"): "an array of real numbers, or its .tolist()",
     ("numpy", "datetime64"): 'its .astype("datetime64[us]").item()',
     ("pandas", "Series"): "its .tolist()",
     ("pandas", "DataFrame"): 'its .to_dict("records")',
     ("pandas", "NAType"): "None",
+    ("torch", "Tensor"): "its .tolist()",
 }
 _LAZY: Final = frozenset({"Promise", "LazyString", "LazyProxy"})
 """The lazy translations of Django, Flask-Babel and Babel."""
@@ -58,6 +60,8 @@ def written(value: object) -> object:
         return _adapter(cast("Any", kind)).dump_python(value, mode="json")
     if (number := numpy_number(value)) is not None:
         return number
+    if is_numeric_array(value):
+        return cast("Any", value).tolist()
     advice = _ADVICE.get((kind.__module__.partition(".")[0], kind.__name__))
     refusal = f"{kind.__module__}.{kind.__qualname__} is not JSON".removeprefix("builtins.")
     raise NotJsonError(f"{refusal}; use {advice}" if advice else refusal)

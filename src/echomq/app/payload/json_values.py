@@ -11,8 +11,11 @@ from typing import Annotated, Any, Final, Protocol, Union, cast, get_args, get_o
 
 import msgspec
 
+from echomq.app.payload.arrays import is_numeric_array, names_array, read_array, rounded_like
 from echomq.app.payload.extra_types import is_lazy_text, numpy_number, reader, written
 from echomq.app.payload.value_errors import WITH_VALUES, ErrorStyle, ModelError, NotJsonError
+
+NEEDS_ANNOTATION: Final = "arrives as something else unless the annotation names its type"
 
 _LEAVES: Final = frozenset({str, int, bool, type(None)})
 _CONTAINERS: Final[tuple[object, ...]] = (dict, list, tuple, Mapping, Sequence)
@@ -86,12 +89,14 @@ def _why_not_plain(value: object, style: ErrorStyle, path: str) -> str | None:
         return None
     if (number := numpy_number(value)) is not None:
         return why_not_json(number, style, path, 0)
+    if is_numeric_array(value):
+        return why_not_json(written(value), style, path)
     kind = type(value)
     try:
         encode_value(value)
     except Exception as error:  # noqa: BLE001  (a value's own hooks may raise anything)
         return with_path(path, style.error(error))
-    return with_path(path, f"{with_article(kind)} arrives as something else unless the annotation names its type")
+    return with_path(path, f"{with_article(kind)} {NEEDS_ANNOTATION}")
 
 
 def has_nan(value: object) -> bool:
@@ -108,7 +113,7 @@ def has_nan(value: object) -> bool:
         return has_nan(cast("_Model", value).model_dump(warnings=False))
     if isinstance(value, (AbstractSet, msgspec.Struct)) or any(hasattr(value, mark) for mark in _FIELDS):
         return has_nan(msgspec.to_builtins(value, enc_hook=_dump_models, str_keys=True))
-    return False
+    return is_numeric_array(value) and has_nan(written(value))
 
 
 def _dump_models(value: object) -> object:
@@ -159,6 +164,8 @@ def enc_hook(value: object) -> object:
 def dec_hook(annotation: object, value: object) -> object:
     """The inverse of `enc_hook`: convert a JSON value to the annotated type."""
     if not isinstance(annotation, type):  # a generic that msgspec does not know, such as Iterable[int]
+        if names_array(annotation):
+            return read_array(annotation, value)
         raise NotJsonError(f"{annotation} cannot be made from JSON: list, set, tuple and dict can")
     kind: type[object] = annotation
     if isinstance(annotation, StandIn):
@@ -173,6 +180,8 @@ def dec_hook(annotation: object, value: object) -> object:
             raise ModelError(kind, error) from error
     if read := reader(kind):
         return read(value)
+    if names_array(kind):
+        return read_array(kind, value)
     raise NotJsonError(f"{kind.__qualname__} cannot be made from JSON")
 
 
@@ -205,11 +214,13 @@ def why_changed_by_json(value: object, arrived: object, style: ErrorStyle = WITH
 
 
 def _difference(value: Any, arrived: Any, style: ErrorStyle, path: str) -> str | None:
+    if is_numeric_array(value) or is_numeric_array(arrived):
+        return _array_difference(value, arrived, style, path)
     if _equal(value, arrived) or _both_nan(value, arrived):
         return None
     if _both(_BYTES, value, arrived):
         return None if bytes(value) == bytes(arrived) else _mismatch(value, arrived, style, path)
-    if type(value) is type(arrived) and (names := _fields(value)) is not None:
+    if type(value) is type(arrived) and (names := field_names(value)) is not None:
         return _first_difference(style, _pairs(value, arrived, style, path, names))
     if _both((Mapping,), value, arrived):
         return _mapping_difference(value, arrived, style, path)
@@ -228,6 +239,12 @@ def _difference(value: Any, arrived: Any, style: ErrorStyle, path: str) -> str |
 
 def _both(kinds: tuple[type, ...], value: object, arrived: object) -> bool:
     return isinstance(value, kinds) and isinstance(arrived, kinds)
+
+
+def _array_difference(value: Any, arrived: Any, style: ErrorStyle, path: str) -> str | None:
+    if is_numeric_array(arrived):
+        value, arrived = rounded_like(arrived, value), arrived.tolist()
+    return _difference(value.tolist() if is_numeric_array(value) else value, arrived, style, path)
 
 
 def _mapping_difference(
@@ -288,7 +305,7 @@ def _both_nan(value: object, arrived: object) -> bool:
     return type(value) is type(arrived) and str(value) == str(arrived) and not _equal(value, value)
 
 
-def _fields(value: object) -> list[str] | None:
+def field_names(value: object) -> list[str] | None:
     """Return the field names of a model, struct, dataclass, attrs class or named tuple, or else None."""
     kind: Any = type(value)
     if is_model(kind):

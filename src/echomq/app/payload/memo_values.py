@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from functools import lru_cache
 from typing import Any, Final, Generic, TypeVar
 from weakref import WeakValueDictionary
 
 from echomq.app.errors import ResultError, SerializationError
+from echomq.app.payload.return_types import converter_for
 from echomq.app.payload.return_values import NOT_KEPT, ReturnValue
-from echomq.app.payload.signature import Parameter
 from echomq.app.payload.user_codecs import Codecs
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.limits import MAX_STEP_NAME
@@ -58,19 +57,6 @@ def checked_signal(given: Signal[T]) -> Signal[T]:
     return given
 
 
-_cached_parameter = lru_cache(maxsize=1_024)(Parameter)
-
-
-def converter_for(annotation: Any) -> Parameter:
-    """Return the converter for a type, or one for plain JSON if the type is unsupported."""
-    for make in (_cached_parameter, Parameter):  # not every annotation can be hashed
-        try:
-            return make(annotation)
-        except Exception:  # noqa: BLE001, S112  (as for results, an unusable annotation counts as none)
-            continue
-    return _cached_parameter(Any)
-
-
 class MemoValue(ReturnValue):
     """Encodes and decodes the value of one entry, which errors call `what`."""
 
@@ -78,7 +64,7 @@ class MemoValue(ReturnValue):
         super().__init__(what, None, codecs, max_bytes)
         self._subject = f"the value of {what}"
         self._warned = True
-        self._parameter = converter_for(annotation)
+        self._parameter, self._why_untyped = converter_for(annotation)
         self._names_enums = bool(self._parameter.adapted.enums)
 
     def stored(self, value: object) -> tuple[bytes, Any]:

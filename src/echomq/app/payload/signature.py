@@ -16,9 +16,9 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from echomq.app.errors import EnvelopeError, JobDefinitionError, SerializationError
-from echomq.app.payload.adapted_types import Adapted, uncarried_class
+from echomq.app.payload.adapted_types import Adapted, may_hold_models, uncarried_class
 from echomq.app.payload.annotations import annotation_of, item_type
-from echomq.app.payload.depends import injected, signature_of
+from echomq.app.payload.depends import annotated_advice, injected, signature_of
 from echomq.app.payload.json_values import (
     EMPTY,
     dec_hook,
@@ -28,6 +28,7 @@ from echomq.app.payload.json_values import (
     why_changed_by_json,
     why_not_json,
 )
+from echomq.app.payload.unset_fields import Unset, restore_unset
 from echomq.app.payload.value_errors import annotation_error, full_reason, reason_without_value
 from echomq.identity.text import cut
 
@@ -73,6 +74,12 @@ class Parameter:
             self.parse = msgspec.json.Decoder(annotation, dec_hook=dec_hook).decode
             self.convert = _converter(annotation)
 
+    def may_hold_models(self) -> bool:
+        """Whether its values can have pydantic models in them."""
+        if self.convert is None or self.exact or "pydantic" not in sys.modules:
+            return False
+        return may_hold_models(self.adapted.annotation)
+
     def decode(self, value: object) -> object:
         """Convert `value` to the annotated type. Errors from msgspec propagate."""
         if self.convert is None or type(value) is self.exact:
@@ -105,6 +112,7 @@ class Arguments:
         self, job: str, function: Callable[..., object], *, strict: bool = False, of_item: bool = False
     ) -> None:
         self.job = job
+        self._function = function
         self.needs = injected(f"job {job!r}", function)
         """The arguments that a worker fills in, which are never sent."""
         for need in self.needs.values():
@@ -129,6 +137,8 @@ class Arguments:
         """How many parameters senders fill."""
         self.names_enums = any(each.adapted.enums for each in self._parameters.values())
         """Whether a call must go through `with_names` before it is encoded."""
+        self.has_models = any(each.may_hold_models() for each in self._parameters.values())
+        """Whether a call can have pydantic models, whose unset fields are sent beside it."""
         self._plan = lru_cache(_SHAPES)(self._plan_call)
         parameters = self._signature.parameters.values()
         self._positional = [(each.name, self._parameters[each.name]) for each in parameters if each.kind in _POSITIONAL]
@@ -162,7 +172,7 @@ class Arguments:
         return args, kwargs
 
     def decode_arguments(
-        self, args: list[object], kwargs: dict[str, object]
+        self, args: list[object], kwargs: dict[str, object], unset: Unset | None = None
     ) -> tuple[tuple[object, ...], dict[str, object]]:
         """Convert received arguments to their annotated types. Raises `EnvelopeError` if one does not match."""
         steps, keywords = self._plan(len(args), *kwargs)
@@ -177,6 +187,8 @@ class Arguments:
                 raise MismatchError(
                     f"argument {cut(label)!r} does not fit its annotation: {reason_without_value(error)}"
                 ) from None
+        if unset and self.has_models:
+            restore_unset(zip(_sent_by(steps, len(args), kwargs), values, strict=True), unset)
         if not keywords:
             return tuple(values), {}
         return tuple(values[: -len(keywords)]), dict(zip(keywords, values[-len(keywords) :], strict=True))
@@ -262,7 +274,7 @@ class Arguments:
         try:
             return self._signature.bind(*args, **kwargs)
         except TypeError as error:
-            raise TypeError(f"{self.job}(): {error}") from None
+            raise TypeError(f"{self.job}(): {error}{annotated_advice(self._function)}") from None
 
     def _each(self, args: tuple[object, ...], kwargs: dict[str, object]) -> Iterator[tuple[str, Parameter, object]]:
         """Yield each argument's display name, parameter and value."""
@@ -303,6 +315,12 @@ class Arguments:
 
     def _unserialisable(self, name: str, why: str) -> SerializationError:
         return SerializationError(f"argument {name!r} of job {self.job!r} cannot be serialised: {why}")
+
+
+def _sent_by(steps: list[_Step], count: int, keywords: Iterable[str]) -> list[int | str]:
+    """Return the position or keyword by which each step's argument was sent."""
+    places: list[int | str] = [*range(count), *keywords]
+    return [places[place] for place, *_ in steps]
 
 
 def _redact_keywords(text: str, kwargs: Iterable[str]) -> str:
@@ -351,7 +369,7 @@ def _parameter(job: str, function: Callable[..., object], declared: inspect.Para
     if required and found.convert and not found.exact and (kind := uncarried_class(found.adapted.annotation)):
         raise JobDefinitionError(
             f"{refusal}: {kind} cannot be made from JSON; take an id, a list, a dict or a dataclass instead, "
-            "or let the worker make it with Depends(...)"
+            f"or let the worker make it with Depends(...){annotated_advice(function)}"
         )
     return found
 

@@ -138,20 +138,20 @@ def _names(schema: object) -> Iterator[str]:
             yield from _names(part)
 
 
-def annotation_error(error: Exception) -> str:
+def annotation_error(error: Exception, advice: str = _ONE) -> str:
     """Explain why msgspec rejects an annotation, and what to write instead."""
     text = str(error)
     found = _UNION.search(text)
     if found is None:
         return text
-    union = found["union"]
+    union = cut(found["union"], 200)
     if alike := _ALIKE.search(text):
-        return f"the members of {union} are all {_KINDS[alike[1]]} there, and nothing tells which was sent: {_ONE}"
+        return f"the members of {union} are all {_KINDS[alike[1]]} there, and nothing tells which was sent: {advice}"
     if any(each in text for each in _OBJECTS):
         return (
-            f"the members of {union} are all objects there, and nothing tells which was sent: {_ONE}, or make them "
+            f"the members of {union} are all objects there, and nothing tells which was sent: {advice}, or make them "
             "classes that say so, as in class Page(msgspec.Struct, tag=True)"
         )
     if "custom type" in text:
-        return f"in {union} there is a class that msgspec does not know, which goes with nothing but None: {_ONE}"
+        return f"in {union} there is a class that msgspec does not know, which goes with nothing but None: {advice}"
     return text

@@ -16,6 +16,7 @@ from echomq.app.errors import EnvelopeError
 from echomq.app.inspect.search import Query, Search, places_of
 from echomq.app.jobs.job_function import Bound, TimedJob
 from echomq.app.payload.encoding import decode, decode_body
+from echomq.app.payload.json_values import why_changed_by_json
 from echomq.app.testing import sent_options
 from echomq.app.times import Seconds, instant_ms, nonnegative_ms
 from echomq.identity.errors import InvalidInputError
@@ -131,10 +132,17 @@ def read_payload(mq: App, payload: bytes) -> tuple[str, tuple[Any, ...], dict[st
     if job is None:
         return envelope.job, tuple(envelope.args), dict(envelope.kwargs), meta
     try:
-        args, kwargs = job.arguments.decode_arguments(envelope.args, envelope.kwargs)
+        args, kwargs = job.arguments.decode_arguments(envelope.args, envelope.kwargs, envelope.unset)
     except EnvelopeError:
         args, kwargs = tuple(envelope.args), envelope.kwargs
     return job.name, args, dict(kwargs), meta
+
+
+def _differ(expected: object, actual: object) -> bool:
+    try:
+        return bool(expected != actual)
+    except ValueError:  # arrays compare number by number
+        return why_changed_by_json(expected, actual) is not None
 
 
 class ExpectedJob:
@@ -235,7 +243,9 @@ class ExpectedJob:
         if self._named is None:
             return []
         actual = self._by_name(job.name, job.args, job.kwargs)
-        names = [name for name in {**self._named, **actual} if self._named.get(name, ...) != actual.get(name, ...)]
+        names = [
+            name for name in {**self._named, **actual} if _differ(self._named.get(name, ...), actual.get(name, ...))
+        ]
         return [f"{name} is {_shown(actual, name)}, not {_shown(self._named, name)}" for name in names]
 
     def _other_time(self, job: Enqueued) -> list[str]:

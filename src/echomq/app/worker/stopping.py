@@ -144,4 +144,6 @@ class Stopping:
 
     def _stop_consumers(self, grace_ms: int) -> list[asyncio.Future[None]]:
         self._host.batches.hurry()
+        if self._host.pool is not None:
+            self._host.pool.begin_stop()
         return [asyncio.ensure_future(consumer.stop(grace_ms)) for consumer in self._consumers]

@@ -25,6 +25,7 @@ from echomq._system import system
 from echomq.app.app import App
 from echomq.app.did_you_mean import check_keywords
 from echomq.app.processes.app_loader import Address, address_of
+from echomq.app.processes.pool_place import PROCESS_VARIABLE
 from echomq.app.processes.process_link import LinkClosedError, ProcessLink, exit_text, start
 from echomq.app.times import Seconds, nonnegative_ms
 from echomq.app.worker.cpus import usable_cpus
@@ -32,7 +33,7 @@ from echomq.app.worker.main_guard import line_imported_by_child, missing_guard, 
 from echomq.app.worker.own_process import MARGIN_S, leave_pid_1
 from echomq.app.worker.reload import watch
 from echomq.app.worker.signals import ignore_stop_signals, supervisor_signals
-from echomq.app.worker.worker import CONCURRENCY, GRACE, Worker, WorkerOptionsDict, limit_grace
+from echomq.app.worker.worker import CONCURRENCY, GRACE, Worker, WorkerOptionsDict, limit_grace, set_number
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.identity.text import counted
 from echomq.protocol.backoff import Exponential, delay_ms
@@ -171,8 +172,9 @@ class Supervisor:
 
     def _launch(self, place: _WorkerPlace) -> None:
         label = f"echomq worker {self._address.target} {place.number}/{len(self._places)}"
+        main = partial(run_supervised, self._address, self._options, number=place.number - 1, is_first=not self._served)
         try:
-            process, end = start(partial(run_supervised, self._address, self._options), label, signal.SIGTERM)
+            process, end = start(main, label, signal.SIGTERM)
         except OSError as error:
             self._restart_later(place, f"cannot be started: {error}")
             return
@@ -380,13 +382,17 @@ def _address(app: App | Address | str) -> Address:
     )
 
 
-def run_supervised(address: Address, options: Mapping[str, Any], link: ProcessLink) -> int:
+def run_supervised(
+    address: Address, options: Mapping[str, Any], link: ProcessLink, *, number: int, is_first: bool
+) -> int:
     """The main function of a supervised worker (a `ChildMain`)."""
+    os.environ[PROCESS_VARIABLE] = str(number)
     listener = _SupervisorListener(link, options.get("grace", GRACE))
     listener.start()
     try:
         worker = Worker(address.load(), address=address, **options)
         worker.supervised = True
+        set_number(worker, number, is_first=is_first)
         worker.tell = link.send
         listener.worker = worker
         worker.run()

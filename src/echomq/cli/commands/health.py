@@ -22,6 +22,7 @@ BROKEN: Final = 1
 UNSERVED: Final = 3
 LATE: Final = 4
 FULL: Final = 5
+NOT_LOADED: Final = 6
 
 _CODES: Final = {"no_worker": UNSERVED, "workers_stuck": UNSERVED, "late": LATE, "lapsed": LATE, "server_full": FULL}
 """The exit code of each `QueueProblem` that the counts show."""
@@ -65,6 +66,7 @@ def health(
       4  something has been overdue for longer than --late, or a lease lapsed
          5 seconds ago
       5  the server is too full (maxmemory) to take a job
+      6  with --here: a job process has not loaded the app or a dependency
     If several apply, the lowest nonzero code is used.
 
     \b
@@ -150,6 +152,8 @@ def _worker_verdict(worker: LocalWorker) -> tuple[int, str]:
         return UNSERVED, f"its process exists but has been silent for {worker.info.silent.total_seconds():.0f}s"
     if worker.info.stuck:
         return LATE, "every slot is held by a thread that has timed out and still runs"
+    if worker.info.load_problem is not None:
+        return NOT_LOADED, worker.info.load_problem
     if worker.neglects is not None:
         return LATE, f"it is idle and does not claim the jobs that wait in {worker.neglects}"
     return HEALTHY, counted(worker.info.in_hand or 0, "active job")

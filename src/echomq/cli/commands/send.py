@@ -134,6 +134,7 @@ def send(
     from echomq.app.client.send_options import Dedup
     from echomq.cli import output
     from echomq.cli.job_arguments import parse_arguments
+    from echomq.protocol.validation import MAX_PAYLOAD
 
     target, job_name, words = _split([each for each in (target, job_name, *(words or ())) if each is not None])
     keys = {"--debounce": debounce, "--throttle": throttle}
@@ -159,7 +160,8 @@ def send(
     _check_flags(when, timing, period)
     with _load(target, url, wire, imports) as mq:
         function = _job_named(mq, job_name)
-        args, kwargs = parse_arguments(function.arguments, words, arg_files or ())
+        max_payload = mq.max_payload if mq.codecs.first is None else MAX_PAYLOAD  # a codec may compress
+        args, kwargs = parse_arguments(function.arguments, words, arg_files or (), max_payload)
         where = zone_of(cron, tz, mq.tz)
         job = function.options(
             queue=queue,

@@ -3,6 +3,7 @@
 # Annotations are not postponed here, or Typer would compile each of them several times at every start.
 
 import logging
+import os
 from datetime import timedelta
 from functools import partial
 from typing import Annotated, Final
@@ -64,6 +65,10 @@ def worker(
             help="Processes per worker for jobs with process=True. Default: one per usable CPU, at most --concurrency.",
         ),
     ] = None,
+    warm: Annotated[
+        bool,
+        typer.Option("--warm", help="Claim nothing until every process of the --pool has built its dependencies."),
+    ] = False,
     burst: Annotated[
         bool, typer.Option("--burst", help="Exit when no job is ready, without waiting for scheduled jobs.")
     ] = False,
@@ -126,7 +131,7 @@ def worker(
     that die, with backoff. SIGHUP replaces the workers one at a time.
 
     Exit codes: 0 stopped (even while connecting) or burst finished; 1 refused by the server, no server for a burst
-    (other workers wait for it), or a worker had to be killed; 2 invalid arguments.
+    (other workers wait for it), a failed first load with --warm, or a worker had to be killed; 2 invalid arguments.
 
     \b
     Examples:
@@ -139,6 +144,7 @@ def worker(
     """
     from echomq._system import system
     from echomq.app.processes.app_loader import Address
+    from echomq.app.processes.pool_place import PROCESS_VARIABLE
     from echomq.app.worker.own_process import leave_pid_1
     from echomq.app.worker.recycling import Restart
     from echomq.app.worker.worker import Worker, WorkerOptionsDict, run_standalone
@@ -168,6 +174,7 @@ def worker(
             max_jobs=max_jobs,
             max_rss=max_rss,
             pool=pool,
+            warm=warm,
             log_payloads=log_payloads,
             prune_schedules=prune_schedules,
         )
@@ -180,6 +187,7 @@ def worker(
             configure(log_level, log_format)
             Supervisor(address, processes=processes, reload=reload, **options).run()
         else:
+            os.environ[PROCESS_VARIABLE] = "0"
             restart = Restart()
             run_standalone(Worker(address.load(), address=address, **options), restart)
     except EchoMQError as error:

@@ -82,4 +82,6 @@ def _state(worker: WorkerInfo) -> str:
     if not worker.alive:
         return "silent"
     held = f", timed-out threads hold {counted(worker.timed_out, 'slot')}" if worker.timed_out else ""
-    return ("stuck" if worker.stuck else "alive") + held
+    return (
+        ("stuck" if worker.stuck else "alive") + held + (", a job process is not ready" if worker.load_problem else "")
+    )

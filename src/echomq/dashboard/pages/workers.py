@@ -57,9 +57,12 @@ def _worker(visit: Visit, worker: WorkerInfo, jobs: Sequence[JobInfo]) -> Html:
     load = f"{worker.in_hand or 0:,} of {counted(worker.concurrency, 'slot')}" if worker.concurrency else None
     held = f"Threads that have timed out and still run hold {counted(worker.timed_out, 'slot')}."
     body = html(
-        '{}<p class="soft">Serves {}{}</p>{}<p class="soft small">{}</p>',
+        '{}{}<p class="soft">Serves {}{}</p>{}<p class="soft small">{}</p>',
         page_parts.note("It is stuck." if worker.stuck else "It has fewer slots.", held, bad=worker.stuck)
         if worker.alive and worker.timed_out
+        else None,
+        page_parts.note("It is not ready.", page_parts.sentence(worker.load_problem))
+        if worker.alive and worker.load_problem
         else None,
         join((queue_link(visit, each) for each in worker.queues[:_QUEUES]), ", "),
         f" and {len(worker.queues) - _QUEUES:,} more" if len(worker.queues) > _QUEUES else None,

@@ -65,6 +65,8 @@ class DeclaringWorker(WorkerIdentity):
     """A worker of an app, which also says which version of each schedule it declares."""
 
     versions: Mapping[str, Mapping[str, str]] = field(default_factory=dict[str, Mapping[str, str]], compare=False)
+    load_report: Callable[[], Mapping[str, object]] = field(default=dict[str, object], compare=False)
+    """Returns further members for its heartbeats, while its job processes have not loaded."""
 
 
 def identity(
@@ -89,6 +91,8 @@ class Heartbeat:
     ) -> None:
         self._timed_out = timed_out or TimedOutThreads(1)
         self._said_timed_out = 0
+        self._load_report = who.load_report if isinstance(who, DeclaringWorker) else dict[str, object]
+        self._said_of_loads: Mapping[str, object] = {}
         self._server_ms = server_ms
         self._queue = queue
         self._identity = who
@@ -114,7 +118,9 @@ class Heartbeat:
         return True
 
     def _is_misleading(self) -> bool:
-        """Whether the last heartbeat hides that the worker is stuck, or counts threads that have returned since."""
+        """Whether the last heartbeat hides that the worker is stuck, or is outdated on returned threads or on loads."""
+        if self._said_of_loads != self._load_report():
+            return True
         said, now = self._said_timed_out, self._timed_out.count
         return now < said or (now > said and self._timed_out.hold_every_slot)
 
@@ -136,6 +142,8 @@ class Heartbeat:
         self._said_timed_out = self._timed_out.count
         if self._said_timed_out:
             info |= {"timed_out": self._said_timed_out, "stuck": self._timed_out.hold_every_slot}
+        self._said_of_loads = self._load_report()
+        info |= self._said_of_loads
         if who.jobs is not None and len(who.jobs) * len(who.queues) <= _MAX_NAMES:
             info["jobs"] = sorted(who.jobs)
         info["schedules"] = (who.schedules or {}).get(self._queue, {})

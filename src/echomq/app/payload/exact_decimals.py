@@ -1,0 +1,30 @@
+"""Keeps the digits of decimals in JSON that a person wrote, where they are numbers. A sender writes them as text."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from decimal import Decimal
+from typing import Any
+
+from echomq.app.payload.signature import Parameter
+from echomq.app.payload.unset_fields import parts_of, without_root
+
+
+def with_all_digits(parameter: Parameter, text: str, value: object) -> object:
+    """Read the JSON of `value` again, so that its decimals do not pass through a float."""
+    if not parameter.may_hold_models():
+        return value if parameter.parse is None else parameter.parse(text.encode())
+    # Pydantic keeps a decimal's digits only if they come as a string.
+    plain, digits = json.loads(text), json.loads(text, parse_float=str)
+    return parameter.decode(_decimals_as_text(value, plain, digits))
+
+
+def _decimals_as_text(value: object, plain: Any, digits: Any) -> object:
+    """Return `plain` with the text from `digits` wherever `value` has a decimal. All three have the same shape."""
+    if isinstance(value := without_root(value), Decimal):
+        return digits
+    for key, part in parts_of(value):
+        with suppress(LookupError, TypeError):  # a default, or a validator has changed the shape
+            plain[key] = _decimals_as_text(part, plain[key], digits[key])
+    return plain

@@ -1,0 +1,82 @@
+"""Which return types can be stored, and why the others cannot.
+
+Unlike a parameter's annotation, a return type never gets a job rejected: its callers may not need the result.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import lru_cache
+from types import NoneType, UnionType
+from typing import Annotated, Any, Final, Union, get_args, get_origin
+
+from echomq.app.payload.adapted_types import uncarried_class
+from echomq.app.payload.arrays import names_array
+from echomq.app.payload.signature import Parameter
+from echomq.app.payload.value_errors import annotation_error
+
+_ADVICE: Final = "write one of them, or put the union in a field of one pydantic model"
+_PLAIN: Final = (str, int, float, list, tuple, dict)
+
+_cached_parameter: Final = lru_cache(maxsize=1_024)(Parameter)
+
+
+@dataclass(frozen=True, slots=True)
+class Unresolved:
+    """Stands for a return annotation whose evaluation has raised."""
+
+    error: str
+
+
+def converter_for(annotation: Any) -> tuple[Parameter, str | None]:
+    """Return the converter for a type. If the type is unusable, return the one for plain JSON, and the reason."""
+    if isinstance(annotation, Unresolved):
+        return _cached_parameter(Any), f"{annotation.error}; import its types outside `if TYPE_CHECKING`"
+    why = None
+    for make in (_cached_parameter, Parameter):  # not every annotation can be hashed
+        try:
+            return make(annotation), None
+        except Exception as error:  # noqa: BLE001  (evaluating the annotations of its fields may raise anything)
+            why = annotation_error(error, _ADVICE)
+    return _cached_parameter(Any), why
+
+
+def why_never_kept(annotation: Any) -> str | None:
+    """Explain why no value of this type can be stored, apart from None or an empty container."""
+    members = members_of(annotation)
+    converter, why_unusable = converter_for(members[0] if len(members) == 1 else annotation)
+    if why_unusable is not None:
+        return None if _may_be_plain(annotation) else why_unusable
+    if (
+        converter.convert is not None
+        and not converter.exact
+        and (kind := uncarried_class(converter.adapted.annotation))
+    ):
+        return f"{kind} cannot be made from JSON: return an id, a list, a dict or a dataclass"
+    return None
+
+
+def members_of(annotation: Any) -> list[Any]:
+    """Return the members of a union other than None. Any other type is its own only member."""
+    origin = get_origin(annotation)
+    if origin is Annotated:
+        return members_of(get_args(annotation)[0])
+    if origin in (Union, UnionType):
+        return [member for part in get_args(annotation) if part is not NoneType for member in members_of(part)]
+    meant = getattr(annotation, "__value__", None) if origin is None else None
+    return [annotation] if meant is None else members_of(meant)
+
+
+def _may_be_plain(annotation: Any, depth: int = 0) -> bool:
+    """Whether a value of this type can be plain JSON, which needs no converter. In doubt, it can."""
+    for member in members_of(annotation):
+        kind = get_origin(member) or member
+        if not isinstance(kind, type) or kind is Any or depth > 10 or names_array(member):
+            return True
+        try:
+            is_plain = any(issubclass(kind, plain) or issubclass(plain, kind) for plain in _PLAIN)
+        except TypeError:  # a `TypedDict` or a protocol
+            return True
+        if is_plain and all(part is NoneType or _may_be_plain(part, depth + 1) for part in get_args(member)):
+            return True
+    return False

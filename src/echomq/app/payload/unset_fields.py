@@ -1,0 +1,85 @@
+"""Carries `model_fields_set` of the pydantic models among a job's arguments (`unset` in protocol §13).
+
+A model's JSON has all of its fields, so that defaults such as a new UUID arrive too. Validating it marks every field as
+set. So the envelope lists the fields that the sender did not set, and the worker unmarks them.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Set
+from enum import Enum
+from importlib import import_module
+from typing import Any, Final, TypeAlias
+
+from echomq.app.payload.json_values import field_names, is_model
+
+Path: TypeAlias = tuple[int | str, ...]
+"""An argument's position or keyword, and then the indexes and keys that lead into its JSON."""
+
+Unset: TypeAlias = list[tuple[Path, list[str]]]
+"""The path of each model that has unset fields, and their keys."""
+
+_LEAVES: Final = frozenset({str, int, float, bool, type(None)})
+
+
+def find_unset(args: Iterable[object], kwargs: Mapping[str, object]) -> Unset:
+    """Return the unset fields of all models in a call."""
+    found: Unset = []
+    for path, model in _models([*enumerate(args), *kwargs.items()], ()):
+        is_set = model.model_fields_set
+        if keys := [key for name, key in _keys(model).items() if name not in is_set]:
+            found.append((path, keys))
+    return found
+
+
+def restore_unset(arguments: Iterable[tuple[int | str, object]], unset: Unset) -> None:
+    """Mark the fields as unset in decoded arguments, each given with the position or keyword that it was sent by."""
+    by_path = dict(unset)
+    for path, model in _models(arguments, ()):
+        if keys := by_path.get(path):
+            model.model_fields_set.difference_update(name for name, key in _keys(model).items() if key in keys)
+
+
+def parts_of(value: Any) -> Iterable[tuple[int | str, Any]]:
+    """Return what a container or record holds, each part with its index or key in JSON. A root model has `root`."""
+    kind: Any = type(value)  # pyright: ignore[reportUnknownVariableType]
+    if is_model(kind):
+        fields = vars(value)  # reading the attribute of a deprecated field would warn
+        extra: dict[str, object] = value.model_extra or {}
+        return [*((key, fields.get(name)) for name, key in _keys(value).items()), *extra.items()]
+    if issubclass(kind, list | tuple | deque):
+        return enumerate(value)
+    if issubclass(kind, Mapping):
+        return [(str(key.value if isinstance(key, Enum) else key), item) for key, item in value.items()]
+    if issubclass(kind, Set):
+        return enumerate(sorted(value, key=_sort_key))  # its own order differs from process to process
+    names = field_names(value) or []
+    keys = getattr(kind, "__struct_encode_fields__", names)
+    return [(key, getattr(value, name, None)) for name, key in zip(names, keys, strict=True)]
+
+
+def without_root(value: Any) -> Any:
+    """Return what a root model wraps, since JSON has only that. Any other value is returned as it is."""
+    return without_root(value.root) if getattr(value.__class__, "__pydantic_root_model__", False) else value
+
+
+def _models(parts: Iterable[tuple[int | str, object]], above: Path) -> Iterator[tuple[Path, Any]]:
+    for step, part in parts:
+        if type(part) not in _LEAVES:
+            path, inner = (*above, step), without_root(part)
+            if is_model(type(part)):
+                yield path, inner if is_model(inner.__class__) else part
+            yield from _models(parts_of(inner), path)
+
+
+def _keys(model: Any) -> dict[str, str]:
+    """Return the key in JSON of each field that is sent, by its name."""
+    fields = model.__class__.model_fields
+    return {name: field.serialization_alias or name for name, field in fields.items() if not field.exclude}
+
+
+def _sort_key(value: object) -> bytes:
+    """Return bytes that are the same for a value and for its decoded copy in another process."""
+    keys = [_sort_key(part) for _, part in parts_of(value)]
+    return b"[%b]" % b",".join(keys) if keys else import_module("pydantic_core").to_json(value, serialize_unknown=True)

@@ -1,0 +1,166 @@
+"""One numbered place in a pool, with the job process that occupies it.
+
+To *load* is to start a process if the place has none, and to have it build a job's worker-scoped dependencies. A load
+belongs to the place, and so goes on if its job is cancelled. `needs_of` names that job, or is None if it has no such
+dependencies.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Coroutine
+from contextvars import Context
+from typing import Any, Final
+
+from echomq.app.processes.process_handle import JobProcess
+from echomq.app.processes.process_link import exit_text
+from echomq.protocol.backoff import Exponential, delay_ms
+from echomq.runtime.error_text import one_line
+
+log: Final = logging.getLogger("echomq.worker")
+
+PROCESS_VARIABLE: Final = "ECHOMQ_PROCESS"
+"""EchoMQ sets it before it imports your app, so that each process can choose a GPU.
+
+In a job process it is the number of its place in the pool, from 0, and unique across `--processes`. In a worker of
+`echomq worker` or a `Supervisor`, it is the number of that worker, from 0.
+"""
+
+_BACKOFF: Final = Exponential(base=500, cap=30_000)
+_LONG_LOAD_S: Final = 10.0
+"""A load is logged after this long, and again each time that its duration doubles."""
+
+
+class Place:
+    """Starts and ends its processes with `start` and `end`. `on_change` is called when it may have become ready."""
+
+    def __init__(
+        self,
+        number: int | None,
+        start: Callable[[int | None], JobProcess],
+        end: Callable[[JobProcess], None],
+        on_change: Callable[[Place], None],
+    ) -> None:
+        self._number, self._start, self._end, self._on_change = number, start, end, on_change
+        self._name = "an isolated job process" if number is None else f"the job process in place {number}"
+        self.process: JobProcess | None = None
+        self._predecessor: JobProcess | None = None
+        self.has_job = False
+        self.task: asyncio.Task[object] | None = None
+        """Set while it loads, or finishes a cancelled batch."""
+        self._task_is_for: str | None = None
+        self._tried: set[str | None] = set()
+        self.errors: dict[str | None, str] = {}
+        """The loads that have not succeeded since they failed, the longest ago first."""
+        self._failures = 0
+        self.backoff: asyncio.TimerHandle | None = None
+        self._long_load: asyncio.TimerHandle
+
+    def has_loaded(self, needs_of: str | None) -> bool:
+        return self.process is not None and needs_of in self.process.loaded and self.process.is_usable
+
+    def is_ready(self, needs_of: str | None, *, fresh: bool = False) -> bool:
+        """Whether a job can start here at once. With `fresh`, only in a process that has run no job."""
+        return self.task is None and self.has_loaded(needs_of) and not (fresh and self._is_used())
+
+    def fit(self, needs_of: str | None, *, fresh: bool) -> tuple[bool, ...]:
+        """Rank this place for a job, so that it starts soon and as few processes as possible load its dependencies."""
+        return (
+            self.is_ready(needs_of, fresh=fresh),
+            not (fresh and self._is_used()),
+            self.task is None or self._task_is_for == needs_of,
+            needs_of in self._tried,
+            needs_of not in self.errors,
+            self.task is not None,
+            self.process is not None,
+        )
+
+    def begin_load(self, needs_of: str | None, *, fresh: bool = False) -> None:
+        """Load in the background."""
+        if self.process is not None and (not self.process.is_usable or (fresh and self._is_used())):
+            self.retire()
+        self._tried.add(needs_of)
+        self.begin(self._load(needs_of), needs_of)
+
+    def begin(self, work: Coroutine[Any, Any, object], needs_of: str | None) -> None:
+        """Occupy the process with work that no job waits for."""
+
+        def ended(_: object) -> None:
+            self.task = None
+            self._on_change(self)
+
+        self.task, self._task_is_for = asyncio.create_task(work, context=Context()), needs_of
+        self.task.add_done_callback(ended)
+
+    def retire(self) -> None:
+        """Let the process run its shutdown hooks and exit."""
+        if (process := self.process) is not None:
+            self.process, self._predecessor = None, process
+            self._end(process)
+
+    def close(self) -> None:
+        """End the process, without waiting for a load."""
+        if self.backoff is not None:
+            self.backoff.cancel()
+        if self.task is not None and self.task.cancel() and self.process is not None:
+            self.process.kill("it is not ready, and no job waits for it")
+        self.retire()
+
+    def _is_used(self) -> bool:
+        return self.process is not None and self.process.jobs > 0
+
+    async def _load(self, needs_of: str | None) -> None:
+        self._warn_after(_LONG_LOAD_S, _LONG_LOAD_S, needs_of)
+        try:
+            await (self.process or await self._new_process()).ready(needs_of)
+        except Exception as error:  # noqa: BLE001  (whatever it is, the waiting job must hear of it)
+            self.errors.pop(needs_of, None)
+            self.errors[needs_of] = one_line(error) or type(error).__name__
+            if self._number is not None:
+                log.error("in place %d, %s", self._number, error)
+            # A new process is rid of what the failure has left. But other jobs' dependencies are worth more.
+            if self.process is not None and not any(self.process.loaded):
+                self.retire()
+            self._back_off()
+        else:
+            if self.errors.pop(needs_of, None) is not None:
+                log.info("%s has now loaded", self._name)
+            if not self.errors:
+                self._failures = 0
+        finally:
+            self._long_load.cancel()
+
+    async def _new_process(self) -> JobProcess:
+        if self._predecessor is not None and self._predecessor.has_dependencies:
+            await asyncio.shield(self._predecessor.exited)  # a GPU may have no room for a second copy
+        process = self.process = self._start(self._number)
+        process.exited.add_done_callback(lambda exited: self._on_exit(process, exited.result()))
+        return process
+
+    def _on_exit(self, process: JobProcess, code: int) -> None:
+        if process is self.process and self.task is None and not self.has_job:
+            if not process.is_killed:
+                log.warning("%s ended with %s while it was idle", self._name, exit_text(code))
+                self._back_off()
+            self.retire()
+            self._on_change(self)
+
+    def _back_off(self) -> None:
+        def over() -> None:
+            self.backoff = None
+            self._on_change(self)
+
+        if self.backoff is not None:
+            self.backoff.cancel()
+        self._failures += 1
+        self.backoff = asyncio.get_running_loop().call_later(delay_ms(_BACKOFF, self._failures) / 1_000, over)
+
+    def _warn_after(self, wait_s: float, total_s: float, needs_of: str | None) -> None:
+        def warn() -> None:
+            what = "the app" if needs_of is None else f"the dependencies of {needs_of}"
+            doing = "waiting for its predecessor to exit" if self.process is None else f"loading {what}"
+            log.warning("%s is still %s after %g s", self._name, doing, total_s)
+            self._warn_after(total_s, 2 * total_s, needs_of)
+
+        self._long_load = asyncio.get_running_loop().call_later(wait_s, warn)

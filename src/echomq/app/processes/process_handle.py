@@ -1,0 +1,252 @@
+"""The worker's handle on one job process, and their messages. The other side is `worker/job_process.py`."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, fields
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from echomq._system import system
+from echomq.app.processes.app_loader import Address
+from echomq.app.processes.process_link import (
+    Frames,
+    ProcessLink,
+    encode_frame,
+    exit_text,
+    start,
+    tree_of,
+)
+from echomq.identity.errors import EchoMQError
+from echomq.protocol.replies import Claimed
+from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Mismatched, Outcome, Released, Retry, Waiting
+
+log: Final = logging.getLogger("echomq.worker")
+
+CANCEL_S: Final = 0.5
+"""How long a cancelled job has before its process is killed. Shorter than a shutdown waits for it."""
+
+_LAST_MESSAGE_S: Final = 0.2
+
+_KINDS: Final[dict[str, Any]] = {
+    each.__name__: each for each in (Done, Retry, Later, Waiting, Bury, Mismatched, Released, Lapsed)
+}
+
+JobProcessMain = Callable[[Address, int, ProcessLink], int]
+"""Takes the app's address, the descriptor of the link for cancel requests, and the link for all else."""
+
+
+@dataclass(frozen=True, slots=True)
+class Outcomes(Outcome):
+    """What a job process answers to the jobs of a batch: the outcome of each, in their order."""
+
+    each: list[Outcome]
+
+
+class JobProcessDiedError(EchoMQError):
+    """A job process exited before its job finished."""
+
+
+class JobProcessUnavailableError(EchoMQError):
+    """A job process could not be started, or could not load the app."""
+
+
+def ignore_extension(_: int) -> None:
+    pass
+
+
+class _Inbox(asyncio.Protocol):
+    """The messages from a job process. They are kept until they are read, so a cancelled reader loses none."""
+
+    def __init__(self) -> None:
+        self._frames = Frames()
+        self._changed = asyncio.Event()
+        self._closed = False
+
+    def data_received(self, data: bytes) -> None:
+        self._frames.feed(data)
+        self._changed.set()
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002  (asyncio names it)
+        self._closed = True
+        self._changed.set()
+
+    async def next(self) -> list[Any] | None:
+        """Wait for a message. Return None if no more will come."""
+        while (message := self._frames.next()) is None and not self._closed:
+            self._changed.clear()
+            await self._changed.wait()
+        return message
+
+
+class JobProcess:
+    """A handle on one job process, whose subprocesses end with it. Use it only on the loop that created it."""
+
+    def __init__(self, main: JobProcessMain, address: Address, folder: Path | None) -> None:
+        self._loop = asyncio.get_running_loop()
+        self.jobs = 0
+        self.rss = 0
+        self.job: str | None = None
+        """The id of the job that it is running."""
+        self.loaded: set[str | None] = set()
+        """The jobs whose worker-scoped dependencies it has built, and None once it has imported the app."""
+        self.has_dependencies = False
+        """Whether it has begun to build any."""
+        self._runs = 0
+        self.is_killed = False
+        self.exited: asyncio.Future[int] = self._loop.create_future()
+        try:
+            with ExitStack() as on_error:
+                ours, theirs = system.socket_pair()
+                on_error.enter_context(ours)
+                with theirs:
+                    fd, label = theirs.fileno(), f"echomq job {address.target}"
+                    process, self._socket = start(partial(main, address, fd), label, system.KILL, folder, (fd,))
+                on_error.enter_context(self._socket)
+                self._tree = tree_of(process)
+                on_error.pop_all()
+        except OSError as error:
+            raise JobProcessUnavailableError(f"no process can be started: {error}") from error
+        self._cancels = ProcessLink(ours)
+        self._process = process
+        threading.Thread(target=self._wait, name="echomq job process", daemon=True).start()
+        self._inbox = _Inbox()
+        self._transport: asyncio.Transport | None = None
+
+    async def ready(self, needs_of: str | None = None) -> None:
+        """Wait until the app is imported, and the worker-scoped dependencies of the job `needs_of` are built.
+
+        Raises `JobProcessUnavailableError` if that fails.
+        """
+        if self._transport is None:
+            self._socket.setblocking(False)
+            self._transport, _ = await self._loop.connect_accepted_socket(lambda: self._inbox, self._socket)
+            await self._until_ready("imported the app")
+            self.loaded.add(None)
+        if needs_of not in self.loaded:
+            self.has_dependencies = True
+            self._send("provide", needs_of)
+            await self._until_ready("built the job's dependencies")
+            self.loaded.add(needs_of)
+
+    async def _until_ready(self, doing: str) -> None:
+        try:
+            kind, *rest = await self._frame()
+        except JobProcessDiedError as error:
+            raise JobProcessUnavailableError(f"a job process ended while it {doing}: {error}") from error
+        if kind != "ready":
+            raise JobProcessUnavailableError(f"a job process cannot begin: {' '.join(map(str, rest))}")
+
+    async def run(self, queue: str, claimed: Claimed | list[Claimed], on_extend: Callable[[int], None]) -> Outcome:
+        """Run a job or a batch, passing timeout extensions to `on_extend`.
+
+        Raises `JobProcessDiedError` if the process dies.
+        """
+        self._runs += 1
+        if isinstance(claimed, list):
+            self.jobs += len(claimed)
+            self.job = f"{claimed[0].id} and the rest of its batch"
+            self._send("run batch", queue, [tuple(each) for each in claimed])
+        else:
+            self.jobs += 1
+            self.job = claimed.id
+            self._send("run", queue, tuple(claimed))
+        return await self._outcome(on_extend)
+
+    async def cancel(self, limit_s: float = CANCEL_S) -> Outcome | None:
+        """Cancel the job, and return its outcome if that arrives within `limit_s`. Otherwise kill the process."""
+        if self.job is None:
+            return None
+        outcome = None
+        try:
+            self._cancels.send("the job is to end", self._runs)
+            with suppress(TimeoutError, JobProcessDiedError):
+                async with asyncio.timeout(limit_s):
+                    outcome = await self._outcome()
+        finally:
+            if outcome is None:
+                self.kill("its job does not end when told to")
+        return outcome
+
+    async def end(self, limit_s: float) -> None:
+        """Let an idle process run its shutdown hooks and `atexit` functions. Kill it after `limit_s` seconds."""
+        try:
+            self._send("end")
+            await asyncio.wait((self.exited,), timeout=limit_s)
+            self.kill(f"its shutdown hooks and atexit functions have had {limit_s:g} s")
+        finally:
+            self.kill("its worker cannot wait for it")
+
+    def kill(self, why: str | None = None) -> None:
+        """Kill the process and its subprocesses. `why` is for the log, unless the job's outcome says it."""
+        kills = not self.is_killed and self._tree.kill()
+        self.is_killed = True
+        if kills and why is not None:
+            job = "" if self.job is None else f", which runs {self.job},"
+            log.warning("job process %d%s is killed: %s", self._process.pid, job, why)
+        self._cancels.socket.close()
+        if self._transport is not None:
+            self._transport.abort()
+        else:
+            self._socket.close()
+
+    @property
+    def alive(self) -> bool:
+        return not self.exited.done()
+
+    @property
+    def is_usable(self) -> bool:
+        return not (self.is_killed or self.exited.done())
+
+    async def _outcome(self, on_extend: Callable[[int], None] = ignore_extension) -> Outcome:
+        kind, *rest = await self._frame()
+        while kind == "more":
+            on_extend(*rest)
+            kind, *rest = await self._frame()
+        if kind != "done":
+            self.kill()
+            raise JobProcessDiedError(f"its process gave up: {' '.join(map(str, rest))}")
+        name, members, self.rss = rest
+        self.job = None
+        return _decode_outcome(name, members)
+
+    def _send(self, *message: object) -> None:
+        assert self._transport is not None
+        if not self._transport.is_closing():  # uvloop would raise; the next read reports it
+            self._transport.write(encode_frame(message))
+
+    async def _frame(self) -> list[Any]:
+        """Return the next message. Raises `JobProcessDiedError` if the process is gone."""
+        if (message := await self._inbox.next()) is not None:
+            return message
+        self.kill()  # it is useless without its link
+        raise JobProcessDiedError(f"its process ended with {exit_text(await asyncio.shield(self.exited))}")
+
+    def _exited(self, code: int) -> None:
+        self.exited.set_result(code)
+        # Its last message may still be in transit. Don't wait for EOF: a grandchild may keep the link open.
+        self._loop.call_later(_LAST_MESSAGE_S, self._inbox.connection_lost, None)
+
+    def _wait(self) -> None:
+        code = self._tree.wait()
+        with suppress(RuntimeError):  # the loop is closed: nobody waits
+            self._loop.call_soon_threadsafe(self._exited, code)
+
+
+def encode_outcome(outcome: Outcome) -> tuple[str, dict[str, object]]:
+    name = type(outcome).__name__
+    if isinstance(outcome, Outcomes):
+        return name, {"each": [encode_outcome(each) for each in outcome.each]}
+    return name, {each.name: getattr(outcome, each.name) for each in fields(_KINDS[name])}
+
+
+def _decode_outcome(name: str, members: dict[str, Any]) -> Outcome:
+    if name == Outcomes.__name__:
+        return Outcomes([_decode_outcome(*each) for each in members["each"]])
+    outcome: Outcome = _KINDS[name](**members)
+    return outcome
