@@ -14,6 +14,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 import pytest
+from pydantic import BaseModel
 
 from echomq import Depends, EchoMQ, Every, Worker, chain, flow, group, jobs, mint, workers
 from echomq.app.inspect.queues import queue_infos
@@ -138,6 +139,40 @@ def test_an_own_id_is_shown_as_text_and_a_copy_has_none(mq: EchoMQ, send: Any) -
     assert "Own id<b>17</b>" in page.text
     page.press("Run a changed copy").press("Run the copy", call=["{}"])
     assert [copy.own_id for copy in mq.inspect.jobs(state="pending")] == [None]
+
+
+class Patch(BaseModel):
+    name: str | None = None
+    email: str | None = None
+
+
+@pytest.mark.parametrize(
+    ("edited", "expected"),
+    [
+        ('{"args": [[{"name": "c", "email": null}, {"name": "d", "email": "b"}]]}', [["name"], ["email", "name"]]),
+        ('{"kwargs": {"patches": [{"name": null, "email": "b"}]}}', [["email"]]),
+        ('{"args": [[]]}', []),
+    ],
+)
+def test_a_changed_copy_leaves_untouched_fields_unset(mq: EchoMQ, edited: str, expected: Any) -> None:
+    seen = []
+
+    @mq.job(name="update")
+    def update(patches: list[Patch]) -> None:
+        seen.append([sorted(each.model_fields_set) for each in patches])
+
+    job = update.enqueue([Patch(name="a"), Patch(email="b")])
+    kill_next(mq, "Refused")
+    show(mq, f"job?id={job.id}").press("Run a changed copy").press("Run the copy", call=[edited])
+    Worker(mq, burst=True).run()
+    assert seen == [expected]
+
+
+def test_a_failed_load_shows_on_the_overview_the_job_and_the_worker(mq: EchoMQ, queue: str, send: Any) -> None:
+    job, names = send.enqueue("ada"), f'["{send.name}"]'
+    mq.run(workers.beat(queue, "w", f'{{"jobs": {names}, "cannot_run": {names}, "load_problem": "no <b>weights"}}'))
+    for page in ("", f"job?id={job.id}", "workers"):
+        assert "No <b>weights" in show(mq, page).text
 
 
 def test_a_changed_copy_keeps_the_rest_of_the_job(mq: EchoMQ, queue: str, send: Any) -> None:

@@ -200,7 +200,7 @@ def test_a_copy_has_the_call_but_not_the_time_or_identity(mq: EchoMQ) -> None:
 
 def test_a_copy_keeps_the_options_that_are_marked_for_one() -> None:
     marked = {each.name for each in OPTIONS if each.place is Place.ENVELOPE and Use.COPY in each.uses}
-    assert COPIED - {"v", "job", "args", "kwargs", "codec", "body"} == marked
+    assert COPIED - {"v", "job", "args", "kwargs", "unset", "codec", "body"} == marked
 
 
 async def test_all_that_match_are_sent_again_but_no_parent_that_took_results(

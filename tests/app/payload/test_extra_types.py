@@ -28,7 +28,7 @@ def test_a_scalar_needs_no_annotation(value) -> None:
     ("value", "why"),
     [
         (np.float32("nan"), "no form in JSON"),
-        (np.arange(1), "tolist"),
+        (np.array(["a"]), "tolist"),
         (np.datetime64(1, "ns"), "astype"),
         (np.timedelta64(1, "ns"), "something else"),
     ],

@@ -28,7 +28,7 @@ from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken
 from echomq.runtime.consumer.lane_order import is_ordered
 from echomq.runtime.consumer.stale_claims import not_begun
-from echomq.runtime.outcomes import Bury, Later, Outcome, OutsideHours
+from echomq.runtime.outcomes import RELEASED, Bury, Later, Outcome, OutsideHours
 from echomq.scheduling.hours_opening import opening_ms
 from echomq.scheduling.hours_text import hours_words
 
@@ -65,6 +65,8 @@ class StartRules:
         """Refuse a job whose time or lease has run out while it waited for a batch's call."""
         if isinstance(token, ActiveJob) and token.lease_ends <= monotonic():
             return not_begun(token)
+        if self._host.is_job_process and token is not None and token.check():
+            return RELEASED  # the whole batch was cancelled, which the worker settles
         refusal = self._check_expiry(run.queue, run.envelope) or self._check_hours(run)
         return refusal if isinstance(refusal, Outcome) else None
 

@@ -77,7 +77,8 @@ class StepValue(MemoValue):
         elif step_mocks.is_mock(value):
             name, value = step_mocks.TYPE_NAME, None
         elif name is None or not (self._parameter.convert is None or isinstance(self._annotation, TypeVar)):
-            return super().stored(value) if self._why_untyped is None else self._stored_as_member(value)
+            needs_member = self._why_untyped is not None and len(self._members()) > 1
+            return self._stored_as_member(value) if needs_member else super().stored(value)
         data = with_type(name, self._form_of(name).stored(value)[0])
         return data, self.restored(data)
 

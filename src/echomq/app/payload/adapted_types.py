@@ -87,7 +87,7 @@ class Adapted:
 
 def row_of(array: Any) -> StandIn:
     """Return the type of one job's result, for a batch function that returns an array."""
-    row = StandIn("row", (), {})
+    row = _stand_in_for(object)
     row.read = partial(read_row, array)
     return row
 

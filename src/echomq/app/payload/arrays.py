@@ -46,8 +46,10 @@ def read_array(annotation: Any, value: object) -> object:
 
 def read_row(annotation: Any, value: object) -> object:
     """Read one item of the array that a batch function returned. A score or a label stays plain JSON."""
+    if not issubclass(type(value), list):
+        return value
     try:
-        return read_array(annotation, value) if type(value) is list else value  # pyright: ignore[reportUnknownArgumentType]
+        return read_array(annotation, value)
     except NotJsonError:
         return value
 

@@ -28,7 +28,7 @@ _BYTES: Final = (bytes, bytearray, memoryview)
 class _Model(Protocol):
     """The pydantic model methods used here."""
 
-    def model_dump(self, *, warnings: bool) -> dict[str, object]: ...
+    def model_dump(self, *, mode: str = ..., warnings: bool) -> dict[str, object]: ...
 
     def model_dump_json(self, *, by_alias: bool, round_trip: bool, warnings: bool) -> str: ...
 
@@ -110,14 +110,19 @@ def has_nan(value: object) -> bool:
     if type(value) in _LEAVES or isinstance(value, (str, bytes)):
         return False
     if is_model(type(value)):
-        return has_nan(cast("_Model", value).model_dump(warnings=False))
+        return has_nan(_dump_models(value))
     if isinstance(value, (AbstractSet, msgspec.Struct)) or any(hasattr(value, mark) for mark in _FIELDS):
         return has_nan(msgspec.to_builtins(value, enc_hook=_dump_models, str_keys=True))
     return is_numeric_array(value) and has_nan(written(value))
 
 
 def _dump_models(value: object) -> object:
-    return cast("_Model", value).model_dump(warnings=False) if is_model(type(value)) else enc_hook(value)
+    if not is_model(type(value)):
+        return enc_hook(value)
+    try:
+        return cast("_Model", value).model_dump(warnings=False)
+    except TypeError:  # it has a set of models, which cannot become a set of dicts
+        return cast("_Model", value).model_dump(mode="json", warnings=False)
 
 
 class Placeholder:

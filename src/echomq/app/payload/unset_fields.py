@@ -27,8 +27,7 @@ def find_unset(args: Iterable[object], kwargs: Mapping[str, object]) -> Unset:
     """Return the unset fields of all models in a call."""
     found: Unset = []
     for path, model in _models([*enumerate(args), *kwargs.items()], ()):
-        is_set = model.model_fields_set
-        if keys := [key for name, key in _keys(model).items() if name not in is_set]:
+        if keys := [key for name, key in _keys(model).items() if name not in model.model_fields_set]:
             found.append((path, keys))
     return found
 
@@ -45,11 +44,11 @@ def parts_of(value: Any) -> Iterable[tuple[int | str, Any]]:
     """Return what a container or record holds, each part with its index or key in JSON. A root model has `root`."""
     kind: Any = type(value)  # pyright: ignore[reportUnknownVariableType]
     if is_model(kind):
-        fields = vars(value)  # reading the attribute of a deprecated field would warn
-        extra: dict[str, object] = value.model_extra or {}
+        fields: dict[str, object] = getattr(value, "__dict__", {})  # a deprecated field's attribute would warn
+        extra: dict[str, object] = getattr(value, "model_extra", None) or {}
         return [*((key, fields.get(name)) for name, key in _keys(value).items()), *extra.items()]
     if issubclass(kind, list | tuple | deque):
-        return enumerate(value)
+        return enumerate[object](value)
     if issubclass(kind, Mapping):
         return [(str(key.value if isinstance(key, Enum) else key), item) for key, item in value.items()]
     if issubclass(kind, Set):
@@ -75,11 +74,12 @@ def _models(parts: Iterable[tuple[int | str, object]], above: Path) -> Iterator[
 
 def _keys(model: Any) -> dict[str, str]:
     """Return the key in JSON of each field that is sent, by its name."""
-    fields = model.__class__.model_fields
+    fields: dict[str, Any] = getattr(model.__class__, "model_fields", {})  # `is_model` also accepts look-alikes
     return {name: field.serialization_alias or name for name, field in fields.items() if not field.exclude}
 
 
 def _sort_key(value: object) -> bytes:
     """Return bytes that are the same for a value and for its decoded copy in another process."""
-    keys = [_sort_key(part) for _, part in parts_of(value)]
-    return b"[%b]" % b",".join(keys) if keys else import_module("pydantic_core").to_json(value, serialize_unknown=True)
+    if keys := [_sort_key(part) for _, part in parts_of(value)]:
+        return b"[%b]" % b",".join(keys)
+    return bytes(import_module("pydantic_core").to_json(value, bytes_mode="base64", serialize_unknown=True))

@@ -152,6 +152,8 @@ def annotation_error(error: Exception, advice: str = _ONE) -> str:
             f"the members of {union} are all objects there, and nothing tells which was sent: {advice}, or make them "
             "classes that say so, as in class Page(msgspec.Struct, tag=True)"
         )
+    if "more than one TypedDict" in text:
+        return f"the members of {union} are all dicts, and nothing tells which was sent: write dict[str, Any] instead"
     if "custom type" in text:
         return f"in {union} there is a class that msgspec does not know, which goes with nothing but None: {advice}"
     return text

@@ -116,7 +116,7 @@ class Place:
             await (self.process or await self._new_process()).ready(needs_of)
         except Exception as error:  # noqa: BLE001  (whatever it is, the waiting job must hear of it)
             self.errors.pop(needs_of, None)
-            self.errors[needs_of] = one_line(error) or type(error).__name__
+            self.errors[needs_of] = one_line(error, 500) or type(error).__name__
             if self._number is not None:
                 log.error("in place %d, %s", self._number, error)
             # A new process is rid of what the failure has left. But other jobs' dependencies are worth more.

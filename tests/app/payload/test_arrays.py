@@ -1,0 +1,130 @@
+"""Arrays of numbers are stored as lists, and come back as their annotation says."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Annotated, Any
+
+import numpy as np
+import pytest
+from numpy.typing import NDArray
+
+from echomq import EchoMQ, chain, current_job, previous
+from echomq.errors import JobDefinitionError, ResultError, SerializationError
+from support.apps import burst
+
+Vectors = NDArray[np.float32]
+MATRIX = np.array([[0.1, 2], [3, 4]], np.float32)
+
+
+@dataclass
+class Embedding:
+    vector: Vectors
+
+
+def annotated(function, **annotations):
+    function.__annotations__ = {name.rstrip("_"): kind for name, kind in annotations.items()}
+    return function
+
+
+def as_result(annotation, value):
+    with (mq := EchoMQ()).eager():
+        return mq.job(name="gives")(annotated(lambda: value, return_=annotation)).enqueue().get(0)
+
+
+def as_argument(annotation, value):
+    arrived = []
+    with (mq := EchoMQ()).eager():
+        mq.job(name="takes")(annotated(lambda x: arrived.insert(0, x), x=annotation)).enqueue(value)
+    return arrived[0]
+
+
+@pytest.mark.parametrize("through", [as_result, as_argument])
+@pytest.mark.parametrize(
+    ("annotation", "value", "expected"),
+    [
+        (Any, MATRIX, MATRIX.tolist()),
+        (list, MATRIX, MATRIX.tolist()),
+        (list[list[float]], MATRIX, MATRIX.tolist()),
+        (dict, {"a": np.array([True])}, {"a": [True]}),
+        (np.ndarray, MATRIX, MATRIX.astype(float)),
+        (NDArray, np.arange(3), np.arange(3)),
+        (NDArray[np.floating], MATRIX, MATRIX.astype(float)),
+        (Vectors, MATRIX, MATRIX),
+        (Vectors, np.array([[0.1, 2], [3, 4]]), MATRIX),
+        (Vectors, [[0.1, 2], [3, 4]], MATRIX),
+        (Vectors, np.zeros(0), np.zeros(0, np.float32)),
+        (Annotated[Vectors, "two by two"] | None, MATRIX, MATRIX),
+        (list[Vectors], MATRIX, list(MATRIX)),
+        (Embedding, Embedding(MATRIX), Embedding(MATRIX)),
+        (NDArray[np.uint64], np.array([1, 2**64 - 1], np.uint64), np.array([1, 2**64 - 1], np.uint64)),
+    ],
+)
+def test_an_array_comes_back_as_annotated(through, annotation, value, expected):
+    assert repr(through(annotation, value)) == repr(expected)
+
+
+@pytest.mark.parametrize("through", [as_result, as_argument])
+@pytest.mark.parametrize(
+    ("annotation", "value", "why"),
+    [
+        (Any, np.array([1, np.nan]), "no form in JSON"),
+        (Vectors, np.array([1, np.inf]), "no form in JSON"),
+        (Embedding, Embedding(np.array([np.nan])), "no form in JSON"),
+        (Vectors, np.array([1e300]), "array of float32"),
+        (Vectors, [[1], [1, 2]], "array of float32"),
+        (Vectors, ["1"], "array of float32"),
+        (NDArray[np.int64], MATRIX, "array of int64"),
+        (NDArray[np.uint8], np.array([256]), "array of uint8"),
+        (np.ndarray, np.array([1j]), "real numbers"),
+        (np.ndarray, np.ma.array([1, 2], mask=[0, 1]), "MaskedArray is not JSON"),
+    ],
+)
+def test_an_array_that_would_change_is_refused(through, annotation, value, why):
+    with pytest.raises((SerializationError, ResultError), match=why):
+        through(annotation, value)
+
+
+def test_the_decorator_refuses_an_array_of_text():
+    with pytest.raises(JobDefinitionError, match="real numbers"):
+        as_argument(NDArray[np.str_], None)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "expected"),
+    [
+        (Vectors, MATRIX, list(MATRIX)),
+        (list[Vectors], MATRIX, list(MATRIX)),
+        (list[list[float]], MATRIX, MATRIX.tolist()),
+        (Any, MATRIX, MATRIX.tolist()),
+        (Vectors, MATRIX[1], [3.0, 4.0]),
+        (np.ndarray, np.array(["spam", "ham"]), ["spam", "ham"]),
+    ],
+)
+def test_each_job_of_a_batch_gets_its_row(mq, caplog, annotation, value, expected):
+    embed = mq.batch(name="embed", queue=mq.default_queue, size=2)(
+        annotated(lambda rows: value[rows], return_=annotation)
+    )
+    jobs = [embed.enqueue(row) for row in range(2)]
+    burst(mq)
+    assert repr([job.get(0) for job in jobs]) == repr(expected)
+    assert "kept" not in caplog.text
+
+
+def test_arrays_pass_through_flows_steps_streams_and_test_assertions(server):
+    mq = EchoMQ()
+
+    @mq.job(name="double")
+    def double(matrix: Vectors) -> Vectors:
+        return matrix * 2
+
+    @mq.job(name="rows")
+    def rows(matrix: Vectors) -> Iterator[Vectors]:
+        yield from current_job().step("double", double.function, matrix)
+
+    with mq, mq.testing(server.url):
+        job = chain(double.s(MATRIX), rows.s(previous())).enqueue()
+        mq.assert_enqueued(double.s(MATRIX))
+        with pytest.raises(AssertionError):
+            mq.assert_enqueued(double.s(MATRIX + 1))
+        mq.drain_blocking(raise_errors=True)
+        assert repr(list(job.job.stream(timeout=0))) == repr(list(MATRIX * 4))

@@ -1,0 +1,247 @@
+"""A pydantic model arrives with the `model_fields_set` that it was sent with."""
+
+from __future__ import annotations
+
+import json
+import random
+import zlib
+from dataclasses import dataclass
+from enum import Enum
+from typing import Annotated, Literal, NamedTuple
+from uuid import UUID, uuid4
+
+import msgspec
+import pytest
+from pydantic import BaseModel, ConfigDict, Field, RootModel
+from pydantic.alias_generators import to_camel
+
+from echomq import EchoMQ, Signal, chain, current_job, group, previous
+from echomq.app.inspect.send_again import send_again
+from echomq.app.jobs.gather_pairing import fingerprint, paired
+from echomq.app.payload import encoding
+from echomq.app.payload.signature import Arguments
+from echomq.errors import PayloadTooLargeError
+from support.apps import burst
+
+
+class Patch(BaseModel):
+    name: str | None = None
+    email: str | None = Field(None, alias="e-mail")
+    active: bool = True
+
+
+class Point(BaseModel, frozen=True):
+    x: int = 0
+    y: int = 0
+    tags: frozenset[str] = frozenset()
+
+
+class Cat(BaseModel):
+    kind: Literal["cat"] = "cat"
+    age: int = 0
+
+
+class Dog(BaseModel):
+    kind: Literal["dog"] = "dog"
+    age: int = 0
+
+
+class Patches(RootModel[list[Patch]]):
+    root: list[Patch] = []
+
+
+class Tree(BaseModel):
+    model_config = ConfigDict(alias_generator=to_camel, populate_by_name=True, extra="allow")
+
+    own_id: UUID = Field(default_factory=uuid4)
+    origin: Point = Point(x=1)
+    pet: Annotated[Cat | Dog, Field(discriminator="kind")] = Cat()
+    sub_trees: list[Tree] = []
+    by_number: dict[int, Tree | None] = {}
+    points: frozenset[Point] = frozenset()
+    patches: Patches | None = None
+    wrapped: RootModel[Patch] | None = None
+
+
+class Ratio(Enum):
+    HALF = 0.5
+
+
+class Pair(NamedTuple):
+    left: Tree
+    right: Tree | None = None
+
+
+class Renamed(msgspec.Struct, rename="camel"):
+    the_pair: Pair
+
+
+@dataclass
+class Holder:
+    ratio: Ratio
+    trees: dict[UUID, Tree] | None = None
+
+
+class Zipped:
+    name = "zipped"
+    encode, decode = staticmethod(zlib.compress), staticmethod(zlib.decompress)
+
+
+def random_tree(rng, depth=2):
+    def some(kind, **fields):
+        return kind(**{name: value for name, value in fields.items() if rng.random() < 0.5})
+
+    def point():
+        return some(Point, x=rng.randrange(3), y=rng.randrange(3), tags=frozenset(rng.sample("abcdefgh", 3)))
+
+    def patch():
+        return some(Patch, name=rng.choice([None, "ada"]), active=True, **{"e-mail": None})
+
+    return some(
+        Tree,
+        own_id=UUID(int=rng.getrandbits(128)),
+        origin=point(),
+        pet=some(rng.choice([Cat, Dog]), age=0),
+        sub_trees=[random_tree(rng, depth - 1) for _ in range(depth)],
+        by_number={rng.randrange(9): random_tree(rng, depth - 1) for _ in range(depth)} | {9: None},
+        points=frozenset(point() for _ in range(6)),
+        patches=some(Patches, root=[patch(), patch()]),
+        wrapped=RootModel[Patch](patch()),
+        surplus={"any": 1},
+    )
+
+
+def described(value):
+    """Return a value in a form whose equality includes the set fields of all its models."""
+    if isinstance(value, BaseModel):
+        return type(value), frozenset(value.model_fields_set), described(dict(value))
+    if isinstance(value, Holder):
+        return value.ratio, described(value.trees)
+    if isinstance(value, Renamed):
+        return described(value.the_pair)
+    if isinstance(value, dict):
+        return described(list(value.items()))
+    if isinstance(value, frozenset):
+        return frozenset(map(described, value))
+    return tuple(map(described, value)) if isinstance(value, list | tuple) else value
+
+
+def takes_trees(first: Renamed, second: Holder, *more: Tree | None, **named: list[Tree]): ...
+
+
+def update(patch: Patch, before: object = None) -> dict:
+    return patch.model_dump(exclude_unset=True)
+
+
+@pytest.mark.parametrize("codec", [None, Zipped()])
+def test_random_nested_models_keep_their_values_and_set_fields(codec):
+    arguments = Arguments("trees", takes_trees)
+    for seed in range(30):
+        rng = random.Random(seed)
+        a, b, c, d, e = (random_tree(rng) for _ in range(5))
+        first, second = Renamed(Pair(a, b)), Holder(Ratio.HALF, {UUID(int=seed): c})
+        args, kwargs = rng.choice(
+            [((first, second, None, d), {"x": [e]}), ((), {"x": [d, e], "second": second, "first": first})]
+        )
+        sent = encoding.decode(encoding.encode(arguments, args, kwargs, codec=codec))
+        sent = encoding.decode_body(sent, codec) if codec else sent
+        arrived = arguments.decode_arguments(sent.args, sent.kwargs, sent.unset)
+        assert described(arguments.named(*arrived)) == described(arguments.named(args, kwargs)), seed
+
+
+def test_the_json_has_every_field_and_a_codec_hides_the_unset_ones():
+    arguments = Arguments("update", update)
+    sent = json.loads(encoding.encode(arguments, (Patch(name="ada"),), {}))
+    assert sent["args"] == [{"name": "ada", "e-mail": None, "active": True}]
+    assert sent["unset"] == [[[0], ["e-mail", "active"]]]
+    assert b"unset" not in encoding.encode(arguments, (Patch(),), {}, codec=Zipped())
+
+
+def test_a_set_of_binary_values_can_be_sent_beside_a_model():
+    def take(patch: Patch, digests: set[bytes]): ...
+
+    assert encoding.decode(encoding.encode(Arguments("take", take), (Patch(), {b"\xff", b"\xfe"}), {})).unset
+
+
+def test_unset_fields_do_not_count_towards_the_size_limit():
+    arguments = Arguments("update", update)
+    size = len(encoding.encode(arguments, (Patch().model_dump(by_alias=True),), {}))
+    assert b"unset" in encoding.encode(arguments, (Patch(),), {}, max_bytes=size)
+    with pytest.raises(PayloadTooLargeError):
+        encoding.encode(arguments, (Patch(),), {}, max_bytes=size - 1)
+
+
+@pytest.mark.parametrize("codec", [None, Zipped()])
+def test_a_partial_update_stays_partial_in_every_way_to_send(server, queue, codec, tmp_path):
+    import sqlalchemy as sa
+    from sqlalchemy.orm import sessionmaker
+
+    from echomq.integrations.sqlalchemy_outbox import Outbox
+
+    seen, sent = [], []
+
+    def patch(way):
+        sent.append({"name": way})
+        return Patch(name=way)
+
+    with EchoMQ(server.url, default_queue=queue, codec=codec) as mq, EchoMQ(server.url, codec=codec) as stranger:
+
+        @mq.job(name="update", keep_info=True)
+        def job(patch: Patch, before: object = None) -> None:
+            seen.append(update(patch))
+
+        original = job.enqueue(patch("enqueue"))
+        mq.wait_for(job.options(lane="a").aenqueue(patch=patch("keyword")))
+        mq.enqueue_many([job.s(patch("many"))])
+        group(job.s(patch("group"))).enqueue()
+        chain(job.s(patch("child")), job.s(patch("parent"), previous())).enqueue()
+        job.every(hours=1, first_in=0, max_runs=1, name="once").register(patch("schedule"))
+        stranger.remote("update", queue=queue)(update).enqueue(patch("remote"))
+        gathered = job.s(patch("gather"))
+        mq.job(name="gathers")(lambda: current_job().gather("all", [gathered])).enqueue()
+        engine = sa.create_engine(f"sqlite:///{tmp_path}/db", poolclass=sa.NullPool)
+        sessions, outbox = sessionmaker(engine), Outbox(mq, engine)
+        outbox.create_tables()
+        with sessions.begin() as session:
+            outbox.add(session, job.s(patch("outbox")))
+        burst(mq)
+        mq.run(send_again(queue, original.id, mq.names))
+        burst(mq)
+        with mq.eager():
+            job.enqueue(patch("eager"))
+    assert sorted(seen, key=str) == sorted([*sent, {"name": "enqueue"}], key=str)
+
+
+def test_set_fields_separate_batches_and_survive_halving(mq):
+    calls = []
+
+    @mq.batch(name="apply", queue=mq.default_queue, size=8)
+    def apply(patches: list[Patch], common: Patch) -> list[dict]:
+        calls.append(len(patches))
+        if len(patches) > 1:
+            raise ValueError("one at a time")
+        return [update(common) | update(each) for each in patches]
+
+    jobs = [
+        apply.enqueue(Patch(name="a"), Patch()),
+        apply.enqueue(Patch(), common=Patch()),
+        apply.enqueue(Patch(), Patch(active=True)),
+    ]
+    burst(mq)
+    assert [job.get(0) for job in jobs] == [{"name": "a"}, {}, {"active": True}]
+    assert max(calls) == 2
+
+
+def test_a_resumed_gather_tells_calls_apart_by_their_set_fields():
+    job = EchoMQ().job(update)
+    calls = [fingerprint(job.s(Patch())), fingerprint(job.s(Patch(active=True)))]
+    assert paired(calls, calls[::-1]) == [1, 0]
+
+
+def test_a_dict_carries_a_partial_model_through_a_result_and_a_signal(mq):
+    job, patched = mq.job(update), Signal("patched", Patch)
+    parent = chain(job.s(Patch(name="a")), job.s(previous())).enqueue()
+    waiting = mq.job(name="waits")(lambda: update(current_job().receive(patched, timeout=60))).enqueue()
+    waiting.signal(patched, update(Patch(name="a")))
+    burst(mq)
+    assert parent.get(0) == waiting.get(0) == {"name": "a"}
