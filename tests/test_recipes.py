@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import re
 import sqlite3
 import sys
 import threading
@@ -21,11 +22,11 @@ from support.subprocesses import python
 
 @pytest.fixture
 def recipe(tmp_path, monkeypatch):
-    """Saves a page's one program in the working directory, and imports it."""
+    """Saves one of a page's programs in the working directory, and imports it."""
     names = []
 
-    def load(page):
-        ((name, text),) = files_of(DOCS / "recipes" / f"{page}.md").items()
+    def load(page, number=0):
+        name, text = list(files_of(DOCS / "recipes" / f"{page}.md").items())[number]
         (tmp_path / name).write_text(text, encoding="utf-8")
         monkeypatch.chdir(tmp_path)
         monkeypatch.syspath_prepend(tmp_path)
@@ -186,3 +187,53 @@ def test_each_queue_gets_a_primary_of_its_own(recipe, cluster, tmp_path, monkeyp
     assert len(set(worker.stdout.splitlines())) == 30
     obvious = {crc_hqx(f"events-{number}".encode(), 0) % 16384 * 6 // 16384 for number in range(6)}
     assert len(obvious) == 5
+
+
+def test_two_queues_share_one_budget_of_tokens(recipe, server, monkeypatch):
+    monkeypatch.setenv("LIMITS_URL", f"valkey+{server.url}")
+    budget = recipe("rate-limited-api", 1)
+    budget.TOKENS = budget.parse("40000/day")  # the limiter does not follow the test's clock
+    with budget.mq.testing(server.url), closing(budget.storage.get_connection()):
+        reports, too_long = [budget.summarize.enqueue("") for _ in range(4)], budget.reply.enqueue("x" * 200_000)
+        budget.mq.drain_blocking()
+        replies = [budget.reply.enqueue("") for _ in range(10)]
+        assert budget.mq.drain_blocking().completed == 8
+        assert "never fit" in too_long.info().error
+        budget.storage.reset()
+        budget.mq.clock.advance(seconds=15)
+        budget.mq.drain_blocking(raise_errors=True)
+        assert {job.get(0) for job in reports + replies} == {"An answer"}
+        budget.storage.reset()
+
+
+@pytest.mark.slow
+def test_each_process_loads_the_model_once(recipe, server, tmp_path, monkeypatch):
+    monkeypatch.setenv("ECHOMQ_URL", server.url)
+    app = recipe("serving-a-model")
+    jobs = [app.embed.enqueue("a" * count) for count in range(100)]
+    flags = ("--queue", "gpu", "--pool", "2", "--warm", "--burst")
+    worker = python("-m", "echomq", "worker", "embeddings:mq", *flags, folder=tmp_path)
+    assert sorted(re.findall(r"cuda:\d", worker.stdout)) == ["cuda:0", "cuda:1"]
+    assert [(job.get(0)[0], job.get(0).dtype) for job in jobs] == [(count, "float32") for count in range(100)]
+    monkeypatch.setattr(app.Model, "encode", lambda self, texts: app.np.ones((1, 2)))
+    with app.mq.eager():
+        assert app.embed.enqueue("tea").get(0).tolist() == [1, 1]
+
+
+@pytest.mark.parametrize("second", ["approved", "another amount", "unanswered"])
+def test_the_agent_executes_exactly_what_was_approved(recipe, server, capsys, second):
+    agent, proposals, printed = recipe("agent-with-approvals"), [], ""
+    with agent.mq.testing(server.url):
+        job = agent.support.enqueue("broken")
+        for turn, answer in enumerate(["approved", second]):
+            agent.mq.drain_blocking(raise_errors=True)
+            printed += capsys.readouterr().out
+            proposals += re.findall(f"{job.id} {turn} '(.*)'", printed)
+            if answer == "unanswered":
+                agent.mq.clock.advance(days=1)
+            else:
+                job.signal(agent.approval(turn), proposals[turn] if answer == "approved" else "refund 1")
+        agent.mq.drain_blocking(raise_errors=True)
+        assert "".join(job.get(0)) == "".join(proposals) + "That is all."
+    executed = re.findall("Executing (.*),", printed + capsys.readouterr().out)
+    assert executed == (proposals if second == "approved" else proposals[:1])
