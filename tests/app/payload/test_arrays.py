@@ -1,7 +1,10 @@
 """Arrays of numbers are stored as lists, and come back as their annotation says."""
 
+import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import date
+from types import ModuleType
 from typing import Annotated, Any
 
 import numpy as np
@@ -128,3 +131,8 @@ def test_arrays_pass_through_flows_steps_streams_and_test_assertions(server):
             mq.assert_enqueued(double.s(MATRIX + 1))
         mq.drain_blocking(raise_errors=True)
         assert repr(list(job.job.stream(timeout=0))) == repr(list(MATRIX * 4))
+
+
+def test_other_values_are_stored_while_numpy_is_being_imported(monkeypatch):
+    monkeypatch.setitem(sys.modules, "numpy", ModuleType("numpy"))
+    assert as_result(list[date | None], [date.min, None]) == [date.min, None]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from typing import Annotated, Any, Final, get_args, get_origin
+from typing import Annotated, Any, Final, cast, get_args, get_origin
 
 from echomq.app.payload.value_errors import NotJsonError
 
@@ -13,14 +13,12 @@ _NUMBERS: Final = "biuf"
 
 def is_numeric_array(value: Any) -> bool:
     """Whether a list can stand for this value. Other subclasses of `ndarray` would lose their mask or unit."""
-    numpy = sys.modules.get("numpy")
-    return numpy is not None and type(value) in (numpy.ndarray, numpy.memmap) and _is_numeric(value.dtype)
+    return _is_numpy_class(type(cast("object", value)), "ndarray", "memmap") and _is_numeric(value.dtype)
 
 
 def names_array(annotation: Any) -> bool:
     """Whether an annotation is `ndarray` or `NDArray`, with or without a dtype."""
-    numpy = sys.modules.get("numpy")
-    return numpy is not None and (get_origin(plain := _unaliased(annotation)) or plain) is numpy.ndarray
+    return "numpy" in sys.modules and _is_numpy_class(get_origin(plain := _unaliased(annotation)) or plain, "ndarray")
 
 
 def names_other_than_numbers(annotation: Any) -> bool:
@@ -62,6 +60,11 @@ def rounded_like(array: Any, value: object) -> Any:
         return value
 
 
+def _is_numpy_class(kind: object, *names: str) -> bool:
+    """Compare by name, since another thread may be halfway through importing numpy."""
+    return isinstance(kind, type) and kind.__name__ in names and kind.__module__ == "numpy"
+
+
 def _is_numeric(dtype: Any) -> bool:
     return bool(dtype.kind in _NUMBERS and dtype.itemsize <= 8)
 
@@ -78,6 +81,8 @@ def _unaliased(annotation: Any) -> Any:
     parts = get_args(annotation)
     if get_origin(annotation) is Annotated:
         return _unaliased(parts[0])
-    if (meant := getattr(annotation, "__value__", None)) is None:
+    try:
+        meant = annotation.__value__
+    except (AttributeError, NameError):  # it is no alias, or names what only a type checker imports
         return annotation
     return _unaliased(meant[parts] if parts and len(parts) == len(getattr(meant, "__parameters__", ())) else meant)

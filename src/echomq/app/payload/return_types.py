@@ -63,7 +63,10 @@ def members_of(annotation: Any) -> list[Any]:
         return members_of(get_args(annotation)[0])
     if origin in (Union, UnionType):
         return [member for part in get_args(annotation) if part is not NoneType for member in members_of(part)]
-    meant = getattr(annotation, "__value__", None) if origin is None else None
+    try:
+        meant = getattr(annotation, "__value__", None) if origin is None else None
+    except NameError:  # a `type` statement may name what only a type checker imports
+        meant = None
     return [annotation] if meant is None else members_of(meant)
 
 
