@@ -170,6 +170,11 @@ class ServerChoice:
         """How many replicas must confirm a write."""
         return self._replicas if self.target is None else self.target.replicas
 
+    @property
+    def database(self) -> int:
+        """The number of the database."""
+        return 0 if self.target is None else self.target.database
+
     def with_url(self, url: str | None) -> ServerChoice:
         """Return a choice of that server, with the app's password unless the URL has one. None chooses as before."""
         if url is None:

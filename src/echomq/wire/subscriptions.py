@@ -168,9 +168,8 @@ class AsyncSubscription:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if not self._inbox.ended:
-            self._inbox.end()
-            await self._detach(self._inbox)
+        self._inbox.end()
+        await self._detach(self._inbox)
 
     def __aiter__(self) -> AsyncIterator[Message]:
         return self._messages()

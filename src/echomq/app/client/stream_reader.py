@@ -1,12 +1,13 @@
 """One listener's way through a job's items: those that its runs have stored, and at last those of its result.
 
-A listener only polls. It has no task and no subscription, so it leaves nothing behind wherever it stops, and the other
-nodes of a cluster hear nothing of the items. `job_stream.py` runs its steps, blocking or async.
+The stored list is the truth. Pushes are used only if they continue what has been read; in any other case the reader
+polls. `stream_listener.py` does the waiting and the I/O, blocking or async.
 """
 
 from __future__ import annotations
 
 import time
+from array import array
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, NamedTuple, cast
@@ -26,6 +27,10 @@ from echomq.wire.outage import is_outage
 
 _SHORTEST_PAUSE_S: Final = 0.05
 _LONGEST_PAUSE_S: Final = 0.25
+_PAUSE_WITH_PUSHES_S: Final = 2.0
+"""While pushes arrive, a poll is needed only if one is lost or the worker dies."""
+_PAUSE_AFTER_RUN_S: Final = 0.002
+"""The result follows a run's last push closely."""
 
 
 class Position(NamedTuple):
@@ -61,36 +66,65 @@ class Source:
 
 
 class StreamReader:
-    """Reads the items after the position `seen`. Run `step` and wait `pause_s`, until `is_done`."""
+    """Reads the items after the position `seen`. Until `is_done`, wait `pause_s` for pushes to `take`, or `poll`."""
 
     def __init__(self, job: Source, seen: Position) -> None:
         self.is_done = False
-        self.pause_s = 0.0
+        self._pause_s = 0.0
         self._job = job
-        self._queue = job.queue
+        self.queue = job.queue
         self._seen = seen
         self._token = b""
         self._at = Position()
         """How far it has read the run with that token. After a retry, this has to catch up with `_seen`."""
-        self._is_last_step = job.mq.backend.eager is not None
+        self._checksums = array("I")
+        """The checksum after each item that it has read, to find the first item of a retry that differs."""
+        self._last_push: output.Push | None = None
+        self._is_last_poll = job.mq.backend.eager is not None
         """In eager mode, and after the timeout, only the result is left to look at."""
         self._is_watched = blocking_wait.is_watched(job.mq, job.timeout_s)
         self._no_worker: NoWorkerWarning | None = None
         self._began = self._last_news = time.monotonic()
 
-    def step(self) -> Plan[list[Item]]:
+    @property
+    def pause_s(self) -> float:
+        """How long to wait before the next poll. It never goes beyond the timeout."""
+        left_s = self._left_s()
+        return self._pause_s if left_s is None else min(self._pause_s, left_s)
+
+    def take(self, pushes: list[output.Push | None]) -> list[Item] | None:
+        """Return the new items in these pushes, or None if a poll is needed instead."""
+        if not pushes:
+            return None
+        self._last_push = pushes[-1]
+        if self._last_push is not None:
+            self._last_news = time.monotonic()
+        unread: list[bytes] = []
+        for push in pushes:
+            if push is None or push.token != self._token:
+                return None
+            missing = push.total - self._at.items - len(unread)
+            if missing > len(push.items):
+                return None
+            if missing > 0:
+                unread += push.items[-missing:]
+        items = [item for stored in unread for item in self._unseen_in(stored)]
+        self._set_pause()
+        return items
+
+    def poll(self) -> Plan[list[Item]]:
         """Return the next items, if there are any yet. An outage is no error, as for any wait for a result."""
         try:
-            if self._queue is None:
-                self._queue = (yield from self._job.mq.queue_of(self._job.id)) or self._job.mq.default_queue
-            read = self._read_result if self._is_last_step else self._read_page
-            return (yield from read(self._queue))
+            if self.queue is None:
+                self.queue = (yield from self._job.mq.queue_of(self._job.id)) or self._job.mq.default_queue
+            read = self._read_result if self._is_last_poll else self._read_page
+            return (yield from read(self.queue))
         except EchoMQError as error:
             if not is_outage(error):
                 raise
         if self._left_s() == 0:
-            yield from self._job.result_of(self._queue or self._job.mq.default_queue, JobStatus(State.UNKNOWN))
-        self._pause()
+            yield from self._job.result_of(self.queue or self._job.mq.default_queue, JobStatus(State.UNKNOWN))
+        self._set_pause()
         return []
 
     def _read_page(self, queue: str) -> Plan[list[Item]]:
@@ -102,17 +136,18 @@ class StreamReader:
             self._last_news = time.monotonic()
         elif page.job_has_ended:
             return (yield from self._read_result(queue))
-        self._is_last_step = not page.is_full and self._left_s() == 0
+        self._is_last_poll = not page.is_full and self._left_s() == 0
+        items = [item for stored in page.items for item in self._unseen_in(stored)]
         if page.is_full or page.job_has_ended:
-            self.pause_s = 0.0
+            self._pause_s = 0.0
         else:
-            self._pause()
-        return [item for stored in page.items for item in self._unseen_in(stored)]
+            self._set_pause()
+        return items
 
     def _read_result(self, queue: str) -> Plan[list[Item]]:
         job, eager = self._job, self._job.mq.backend.eager
         status: JobStatus = eager.ending(job.id) if eager else (yield statuses(queue, (job.id,)))[0]
-        if not (status.is_final or self._is_last_step):
+        if not (status.is_final or self._is_last_poll):
             return []  # it was dead, and has just been retried by hand
         if not isinstance((yield from job.result_of(queue, status)), list):
             raise ResultError(f"job {job.id} has no stream, because it doesn't yield: use get() or await result()")
@@ -138,6 +173,10 @@ class StreamReader:
         for value, plain in zip(cast("list[object]", returns.value(stored)), returns.plain(stored), strict=True):
             json = encode_value(plain)
             self._at = self._at.after(json)
+            if self._at.items > len(self._checksums):
+                self._checksums.append(self._at.checksum)
+            elif self._at.checksum != self._checksums[self._at.items - 1]:
+                raise self._restarted()
             if self._at.items > self._seen.items:
                 self._seen = self._at
                 unseen.append(Item(value, json, self._at))
@@ -148,12 +187,14 @@ class StreamReader:
     def _restarted(self) -> StreamRestartedError:
         return StreamRestartedError(f"job {self._job.id} has run again and yielded other items: read it from the start")
 
-    def _pause(self) -> None:
-        """Wait a tenth of the time for which the job has been quiet, within limits, and not beyond the timeout."""
-        quiet_s, left_s = time.monotonic() - self._last_news, self._left_s()
-        self.pause_s = min(max(quiet_s / 10, _SHORTEST_PAUSE_S), _LONGEST_PAUSE_S)
-        if left_s is not None:
-            self.pause_s = min(self.pause_s, left_s)
+    def _set_pause(self) -> None:
+        """Set the time until the next poll. Without pushes, it is a tenth of the time since the job's last item."""
+        quiet_s = time.monotonic() - self._last_news
+        self._pause_s = min(max(quiet_s / 10, _SHORTEST_PAUSE_S), _LONGEST_PAUSE_S)
+        push = self._last_push
+        if push is not None and push.token == self._token and push.total == self._at.items:  # no push is overdue
+            after_run_s = min(max(quiet_s, _PAUSE_AFTER_RUN_S), self._pause_s)
+            self._pause_s = after_run_s if push.run_has_ended else _PAUSE_WITH_PUSHES_S
 
     def _left_s(self) -> float | None:
         return blocking_wait.time_left(self._job.timeout_s, self._began)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from echomq.app.jobs.checked_calls import checked
 from echomq.app.jobs.retry_snooze_discard import Discard, Suspended
+from echomq.app.jobs.yielding_job import warn_if_yielding
 from echomq.app.payload.memo_values import words
 from echomq.protocol.call import Plan
 
@@ -52,7 +53,7 @@ class _Uncommitted(NamedTuple, Generic[T]):
 class MemoCursor(Cursor[T]):
     """A cursor in a job's memo."""
 
-    __slots__ = ("_entry", "_form", "_memo_of_run", "_mq", "_uncommitted", "_value")
+    __slots__ = ("_entry", "_form", "_memo_of_run", "_mq", "_uncommitted", "_value", "_was_saved")
 
     def __init__(self, memo: Memo, entry: str, start: T) -> None:
         memo.check_room(entry)
@@ -60,6 +61,7 @@ class MemoCursor(Cursor[T]):
         self._form = memo.cursor_form(entry, start)
         self._value: T = memo.restored(entry, self._form) if entry in memo.entries else start
         self._uncommitted: list[_Uncommitted[T]] = []
+        self._was_saved = False
 
     def __repr__(self) -> str:
         return f"<{words(self._entry)}>"
@@ -94,6 +96,9 @@ class MemoCursor(Cursor[T]):
         memo, saves = self._memo(), self._uncommitted
         memo.check_may_save()
         data, value = memo.stored(self._form, value)
+        if self._was_saved:
+            warn_if_yielding(memo.id)
+        self._was_saved = True
         if not transactions:
             yield from memo.write(self._entry, data)
             self._value = value

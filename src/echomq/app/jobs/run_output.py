@@ -1,6 +1,7 @@
 """The items that one call of a job yields. A worker's run also writes them to the server, where listeners read them.
 
 A task does the writing, so a `yield` never waits for the server. Whatever has gathered meanwhile goes in its next call.
+The script that stores the items also pushes them to the listeners that have subscribed.
 """
 
 from __future__ import annotations
@@ -9,18 +10,19 @@ import asyncio
 import logging
 from collections.abc import Callable
 from contextlib import suppress
-from contextvars import ContextVar
 from datetime import UTC, datetime
 from typing import Final, Self
 
 from echomq.app.errors import SerializationError
 from echomq.app.jobs.job_context import JobContext, claim_of, current_job, run_of
 from echomq.app.jobs.retry_snooze_discard import Discard
+from echomq.app.jobs.yielding_job import yielding_job
 from echomq.app.payload.json_values import encode_value
 from echomq.app.payload.memo_values import MemoValue
 from echomq.app.payload.return_values import NOT_KEPT, return_annotation
 from echomq.app.payload.user_codecs import Codecs
 from echomq.identity.errors import EchoMQError, InvalidInputError
+from echomq.protocol.call import Call
 from echomq.protocol.errors import StaleTokenError
 from echomq.protocol.verbs import output
 
@@ -30,16 +32,13 @@ _KEEP_MS: Final = 3_600_000
 _KEEP_BESIDE_RESULT_MS: Final = 10_000
 _PAUSE_PER_WRITER_S: Final = 0.002
 _LONGEST_PAUSE_S: Final = 0.1
-"""After a write, items gather, because a call costs several times as much as an item. A few streams hardly wait."""
+"""Without a subscriber, items gather after each write, because a call costs several times as much as an item."""
 _ITEMS_PER_TURN: Final = 16
 """After so many items, even a generator that never awaits lets the loop run."""
 _RETRY_S: Final = 0.5
 _LAST_WRITE_S: Final = 5.0
 
 _writers: Final = set[asyncio.Task[None]]()
-
-_collected_run: Final = ContextVar[object]("echomq collected run", default=None)
-"""The run whose items are being taken here. If its job calls itself, the inner call's items are not the job's."""
 
 
 def output_of(function: Callable[..., object]) -> Output:
@@ -48,8 +47,9 @@ def output_of(function: Callable[..., object]) -> Output:
         job = current_job()
     except InvalidInputError:
         return Output()
-    run = run_of(job)
-    if getattr(run, "function", None) is not function or _collected_run.get() is run:
+    run, outer = run_of(job), yielding_job.get()
+    calls_itself = outer is not None and run_of(outer) is run
+    if getattr(run, "function", None) is not function or calls_itself:
         return Output()
     return _RunOutput(job, function)
 
@@ -126,21 +126,21 @@ class _RunOutput(Output):
 
     def __enter__(self) -> Self:
         self._mq.wait_for(self._writer.start())
-        self._mark = _collected_run.set(run_of(self._job))
+        self._mark = yielding_job.set(self._job)
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        _collected_run.reset(self._mark)
+        yielding_job.reset(self._mark)
         with suppress(EchoMQError):  # the app was closed
             self._mq.wait_for(self._writer.finish(has_result=kind is None))
 
     async def __aenter__(self) -> Self:
         await self._writer.start()
-        self._mark = _collected_run.set(run_of(self._job))
+        self._mark = yielding_job.set(self._job)
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        _collected_run.reset(self._mark)
+        yielding_job.reset(self._mark)
         await self._writer.finish(has_result=kind is None)
 
 
@@ -180,14 +180,14 @@ class _Writer:
             self._task.cancel()
 
     async def _run(self) -> None:
-        mq, claimed = claim_of(self._job)
-        stored = 0
+        mq = claim_of(self._job)[0]
+        stored, was_pushed = 0, False
         while mq.backend.eager is None:
             await self.news.wait()
             self.news.clear()
             is_last, count = self._finishing.done(), len(self.items)
             try:
-                stored = await mq.arun(output.put(self._job.queue, claimed, self.items, stored, keep_ms=self._keep_ms))
+                stored, was_pushed = await mq.arun(self._put(stored))
             except StaleTokenError:
                 return  # the job is gone, or another run has it
             except EchoMQError as error:
@@ -199,10 +199,22 @@ class _Writer:
                 self.news.set()
             elif is_last:
                 return
-            else:
+            elif not was_pushed:
                 await asyncio.wait(
                     [self._finishing], timeout=min(len(_writers) * _PAUSE_PER_WRITER_S, _LONGEST_PAUSE_S)
                 )
+
+    def _put(self, first: int) -> Call[output.Written]:
+        mq, claimed = claim_of(self._job)
+        return output.put(
+            self._job.queue,
+            claimed,
+            self.items,
+            first,
+            keep_ms=self._keep_ms,
+            database=mq.backend.connections.server.database,
+            run_has_ended=self._finishing.done(),
+        )
 
     def _warn_once(self, error: EchoMQError) -> None:
         if not self._has_warned:

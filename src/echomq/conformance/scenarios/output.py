@@ -12,7 +12,8 @@ def _output(scene: ScenarioQueue) -> None:
     queue, first, items = scene.queue, scene.active_job(), [b"a", b"b", b"c"]
     key = scene.row_key(first.id, ":output")
     for count, start, stored in ((1, 0, 1), (3, 2, 1), (2, 0, 2), (2, 0, 2)):
-        scene.expect("stored", scene.run(output.put(queue, first, items[:count], start, keep_ms=FAR_MS)), stored)
+        written = scene.run(output.put(queue, first, items[:count], start, keep_ms=FAR_MS))
+        scene.expect("stored", written.stored, stored)
     scene.expect("the list", scene.items(key), ["1", "a", "b"])
     scene.expect("the rest", scene.run(output.read(queue, first.id, b"1", 1)), output.Page(b"1", [b"b"], False, False))
 

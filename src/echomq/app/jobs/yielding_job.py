@@ -1,0 +1,30 @@
+"""The job whose items are being collected, and the warning for such a job if it loops with a cursor."""
+
+from __future__ import annotations
+
+import logging
+from contextvars import ContextVar
+from functools import cache
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from echomq.app.jobs.job_context import JobContext
+
+_log: Final = logging.getLogger("echomq.worker")
+
+yielding_job: Final[ContextVar[JobContext | None]] = ContextVar("echomq yielding job", default=None)
+
+
+def warn_if_yielding(job_id: str) -> None:
+    """Warn if this job, which has saved one cursor twice, yields. Its next run would skip items."""
+    if (job := yielding_job.get()) is not None and job.id == job_id:
+        _warn_once_of_cursor(job.name)
+
+
+@cache
+def _warn_once_of_cursor(job_name: str) -> None:
+    _log.warning(
+        "job %s yields and advances a cursor: if it runs again, its result and its stream lack the items before the "
+        "cursor. Yield the values of steps instead, or store the items yourself",
+        job_name,
+    )
