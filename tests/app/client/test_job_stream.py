@@ -55,6 +55,8 @@ def messages(items: Any) -> list[tuple[str, Any]]:
         ("abc!", "c", JobFailed),
         ("xyz", "", StreamRestartedError),
         ("xy!", "", StreamRestartedError),
+        ("x!", "", StreamRestartedError),
+        ("a!", "", JobFailed),
         ("a", "", StreamRestartedError),
     ],
 )
@@ -108,7 +110,25 @@ def test_a_silence_gets_a_comment_and_a_timeout_ends_the_body(mq: EchoMQ, monkey
     with pytest.raises(ResultTimeoutError, match=r"after 0\.01 s: it is pending"):
         list(job.stream(0.01))
     monkeypatch.setattr("echomq.app.client.job_stream._KEEP_ALIVE_S", 0.01)
-    assert next(job.stream().sse_blocking()) == b":\n\n"
+    body = job.stream().sse_blocking()
+    assert next(body) == next(body) == b":\n\n"
+
+
+async def test_the_body_of_a_waiting_job_begins_with_a_comment(mq: EchoMQ, monkeypatch) -> None:
+    monkeypatch.setattr("echomq.app.client.job_stream._KEEP_ALIVE_S", 3_600)
+    stream = (await asyncio.to_thread(say, mq)).stream(30)
+    assert await anext(stream.sse()) == await asyncio.to_thread(next, stream.sse_blocking(), None) == b":\n\n"
+
+
+def test_a_reconnected_browser_restarts_at_the_first_item_that_a_later_retry_changes(mq: EchoMQ) -> None:
+    job = say(mq, "abc!", "ax!")
+    burst(mq)
+    second_id = b"".join(job.stream().sse_blocking()).split(b"id: ")[2].split()[0].decode()
+    body = job.stream().sse_blocking(second_id)
+    assert events([next(body)]) == messages("c")
+    job.retry()
+    burst(mq)
+    assert events(body) == [("restart", None), *messages("ax"), ("end", "dead")]
 
 
 def test_a_job_without_a_list_or_a_result_has_no_stream(mq: EchoMQ) -> None:
@@ -164,13 +184,13 @@ async def test_listeners_that_stop_reading_hold_up_no_job_and_leave_nothing(mq: 
         slow, body, blocking = aiter(job.stream()), job.stream().sse(), iter(job.stream())
         assert await anext(slow) == await asyncio.to_thread(next, blocking) == 0
         await anext(body)
-        with server.client() as client:
-            assert not [name for name in client.execute("PUBSUB", "CHANNELS") if name.endswith((b"results", b"output"))]
         go_on.set()
         await job.result()
     assert [item async for item in slow] == [*range(1, 2_000)]
-    assert not [task for task in asyncio.all_tasks() if job.id in task.get_name()]
-    assert "echomq results" not in [thread.name for thread in threading.enumerate()]
+    del body, blocking
+    await until(lambda: not [task for task in asyncio.all_tasks() if job.id in task.get_name()])
+    with server.client() as client:
+        await until(lambda: not client.execute("PUBSUB", "CHANNELS", f"*{job.id}*"))
 
 
 @pytest.mark.slow

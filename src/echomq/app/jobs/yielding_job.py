@@ -5,14 +5,18 @@ from __future__ import annotations
 import logging
 from contextvars import ContextVar
 from functools import cache
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from echomq.app.jobs.job_context import JobContext
+from typing import Final, NamedTuple
 
 _log: Final = logging.getLogger("echomq.worker")
 
-yielding_job: Final[ContextVar[JobContext | None]] = ContextVar("echomq yielding job", default=None)
+
+class YieldingJob(NamedTuple):
+    id: str
+    name: str
+    run: object
+
+
+yielding_job: Final = ContextVar[YieldingJob | None]("echomq yielding job", default=None)
 
 
 def warn_if_yielding(job_id: str) -> None:
