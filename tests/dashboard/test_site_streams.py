@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import html
+import re
 from collections.abc import Iterator
 from typing import Any
 
-from echomq import EchoMQ
+import pytest
+
+from echomq import EchoMQ, current_job
 from support.apps import burst
 from support.pages import show
 from support.waiting_shop import Reversing
@@ -44,3 +48,43 @@ def test_only_the_first_items_are_shown(server, queue) -> None:
         page = show(mq, page_of_a_dead_job(mq, ["x" * 400_000, "second item"]))
         assert ("First items" in page.text, "second item" in page.text) == (True, False)
         assert len(page.source) < 100_000
+
+
+def open_boxes(source: str) -> list[str]:
+    return re.findall(r'(?s)(?<!</summary>)<pre class="box">(.*?)</pre>', html.unescape(source))
+
+
+@pytest.mark.parametrize(
+    ("items", "shown"), [(["green ", "tea\n", '"hot"'], 'green tea\n"hot"'), (["a", 1], '["a", 1]')]
+)
+def test_items_are_joined_if_all_are_text(server, queue, items, shown) -> None:
+    with EchoMQ(server.url, default_queue=queue) as mq:
+        assert shown in open_boxes(show(mq, page_of_a_dead_job(mq, items)).source)
+
+
+def test_a_result_opens_as_text_only_if_the_job_is_known_to_yield(server, queue) -> None:
+    def yields() -> Iterator[str]:
+        yield from ("green ", "tea")
+
+    with EchoMQ(server.url, default_queue=queue, keep_info=True) as mq:
+        jobs = mq.job(name="yields")(yields).enqueue(), mq.job(name="returns")(lambda: [*yields()]).enqueue()
+        burst(mq)
+        stream, plain = (show(mq, f"job?id={job.id}") for job in jobs)
+        assert (open_boxes(stream.source), open_boxes(plain.source)) == (["green tea"], ['["green ", "tea"]'])
+        assert "green tea" in plain.text
+
+
+def test_only_long_values_of_steps_are_collapsed(server, queue) -> None:
+    with EchoMQ(server.url, default_queue=queue) as mq:
+
+        @mq.job(max_attempts=1)
+        def asks() -> None:
+            current_job().step("short", lambda: "brief")
+            current_job().step("long", lambda: "word " * 200 + "<blink>")
+            raise OSError
+
+        job = asks.enqueue()
+        burst(mq)
+        page = show(mq, f"job?id={job.id}")
+        visible = re.sub(r"(?s)</summary>.*?</details>", "", page.source)
+        assert ("brief" in visible, "blink" in visible, "<blink>" in page.text) == (True, False, True)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import cast
 
+import msgspec
+
 from echomq.app.inspect.arguments import ValueWriter
 from echomq.app.inspect.jobs import JobInfo
 from echomq.app.payload.return_values import CODED, ReturnValue
@@ -42,6 +44,14 @@ def yielded(visit: Visit, stored: list[bytes]) -> str:
     lists = map(ReturnValue("", None, visit.mq.codecs, 0).plain, stored)
     items = [item for each in lists if isinstance(each, list) for item in cast("list[object]", each)]
     return masked(visit, "result", items) if items else ""
+
+
+def as_text(written: str) -> str:
+    """Join the items of a list that `result` or `yielded` has written. Return "" unless all of them are text."""
+    try:
+        return "".join(msgspec.json.decode(written, type=list[str]))
+    except (msgspec.DecodeError, UnicodeError):
+        return ""
 
 
 def masked(visit: Visit, name: str, value: object) -> str:

@@ -17,6 +17,8 @@ from echomq.protocol.views.memo_view import Recorded
 
 _FIRST: Final = 20
 _LAST: Final = 80
+_SHORT_VALUE: Final = 80
+_LONGEST_VALUE: Final = 2_000
 
 
 def drawing(visit: Visit, spans: Sequence[SpanInfo], entries: Sequence[Recorded]) -> Html:
@@ -26,11 +28,11 @@ def drawing(visit: Visit, spans: Sequence[SpanInfo], entries: Sequence[Recorded]
 
     def row(span: SpanInfo) -> Html:
         value = None if span.remark or span.error or span.ongoing else stored.get((span.kind, span.name))
-        shown = value and cut(values.result(Field(len(value), value[:LONG]), span.name), 600)
+        shown = value and values.result(Field(len(value), value[:LONG]), span.name)
         said = ": ".join(
             filter(None, (span.remark, None if span.kind == "step" else span.error))
         )  # its run has the error
-        return _row(axis, span, html("<code>{}</code>", shown) if shown else html("{}", cut(said, 800)))
+        return _row(axis, span, _value(shown) if shown else html("<small>{}</small>", cut(said, 800)))
 
     hidden = 0 if visit.param("all") else max(len(spans) - _FIRST - _LAST, 0)
     rows = [row(each) for each in (*spans[:_FIRST], *spans[_FIRST + hidden :])]
@@ -45,13 +47,24 @@ def drawing(visit: Visit, spans: Sequence[SpanInfo], entries: Sequence[Recorded]
     )
 
 
+def _value(text: str) -> Html:
+    """Show a recorded value. A long one is collapsed to one line."""
+    if len(text) <= _SHORT_VALUE:
+        return html("<small><code>{}</code></small>", text)
+    return html(
+        '<details><summary><code>{}</code></summary><pre class="box">{}</pre></details>',
+        cut(text, _SHORT_VALUE),
+        cut(text, _LONGEST_VALUE),
+    )
+
+
 def _row(axis: Axis, span: SpanInfo, more: Html) -> Html:
     is_named = span.kind in RECORDED
     length = duration(span.end - span.start) if span.start else ""
     style = "failed" if span.error else "ongoing" if span.ongoing else ""
     mark = "failed" if span.error and (is_named or span.kind == "run") else "now" if span.ongoing else ""
     return html(
-        '<li class="{} {}"><span>{}<b>{}</b> <em>{}</em></span>{}<span class="n">{}</span><small>{}</small></li>',
+        '<li class="{} {}"><span>{}<b>{}</b> <em>{}</em></span>{}<span class="n">{}</span>{}</li>',
         *("inside" if span.kind in ("step", "cursor") else "", style),
         html('<span class="soft">{}</span> ', span.kind) if is_named else None,
         span.name if is_named else span.name[:1].upper() + span.name[1:],

@@ -11,8 +11,9 @@ from echomq.app.inspect.jobs import JobInfo, info_of_details
 from echomq.app.inspect.queue_names import Scope
 from echomq.app.inspect.row_words import state_word
 from echomq.app.inspect.why import without_utc
+from echomq.app.payload.return_values import generator_in
 from echomq.dashboard import edit_and_resend, flow_drawing, page_parts, timeline_drawing
-from echomq.dashboard.arguments import arguments, masked, result, yielded
+from echomq.dashboard.arguments import arguments, as_text, masked, result, yielded
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import dot, duration, link, moment, section
@@ -46,9 +47,9 @@ def page(visit: Visit) -> Page:
     story = {
         "Timeline": timeline_drawing.drawing(visit, job.timeline, entries) if job.timeline else Html(),
         "Arguments": _box("\n".join(arguments(visit, payload)) if payload else ""),
-        "First items" if items.is_full else "Items": _box(cut_to(yielded(visit, items.items), MAX_TEXT)),
+        "First items" if items.is_full else "Items": _items(yielded(visit, items.items)),
         "Last error": _box(cut_to(cause_first(job.error or ""), MAX_TEXT)),
-        "Result": _box(result(visit, seen.result)),
+        "Result": _result(visit, job, seen),
         "Meta": _box("\n".join(f"{name}={masked(visit, name, value)}" for name, value in (job.meta or {}).items())),
         "Log" if seen.log_lines == len(seen.logs) else "End of the log": _box(log),
     }
@@ -135,15 +136,31 @@ def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
         yield page_parts.job_button(visit, "Delete", "ask", "remove", job)
 
 
+def _items(written: str) -> Html:
+    """Show items as text if they all are. The list stays available, since it shows where each item ends."""
+    if text := as_text(written):
+        return _box(cut_to(text, MAX_TEXT)) + _collapsed("As a list", cut_to(written, _FOLDED))
+    return _box(cut_to(written, MAX_TEXT))
+
+
+def _result(visit: Visit, job: JobInfo, seen: JobDetails) -> Html:
+    """Show a result. Only the job's function, if it is known, tells a stream from any other list of texts."""
+    written, known = result(visit, seen.result), visit.mq.names.get(job.name or "")
+    if not (text := as_text(written)):
+        return _box(written)
+    if known is not None and generator_in(known.function) is not None:
+        return _box(text) + _collapsed("As a list", cut_to(written, _FOLDED))
+    return _box(written) + _collapsed("As text", cut_to(text, MAX_TEXT))
+
+
+def _collapsed(summary: str, text: str) -> Html:
+    return html('<details><summary>{}</summary><pre class="box">{}</pre></details>', summary, text)
+
+
 def _box(text: str) -> Html:
     if len(text) <= _FOLDED:
         return html('<pre class="box">{}</pre>', text) if text else Html()
-    return html(
-        '<pre class="box">{}</pre><details><summary>All {:,} characters</summary><pre class="box">{}</pre></details>',
-        cut(text, 500),
-        len(text),
-        text,
-    )
+    return _box(cut(text, 500)) + _collapsed(f"All {len(text):,} characters", text)
 
 
 def _facts(visit: Visit, job: JobInfo) -> Html:
