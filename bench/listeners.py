@@ -118,7 +118,9 @@ async def listen(streams: list[AsyncIterator[str | bytes]], pids: list[int], sca
 
 async def with_echomq(server: Server, load: Load, scale: float) -> Figures:
     mq.use_server(server.url)
-    with writer("-m", "echomq", "worker", "listeners:mq", f"--concurrency={load.streams}", f"--url={server.url}") as pid:
+    with writer(
+        "-m", "echomq", "worker", "listeners:mq", f"--concurrency={load.streams}", f"--url={server.url}"
+    ) as pid:
         async with mq:
             jobs = [await tokens_job.aenqueue(load.period_s) for _ in range(load.streams)]
             return await listen([aiter(job.stream()) for job in jobs], [pid, server.pid], scale)

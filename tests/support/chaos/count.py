@@ -283,6 +283,7 @@ def _summary_of_streams_and_batches(events: Sequence[Event]) -> str:
         f"those that work run again\n{len(listeners):,} listeners heard "
         f"{sum(len(each['heard']) for each in listeners):,} items; {len(_heard_live(events)):,} began before their job "
         f"was done, and {sum(each['restarts'] > 0 for each in listeners):,} had to restart\n"
+        f"{len(_of(events, 'nemesis aimed at a stream')):,} faults hit a worker in mid-stream\n"
         f"items of batches, by fate: {fates('batched')}\n{len(sizes):,} calls had {sum(sizes):,} items, and "
         f"{sizes.count(BATCH_SIZE):,} were full; producers checked {len(_of(events, 'answered')):,} answers\n"
     )

@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from itertools import cycle
 
 from support.chaos.journal import Journal
 from support.chaos.network import Network
@@ -44,12 +45,19 @@ class Nemesis:
     def _aim(self, *workers: str) -> None:
         """Ask for a burst, and wait a little for one of these workers to claim ahead. Few faults would meet that."""
         self._journal.burst_wanted.touch()
-        end = time.monotonic() + 3
-        if self._journal.wait_for(
-            lambda event: event["what"] == "claimed ahead" and event["worker"] in workers,
-            give_up=lambda: self._over.is_set() or time.monotonic() > end,
-        ):
+        if self._wait_for("claimed ahead", workers, seconds=3):
             self._journal.write("nemesis aimed")
+
+    def _aim_at_a_stream(self, worker: str) -> None:
+        if self._wait_for("in mid-stream", [worker], seconds=10):
+            self._journal.write("nemesis aimed at a stream")
+
+    def _wait_for(self, what: str, workers: Sequence[str], *, seconds: float) -> bool:
+        end = time.monotonic() + seconds
+        return self._journal.wait_for(
+            lambda event: event["what"] == what and event["worker"] in workers,
+            give_up=lambda: self._over.is_set() or time.monotonic() > end,
+        )
 
     def _lasts(self, victim: object, *seconds: float) -> None:
         """Let a fault last for one of these times."""
@@ -63,12 +71,13 @@ class ProcessNemesis(Nemesis):
         super().__init__(seed, journal, over)
         self._workers = [each for each in processes if each.name in WORKERS]
         self._producers = [each for each in processes if each.name not in WORKERS]
+        self._aims = cycle([self._aim, self._aim_at_a_stream])
         self.faults = [self.kill_worker, self.stop_worker, self.freeze_worker, self.kill_producer, self.freeze_producer]
 
     def _victim(self, among: Sequence[AppProcess]) -> AppProcess:
         victim = self._dice.choice(among)
         if victim.name in WORKERS:
-            self._aim(victim.name)
+            next(self._aims)(victim.name)
         return victim
 
     def _restart(self, among: Sequence[AppProcess], number: int) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import random
 import time
 from collections.abc import AsyncIterator, Iterator
@@ -34,6 +35,8 @@ def _midway(fate: str) -> bool:
     """Raise if the run is to fail, and return whether it is to sleep."""
     if fate == "doomed" or (fate in ("fails", "changes") and current_job().attempt == 1):
         raise RuntimeError("the model breaks off")
+    if fate != "sleeps":
+        journal.write("in mid-stream", id=current_job().id, worker=os.environ["CHAOS_NAME"])
     return fate == "sleeps"
 
 
