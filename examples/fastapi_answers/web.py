@@ -1,10 +1,11 @@
 """A page in FastAPI that shows an answer as it is made. Start it, and a worker in another terminal:
 
     pip install . fastapi uvicorn
+    export SECRET_KEY=$(openssl rand -hex 32)
     uvicorn examples.fastapi_answers.web:app
     python -m examples.fastapi_answers.tasks
 
-Ask at http://localhost:8000. While the answer comes, reload the page, or `kill -9` the worker and start it again.
+Ask at http://localhost:8000. While the answer comes, reload the page, or `kill -9` a process and start it again.
 """
 
 import hmac
@@ -19,7 +20,9 @@ from examples.fastapi_answers.tasks import answer, mq
 from fastapi import Body, Cookie, FastAPI, Header, HTTPException, Response
 from fastapi.responses import FileResponse, StreamingResponse
 
-KEY = os.environ.get("SECRET_KEY") or secrets.token_hex()  # set it, so that all your web processes have the same
+from echomq import SSE_HEADERS
+
+KEY = os.environ.get("SECRET_KEY") or secrets.token_hex()  # set it, or a ticket is valid only in one process
 
 
 @asynccontextmanager
@@ -54,4 +57,6 @@ async def listen(
 ) -> StreamingResponse:
     if not hmac.compare_digest(ticket.encode(), signature(job_id).encode()):
         raise HTTPException(404, "there is no such answer")
-    return StreamingResponse(answer.handle(job_id).stream().sse(last_event_id), media_type="text/event-stream")
+    # After the timeout, the browser connects again. Without one, a listener could keep uvicorn from ever stopping.
+    body = answer.handle(job_id).stream(timeout=60).sse(last_event_id)
+    return StreamingResponse(body, media_type="text/event-stream", headers=SSE_HEADERS)

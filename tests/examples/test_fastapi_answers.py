@@ -17,8 +17,10 @@ import pytest
 from echomq import EchoMQ
 from echomq.protocol.keys import keys
 from support.browser import IN_BROWSER, browsing, check_looks, expect, shared_browser
+from support.consumer_scene import until
 from support.examples import ROOT
-from support.servers import Server, wait_until
+from support.nginx import nginx, wait_for_port
+from support.servers import Server, free_port, wait_until
 from support.web import over_http
 
 pytestmark = [mark for mark in IN_BROWSER if mark.name != "usefixtures"]  # those fixtures are the dashboard's
@@ -62,7 +64,12 @@ def start(server: Server, tmp_path: Path) -> Iterator[Start]:
     """Starts Python in the repository's root. All that it starts write to one log, and are killed at the end."""
     with ExitStack() as stack:
         log = stack.enter_context((tmp_path / "log").open("ab"))
-        how = {"cwd": ROOT, "env": os.environ | {"ECHOMQ_URL": server.url}, "stdout": log, "stderr": log}
+        how = {
+            "cwd": ROOT,
+            "env": os.environ | {"ECHOMQ_URL": server.url, "SECRET_KEY": "test"},
+            "stdout": log,
+            "stderr": log,
+        }
 
         def python(*words: str) -> subprocess.Popen[bytes]:
             process = stack.enter_context(subprocess.Popen([sys.executable, *words], **how))
@@ -128,6 +135,36 @@ async def test_an_answer_goes_on_after_a_reload_and_a_kill(browser_runner, serve
         assert await check_looks(page) == []
         await page.reload()
         await shows(page, "Done.", f"You asked: {MARKUP}{REST}")
+
+
+async def test_behind_nginx_the_page_and_the_manuals_script_stream_and_recover_from_a_502(
+    browser_runner, start, tmp_path
+):
+    (words := tmp_path / "words").write_text("." * 2)
+    start("-c", HALTING_WORKER, str(words))
+    port = free_port()
+    uvicorn = "-m", "uvicorn", "examples.fastapi_answers.web:app", "--port", str(port)
+    wait_for_port(port, web := start(*uvicorn))
+    (script,) = re.findall(r"(?s)```js\n(.*?)```", (ROOT / "docs/streams.md").read_text(encoding="utf-8"))
+    with nginx(tmp_path, port) as url:
+        # The second page is not made by `browsing`, to which a 502 is a fault.
+        async with browsing(url) as strict, await strict.context.browser.new_page(base_url=url) as page:
+            job_id = await ask(page, "Why?")
+            box = "document.body.appendChild(document.createElement('pre'))"
+            await page.evaluate(f"() => {{ {script}; listen('{job_id}?manual', {box}) }}")
+
+            async def both_show(state: str, text: str) -> None:
+                await shows(page, state, text)
+                await expect(page.locator("pre")).to_have_js_property("textContent", text)
+
+            await both_show("Answering…", "You asked: ")
+            web.kill()
+            for path in (job_id, "?manual"):
+                await until(lambda path=path: f'{path} HTTP/1.1" 502' in (tmp_path / "access.log").read_text())
+            await both_show("Reconnecting…", "You asked: ")
+            start(*uvicorn)
+            words.write_text("." * 100)
+            await both_show("Done.", f"You asked: Why?{REST}")
 
 
 async def test_only_whoever_asked_may_listen(browser_runner, server, url):
