@@ -215,6 +215,8 @@ async def test_a_listener_polls_when_pushes_stop(stream, monkeypatch):
     items = await stream.subscribed(aiter(stream.job.stream()))
     await stream.write("pushed")
     assert await next_of(items) == "pushed"
+    stream.write_without_a_push("polled")
+    assert await next_of(items) == "polled"
     monkeypatch.setattr(stream_reader, "_PAUSE_WITH_PUSHES_S", HOUR_S)
     for word in "ab":
         stream.write_without_a_push(word)

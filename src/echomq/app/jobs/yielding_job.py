@@ -11,6 +11,8 @@ _log: Final = logging.getLogger("echomq.worker")
 
 
 class YieldingJob(NamedTuple):
+    """A job that yields, and its run."""
+
     id: str
     name: str
     run: object
