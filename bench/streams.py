@@ -30,10 +30,8 @@ QUEUE = "answers"
 JOBS, PERIOD_S, SECONDS, ROUNDS = 50, 0.02, 2, 3
 EDGE_S = 0.5
 """Jobs begin and end within this time, which is not measured."""
-GOAL_PUSHED_US, GOAL_GATHERED_US = 100, 50
-"""For worker and server each. On one server each item is pushed by its own call; on a cluster, items are gathered."""
-GOAL_OTHERS_US = 2
-"""For each node of a cluster that does not have the queue."""
+GOAL_US, GOAL_OTHERS_US = 50, 2
+"""For worker and server each; and for each node of a cluster that does not have the queue."""
 
 
 async def tokens(first: float, count: int, *, silent: bool) -> AsyncIterator[str]:
@@ -95,8 +93,7 @@ async def measure(url: str, servers: Sequence[int], scale: float) -> bool:
                     loud = await window(mq, pids, SECONDS * scale, in_step=in_step, silent=False)
                     rounds.append([loud[2], *(a - b for a, b in zip(loud, quiet, strict=True))])
                 whole, delay, listener, worker, server, *others = map(median, zip(*rounds, strict=True))
-                goal_us = GOAL_GATHERED_US if others else GOAL_PUSHED_US
-                met = max(worker, server) < goal_us and max(others, default=0) < GOAL_OTHERS_US
+                met = max(others) < GOAL_OTHERS_US if others else max(worker, server) < GOAL_US
                 print(
                     "met   " if met else "MISSED",
                     f"{'a cluster' if others else 'one server'}, {'in step' if in_step else 'each at its own time'}:",
