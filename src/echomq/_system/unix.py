@@ -8,6 +8,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache
@@ -142,7 +143,10 @@ class ProcessTree:
         process = self._process
         if hasattr(os, "waitid"):
             with suppress(ChildProcessError):  # already reaped elsewhere
-                os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)
+                # macOS also reports a child that is only stopped.
+                flags, alive = os.WEXITED | os.WNOWAIT, (os.CLD_STOPPED, os.CLD_TRAPPED, os.CLD_CONTINUED)
+                while (status := os.waitid(os.P_PID, process.pid, flags)) and status.si_code in alive:
+                    time.sleep(0.1)
                 with self._reaping:
                     self._kill_unreaped()
                     process.wait()

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from datetime import datetime
 from typing import Any, Final
 
-from django.utils.module_loading import import_string
-
+from echomq.app.errors import SerializationError
 from echomq.app.jobs.step_values import NamedType
-from echomq.django._framework import RESULT_CLASSES, base
+from echomq.django._framework import RESULT_CLASSES, TASK_CLASSES, base
+from echomq.django._modules import import_module_of
 from echomq.django._results import changed, choices_of, update, with_choices
 from echomq.django._tasks import task_named
 
@@ -28,9 +29,23 @@ def _written(result: Any) -> dict[str, Any]:
     }
 
 
+def _find_task(path: str) -> Any:
+    """Find a task by a stored path. Only the modules of installed apps are imported for it."""
+    import_module_of(path)
+    module, _, name = path.rpartition(".")
+    # getattr() and isinstance() would run the code of lazy modules and objects.
+    task = getattr(sys.modules.get(module), "__dict__", {}).get(name)
+    if not issubclass(type(task), TASK_CLASSES):
+        raise SerializationError(
+            f"a recorded step names {path!r:.200}, which is not a task of an installed app: "
+            "add its module to `imports` in the backend's OPTIONS"
+        )
+    return task
+
+
 def _read(stored: dict[str, Any]) -> base.TaskResult[..., Any]:
     sent = stored["task"]
-    task = task_named(sent["path"]) or import_string(sent["path"])
+    task = task_named(sent["path"]) or _find_task(sent["path"])
     fields = {name: stored[name] for name in _PLAIN}
     fields |= {name: stored[name] and datetime.fromisoformat(stored[name]) for name in _TIMES}
     result = base.TaskResult(

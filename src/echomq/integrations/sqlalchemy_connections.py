@@ -20,7 +20,7 @@ def binds_for(session: Session, insert: sa.Insert) -> list[Bind]:
     named: dict[object, Bind] = getattr(session, "_Session__binds", None) or getattr(session, "binds", {})
     others = [] if insert.table in named else list(named.values())
     # The router in SQLAlchemy's manual sends an INSERT to a replica unless `_flushing` is set.
-    was_flushing, inside._flushing = inside._flushing, True  # noqa: SLF001
+    was_flushing, inside._flushing = getattr(session, "_flushing", False), True  # noqa: SLF001
     try:
         return [session.get_bind(clause=insert), *others]
     except UnboundExecutionError:

@@ -73,13 +73,16 @@ class Refusal(Enum):
     WRONG_PASSWORD = "WRONGPASS"  # noqa: S105  (a reply)
     UNAUTHENTICATED = "ERR Protocol error: unauthenticated"
     BAD_PROTOCOL = "NOPROTO|ERR Protocol"
-    TOO_MANY_CLIENTS = "ERR max number of clients"
+    TOO_MANY_CLIENTS = "ERR max (?:number of clients|concurrent connections)"
     NATIVE_DENIED = r"NOPERM.*?'((?i:emq)\.\w+)'"
     OTHER_DENIED = "NOPERM"
     DENIED_IN_SCRIPT = ".*(?:ACL failure in script|The user executing the script can't)"
     NATIVE_UNKNOWN = r"ERR unknown command 'EMQ\."
     OTHER_UNKNOWN = "(?i:ERR unknown (?:sub)?command)"
-    INVALID = "ERR |WRONGTYPE "
+    INVALID = "ERR .*script:|WRONGTYPE "
+    """A script has raised an error, or a key has the wrong type."""
+    OTHER_ERROR = "ERR "
+    """The call may be invalid, or a provider's proxy may have failed for a moment."""
     OTHER = ""
 
 

@@ -13,6 +13,7 @@ from echomq.protocol.errors import DENIED, ServerError, refusal_of
 from echomq.wire.url import Target
 
 _log: Final = logging.getLogger("echomq")
+_durability_log: Final = logging.getLogger("echomq.durability")
 
 QUESTIONS: Final[tuple[tuple[Arg, ...], ...]] = (
     ("INFO", "memory"),
@@ -24,6 +25,7 @@ QUESTIONS: Final[tuple[tuple[Arg, ...], ...]] = (
 
 WITHOUT_CONFIG: Final = "in your provider's settings or the server's configuration file"
 """Where to change a setting if the server refuses CONFIG."""
+INSTEAD_OF_APPENDONLY: Final = "if your provider has no append-only file, add a replica with automatic failover instead"
 
 _checked: set[tuple[str, str | None]] = set()
 
@@ -37,9 +39,8 @@ def warn(target: Target, role: Reply, answers: list[Reply | ServerError]) -> Non
     """Log the problems found in the `answers` to `QUESTIONS`."""
     _checked.add((target.address, target.user))
     memory, persistence, config, probe = answers
-    found: list[str] = []
     if role is not None and role != b"master":
-        found.append("it is a replica and will refuse writes: connect to its primary")
+        _log.warning("%s: it is a replica and will refuse writes: connect to its primary", target.address)
     if risks := risks_of_loss(parse_info(memory) | parse_info(persistence), config if isinstance(config, dict) else {}):
         advice = f"set {', '.join(risks)} {WITHOUT_CONFIG}"
         if isinstance(config, dict):
@@ -47,11 +48,12 @@ def warn(target: Target, role: Reply, answers: list[Reply | ServerError]) -> Non
                 f"{', '.join(f'CONFIG SET {setting}' for setting in risks)}, then CONFIG REWRITE so that it lasts over "
                 "a restart (a server without a configuration file needs the same in its start command)"
             )
-        found.append(f"{'; '.join(risks.values())}: {advice}")
+        else:
+            advice += f"; {INSTEAD_OF_APPENDONLY}" if "appendonly yes" in risks else ""
+            advice += f"; to silence this, call logging.getLogger({_durability_log.name!r}).setLevel('ERROR')"
+        _durability_log.warning("%s: %s: %s", target.address, "; ".join(risks.values()), advice)
     if isinstance(probe, ServerError) and refusal_of(probe) in DENIED:
-        found.append(f"{probe.reply}{acl_advice(target)}")
-    for text in found:
-        _log.warning("%s: %s", target.address, text)
+        _log.warning("%s: %s%s", target.address, probe.reply, acl_advice(target))
 
 
 def risks_of_loss(info: dict[str, str], config: dict[Reply, Reply]) -> dict[str, str]:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import AsyncGenerator, Callable, Generator, Sequence
-from contextlib import ExitStack, asynccontextmanager, contextmanager
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar
 from functools import cache
 from importlib import import_module
@@ -60,8 +60,10 @@ async def in_task(_: object = None) -> AsyncGenerator[None]:
     sync: Any = import_module("asgiref.sync")
     context = sync.ThreadSensitiveContext()
     # By itself it would keep the thread of a view or test around it, which may be waiting for this very coroutine.
-    context.token = sync.SyncToAsync.thread_sensitive_context.set(context)
-    sync.AsyncToSync.executors.current = None
+    with suppress(AttributeError):  # these names are undocumented, and a worker's own process can do without them
+        context.token = sync.SyncToAsync.thread_sensitive_context.set(context)
+        sync.AsyncToSync.executors.current = None
+    with_thread = getattr(sync.SyncToAsync, "context_to_thread_executor", None)
     async with context:
         borrowed = ExitStack()
         if lent := _lent.get():
@@ -71,7 +73,7 @@ async def in_task(_: object = None) -> AsyncGenerator[None]:
         finally:
             if lent:
                 await sync.sync_to_async(borrowed.close)()
-            elif context in sync.SyncToAsync.context_to_thread_executor:  # or the job has needed no thread
+            elif with_thread is None or context in with_thread:  # or the job has needed no thread
                 await sync.sync_to_async(_close)(for_good=True)
 
 

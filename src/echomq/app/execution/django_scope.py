@@ -48,5 +48,6 @@ class DjangoScope:
             self._idle.append(clients)
 
     def _clients(self) -> dict[str, Any]:
-        made = self._caches._connections  # noqa: SLF001  (`all()` gives no aliases)
+        # The public `all()` gives no aliases. Without this private name, each job makes its own clients.
+        made = getattr(self._caches, "_connections", None)
         return {alias: each for alias in self._caches.settings if (each := getattr(made, alias, None)) is not None}

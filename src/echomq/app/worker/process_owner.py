@@ -17,7 +17,7 @@ from echomq.app.worker import own_process
 from echomq.app.worker.own_process import call_after, log
 from echomq.app.worker.process_end import ProcessEnd
 from echomq.app.worker.recycling import Restart
-from echomq.app.worker.signals import StopSignals, watch_signals_after_loop
+from echomq.app.worker.signals import RecentSignals, StopSignals, watch_signals_after_loop
 from echomq.app.worker.stopping import Stopping
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer import abandoned_tasks
@@ -47,6 +47,7 @@ class ProcessOwner:
         self._restart: Restart | None = None
         self._was_signalled = False
         self._was_cut_short = False
+        self._signals = RecentSignals()
 
     @property
     def is_replaceable(self) -> bool:
@@ -58,6 +59,7 @@ class ProcessOwner:
         own_process.check_can_run_loop()
         self.owns_process = self._is_dedicated() or own_process.is_main_program()
         self._restart, self._was_signalled, self._was_cut_short = restart, False, False
+        self._signals = RecentSignals()
         if self.owns_process:
             own_process.leave_pid_1()
             system.use_utf8()
@@ -80,9 +82,12 @@ class ProcessOwner:
         cannot_wait = self._due_restart() is not None or (self._is_dedicated() and stopping.at_once.is_set())
         if not (running or cannot_wait or self._was_cut_short or host.lifespan.stuck):
             runner.close()
+            if self._worker.standalone:
+                self._signals.ignore_duplicates_at_exit()
         elif self._may_end_process():
             if not self._worker.supervised:
-                watch_signals_after_loop(partial(stopping.stop_soon, at_once=self._is_stopping()), self._end.now)
+                stop = partial(stopping.stop_soon, at_once=self._is_stopping())
+                watch_signals_after_loop(stop, self._end.now, self._signals)
             self._end.in_order()
         else:
             if host.in_threads:
@@ -98,6 +103,7 @@ class ProcessOwner:
             on_first=self._stopping.note_request,
             grace_ms=self._stopping.grace_ms,
             supervised=self._worker.supervised,
+            arrivals=self._signals,
         ):
             await self._worker.serve()
 

@@ -1,7 +1,8 @@
 """Handles SIGTERM, SIGINT and SIGHUP, or on Windows SIGBREAK, for a worker and for a supervisor.
 
-The first signal starts a graceful shutdown, and a second hands running jobs back at once. A supervisor without a
-terminal takes SIGHUP as a request to replace its workers. A process that a job forks gets the default handlers.
+The first signal starts a graceful shutdown, and a second hands running jobs back at once. The same signal twice within
+half a second is one request. A supervisor without a terminal takes SIGHUP as a request to replace its workers. A
+process that a job forks gets the default handlers.
 """
 
 from __future__ import annotations
@@ -27,6 +28,33 @@ _ACKNOWLEDGED: Final = 0
 _CLOSED: Final = 255
 _CHECK_S: Final = 1.0
 """How often a worker checks that no job has removed its signal handlers."""
+_DUPLICATE_S: Final = 0.5
+
+
+class RecentSignals:
+    """Recognizes duplicates. A wrapper such as `uv run` forwards a signal that its whole process group has received."""
+
+    def __init__(self) -> None:
+        self._received_at: dict[int, float] = {}
+
+    def is_duplicate(self, number: int) -> bool:
+        """Record a signal, and return whether it only repeats a recent one."""
+        now = time.monotonic()
+        if number in self._received_at and now - self._received_at[number] < _DUPLICATE_S:
+            return True
+        self._received_at[number] = now
+        return False
+
+    def ignore_duplicates_at_exit(self) -> None:
+        """Keep a duplicate from interrupting the `atexit` functions, after the worker's handlers are gone."""
+
+        def handler(previous: Any, number: int, _: object) -> None:
+            if not self.is_duplicate(number):
+                signal.signal(number, previous)
+                signal.raise_signal(number)
+
+        for number in tuple(self._received_at):
+            signal.signal(number, partial(handler, signal.getsignal(number)))
 
 
 class StopSignals:
@@ -36,7 +64,8 @@ class StopSignals:
     decides when to stop at once. `may_exit()` says whether the process can exit without abandoning a job, and
     `end(why)` makes it.
 
-    Without a supervisor, `on_first()` is called from a thread at the first signal, even if the loop is blocked.
+    Without a supervisor, `on_first()` is called from a thread at the first signal, even if the loop is blocked. That
+    thread records the signals in `arrivals`.
     """
 
     def __init__(
@@ -49,7 +78,11 @@ class StopSignals:
         on_first: Callable[[], None],
         grace_ms: int,
         supervised: bool,
+        arrivals: RecentSignals,
     ) -> None:
+        self._arrivals = arrivals
+        self._handled = RecentSignals()
+        """On Windows, and after a job has replaced the wakeup fd, signals reach the loop without passing the thread."""
         self._stop = stop
         self._on_first = on_first
         self._is_stopping = is_stopping
@@ -67,7 +100,7 @@ class StopSignals:
         for number in numbers:
             self._set_handler(number)
         if numbers and not self._supervised:
-            self._second_signal = SecondSignal(numbers, self._may_exit, self._end, self._on_first)
+            self._second_signal = SecondSignal(numbers, self._may_exit, self._end, self._on_first, self._arrivals)
         if numbers:
             self._keep_handlers(numbers)
 
@@ -120,6 +153,9 @@ class StopSignals:
     def _on_signal(self, number: signal.Signals) -> None:
         if self._second_signal is not None:
             self._second_signal.acknowledge()
+            # A loop that was blocked handles separate requests together. The thread knows when they arrived.
+            if self._handled.is_duplicate(number) and self._second_signal.requests < 2:
+                return
         if not self._is_stopping():
             self._stop()
             log.info("%s: no more claims; running jobs have %g s to end", number.name, self._grace_ms / 1_000)
@@ -128,10 +164,12 @@ class StopSignals:
             self._stop()
 
 
-def watch_signals_after_loop(on_first: Callable[[], object], end: Callable[[str], None]) -> None:
+def watch_signals_after_loop(
+    on_first: Callable[[], object], end: Callable[[str], None], arrivals: RecentSignals
+) -> None:
     """Go on hearing signals, for good, once the loop of `StopSignals` has stopped. It must not be closed."""
     if numbers := _signals_to_handle():
-        SecondSignal(numbers, lambda: True, end, on_first)
+        SecondSignal(numbers, lambda: True, end, on_first, arrivals)
 
 
 def ignore_stop_signals() -> None:
@@ -156,9 +194,11 @@ def _on_stray_alarm(*_: object) -> None:
 def supervisor_signals(*, stop: Callable[[], None], replace: Callable[[], None]) -> Generator[None, None, None]:
     """Install a supervisor's signal handlers. The callbacks can run at any point, so they may only queue work."""
     on_hangup = stop if _on_a_terminal() else replace
+    arrivals = RecentSignals()
 
     def handler(number: int, _: object) -> None:
-        (on_hangup if number == system.HANGUP else stop)()
+        if not arrivals.is_duplicate(number):
+            (on_hangup if number == system.HANGUP else stop)()
 
     before = {number: signal.signal(number, handler) for number in _signals_to_handle()}
     try:
@@ -188,7 +228,7 @@ class SecondSignal:
     """Calls `end(why)` if a blocked loop does not acknowledge a second signal in time, provided `may_exit()`.
 
     `numbers` are signals with handlers on the running loop. A thread reads the interpreter's wakeup fd and forwards
-    each byte to the loop. Create and close this in the main thread.
+    each byte to the loop, except for duplicates. Create and close this in the main thread.
     """
 
     def __init__(
@@ -197,7 +237,11 @@ class SecondSignal:
         may_exit: Callable[[], bool],
         end: Callable[[str], None],
         on_first: Callable[[], object],
+        arrivals: RecentSignals,
     ) -> None:
+        self.requests = 0
+        """How many stop signals have arrived, without duplicates."""
+        self._arrivals = arrivals
         self._end = end
         self._on_first = on_first
         self._numbers = numbers
@@ -247,6 +291,9 @@ class SecondSignal:
     def _next(self, timeout_s: float | None) -> int:
         self._reader.settimeout(timeout_s)
         byte = self._reader.recv(1)
+        while byte[0] in self._numbers and self._arrivals.is_duplicate(byte[0]):
+            byte = self._reader.recv(1)
+        self.requests += byte[0] in self._numbers
         if byte[0] not in (_ACKNOWLEDGED, _CLOSED):
             with suppress(OSError):  # the loop is closed, or its buffer is full
                 system.wake(self._loop_fd, byte)

@@ -47,6 +47,8 @@ _STEADY_S: Final = 60.0
 """A worker that lives this long resets the restart backoff."""
 _OVERDUE_S: Final = 5.0
 """A worker that has outlasted its grace period and the margin is told to end at once, and killed this much later."""
+_SLOW_START_S: Final = 20.0
+"""A worker that is not serving after this long is reported, and again whenever the time has doubled."""
 _LAST_MESSAGE_S: Final = 1.0
 _RELOAD_S: Final = 2.0
 """The grace period for running jobs when the code has changed."""
@@ -160,7 +162,24 @@ class Supervisor:
         child = place.child
         if child is None:
             self._launch(place)
-            return
+        elif child.stopping:
+            self._force_end(place, child)
+        elif not child.served:
+            self._warn_of_slow_start(place, child)
+
+    def _warn_of_slow_start(self, place: _WorkerPlace, child: _Child) -> None:
+        """It is not killed, because a model may take minutes to load."""
+        took_s = time.monotonic() - child.began
+        place.due_at = child.began + 2 * took_s
+        log.warning(
+            "worker %d (process %d) is still starting after %.0f s, and has not begun to serve: it waits in an import, "
+            "a startup hook or a dependency, or for the server. If it hangs, kill that process, and it is replaced",
+            place.number,
+            child.process.pid,
+            took_s,
+        )
+
+    def _force_end(self, place: _WorkerPlace, child: _Child) -> None:
         self._killed.add(child)
         if child.stopping_at_once:
             log.error("worker %d (process %d) does not end: it is killed", place.number, child.process.pid)
@@ -179,6 +198,7 @@ class Supervisor:
             self._restart_later(place, f"cannot be started: {error}")
             return
         child = place.child = _Child(process, ProcessLink(end))
+        place.due_at = child.began + _SLOW_START_S
         log.info("worker %d is process %d", place.number, process.pid)
         reader = threading.Thread(target=self._read_messages, args=(child,), name="echomq link", daemon=True)
         reader.start()
@@ -358,7 +378,7 @@ class _Child:
 
 
 class _WorkerPlace:
-    """One worker's place, kept across restarts. `due_at` is the monotonic time to start, hurry or kill it."""
+    """One worker's place, kept across restarts. `due_at` is the monotonic time to start, check, hurry or kill it."""
 
     def __init__(self, number: int) -> None:
         self.number = number

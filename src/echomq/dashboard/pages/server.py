@@ -15,7 +15,7 @@ from echomq.protocol.call import Arg, Call, Plan, Reply
 from echomq.protocol.cluster_nodes import primaries_by_address
 from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import ServerError
-from echomq.wire.server_warnings import QUESTIONS, WITHOUT_CONFIG, parse_info, risks_of_loss
+from echomq.wire.server_warnings import INSTEAD_OF_APPENDONLY, QUESTIONS, WITHOUT_CONFIG, parse_info, risks_of_loss
 
 _Reading: TypeAlias = tuple[str, dict[str, str], dict[Reply, Reply] | None]
 """A primary's `Call.home`, its INFO, and its settings unless it refuses CONFIG."""
@@ -51,7 +51,8 @@ def _report(visit: Visit, name: str, reading: _Reading) -> Html:
 
 def _advice(setting: str, config: dict[Reply, Reply] | None) -> Html:
     if config is None:
-        return html("Set <code>{}</code> {}.", setting, WITHOUT_CONFIG)
+        instead = page_parts.sentence(INSTEAD_OF_APPENDONLY) if setting == "appendonly yes" else None
+        return html("Set <code>{}</code> {}. {}", setting, WITHOUT_CONFIG, instead)
     return html("<code>CONFIG SET {}</code>", setting)
 
 

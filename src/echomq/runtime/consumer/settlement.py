@@ -45,6 +45,8 @@ from echomq.runtime.periodic_loop import log
 from echomq.wire import AsyncConnector
 
 _FALLBACK_MS: Final = 1_000
+_MAX_ERROR_RETRIES: Final = 4
+"""How often a settlement is sent again after an unknown `ERR`. With a worker's backoff, that takes 15 seconds."""
 _ELSEWHERE: Final = (Refusal.MOVED, Refusal.ASK)
 """Errors from a node that does not own the queue. They say nothing about the job; settling waits for an operator."""
 
@@ -202,13 +204,14 @@ class Settler:
         try:
             return build(active)
         except Exception as error:  # noqa: BLE001  (any invalid job: the others are settled)
-            self.counts.refused += 1
-            log.error(
-                "job %s of %s cannot be settled, its lease will lapse: %s",
-                *(one_line(active.job.id), self._queue, one_line(error)),
-            )
-            self._active.discard(active)
+            self._give_up(active, error)
             return None
+
+    def _give_up(self, active: ActiveJob, error: Exception) -> None:
+        self.counts.refused += 1
+        job_id = one_line(active.job.id)
+        log.error("job %s of %s cannot be settled, its lease will lapse: %s", job_id, self._queue, one_line(error))
+        self._active.discard(active)
 
     def answered(self, batch: Settlements, answers: Iterator[object]) -> EchoMQError | None:
         """Consume one reply or `EchoMQError` per call of the batch, in order.
@@ -415,10 +418,16 @@ class Settler:
 
     def _failed(self, active: ActiveJob, error: EchoMQError) -> None:
         """Drop a settlement that was refused; queue any other for the next round trip."""
-        if isinstance(error, ServerError) and (isinstance(error, UnexpectedReplyError) or refusal_of(error) in FINAL):
+        refusal = refusal_of(error) if isinstance(error, ServerError) else None
+        active.settle_errors += refusal is Refusal.OTHER_ERROR
+        if isinstance(error, ServerError) and (isinstance(error, UnexpectedReplyError) or refusal in FINAL):
             self._refused(active, error)
             return
-        if not isinstance(error, ServerError) and getattr(error, "sent", False):
+        if active.settle_errors > _MAX_ERROR_RETRIES:
+            self._give_up(active, error)
+            return
+        # A proxy may fail after it has passed the call on.
+        if refusal is Refusal.OTHER_ERROR or getattr(error, "sent", False):
             active.unanswered = self.has_unanswered = True
         self._temporary_error = error
         self.waiting.append(active)

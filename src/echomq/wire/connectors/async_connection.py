@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from time import monotonic
 from typing import Any, Final, Protocol, TypeAlias, TypeVar, cast
@@ -14,6 +14,7 @@ from echomq.protocol.call import Call, Reply
 from echomq.protocol.errors import ConnectError, DisconnectedError, EchoMQError, ServerError
 from echomq.wire.call_kinds import only_reads
 from echomq.wire.connector_options import ConnectorOptions
+from echomq.wire.connectors import host_addresses
 from echomq.wire.handshake import AskPassword, Handshake, Outcome, SendCommands, not_trusted, tls_advice
 from echomq.wire.pipeline import PendingCall, Pipeline, lost, refusal, unreadable
 from echomq.wire.replication import ReplicatedPipeline
@@ -74,9 +75,7 @@ class AsyncConnection(asyncio.Protocol):
             self.pipeline = pipeline = ReplicatedPipeline[asyncio.Future[Any]](self.target, options)
             steps = pipeline.count_replicas(steps)
         try:
-            opening = self._loop.create_task(self._open(options.tls))
-            await _wait_or_cancel([opening], timeout)
-            opening.result()
+            await self._open(options.tls, timeout)
             if self.target.service is not None:
                 primary_finder(self.target.service).follow(self)
             await self._run_handshake(steps, options)
@@ -98,26 +97,39 @@ class AsyncConnection(asyncio.Protocol):
                 f"{tls_advice(self.target, options.tls)}"
             ) from error
 
-    async def _open(self, tls: ssl.SSLContext | None) -> None:
-        target, loop = self.target, self._loop
+    async def _open(self, tls: ssl.SSLContext | None, timeout_s: float) -> None:
+        """Try each of the host's addresses for `timeout_s`. If none works, raise the last error."""
+        target = self.target
         if target.path is not None:
-            await loop.create_unix_connection(lambda: self, target.path)
+            await _within(timeout_s, self._loop.create_unix_connection(lambda: self, target.path))
             return
         context = tls or (target.tls.context() if target.tls is not None else None)
+        ips = await _within(timeout_s, host_addresses.resolve(target))
+        for ip in ips:
+            try:
+                await _within(timeout_s, self._open_tcp(ip, context))
+            except OSError as error:
+                host_addresses.record(target, ip, has_failed=True)
+                if ip == ips[-1] or isinstance(error, ssl.SSLError):
+                    raise
+            else:
+                host_addresses.record(target, ip, has_failed=False)
+                return
+
+    async def _open_tcp(self, ip: str, context: ssl.SSLContext | None) -> None:
         if context is None:
-            await loop.create_connection(lambda: self, target.host, target.port)
+            await self._loop.create_connection(lambda: self, ip, self.target.port)
             return
-        *names, last = certificate_names(target)
+        *names, last = certificate_names(self.target)
         for name in names:
             with suppress(ssl.SSLError):
-                await self._open_tls(context, name)
+                await self._open_tls(ip, context, name)
                 return
-        await self._open_tls(context, last)
+        await self._open_tls(ip, context, last)
 
-    async def _open_tls(self, context: ssl.SSLContext, name: str) -> None:
-        target = self.target
-        await self._loop.create_connection(lambda: self, target.host, target.port, ssl=context, server_hostname=name)
-        record_accepted(target, name)
+    async def _open_tls(self, ip: str, context: ssl.SSLContext, name: str) -> None:
+        await self._loop.create_connection(lambda: self, ip, self.target.port, ssl=context, server_hostname=name)
+        record_accepted(self.target, name)
 
     async def _run_handshake(self, steps: Handshake, options: ConnectorOptions) -> None:
         until = self._loop.time() + options.handshake_wait_s
@@ -282,6 +294,12 @@ def call_in_thread(loop: asyncio.AbstractEventLoop, function: Callable[[], T]) -
         return loop.run_in_executor(None, function)
     except RuntimeError:
         return loop.create_task(on_the_loop())
+
+
+async def _within(seconds: float, work: Coroutine[Any, Any, T]) -> T:
+    task = asyncio.create_task(work)
+    await _wait_or_cancel([task], seconds)
+    return task.result()
 
 
 async def _wait_or_cancel(futures: Sequence[asyncio.Future[Any]], seconds: float) -> None:

@@ -1,0 +1,29 @@
+"""Resolves a server's host name for async connections, which give each address its own timeout."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from contextlib import suppress
+from ipaddress import ip_address
+from typing import Final
+
+from echomq.wire.url import Target
+
+_failed: Final[set[tuple[str, int]]] = set()
+"""The IP addresses and ports whose last connect has failed."""
+
+
+async def resolve(target: Target) -> list[str]:
+    """Return the host's IP addresses in the resolver's order, with those that have failed last. Raises `OSError`."""
+    with suppress(ValueError):
+        return [str(ip_address(target.host))]  # a lookup would need a thread
+    found = await asyncio.get_running_loop().getaddrinfo(target.host, target.port, type=socket.SOCK_STREAM)
+    # Unlike the first item of a socket address, this text includes the scope of a link-local address.
+    ips = (socket.getnameinfo(info[4], socket.NI_NUMERICHOST | socket.NI_NUMERICSERV)[0] for info in found)
+    return sorted(dict.fromkeys(ips), key=lambda ip: (ip, target.port) in _failed)
+
+
+def record(target: Target, ip: str, *, has_failed: bool) -> None:
+    """Remember how a connect has ended."""
+    (_failed.add if has_failed else _failed.discard)((ip, target.port))
