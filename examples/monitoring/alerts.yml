@@ -4,11 +4,12 @@ groups:
     rules:
       # `increase` misses what a counter has when it is first scraped. So a counter that wasn't there ten minutes ago
       # counts in full, but only if the server was read then: a new exporter or Prometheus doesn't make old deaths new.
+      # Cancelled jobs are subtracted first, because the difference of two extrapolated increases isn't exactly 0.
       - record: echomq:deaths:increase10m
         expr: |
-          (echomq_deaths_total unless echomq_deaths_total offset 10m)
+          ((echomq_deaths_total - echomq_cancelled_total or echomq_deaths_total) unless echomq_deaths_total offset 10m)
             and ignoring (queue) echomq_up offset 10m == 1
-          or increase(echomq_deaths_total[10m])
+          or increase((echomq_deaths_total - echomq_cancelled_total or echomq_deaths_total)[10m:15s])
 
       - record: echomq:completed:increase10m
         expr: |
@@ -93,6 +94,23 @@ groups:
           severity: warning
         annotations:
           summary: Scheduled work in queue {{ $labels.queue }} is {{ $value | humanizeDuration }} overdue.
+
+      - alert: EchoMQScheduleBlocked
+        expr: echomq_blocked_schedule_seconds > 300
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Schedule {{ $labels.schedule }} in queue {{ $labels.queue }} keeps skipping runs behind one job.
+
+      # The gauge is 0 while a retry runs, which must not restart the five minutes.
+      - alert: EchoMQLaneBlocked
+        expr: max_over_time(echomq_blocked_lane_seconds[3m]) > 120
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: In queue {{ $labels.queue }}, jobs in an ordered lane wait behind one that has failed.
 
       - alert: EchoMQJobsDie
         expr: echomq:deaths:increase10m > 0

@@ -226,6 +226,19 @@ def _trade(mq: EchoMQ) -> None:
         time.sleep(random.expovariate(4))
 
 
+@contextmanager
+def live_worker(mq: EchoMQ, queues: list[str]) -> Iterator[None]:
+    worker = Worker(mq, queues=queues, grace=timedelta(0))
+    thread = Thread(target=worker.run, name="shop orders")
+    thread.start()
+    try:
+        yield
+    finally:
+        while thread.is_alive():  # a stop has no effect until the worker has started
+            worker.stop()
+            thread.join(1)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description="Open the dashboard on a made-up shop.")
     parser.add_argument("--outage", action="store_true", help="let all mail fail")
@@ -238,7 +251,7 @@ def main() -> None:
         pages = dashboard_wsgi(
             mq, allow=lambda _: "write", mask=lambda name, value: "****" if name == "card" else value
         )
-        with serving(local_only(pages)) as address:
+        with live_worker(mq, queues=["orders"]), serving(local_only(pages)) as address:
             print(f"The dashboard is at {address} (Ctrl-C stops it and deletes the shop)", flush=True)
             Thread(target=webbrowser.open, args=(address,), daemon=True).start()
             _trade(mq)

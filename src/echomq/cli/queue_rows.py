@@ -114,7 +114,10 @@ def total_row(overviews: Sequence[QueueOverview]) -> list[str]:
 
 
 def troubles(overviews: Sequence[QueueOverview]) -> list[str]:
-    return [f"jobs are failing in {each.queue}: {each.trouble}" for each in overviews if each.trouble]
+    failing = [f"jobs are failing in {each.queue}: {each.trouble}" for each in overviews if each.trouble]
+    return failing + [
+        f"in {each.queue}, {blocked.text}" for each in overviews for blocked in each.blocked_schedules[:3]
+    ]
 
 
 def unreadable(broken: Sequence[tuple[str, str]]) -> list[str]:

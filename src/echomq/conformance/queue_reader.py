@@ -16,6 +16,8 @@ QUEUE_KEYS = (
     *("meta", "limiter", "turn", "metrics:completed", "metrics:failed", "metrics:failing", "metrics:completed:data"),
     *(
         "metrics:failed:data",
+        "metrics:died",
+        "metrics:blocked",
         "repeat",
         "cron",
         "plans",

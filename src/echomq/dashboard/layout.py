@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from echomq.app.inspect.trouble import count_text
+from echomq.app.inspect.queues import QueueInfo
+from echomq.app.inspect.trouble import MANY, count_text
 from echomq.dashboard import shared_reads
 from echomq.dashboard.markup import Html, html, join
 from echomq.dashboard.page_context import Page, Visit
@@ -83,12 +85,17 @@ def _counts(visit: Visit) -> dict[str, Html]:
     counts: dict[str, Html] = {}
     with suppress(EchoMQError, StillReadingError, *AWAY):
         queues = shared_reads.queues(visit)
-        if failed := sum(each.dead + each.failing for each in queues):
-            counts["failures"] = html(
-                ' <small{}>{}<span class="out"> dead or retrying</span></small>',
-                html(' class="alarm"' if any(each.trouble for each in queues) else ""),
-                count_text(failed, at_least=any(each.failing_at_least for each in queues)),
-            )
+        counts["failures"] = _failures_badge(queues)
         if alive := sum(each.alive for each in shared_reads.serving(visit)):
             counts["workers"] = html(' <small>{:,}<span class="out"> alive</span></small>', alive)
     return {} if visit.outdated else counts
+
+
+def _failures_badge(queues: Sequence[QueueInfo]) -> Html:
+    """While many jobs are retrying, repeat the number that the headline gives, instead of adding the dead ones."""
+    count, meaning = sum(queue.failing for queue in queues if queue.failing >= MANY), "retrying"
+    if not count:
+        count, meaning = sum(queue.dead + queue.failing for queue in queues), "dead or retrying"
+    text = count_text(count, at_least=any(queue.failing_at_least for queue in queues))
+    alarm = html(' class="alarm"' if any(queue.trouble for queue in queues) else "")
+    return html(' <small{}>{}<span class="out"> {}</span></small>', alarm, text, meaning) if count else Html()

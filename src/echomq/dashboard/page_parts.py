@@ -21,6 +21,7 @@ T = TypeVar("T")
 ROWS: Final = 50
 
 _PART_OF_A_NAME: Final = re.compile(r"(?<=[._:/])(?=[^\W\d_])")
+_JOB_ID: Final = re.compile(r"(?<=[Jj]ob )(JOB[0-9A-Za-z]{11})\b")
 
 
 def digest(*values: object) -> str:
@@ -55,6 +56,12 @@ def schedule_link(visit: Visit, queue: str, name: str) -> Html:
 
 def job_link(visit: Visit, job: JobInfo) -> Html:
     return link(visit.url("job", queue=job.queue, id=job.id), short(job.name or job.id))
+
+
+def with_job_links(visit: Visit, queue: str, text: str) -> Html:
+    """Link the jobs of a queue that a sentence names."""
+    parts = enumerate(_JOB_ID.split(text))
+    return join(link(visit.url("job", queue=queue, id=part), part) if index % 2 else part for index, part in parts)
 
 
 def number(count: int, url: str = "") -> Html:

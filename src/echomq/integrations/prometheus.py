@@ -36,6 +36,13 @@ _Family: TypeAlias = type[GaugeMetricFamily | CounterMetricFamily]
 
 _BY_QUEUE: Final[tuple[tuple[_Family, str, str, Callable[[QueueOverview], float]], ...]] = (
     (GaugeMetricFamily, "claimable_jobs", "Pending jobs that may start now.", lambda q: q.claimable),
+    (GaugeMetricFamily, "demand_jobs", "Work that needs a worker: active, claimable or due.", lambda q: q.demand),
+    (
+        GaugeMetricFamily,
+        "blocked_lane_seconds",
+        "How long the oldest job behind a retry in an ordered lane has been due.",
+        lambda q: max((q.age_ms(lanes) or 0 for lanes in q.blocked_lanes), default=0) / 1e3,
+    ),
     (
         GaugeMetricFamily,
         "oldest_age_seconds",
@@ -47,6 +54,12 @@ _BY_QUEUE: Final[tuple[tuple[_Family, str, str, Callable[[QueueOverview], float]
     (GaugeMetricFamily, "paused", "1 while the queue is paused.", lambda q: q.seen.paused),
     (CounterMetricFamily, "completed_total", "Jobs that have completed.", lambda q: q.seen.completed),
     (CounterMetricFamily, "deaths_total", "Jobs that have become dead.", lambda q: q.seen.failed),
+    (
+        CounterMetricFamily,
+        "cancelled_total",
+        "Those of the deaths that were cancellations.",
+        lambda q: q.seen.cancelled,
+    ),
 )
 
 
@@ -138,6 +151,16 @@ def _by_queue(queues: Sequence[QueueOverview]) -> Iterator[Metric]:
         for each in queues:
             family.add_metric([each.queue], float(value(each)))
         yield family
+    yield _blocked_schedules(queues)
+
+
+def _blocked_schedules(queues: Sequence[QueueOverview]) -> Metric:
+    meaning = "The age of the job behind which a schedule keeps skipping runs."
+    family = GaugeMetricFamily("echomq_blocked_schedule_seconds", meaning, labels=["queue", "schedule"])
+    for overview in queues:
+        for schedule in overview.blocked_schedules:
+            family.add_metric([overview.queue, schedule.name], schedule.age_ms / 1e3)
+    return family
 
 
 def _by_name(names: Sequence[NameTotals]) -> Iterator[Metric]:

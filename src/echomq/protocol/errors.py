@@ -335,6 +335,11 @@ def failed_children(reason: str | None) -> list[str]:
     return re.findall(_CHILD, found[0]) if found else []
 
 
+def stems_from_cancellation(reason: str | None) -> bool:
+    """Like `is_cancellation`, but also true for a parent that died of a cancelled child, as in `count_death.lua`."""
+    return is_cancellation(_CHILDREN.sub("", reason or "", count=1))
+
+
 def cause_first(reason: str, child_name: str | None = None) -> str:
     """Write a parent's error as that of the job that failed, without the levels in between. Others stay as they are."""
     if not (found := _CHILDREN.match(reason)) or not found[1]:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, cast
 from zlib import crc32
 
-from echomq.app.client import blocking_wait
+from echomq.app.client import blocking_wait, wait_in_job
 from echomq.app.client.client import Client
 from echomq.app.client.no_worker_warning import NoWorkerWarning
 from echomq.app.errors import ResultError, StreamRestartedError
@@ -84,6 +84,7 @@ class StreamReader:
         """In eager mode, and after the timeout, only the result is left to look at."""
         self._is_watched = blocking_wait.is_watched(job.mq, job.timeout_s)
         self._no_worker: NoWorkerWarning | None = None
+        self._caller = wait_in_job.caller_to_warn(job.timeout_s)
         self._began = self._last_news = time.monotonic()
 
     @property
@@ -163,6 +164,8 @@ class StreamReader:
         if self._is_watched and time.monotonic() - self._began > blocking_wait.PATIENCE_S:
             self._is_watched = False  # one look is enough
             yield from blocking_wait.check_served(queue, job.id, job.timeout_s)
+        if self._caller and time.monotonic() - self._last_news > wait_in_job.AFTER_S:
+            wait_in_job.warn(self._caller, job.id)
         if job.timeout_s is None:
             self._no_worker = self._no_worker or NoWorkerWarning(queue)
             yield from self._no_worker.check()

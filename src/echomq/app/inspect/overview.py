@@ -6,7 +6,7 @@ The plans here are read-only and run on blocking and async connectors.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from heapq import nsmallest
 from typing import Final
@@ -17,7 +17,8 @@ from echomq.app.payload.encoding import Envelope, decode, name_in
 from echomq.identity.times import instant
 from echomq.protocol.call import Plan
 from echomq.protocol.composition import together
-from echomq.protocol.views import failing_jobs, lane_view, queue_view
+from echomq.protocol.views import blocked_schedules, failing_jobs, lane_view, queue_view
+from echomq.protocol.views.blocked_schedules import BlockedSchedule
 from echomq.protocol.views.failing_jobs import FailingJobs
 from echomq.protocol.views.job_view import JobView
 from echomq.protocol.views.lane_view import LaneSample, LaneView
@@ -116,6 +117,7 @@ class QueueOverview:
     server_full: bool = False
     """Whether its server is too full to take a job. `overview` leaves that to its caller."""
     trouble: str | None = None
+    blocked_schedules: tuple[BlockedSchedule, ...] = ()
 
     @property
     def pending_in_lanes(self) -> int:
@@ -139,6 +141,23 @@ class QueueOverview:
     def claimable(self) -> int:
         """How many jobs can be claimed now."""
         return min([self.servable, *room(self.seen).values()])
+
+    @property
+    def demand(self) -> int:
+        """How much work needs a worker now. Only workers make due jobs pending, so those count too."""
+        seen = self.seen
+        may_start = min([self.servable + seen.due, *room(seen).values()])
+        return may_start + seen.active + seen.outbox + seen.unfinished_sends
+
+    @property
+    def blocked_lanes(self) -> list[Backlog]:
+        """The ordered lanes in which jobs wait for the retry of the first one."""
+        return [hold for hold in self.in_lanes if hold.why is HoldReason.LANE_RETRY and hold.jobs > hold.lanes]
+
+    @property
+    def behind_retries(self) -> int:
+        """How many jobs wait in those lanes, without the failed ones."""
+        return sum(hold.jobs - hold.lanes for hold in self.blocked_lanes)
 
     @property
     def _open(self) -> Backlog:
@@ -253,5 +272,6 @@ def overview(queue: str, *, seen: QueueView | None = None, sample: int | None = 
         samples = yield from _all_lanes(queue)
     in_lanes = yield from together(_backlog(queue, each) for each in samples)
     failing = yield from failing_jobs.summary(queue, found.failing_entries)
-    trouble = yield from trouble_in(queue, failing, found.dead)
-    return QueueOverview(queue, found, tuple(in_lanes), estimated, failing, trouble=trouble)
+    blocked = (yield blocked_schedules.read(queue)) if found.blocked_entries and not found.paused else ()
+    result = QueueOverview(queue, found, tuple(in_lanes), estimated, failing, blocked_schedules=blocked)
+    return replace(result, trouble=(yield from trouble_in(queue, found, failing, result.behind_retries)))

@@ -92,7 +92,11 @@ class QueueInfo:
     failing_at_least: bool = False
     """Whether more than `failing` jobs may be retrying, because a queue tracks only 200."""
     trouble: str | None = None
-    """How many jobs fail, in words, if ten or more are retrying or have died in the last five minutes. Else None."""
+    """How many jobs fail, in words, if ten or more are retrying, `behind_retries`, or died in the last five minutes."""
+    behind_retries: int = 0
+    """The jobs in ordered lanes that wait for the retry of an earlier job."""
+    blocked_schedules: tuple[str, ...] = ()
+    """For each schedule that keeps skipping runs behind one unfinished job, a sentence with the cause and remedy."""
 
 
 def overviews(
@@ -177,6 +181,8 @@ def explained(each: QueueOverview) -> Plan[QueueInfo]:
         failing=each.failing.jobs,
         failing_at_least=each.failing.at_least,
         trouble=each.trouble,
+        behind_retries=each.behind_retries,
+        blocked_schedules=tuple(schedule.text for schedule in each.blocked_schedules),
         completed=seen.completed,
         failed=seen.failed,
         schedules=seen.schedules,

@@ -1,22 +1,25 @@
 """When failures are more than a queue's usual few. For what keeps its jobs from starting, see `health`.
 
-A queue is in trouble when ten or more of its jobs are retrying, or have died in the last five minutes.
+A queue is in trouble when ten or more of its jobs are retrying, wait behind a retry in an ordered lane, or have died in
+the last five minutes. Cancelled jobs do not count.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 from echomq.protocol.call import Plan
-from echomq.protocol.errors import is_cancellation
-from echomq.protocol.views import job_walk
+from echomq.protocol.errors import ServerError, stems_from_cancellation
+from echomq.protocol.views import failing_jobs, job_walk
 from echomq.protocol.views.failing_jobs import FailingJobs
 from echomq.protocol.views.job_view import Cut
+from echomq.protocol.views.queue_view import QueueView
 
-_MANY: Final = 10
+MANY: Final = 10
 _RECENT_MINUTES: Final = 5
-_BRIEF: Final = Cut(values=20, error=20)
-"""Enough for the time of a death, and to tell a cancelled job, which is dead without having failed."""
+_BRIEF: Final = Cut(values=20, error=4_000)
+"""Enough for the time of a death, and to find its cause at the end of a long chain of jobs."""
 
 
 def count_text(count: int, *, at_least: bool) -> str:
@@ -24,15 +27,30 @@ def count_text(count: int, *, at_least: bool) -> str:
     return f"{count:,}{'+' if at_least and count else ''}"
 
 
-def trouble_in(queue: str, failing: FailingJobs, dead: int) -> Plan[str | None]:
-    """Say how many jobs fail, if the queue is in trouble. Only its newest dead jobs are read."""
-    died = 0
-    if dead and failing.jobs + dead >= _MANY:
-        newest = yield from job_walk.read(queue, "dead", count=_MANY, reverse=True, cut=_BRIEF)
-        deaths = (job for _, job in newest.jobs if not is_cancellation(job.last_error))
-        died = sum(job.now_ms - (job.dead_since_ms or 0) < _RECENT_MINUTES * 60_000 for job in deaths)
-    if failing.jobs + died < _MANY:
+def trouble_in(queue: str, seen: QueueView, failing: FailingJobs, behind_retries: int) -> Plan[str | None]:
+    """Say how many jobs fail, if the queue is in trouble."""
+    died, at_least, others = 0, False, failing.jobs + behind_retries
+    if seen.dead and others + seen.dead >= MANY:
+        died, at_least = yield from _recent_deaths(queue, seen)
+    if others + died < MANY:
         return None
-    retrying = f"{count_text(failing.jobs, at_least=failing.at_least)} retrying"
-    recently = f"{count_text(died, at_least=died == _MANY < dead)} died in the last {_RECENT_MINUTES} minutes"
-    return ", ".join(text for text, count in ((retrying, failing.jobs), (recently, died)) if count)
+    counts = {
+        f"{count_text(failing.jobs, at_least=failing.at_least)} retrying": failing.jobs,
+        f"{behind_retries:,} waiting behind a retry in ordered lanes": behind_retries,
+        f"{count_text(died, at_least=at_least)} died in the last {_RECENT_MINUTES} minutes": died,
+    }
+    return ", ".join(text for text, count in counts.items() if count)
+
+
+def _recent_deaths(queue: str, seen: QueueView) -> Plan[tuple[int, bool]]:
+    """Return how many jobs have just died, and whether there may be more."""
+    since_ms, listed = seen.now_ms - _RECENT_MINUTES * 60_000, 0
+    with suppress(ServerError):  # the list is only a hint
+        listed = min((yield failing_jobs.died_after(queue, since_ms)), seen.dead)
+    if listed >= MANY:
+        return listed, listed == failing_jobs.MOST_DEATHS
+    # Workers before 0.5 list no deaths, so the newest dead jobs are read too.
+    newest = yield from job_walk.read(queue, "dead", count=MANY, reverse=True, cut=_BRIEF)
+    deaths = (job for _, job in newest.jobs if not stems_from_cancellation(job.last_error))
+    died = sum((job.dead_since_ms or 0) > since_ms for job in deaths)
+    return max(listed, died), died == MANY < seen.dead

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import math
+from collections import Counter
+from collections.abc import Sequence
 from typing import Final
 
 from echomq.app.inspect.failures import FailureInfo, key_of
@@ -26,6 +29,25 @@ _COLUMNS: Final = {
 }
 
 
+class _Counts:
+    """Writes the sizes of groups so that they agree with their queues' counts: `+` only where jobs went uncounted."""
+
+    def __init__(self, visit: Visit, only_newest: int | None) -> None:
+        queues, read = shared_reads.queues(visit), only_newest or math.inf
+        self._has_more_dead = {queue.name for queue in queues if queue.dead > read}
+        self._retrying_caps = {q.name: q.failing for q in queues if q.failing_at_least or q.failing > read}
+
+    def has_more_dead(self, group: FailureInfo) -> bool:
+        return group.at_least and group.queue in self._has_more_dead
+
+    def retrying(self, *groups: FailureInfo) -> str:
+        found, caps = Counter[str](), self._retrying_caps
+        for group in groups:
+            found[group.queue] += group.retrying
+        total = sum(min(count, caps.get(queue, count)) for queue, count in found.items())
+        return count_text(total, at_least=any(queue in caps for queue in found))
+
+
 def page(visit: Visit) -> Page:
     chosen = {name: visit.param(name) for name in ("error", "since", "until", "tz")}
     groups, only_newest, growing = shared_reads.failed(visit, chosen_times(visit), chosen["error"] or None)
@@ -44,17 +66,18 @@ def page(visit: Visit) -> Page:
     if not groups:
         nothing = html('<p class="empty">{}</p>', partly or "No failed job was found.")
         return Page("Failures", form + nothing, growing=growing)
+    counts = _Counts(visit, only_newest)
     lead = html(
         '<p class="lead">{} and {} being retried, in {} by name and error.{}</p>',
         counted(sum(each.dead for each in groups), "dead job"),
-        count_text(sum(each.retrying for each in groups), at_least=any(each.at_least for each in groups)),
+        counts.retrying(*groups),
         counted(len(groups), "group"),
         partly,
     )
     shown, pager = page_parts.paged(visit, groups)
     rows = {
         (each.queue, *key_of(each)): [
-            *_cells(visit, each, chosen),
+            *_cells(visit, each, chosen, counts),
             page_parts.relative(visit, each.first_failure),
             page_parts.relative(visit, each.last_failure),
             link(visit.url("job", queue=each.queue, id=each.example), html("<code>{}</code>", each.example)),
@@ -67,30 +90,53 @@ def page(visit: Visit) -> Page:
 
 def brief(visit: Visit, most: int) -> Html:
     """Return the largest groups of the last hour, for the overview."""
-    chosen, (groups, _, growing) = {"since": "1h"}, shared_reads.failed(visit, LAST_HOUR)
+    chosen, (groups, only_newest, growing) = {"since": "1h"}, shared_reads.failed(visit, LAST_HOUR)
+    counts = _Counts(visit, only_newest)
     rows = {
-        (each.queue, *key_of(each)): [*_cells(visit, each, chosen), _run_buttons(visit, each, chosen)]
+        (each.queue, *key_of(each)): [*_cells(visit, each, chosen, counts), _run_buttons(visit, each, chosen)]
         for each in groups[:most]
     }
     columns = {"Job and error": "name", "Dead": "n", "Retrying": "n m", "Actions": "acts"}
     if not rows:
-        return empty("Still reading from the server." if growing else "Nothing has failed in the last hour.")
+        among = f" among the newest {only_newest:,} dead jobs of each queue" if only_newest else ""
+        return empty("Still reading from the server." if growing else f"Nothing has failed in the last hour{among}.")
     return table("Failures", columns, rows, "stack")
 
 
 def trouble_note(visit: Visit, queue: QueueInfo) -> Html:
     """Return the headline for a queue that is in trouble."""
     why = link(visit.url("failures", queue=queue.name), "See why")
+    if queue.behind_retries:
+        why = html("{} {}", why, link(visit.url("lanes", queue=queue.name), "See the lanes"))
     return page_parts.note(f"Jobs are failing in {short(queue.name)}.", f"{queue.trouble}.", why)
+
+
+def blocked_notes(visit: Visit, queues: Sequence[QueueInfo], most: int = 3) -> list[Html]:
+    """Return the headlines for blocked schedules, and for blocked lanes that no `trouble_note` mentions."""
+    notes: list[Html] = []
+    for queue in queues:
+        name = short(queue.name)
+        if queue.behind_retries and not queue.trouble:
+            waiting = f"{counted(queue.behind_retries, 'job waits', 'jobs wait')} behind a retry."
+            lanes = link(visit.url("lanes", queue=queue.name), "See the lanes")
+            notes.append(page_parts.note(f"An ordered lane is blocked in {name}.", waiting, lanes, bad=False))
+        for text in queue.blocked_schedules:
+            cause = page_parts.with_job_links(visit, queue.name, page_parts.sentence(text))
+            notes.append(page_parts.note(f"A schedule is blocked in {name}.", cause, bad=False))
+    if len(notes) > most:
+        more = counted(len(notes) - most, "more schedule or lane is", "more schedules or lanes are")
+        notes[most:] = [page_parts.note(f"{more} blocked.", bad=False)]
+    return notes
 
 
 def retrying_in(visit: Visit, queue: QueueInfo) -> Html:
     """Return how many of a queue's jobs are retrying, as a link to them."""
-    return _red(queue.failing, visit.url("jobs", state="failing", queue=queue.name), at_least=queue.failing_at_least)
+    count = count_text(queue.failing, at_least=queue.failing_at_least)
+    return _red(count, visit.url("jobs", state="failing", queue=queue.name))
 
 
-def _red(count: int, url: str, *, at_least: bool) -> Html:
-    return html('<span class="bad">{}</span>', link(url, count_text(count, at_least=at_least))) if count else number(0)
+def _red(count: str, url: str) -> Html:
+    return number(0) if count == "0" else html('<span class="bad">{}</span>', link(url, count))
 
 
 def _filter(group: FailureInfo, chosen: dict[str, str]) -> dict[str, object]:
@@ -102,26 +148,26 @@ def _retrying(group: FailureInfo, chosen: dict[str, str]) -> dict[str, object]:
     return {"state": "failing", **_filter(group, chosen | {"since": ""})}
 
 
-def _cells(visit: Visit, group: FailureInfo, chosen: dict[str, str]) -> list[Html]:
+def _cells(visit: Visit, group: FailureInfo, chosen: dict[str, str], counts: _Counts) -> list[Html]:
     dead = visit.url("jobs", state="dead", **_filter(group, chosen))
     failing = visit.url("jobs", **_retrying(group, chosen))
     name = link(dead if group.dead else failing, short(group.name))
     queue = page_parts.queue_link(visit, group.queue)
-    count = count_text(group.retrying, at_least=group.at_least)
+    count = counts.retrying(group)
     return [
         html('{} <span class="soft">in {}</span>{}', name, queue, page_parts.below(group.error)),
         html(
             '{}{}<span class="unit"> dead{}</span>',
             number(group.dead),
-            "+" if group.dead and group.at_least else None,
+            "+" if group.dead and counts.has_more_dead(group) else None,
             html(', <span class="bad">{} retrying</span>', count) if group.retrying else None,
         ),
-        _red(group.retrying, failing, at_least=group.at_least),
+        _red(count, failing),
     ]
 
 
 def _run_buttons(visit: Visit, group: FailureInfo, chosen: dict[str, str]) -> Html:
-    subject = f"{counted(group.retrying, 'retrying job')} of {short(group.name)}"
+    subject = f"the retrying jobs of {short(group.name)}"
     now = page_parts.button(visit, "Run now", subject, "ask", "promote", **_retrying(group, chosen))
     return (now if group.retrying else Html()) + _button(visit, "Run again", "retry", group, chosen)
 

@@ -96,7 +96,8 @@ def _verdict(visit: Visit, job: JobInfo) -> Html:
         when = page_parts.relative(visit, job.finished)
         return html('<span class="soft">{}{}:</span> {}', when, tried, _cause(visit, job))
     if why := without_utc(job.why):
-        waits = html('<span class="soft">·</span> {}', page_parts.sentence(cut(why, 600)))
+        reasons = page_parts.with_job_links(visit, job.queue, page_parts.sentence(cut(why, 600)))
+        waits = html('<span class="soft">·</span> {}', reasons)
         failed = html('<br><span class="bad">Attempt {}: {}</span>', job.attempt, _cause(visit, job))
         return waits + failed if state_word(job) == "retrying" else waits
     when = page_parts.relative(visit, job.finished or job.started)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from echomq.app.inspect.error_parts import headline
 from echomq.app.inspect.jobs import JobInfo
 from echomq.app.inspect.lanes import LaneInfo, id_of_lane, lanes
 from echomq.app.inspect.overview import MANY_LANES
@@ -15,8 +16,9 @@ from echomq.dashboard.page_context import Page, Visit
 from echomq.dashboard.page_parts import number, short
 from echomq.identity.text import counted
 from echomq.protocol.call import Plan
-from echomq.protocol.composition import of_readable
-from echomq.protocol.views import lane_view
+from echomq.protocol.composition import of_readable, one, together
+from echomq.protocol.views import job_view, lane_view
+from echomq.protocol.views.job_view import JobView
 
 _HOLDERS: Final = 3
 _COLUMNS: Final = {
@@ -53,9 +55,13 @@ def page(visit: Visit) -> Page:
     holders: dict[tuple[str, str | None], list[JobInfo]] = {}
     for job in shared_reads.active(visit) if active else ():
         holders.setdefault((job.queue, job.lane), []).append(job)
+    awaited = tuple((lane.queue, lane.waits_for) for lane in shown if lane.waits_for)
+    blockers = visit.read(("lane blockers", awaited), lambda: _read_blockers(awaited)) if awaited else {}
     rows = {
-        (each.queue, each.id): _row(visit, each, holders.get((each.queue, each.name or each.id), []), active)
-        for each in shown
+        (lane.queue, lane.id): _row(
+            visit, lane, holders.get((lane.queue, lane.name or lane.id), []), active, blockers.get(lane.waits_for or "")
+        )
+        for lane in shown
     }
     lead = html(
         '<p class="lead">{}, the longest first. Each gets its turn, however much waits in the others.</p>',
@@ -86,7 +92,15 @@ def _read(queues: Sequence[str], large: frozenset[str], wanted: str) -> Plan[tup
     return sorted(found, key=lambda each: (-each.depth, -each.active)), sum(each.active for each in found)
 
 
-def _row(visit: Visit, lane: LaneInfo, holders: Sequence[JobInfo], active: int) -> list[object]:
+def _read_blockers(awaited: Sequence[tuple[str, str]]) -> Plan[dict[str, JobView]]:
+    """Read the jobs that ordered lanes wait for, given by queue and id."""
+    found = yield from together(one(job_view.jobs(queue, [job_id])) for queue, job_id in awaited)
+    return {job.id: job for (job,) in found}
+
+
+def _row(
+    visit: Visit, lane: LaneInfo, holders: Sequence[JobInfo], active: int, blocker: JobView | None
+) -> list[object]:
     name = lane.name or lane.id
     which = {"queue": lane.queue, "lane": lane.id, "name": short(name)}
 
@@ -104,13 +118,18 @@ def _row(visit: Visit, lane: LaneInfo, holders: Sequence[JobInfo], active: int) 
         )
         for job in holders[:_HOLDERS]
     )
+    first = page_parts.button(visit, "Limit", name, "ask", "limit-lane", was=_own(lane.limit, lane.limit_from), **which)
+    if blocker is not None:  # a higher limit would only break the order
+        key = f"{blocker.state.value} {lane.queue} {blocker.id}"
+        first = Html() if blocker.hours else page_parts.button(visit, "Run now", name, "act", "promote", job=key)
     return [
         html(
-            '{} <span class="soft">in {}</span>{}{}{}',
+            '{} <span class="soft">in {}</span>{}{}{}{}',
             page_parts.link(jobs(""), short(name)),
             page_parts.queue_link(visit, lane.queue),
             page_parts.below("; ".join(filter(None, settings))),
             _held(visit, lane),
+            page_parts.below(headline(blocker.last_error) if blocker and blocker.failures else None, "bad"),
             join(held),
         ),
         number(lane.depth, jobs("pending")),
@@ -118,7 +137,7 @@ def _row(visit: Visit, lane: LaneInfo, holders: Sequence[JobInfo], active: int) 
         html('{} <span class="soft">{}</span>', number(lane.active, jobs("active")), limit and f"of {limit}"),
         charts.share(lane.active, active, "the active jobs"),
         lane.weight or 1,
-        page_parts.button(visit, "Limit", name, "ask", "limit-lane", was=_own(lane.limit, lane.limit_from), **which)
+        first
         + page_parts.button(visit, "Rate", name, "ask", "rate-lane", was=_own(lane.rate, lane.rate_from), **which)
         + page_parts.button(visit, "Pause for", name, "ask", "pause_for-lane", **which)
         + page_parts.pause_button(visit, "lane", name, paused=lane.paused, **which),

@@ -99,6 +99,7 @@ def _verdict(visit: Visit, queues: Sequence[QueueInfo]) -> Html:
     notes += (_stuck_note(visit, each) for each in stuck[:_NOTES])
     if len(stuck) > _NOTES:
         notes.append(page_parts.note(f"Jobs are stuck in {counted(len(stuck) - _NOTES, 'more queue')}."))
+    notes += failures.blocked_notes(visit, queues, _NOTES)
     if any(QueueProblem.SERVER_FULL in each.problems for each in queues):
         notes.insert(0, _full_note(visit))
     if not notes and not visit.preview:

@@ -22,11 +22,12 @@ def page(visit: Visit) -> Page:
     if queue.error:
         return Page(short(name), page_parts.note("This queue cannot be read.", cut(queue.error)), place="")
     body = html(
-        '<div class="head"><p class="typed">{}</p><div class="acts">{}</div></div>{}{}{}{}{}',
+        '<div class="head"><p class="typed">{}</p><div class="acts">{}</div></div>{}{}{}{}{}{}',
         _verdict(queue),
         html('<a class="button" href="{}">Its jobs</a>', visit.url("jobs", queue=name))
         + page_parts.pause_button(visit, "queue", name, paused=queue.paused, queue=name),
         failures.trouble_note(visit, queue) if queue.trouble else None,
+        join(failures.blocked_notes(visit, [queue])),
         queue.dead_warning and page_parts.note("Dead jobs pile up.", cut(queue.dead_warning, 400), bad=False),
         _counts(visit, queue),
         run_history.of_queue(visit, name),

@@ -1,4 +1,4 @@
-"""Read which of a queue's jobs have failed and are still being retried (protocol §2)."""
+"""Read which of a queue's jobs have failed and are still being retried, or have just died (protocol §2)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Final
 
 from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.keys import keys
-from echomq.protocol.replies import as_list, text_of
+from echomq.protocol.replies import as_int, as_list, text_of
 from echomq.protocol.scripts import script
 from echomq.protocol.views import job_view
 from echomq.protocol.views.job_view import JobView
@@ -15,6 +15,8 @@ from echomq.protocol.views.queue_view import number
 
 MOST: Final = 200
 """How many failing jobs a queue keeps track of. `record_failing.lua` has the same number."""
+MOST_DEATHS: Final = 10_000
+"""How many recent deaths it keeps track of. `count_death.lua` has the same number."""
 
 _VIEW_FAILING = script("view_failing")
 
@@ -47,3 +49,9 @@ def summary(queue: str, entries: int) -> Plan[FailingJobs]:
         return FailingJobs()
     worst: JobView = (yield job_view.jobs(queue, found[:1]))[0]
     return FailingJobs(len(found), entries >= MOST, worst if worst.failures else None)
+
+
+def died_after(queue: str, at_ms: int) -> Call[int]:
+    """Count the dead jobs that died after a time in the last five minutes, other than by a cancellation."""
+    key = keys(queue).metrics_died
+    return Call("survey deaths", (key,), (f"({at_ms}", "+inf"), as_int, command="ZCOUNT", subject=queue)

@@ -81,6 +81,14 @@ class QueueView:
     awaiting_children: int
     completed_kept: int
     """How many completed jobs can be listed."""
+    cancelled: int
+    """How many of `failed` were cancelled, or died of a cancelled child."""
+    blocked_entries: int
+    """0 if no schedule can be blocked."""
+    due: int
+    """The scheduled jobs and the schedules whose time has come."""
+    unfinished_sends: int
+    """The flows and callbacks that a worker has yet to add."""
 
     @property
     def schedules(self) -> int:
@@ -166,7 +174,7 @@ def _queue_view(reply: Reply) -> QueueView:
     items = as_list(reply)
     numbers = iter([as_int(item) for item in items[:17]])
     heads = iter([score_ms(item) for item in items[19:23]])
-    meta = pairs(items[28:])
+    meta = pairs(items[32:])
     return QueueView(
         now_ms=next(numbers),
         pending=next(numbers),
@@ -196,6 +204,10 @@ def _queue_view(reply: Reply) -> QueueView:
         workers_stuck=bool(as_int(items[25])),
         awaiting_children=as_int(items[26]),
         completed_kept=as_int(items[27]),
+        cancelled=as_int(items[28]),
+        blocked_entries=as_int(items[29]),
+        due=as_int(items[30]),
+        unfinished_sends=as_int(items[31]),
         paused="paused" in meta,
         settings=_settings(meta),
     )

@@ -22,6 +22,7 @@ from echomq.protocol.verbs.cron import CronDue
 from echomq.protocol.verbs.repeat import Due, Firing
 from echomq.runtime.error_text import one_line
 from echomq.runtime.events.observers import Added, Telemetry, hub
+from echomq.runtime.maintenance.blocked_warning import BlockedWarning
 from echomq.runtime.maintenance.calendar_warning import CalendarWarning
 from echomq.runtime.maintenance.prepared_fires import LEAD_MS, PER_CALL, PreparedFires
 from echomq.runtime.maintenance.schedule_review import ScheduleReview
@@ -58,6 +59,8 @@ class ScheduleRunner:
         self._telemetry = watch
         self._store = partial(ScheduleStore, queue, clock)
         self._calendar_warning = CalendarWarning(queue)
+        self._blocked_warning = BlockedWarning(queue)
+        self._has_skipped = False
         self._refused: set[str] = set()
         self.review = ScheduleReview(queue, clock)
         self.prepared = PreparedFires(queue, lambda due: self._call(ScheduleStore(queue), due, due.due_ms))
@@ -85,6 +88,9 @@ class ScheduleRunner:
             if advanced + min(len(self._refused), _MOST_REFUSED) - refused < PER_READ:
                 break
             self._has_fired_many |= moved >= PER_CALL
+        if self._has_skipped:
+            self._has_skipped = False
+            await self._blocked_warning.check(conn)
         return moved
 
     async def _fire_prepared(self, conn: AsyncConnector, now_ms: int) -> int:
@@ -99,6 +105,7 @@ class ScheduleRunner:
         for answer in answers:
             if isinstance(answer, tuple):
                 moved += answer[0]
+                self._has_skipped |= len(answer[1]) < answer[0]
                 self._announce(answer[1])
             elif not isinstance(answer, ServerError):  # a refusal is logged when they are fired one by one
                 raise answer
@@ -129,6 +136,7 @@ class ScheduleRunner:
                     pending.append(due)  # an id was already in use: retry with new ones
                 elif answer.verdict is Firing.FIRED:
                     moved += 1
+                    self._has_skipped |= not answer.ids
                     self._announce(answer.ids)
                 elif answer.verdict is Firing.LOST:
                     moved += 1

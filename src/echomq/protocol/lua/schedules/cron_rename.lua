@@ -25,6 +25,6 @@ if kind == 'cron' then delete_schedule('plans', old) end
 -- If the schedule waits for a job to end, that job's row names the schedule.
 if awaited and read_row(awaited, 'state') then redis.call('HSET', row_of(awaited), 'awaited_by', name) end
 redis.call('RENAME', record, registry .. ':' .. name)
-redis.call('ZREM', registry, old)
+delete_schedule(kind, old)
 if score then redis.call('ZADD', registry, score, name) end
 return 1

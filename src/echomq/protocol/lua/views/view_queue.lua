@@ -7,8 +7,9 @@
 --   flow:rejected; entries of lanes that can hold claimable jobs; workers alive, known; leases that have lapsed;
 --   jobs that the rate has let start and the ms until its window ends; the oldest flat id and the earliest scheduled
 --   id or ''; the first score of active, schedule, repeat, cron or ''; entries of metrics:failing; head_times of pending; 1 if
---   every live worker is stuck; entries of flow:parents; those of completed:ends that have not expired; then field,
---   value ... of meta. Here cron includes plans.
+--   every live worker is stuck; entries of flow:parents; those of completed:ends that have not expired; how many
+--   were cancelled; due entries of metrics:blocked; due jobs and schedules; flows and callbacks that a worker must
+--   finish; then field, value ... of meta. Here cron includes plans.
 -- @include now
 -- @include key_prefix
 -- @include best_effort
@@ -71,5 +72,12 @@ add(times)
 add(all_stuck() and 1 or 0)
 add(best_effort('ZCARD', base .. 'flow:parents') or 0)
 add(best_effort('ZCOUNT', base .. 'completed:ends', now, '+inf') or 0)
+add(tonumber(redis.call('HGET', base .. 'metrics:failed', 'cancelled') or nil) or 0)
+
+local function due_in(name) return best_effort('ZCOUNT', base .. name, '-inf', now) or 0 end
+
+add(due_in('metrics:blocked'))
+add(due_in('schedule') + due_in('repeat') + due_in('cron') + due_in('plans'))
+add(due_in('flow:backup') + (best_effort('LLEN', base .. 'flow:adding') or 0) + (best_effort('LLEN', base .. 'owed') or 0))
 for _, each in ipairs(redis.call('HGETALL', base .. 'meta')) do add(each) end
 return out

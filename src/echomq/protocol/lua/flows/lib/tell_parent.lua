@@ -16,7 +16,9 @@ local function mark_dead(id, reason, has_callback)
   local row = row_of(id)
   redis.call('ZADD', base .. 'dead', 0, id)
   redis.call('HSET', row, 'state', 'dead', 'last_error', reason, 'died_ms', string.format('%.0f', now))
-  best_effort('HINCRBY', base .. 'metrics:failed', 'count', 1)
+  -- Included here so that completions do not create the function.
+  -- @include count_death
+  count_death(id, reason)
   free_dedup_key(id, redis.call('HGET', row, 'dedup'))
   if not has_callback then owe_callback(id, reason) end
   publish_ended({ id })

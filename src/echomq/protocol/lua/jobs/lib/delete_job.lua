@@ -10,6 +10,7 @@ local function delete_job(id, reason)
   if reason then tell_parent_dead(id, reason) end
   local own = read_row(id, 'dedup', 'group', 'state')
   if own and own[3] == 'awaiting_children' then best_effort('ZREM', base .. 'flow:parents', id) end
+  if own and own[3] == 'dead' then best_effort('ZREM', base .. 'metrics:died', id) end
   if own and own[1] == '' then
     -- @include own_id
     release_own_id(id, '0')

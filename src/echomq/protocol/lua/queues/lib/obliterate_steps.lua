@@ -12,7 +12,8 @@ local HINTS = {
   'ring:stale', 'ring:mended', 'lanes:jobs', 'lanes:rules', 'resting', 'turn:lane', 'declared', 'flow:parents',
   'completed', 'completed:ends',
   'wake', 'limiter', 'turn', 'workers', 'workers:info', 'flow:rejected', 'owed', 'metrics:completed',
-  'metrics:failed', 'metrics:completed:data', 'metrics:failed:data', 'metrics:failing',
+  'metrics:failed', 'metrics:completed:data', 'metrics:failed:data', 'metrics:failing', 'metrics:died',
+  'metrics:blocked',
 }
 
 local function delete_unless_type(kind, name)

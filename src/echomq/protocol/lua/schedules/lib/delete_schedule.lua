@@ -1,6 +1,9 @@
 -- Delete a name from one registry, and return whether it was there (protocol §9).
 -- @include key_prefix
+-- @include best_effort
 
 local function delete_schedule(kind, name)
-  return redis.call('ZREM', base .. kind, name) + redis.call('DEL', base .. kind .. ':' .. name) > 0
+  local found = redis.call('ZREM', base .. kind, name) + redis.call('DEL', base .. kind .. ':' .. name) > 0
+  if found then best_effort('ZREM', base .. 'metrics:blocked', name) end
+  return found
 end

@@ -7,6 +7,7 @@
 -- @include release_schedule
 -- @include clock_leaps
 -- @include earlier_ids
+-- @include note_blocked
 local now_text, owed_wakes = string.format('%.0f', now), 0
 
 -- Rest until a job ends. Every ending frees a job's deduplication key, so an empty key has that step release the
@@ -36,6 +37,7 @@ local function is_held_in_lane(record, last)
     or best_effort('HGET', base .. 'lanes:rules', record.group .. ':pause') == '1'
 end
 
+-- Returns 1, or the job that holds the deduplication key.
 local function admit(id, payload, record)
   if record.expires_in_ms and (record.waits_for or record.ended_ms) then
     -- It has waited for the run before it, so its expiry counts from the end of that.
@@ -46,10 +48,10 @@ local function admit(id, payload, record)
     -- @include occurrence_options
     occurrence_options(record)
   end
-  if record.group or record.dedup or record.options then return admit_job(id, payload, record) == 1 end
+  if record.group or record.dedup or record.options then return admit_job(id, payload, record) end
   new_job(id, payload, record)
   owed_wakes = owed_wakes + 1
-  return true
+  return 1
 end
 
 -- Its arguments are ARGV[from] to ARGV[to]. Appends to `ids`, and returns the verdict and the next run, if there is
@@ -66,6 +68,7 @@ local function fire_schedule(kind, score, from, to, ids, unsorted)
   end
   local last, last_slot = record.last_id, not record.after_end and tonumber(record.last_slot_ms) or -1
   local most, runs = tonumber(record.max_runs) or math.huge, tonumber(record.runs) or 0
+  local gap_ms = first_id and not record.after_end and next_slot ~= '' and next_slot - ARGV[to - 2] or math.huge
   if record.overlap or record.after_end then check_types('active', 'pending', 'schedule') end
   if record.overlap == 'cancel' and first_id and former(record, last) then
     -- Included here so that other schedules do not create these functions.
@@ -75,24 +78,34 @@ local function fire_schedule(kind, score, from, to, ids, unsorted)
   end
   if kind == 'plans' and (record.after_end or (first_id and record.overlap and record.overlap ~= 'skip')) then
     local running = former(record, last)
-    if running then return wait_for(running, name, record, now - (tonumber(record.last_run_ms) or now)) end
+    if running then
+      note_blocked(kind, name, record, running, gap_ms)
+      return wait_for(running, name, record, now - (tonumber(record.last_run_ms) or now))
+    end
     if record.after_end and record.waits_for then
       release_schedule(name, record.waits_for)
       return 'fired'
     end
   end
-  local earlier, newest = record.earlier_ids, nil
+  local earlier, newest, blocker = record.earlier_ids, nil, nil
   for i = from + 6, to, 4 do
     local id, slot = ARGV[i], tonumber(ARGV[i + 1])
     if slot > last_slot and runs < most and not (record.ran_ahead and ran_ahead(record.ran_ahead, slot)) then
-      local is_held = (record.overlap == 'skip' and former(record, last)) or is_held_in_lane(record, last)
-      if not is_held and admit(id, ARGV[i + 3], record) then
+      local running = record.overlap == 'skip' and former(record, last)
+      local result = not is_held_in_lane(record, last) and (running or admit(id, ARGV[i + 3], record))
+      if result == 1 then
         earlier = earlier_ids(last, earlier)
         runs, last, last_slot, newest, ids[#ids + 1] = runs + 1, id, slot, i, id
       else
-        skipped = skipped + 1
+        skipped, blocker = skipped + 1, result
       end
     end
+  end
+  if newest and record.blocked_by then
+    redis.call('HDEL', target, 'blocked_by')
+    best_effort('ZREM', base .. 'metrics:blocked', name)
+  elseif blocker and not newest then
+    note_blocked(kind, name, record, blocker, gap_ms)
   end
   if runs >= most then next_slot, next_run = '', 'inf' end
   local fields = not newest and { 'slot_ms', next_slot } or {

@@ -1,0 +1,52 @@
+"""Warnings about claimed jobs that run all the same: one that lacks the codec, and a schedule's run that is late."""
+
+from __future__ import annotations
+
+import logging
+from time import monotonic
+from typing import Final
+
+from echomq.identity.minter import wall_clock_ms
+from echomq.identity.times import format_duration
+from echomq.protocol.replies import Claimed
+from echomq.protocol.views.queue_view import minted_ms
+
+log: Final = logging.getLogger("echomq.worker")
+
+LONG_WAIT_MS: Final = 60_000
+_REPEAT_S: Final = 3_600.0
+
+
+class ClaimWarnings:
+    """Limits a worker's warnings by job function."""
+
+    def __init__(self) -> None:
+        self._without_codec: set[str] = set()
+        self._quiet_until: dict[str, float] = {}
+
+    def note_no_codec(self, name: str, claimed: Claimed) -> None:
+        """Warn once. Refusing the job would kill those that wait when a codec is first deployed."""
+        if name not in self._without_codec:
+            self._without_codec.add(name)
+            log.warning(
+                "job %s of %s was sent without a codec, so its arguments are stored as plain JSON: "
+                "give every sender the codec that this worker has",
+                claimed.id,
+                name,
+            )
+
+    def note_scheduled_run(self, name: str, claimed: Claimed, queue: str) -> None:
+        """Warn once an hour if it was pending for long. Runs in lanes, as in a backfill, may wait by design."""
+        if claimed.attempts > 1 or claimed.group is not None or (sent_ms := minted_ms(claimed.id)) is None:
+            return
+        waited_ms = wall_clock_ms() - sent_ms
+        if waited_ms > LONG_WAIT_MS and monotonic() >= self._quiet_until.get(name, 0.0):
+            self._quiet_until[name] = monotonic() + _REPEAT_S
+            log.warning(
+                "queue %s: the scheduled run %s of %s waited %s behind a backlog: "
+                "give the job a higher priority, as in @mq.job(priority=10), or a queue of its own",
+                queue,
+                claimed.id,
+                name,
+                format_duration(waited_ms),
+            )

@@ -1,0 +1,13 @@
+-- Note that the job `id` keeps a schedule from running a slot (protocol §9). Unless the job ends first, the schedule
+-- counts as blocked three gaps between slots from now, and at the latest in an hour. It is only a hint: readers check.
+-- @include now
+-- @include key_prefix
+-- @include best_effort
+
+local function note_blocked(kind, name, record, id, gap_ms)
+  if record.blocked_by ~= id then
+    redis.call('HSET', base .. kind .. ':' .. name, 'blocked_by', id)
+    best_effort('ZREM', base .. 'metrics:blocked', name)
+  end
+  best_effort('ZADD', base .. 'metrics:blocked', 'NX', now + math.min(3 * gap_ms, 3600000), name)
+end

@@ -1,0 +1,55 @@
+"""Read which schedules one unfinished job has kept from running for four slots, or for an hour (protocol §9)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from echomq.identity.text import cut
+from echomq.identity.times import format_duration
+from echomq.protocol.call import Call, Reply
+from echomq.protocol.keys import keys
+from echomq.protocol.replies import as_int, as_list, text_of
+from echomq.protocol.scripts import script
+from echomq.protocol.views.queue_view import minted_ms
+
+_MOST: Final = 200
+_ADVICE: Final = {
+    "active": "is still running: if it hangs, cancel it and give the job a timeout",
+    "pending": "still waits to start: give the job a higher priority, or add workers",
+}
+_OTHER_ADVICE: Final = "is waiting, such as for a retry: look at the job, or cancel it"
+
+_VIEW_BLOCKED = script("view_blocked")
+
+
+@dataclass(frozen=True, slots=True)
+class BlockedSchedule:
+    """A schedule, and the id, state and age of the job in its way."""
+
+    name: str
+    job_id: str
+    state: str
+    age_ms: int
+
+    @property
+    def text(self) -> str:
+        """The cause and the remedy."""
+        return (
+            f"schedule {cut(self.name, 100)!r} keeps skipping runs, because job {self.job_id}, sent "
+            f"{format_duration(self.age_ms)} ago, {_ADVICE.get(self.state, _OTHER_ADVICE)}"
+        )
+
+
+def _decode(reply: Reply) -> tuple[BlockedSchedule, ...]:
+    now, *entries = as_list(reply)
+    now_ms = as_int(now)
+    return tuple(
+        BlockedSchedule(name, job_id, state, max(0, now_ms - (minted_ms(job_id) or now_ms)))
+        for name, job_id, state in (map(text_of, as_list(entry)) for entry in entries)
+    )
+
+
+def read(queue: str) -> Call[tuple[BlockedSchedule, ...]]:
+    """List up to 200 of a queue's blocked schedules."""
+    return Call("survey blocked", (keys(queue).metrics_blocked,), (_MOST,), _decode, _VIEW_BLOCKED, subject=queue)
