@@ -47,6 +47,7 @@ _OF_QUEUE: list[tuple[str, str, bool]] = [
     ("flow:(outbox|rejected|adding)", "list", False),
     ("flow:(held|backup|parents)", "zset", False),
     ("flow:(parts|backup):[0-9a-f]{32}", "hash", False),
+    ("copying", "string", False),
     ("owed", "list", False),
     ("stream:.+", "stream", False),
     ("(lanes|lanes:jobs|lanes:rules|ring:stale)", "hash", False),

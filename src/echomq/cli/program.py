@@ -50,6 +50,7 @@ _GROUPS: Final = {
     "Set up and check": {
         "cron": "cron.cron",
         "server": "server.server",
+        "copy": "copy.copy",
         "audit": "audit.audit",
         "conformance": "conformance.conformance",
         "module": "module.module",

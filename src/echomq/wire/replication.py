@@ -58,6 +58,7 @@ REPLICATED: Final = _REPEATED_BY_WORKERS | {
     *("cancel_job", "remove", "reprocess", "reschedule", "lane_end_wait", "update_data"),
     *("cron_put", "cron_run", "cron_pause", "cron_cancel", "repeat_register", "repeat_upsert", "repeat_cancel"),
     *("cron_rename", "declared_write"),  # each step of a schedule's move relies on the one before, on another node
+    "copy_write",
     "complete_and_claim",  # a worker sends the two apart instead
 }
 """The names of the scripts that wait. Leases and upkeep do not: a new primary redoes what it has missed."""

@@ -1,0 +1,184 @@
+"""Copies queues between two servers and checks the result, in memory that does not grow with the number of jobs.
+
+The source is only read. At the destination, each queue is marked as incomplete until both sides have been compared.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import replace
+from typing import Final, TypeVar
+
+from echomq.app.did_you_mean import nearest
+from echomq.app.inspect.overview import overview
+from echomq.app.inspect.queues import counts
+from echomq.cli.shared import NotNowError
+from echomq.identity.errors import InvalidInputError
+from echomq.identity.text import cut
+from echomq.protocol import queue_index
+from echomq.protocol.call import Call
+from echomq.protocol.cluster_nodes import primaries
+from echomq.protocol.composition import one, together
+from echomq.protocol.keys import QUEUE_PREFIX, keys
+from echomq.protocol.scanning import by_queue, escaped, scan_page
+from echomq.protocol.verbs import copying
+from echomq.protocol.verbs.audit import Breach, audit
+from echomq.protocol.views import queue_view
+from echomq.wire import Connector
+
+T = TypeVar("T")
+
+RESTART_ADVICE: Final = "run the command again with --restart, which first deletes these queues at the destination"
+
+_KEYS_PER_CALL: Final = 200
+_KEYS_IN_MEMORY: Final = 50_000
+"""So many scanned names are grouped by queue at once, so that calls are full even if there are many queues."""
+
+
+class QueueCopy:
+    """A copy of the `named` queues, or of all that have `prefix`. Call `check`, then `run`.
+
+    `progress` is called with the name of a step, how much of it is done, and about how much there is.
+    """
+
+    def __init__(
+        self,
+        source: Connector,
+        destination: Connector,
+        named: Sequence[str],
+        prefix: str,
+        progress: Callable[[str, int, int], None],
+    ) -> None:
+        self._source, self._destination = source, destination
+        self._prefix, self._progress = prefix, progress
+        self._at_source, self._at_destination = self._count_keys(source), self._count_keys(destination)
+        self.queues = sorted(set(named) or self._at_source)
+        self.left_out = sorted(self._at_source.keys() - self.queues)
+        self.keys = sum(self._at_source[queue] for queue in self.queues)
+        self._existing = [queue for queue in self.queues if queue in self._at_destination]
+
+    def check(self, *, restart: bool) -> None:
+        """Raise if the copy must not begin. With `restart`, the destination may have incomplete copies."""
+        if not self._at_source:
+            raise InvalidInputError("the source has no queue, so there is nothing to copy")
+        for queue in self.queues:
+            if queue not in self._at_source:
+                raise InvalidInputError(
+                    f"the source has no queue {queue!r}; nearest: {nearest(queue, self._at_source)}"
+                )
+        _refuse_workers("source", self._source, self._at_source)
+        _refuse_workers("destination", self._destination, self._at_destination)
+        # This also keeps a restart from deleting the source, if both are the same server.
+        if partial := _incomplete(self._source, self.queues):
+            raise NotNowError(
+                f"the source has only an incomplete copy of {_listed(partial)}: copy from the original server, or "
+                f"accept a queue as it is by deleting its marker, as in DEL {keys(partial[0]).copying}"
+            )
+        if taken := set(self._existing).difference(_incomplete(self._destination, self._existing)):
+            raise NotNowError(
+                f"the destination already has {_listed(taken)}, and queues are never merged: use an empty database, "
+                "or delete each queue there with `echomq pause` and `echomq obliterate`"
+            )
+        if self._existing and not restart:
+            raise NotNowError(f"the destination has an incomplete copy of {_listed(self._existing)}: {RESTART_ADVICE}")
+
+    def run(self) -> dict[str, tuple[Breach, ...]]:
+        """Copy, and return what the audit finds in each queue. Raises `NotNowError` if the two sides differ."""
+        source, destination = self._source, self._destination
+        before = self._job_counts()
+        _for_each(destination, copying.mark_incomplete, self.queues)
+        if self._existing:
+            for queue, batch in self._batches(destination, "deleting the incomplete copy"):
+                destination.run(copying.delete(queue, batch))
+        for queue, chunk in self._chunks(source, "copying"):
+            destination.run(copying.write(queue, chunk))
+        destination.run(queue_index.candidates(scan_all=True))  # this lists the new queues in the index
+        findings: dict[str, tuple[Breach, ...]] = {}
+        for queue in self.queues:
+            self._progress("auditing", len(findings), len(self.queues))
+            findings[queue] = destination.run(audit(queue))
+        # The source is read last, so that as little time as possible is left for a change to go unseen.
+        self._compare(destination, source, "comparing the copy with the source")
+        self._compare(source, destination, "comparing the source with the copy")
+        if changed := [queue for queue, now in self._job_counts().items() if now != before[queue]]:
+            raise NotNowError(f"the source has changed during the copy, in {_listed(changed)}: stop all its clients")
+        _for_each(destination, copying.mark_complete, self.queues)
+        return findings
+
+    def _compare(self, read_from: Connector, other: Connector, step: str) -> None:
+        for queue, chunk in self._chunks(read_from, step):
+            if key := other.run(copying.compare(queue, chunk)):
+                raise NotNowError(
+                    f"the source or the destination has changed during the copy, because {cut(key)} differs: "
+                    "stop all senders and workers, and check that neither server evicts keys"
+                )
+
+    def _job_counts(self) -> dict[str, object]:
+        """Read the source's counts, which reveal a send or a worker even after its keys were compared."""
+        found: dict[str, object] = {}
+        for queue in self._source.run(together(overview(name, sample=1) for name in self.queues)):
+            exact = counts(replace(queue, in_lanes=()) if queue.estimated else queue)
+            found[queue.queue] = exact, queue.seen.schedules, queue.seen.workers_alive
+        return found
+
+    def _count_keys(self, server: Connector) -> Counter[str]:
+        """Unlike the index of queues, this writes nothing, and also finds a queue that has only results left."""
+        total = Counter[str]()
+        for found in _scan(server, self._prefix):
+            total.update({queue: len(names) for queue, names in found.items()})
+        return total
+
+    def _batches(self, server: Connector, step: str) -> Iterator[tuple[str, list[bytes]]]:
+        """Yield the keys of the chosen queues, without their markers."""
+        done = 0
+        self._progress(step, done, self.keys)
+        for found in _scan(server, self._prefix):
+            for queue in found.keys() & self.queues:
+                marker = keys(queue).copying.encode()
+                names = [name for name in found[queue] if name != marker]
+                for start in range(0, len(names), _KEYS_PER_CALL):
+                    yield queue, (batch := names[start : start + _KEYS_PER_CALL])
+                    done += len(batch)
+                    self._progress(step, done, self.keys)
+
+    def _chunks(self, server: Connector, step: str) -> Iterator[tuple[str, copying.Chunk]]:
+        for queue, batch in self._batches(server, step):
+            finished, cursor = 0, b"0"
+            while finished < len(batch):
+                chunk = server.run(copying.read(queue, batch[finished:], cursor))
+                finished, cursor = finished + chunk.finished, chunk.cursor
+                yield queue, chunk
+
+
+def _scan(server: Connector, prefix: str) -> Iterator[dict[str, list[bytes]]]:
+    """Yield the keys of all queues with this prefix, some at a time. A key may come twice."""
+    for home in server.run(primaries()):
+        cursor, names = None, list[bytes]()
+        while cursor != b"0":
+            cursor, page = server.run(scan_page("copy scan", cursor, f"{QUEUE_PREFIX}{escaped(prefix)}*", home=home))
+            names += page
+            if cursor == b"0" or len(names) >= _KEYS_IN_MEMORY:
+                yield by_queue(names)
+                names = []
+
+
+def _for_each(server: Connector, call: Callable[[str], Call[T]], queues: Collection[str]) -> dict[str, T]:
+    return dict(zip(queues, server.run(together(one(call(queue)) for queue in queues)), strict=True))
+
+
+def _incomplete(server: Connector, queues: Collection[str]) -> list[str]:
+    return [queue for queue, is_marked in _for_each(server, copying.is_incomplete, queues).items() if is_marked]
+
+
+def _refuse_workers(side: str, server: Connector, queues: Collection[str]) -> None:
+    """The workers of any queue count, because their jobs, flows and callbacks can write to other queues."""
+    if served := [queue for queue, seen in _for_each(server, queue_view.queue, queues).items() if seen.workers_alive]:
+        raise NotNowError(
+            f"the {side} has live workers, in {_listed(served)}: stop them first "
+            f"(one that was killed counts as live for up to {queue_view.LIVE_MS // 1_000} seconds)"
+        )
+
+
+def _listed(queues: Collection[str]) -> str:
+    return f"{'queue' if len(queues) == 1 else 'the queues'} {cut(', '.join(sorted(queues)), 500)}"
