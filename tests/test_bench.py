@@ -91,7 +91,7 @@ def test_the_relay_passes_bytes_on_and_ends_with_its_parent() -> None:
 
 @pytest.mark.extra
 @pytest.mark.deadline(120)
-@pytest.mark.parametrize(("program", "verdicts"), [("batches", 1), ("streams", 4), ("listeners", 2)])
+@pytest.mark.parametrize(("program", "verdicts"), [("batches", 1), ("streams", 4), ("listeners", 2), ("copying", 2)])
 def test_a_program_with_goals_comes_to_its_verdicts(program: str, verdicts: int) -> None:
     """At this scale, and beside other tests, they may be either."""
     require_linux("prctl and /proc")

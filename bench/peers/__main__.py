@@ -22,7 +22,7 @@ LOUD = 0.15
 """Cores that others may use before a figure is worth little."""
 CURVES = ("workers", "size")
 """Programs beside this folder, which measure this tree alone."""
-GOALS = ("batches", "streams", "listeners")
+GOALS = ("batches", "streams", "listeners", "copying")
 """More of them, which run only when they are named, and exit with 1 if they miss a goal."""
 NAMES = (*ROWS, "features", *CURVES, *GOALS)
 

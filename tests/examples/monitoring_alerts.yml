@@ -221,3 +221,42 @@ tests:
           - exp_labels: { severity: warning, queue: many }
             exp_annotations:
               summary: In queue many, 25% of attempts fail.
+
+  - name: cancelled jobs neither cause nor hide the alert for deaths
+    interval: 1m
+    input_series:
+      - { series: 'echomq_up', values: "1x30" }
+      - { series: 'echomq_deaths_total{queue="chat"}', values: "70x15 170+100x14" }
+      - { series: 'echomq_cancelled_total{queue="chat"}', values: "0x15 100+100x14" }
+      - { series: 'echomq_deaths_total{queue="new"}', values: "_x16 3x14" }
+      - { series: 'echomq_cancelled_total{queue="new"}', values: "_x16 3x14" }
+      - { series: 'echomq_deaths_total{queue="mixed"}', values: "0x15 101+100x14" }
+      - { series: 'echomq_cancelled_total{queue="mixed"}', values: "0x15 100+100x14" }
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: EchoMQJobsDie
+        exp_alerts:
+          - exp_labels: { severity: warning, queue: mixed }
+            exp_annotations:
+              summary: Jobs in queue mixed have died in the last 10 minutes.
+
+  - name: a schedule and a lane that stay blocked, beside ones that recover
+    interval: 1m
+    input_series:
+      - { series: 'echomq_blocked_schedule_seconds{queue="q", schedule="hung"}', values: "0+60x20" }
+      - { series: 'echomq_blocked_schedule_seconds{queue="q", schedule="slow"}', values: "30x20" }
+      - { series: 'echomq_blocked_lane_seconds{queue="down"}', values: "0+60x9 0 660+60x9" }
+      - { series: 'echomq_blocked_lane_seconds{queue="once"}', values: "0x8 900 0x10" }
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: EchoMQScheduleBlocked
+        exp_alerts:
+          - exp_labels: { severity: warning, queue: q, schedule: hung }
+            exp_annotations:
+              summary: Schedule hung in queue q keeps skipping runs behind one job.
+      - eval_time: 12m
+        alertname: EchoMQLaneBlocked
+        exp_alerts:
+          - exp_labels: { severity: warning, queue: down }
+            exp_annotations:
+              summary: In queue down, jobs in an ordered lane wait behind one that has failed.

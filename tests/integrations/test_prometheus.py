@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
-from echomq import EchoMQ, InvalidInputError, admin, jobs, mint
+from echomq import EchoMQ, InvalidInputError, admin, jobs, lanes, mint
 from echomq.prometheus import Collector
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import history
@@ -87,7 +87,7 @@ def test_no_counter_falls_when_jobs_are_retried_removed_or_drained(server: Serve
         assert retried.retry()
         assert mq.inspect.jobs(queue, state="dead").remove() == 1
         mq.run(admin.drain(queue))
-        assert len(before) == 7
+        assert len(before) == 8
         assert before.items() <= scrape().items()
 
 
@@ -166,3 +166,23 @@ def test_eager_mode_has_no_server_to_scrape(server: Server) -> None:
 def test_it_takes_an_app_and_does_not_quote_a_url() -> None:
     with pytest.raises(InvalidInputError, match=r"Collector\(EchoMQ\(url\)\), not a str$"):
         Collector("valkey://:secret@localhost")
+
+
+def test_demand_counts_due_work_without_a_worker_and_falls_to_zero(server: Server, queue: str) -> None:
+    with EchoMQ(server.url, default_queue=queue) as mq:
+        work, scrape = mq.job(name="work")(lambda: None), scraper(mq)
+        work.after(hours=1).enqueue()
+        assert scrape()["demand_jobs", queue] == 0
+        work.after(seconds=0.01).enqueue()
+        work.every(hours=1, name="hourly", first_in=0).register()
+        work.options(lane="acme").enqueue()
+        mq.run(lanes.pause_for(queue, lanes.lane_id("acme"), 10))
+        wait_until(lambda: scrape()["demand_jobs", queue] == 3)
+        mq.queue(queue).pause()
+        assert scrape()["demand_jobs", queue] == 0
+        mq.queue(queue).resume()
+        burst(mq)
+        assert scrape()["demand_jobs", queue] == 0
+        work.enqueue()
+        mq.run(jobs.claim(queue))
+        assert scrape()["demand_jobs", queue] == 1

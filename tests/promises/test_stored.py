@@ -20,6 +20,7 @@ from support import embedded
 from support.invariants import check_queue_invariants, queues_on
 from support.known_keys import strays
 from support.raw import RawClient
+from support.subprocesses import cli, python
 
 STORED = sorted(Path(__file__).with_name("stored").glob("*/program.py"))
 
@@ -42,3 +43,19 @@ def test_what_was_stored_is_worked_off(program: Path) -> None:
             assert strays(client) == []
             queues = queues_on(client)
             assert [breach for queue in queues for breach in check_queue_invariants(client, queue)] == []
+
+
+@pytest.mark.slow
+@pytest.mark.deadline(120)
+@pytest.mark.parametrize("destination", ["server", "cluster"])
+def test_what_0_4_stored_is_worked_off_after_a_copy(destination: str, request: pytest.FixtureRequest) -> None:
+    """CI also runs this with Redis 7.0 as the destination, which refuses the embedded Valkey's dumps."""
+    url = request.getfixturevalue(destination).url
+    with embedded.folder() as home:
+        embedded.copy_folder(Path(__file__).with_name("stored") / "3d8a50fa", home)
+        copied = cli("copy", "--from-home", str(home), "--to", url)
+        assert copied.returncode == 0, copied.stderr
+        before, after = (home / "program.py").read_text().split("EchoMQ(home=HOME")
+        (home / "program.py").write_text(f"{before}EchoMQ({url!r}{after}")
+        run = python("program.py", "read", folder=home, ECHOMQ_HOME=str(home))
+        assert run.returncode == 0, run.stderr

@@ -20,6 +20,7 @@ NAMES = sorted(SCRIPTS)
 FIRST_LINE = re.compile(r"#!lua( flags=[a-z,-]+)?")
 # What adds data is refused when the server is full; nothing else may be.
 GROWS = {
+    "copy_write",
     *("cron_fire", "cron_fire_many", "cron_put", "cron_run", "declared_write"),
     *(
         "admit",
@@ -111,8 +112,8 @@ def test_one_piece_creates_rows() -> None:
 
 def test_one_piece_adds_to_pending_and_to_lanes() -> None:
     """Any other ZADD names a set of another kind, or only changes a score."""
-    named = r"base \.\. ('(active|schedule|dead|plans|resting|flow:parents)'|kind|COPIES),"
-    named += r"|(registry|seen|failing|completed),|[^,]+, 'XX'"
+    named = r"base \.\. ('(active|schedule|dead|plans|resting|flow:parents|metrics:blocked)'|kind|COPIES),"
+    named += r"|(registry|seen|failing|died|completed),|[^,]+, 'XX'"
     first_keys = {name.removesuffix(".lua") for name in files_with(r"'ZADD', KEYS\[1\], (?!'XX')")}
     assert files_with(rf"'ZADD',\s*(?!\s|KEYS\[1\],|{named})") == {"lib/make_pending.lua", "enqueue.lua"}
     for name in first_keys:

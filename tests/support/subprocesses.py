@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -120,6 +121,11 @@ class Process:
 
     def signal(self, number: int) -> None:
         self.process.send_signal(number)
+
+    def signal_again(self, number: int) -> None:
+        """Repeat a signal that the process has logged, late enough not to be a duplicate."""
+        time.sleep(0.55)  # the rule is about time; a busy machine only makes the gap longer
+        self.signal(number)
 
     def workers(self) -> list[int]:
         """Return the worker pids from the supervisor's log."""

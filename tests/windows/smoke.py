@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import shutil
+import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -204,6 +205,7 @@ def test_a_second_ctrl_c_hands_them_back(run: Run, send, command) -> None:
     worker, jobs = holding(run, send, command)
     worker.press_ctrl_c()
     worker.says("have 30 s to")
+    time.sleep(0.55)  # or it would count as a duplicate
     worker.press_ctrl_c()
     assert "again" in worker.wait()
     assert [job.state() for job in jobs] == ["pending"] * 3

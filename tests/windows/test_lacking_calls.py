@@ -107,7 +107,7 @@ def test_two_ctrl_cs_hand_a_job_back(on_tcp: Server, tmp_path: Path) -> None:
         process.signal(signal.SIGINT)
         wait_until(lambda: "no more claims" in process.log)
         assert job.state() == "active"
-        process.signal(signal.SIGINT)
+        process.signal_again(signal.SIGINT)
         assert process.wait() == 0, process.log
         assert job.state() == "pending"
 

@@ -217,6 +217,9 @@ def test_a_server_that_refuses_config_is_not_advised_to_run_it(
     [warning] = warnings(start_server(options=["--rename-command", "CONFIG", ""]), caplog)
     assert "set appendonly yes in your provider's settings" in warning
     assert "CONFIG" not in warning
+    assert "add a replica" in warning
+    assert "getLogger('echomq.durability')" in warning
+    assert caplog.records[-1].name == "echomq.durability"
 
 
 def test_the_advised_rights_are_the_manual_s_and_cannot_empty_the_server(start_server: StartServer) -> None:

@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 
-from echomq import EchoMQ, jobs, mint, workers
+from echomq import EchoMQ, admin, chain, jobs, mint, workers
 from echomq.app.inspect import trouble
+from echomq.prometheus import Collector
+from echomq.protocol.keys import keys
+from echomq.protocol.views import queue_view
+from support.apps import burst
 from support.pages import dead, kill_next, show
 
 
@@ -59,7 +64,53 @@ def test_jobs_that_die_at_once_are_trouble_but_cancelled_ones_are_not(mq):
     assert (info(mq).dead, info(mq).trouble) == (11, None)
     for _ in range(11):
         dead(mq, "OSError: down")
+    assert info(mq).trouble == "11 died in the last 5 minutes"
+    for _ in range(60):
+        later.enqueue().cancel()
+    assert info(mq).trouble == "11 died in the last 5 minutes"
+    first, second = (mq.handle(job.id) for job in list(mq.inspect.jobs(state="dead", error="OSError"))[:2])
+    first.retry()
+    assert info(mq).trouble == "10 died in the last 5 minutes"
+    mq.run(admin.remove(mq.default_queue, second.id))
+    assert info(mq).trouble is None
+
+
+def test_deaths_that_an_older_worker_has_not_listed_are_trouble(mq, queue):
+    for _ in range(11):
+        dead(mq, "OSError: down")
+    mq.connection().execute("DEL", keys(queue).metrics_died)
     assert info(mq).trouble == "10+ died in the last 5 minutes"
+
+
+def test_parents_of_a_cancelled_child_are_no_trouble(mq, queue):
+    step = mq.job(name="step")(lambda: None)
+    chain(*(step.s() for _ in range(12))).enqueue()
+    (first,) = mq.inspect.jobs(state="pending")
+    mq.handle(first.id).cancel()
+    assert (info(mq).dead, info(mq).trouble, mq.run(queue_view.queue(queue)).cancelled) == (12, None, 12)
+
+
+def test_a_blocked_ordered_lane_is_reported_with_its_error_and_can_be_run_now(mq, queue):
+    errors = [OSError("the bank is down")]
+
+    @mq.job(name="book", lane="acme", ordered=True, backoff=[3_600])
+    def book():
+        if errors:
+            raise errors.pop()
+
+    first, second = book.enqueue(), book.enqueue()
+    burst(mq)
+    assert f"An ordered lane is blocked in {queue}. 1 job waits" in show(mq, "").text
+    mq.enqueue_many(book.s() for _ in range(8))
+    assert (info(mq).trouble, info(mq).problems) == ("1 retrying, 9 waiting behind a retry in ordered lanes", ())
+    (gauge,) = (metric for metric in Collector(mq).collect() if metric.name == "echomq_blocked_lane_seconds")
+    assert gauge.samples[0].value > 0
+    assert f">{first.id}</a>" in show(mq, f"job?id={second.id}").source
+    lanes = show(mq, "lanes")
+    assert ("OSError: the bank is down" in lanes.text, ">Limit<" in lanes.source) == (True, False)
+    lanes.press("Run now")
+    burst(mq)
+    assert (info(mq).completed, info(mq).trouble) == (10, None)
 
 
 @pytest.mark.slow
@@ -68,6 +119,10 @@ def test_more_retrying_jobs_than_a_queue_tracks_are_never_a_wrong_number(mq):
     assert (info(mq).failing, info(mq).failing_at_least, info(mq).trouble) == (200, True, "200+ retrying")
     for path in ("", "queue-info"):
         assert show(mq, path).source.count(">200+<") >= 2, "in the menu and in the counts"
+    for _ in range(3):
+        dead(mq, "OSError: down")
+    for path in ("", "failures"):
+        assert set(re.findall(r"\d+ ?\+", show(mq, path).text)) == {"200+"}
     assert "Made 205 jobs due now" in show(mq, "failures").press("Run now").press("Run 205 jobs now").text
 
 

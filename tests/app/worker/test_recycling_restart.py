@@ -38,7 +38,7 @@ def goodbye() -> None:
 
 @pytest.fixture
 def start(tmp_path: Path, server: Server, queue: str) -> Iterator[Start]:
-    with starting(tmp_path, TASKS, server, queue, signal.SIGTERM) as start:
+    with starting(tmp_path, TASKS, server, queue, signal.SIGINT) as start:
         yield start
 
 

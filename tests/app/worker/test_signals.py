@@ -6,6 +6,7 @@ import os
 import signal
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -14,7 +15,7 @@ from echomq import EchoMQ, metrics
 from echomq.protocol.replies import State
 from support.embedded import alive
 from support.servers import Server, wait_until
-from support.subprocesses import NOTING, Start, noted, starting
+from support.subprocesses import NOTING, Process, Start, noted, starting
 
 pytestmark = pytest.mark.chaos
 
@@ -172,3 +173,42 @@ def test_a_change_gives_running_jobs_their_grace_and_the_next_ones_the_new_code(
     assert {app.run(metrics.state(queue, each.id)) for each in (short, long)} == {State.ABSENT}
     assert app.run(metrics.counts(queue)).failed == 0
     process.wait_for_log("tasks.py changed: the workers are started anew")
+
+
+# Duplicates
+
+LONG_WINDOW = "from echomq.app.worker import signals; signals._DUPLICATE_S = 600\n"
+HELD_AT_EXIT = """
+import atexit
+
+@atexit.register
+def at_exit():
+    note("exiting", 0)
+    while not (here / "exit").exists():
+        time.sleep(0.01)
+
+@mq.job(name="hold")
+def hold() -> None:
+    note("begun", 0)
+    while not (here / "go").exists():
+        time.sleep(0.01)
+"""
+
+
+@pytest.mark.parametrize(
+    ("loop", "options"), [("", ()), (ASYNCIO, ()), ("", ("--processes", "2"))], ids=["uvloop", "asyncio", "supervisor"]
+)
+def test_a_duplicate_signal_cuts_off_neither_jobs_nor_atexit_functions(server, mq, queue, tmp_path, loop, options):
+    command = ("-c", loop + LONG_WINDOW + "from echomq.cli.program import run; run()", "worker", "tasks:mq")
+    with closing(Process(tmp_path, TASKS + HELD_AT_EXIT, server, queue, *options, command=command)) as process:
+        job = mq.remote("hold", queue=queue).enqueue()
+        wait_for_notes(tmp_path / "begun")
+        process.signal(signal.SIGTERM)
+        process.wait_for_log("no more")
+        process.signal(signal.SIGTERM)
+        (tmp_path / "go").touch()
+        wait_for_notes(tmp_path / "exiting")
+        process.signal(signal.SIGTERM)
+        (tmp_path / "exit").touch()
+        assert (process.wait(), job.state()) == (0, State.COMPLETED), process.log
+        assert " again" not in process.log

@@ -7,6 +7,7 @@ import signal
 import threading
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import closing
 from datetime import timedelta
 from inspect import signature
 from pathlib import Path
@@ -208,7 +209,7 @@ def test_a_worker_with_too_much_memory_is_replaced_while_it_finishes_its_jobs(
     assert app.run(metrics.state(queue, slow.id)) is State.ACTIVE
     process.signal(signal.SIGTERM)
     wait_until(lambda: not alive(new), what="the end of the successor")
-    process.signal(signal.SIGTERM)
+    process.signal(signal.SIGINT)
     assert process.wait() == 0
     assert app.run(metrics.state(queue, slow.id)) is State.PENDING, "the old worker hears of a stop too"
 
@@ -343,3 +344,14 @@ def test_in_a_program_it_is_stopped_from_any_thread(
         supervisor.stop()
         thread.join()
     assert not alive(pid)
+
+
+@pytest.mark.slow
+def test_a_worker_that_hangs_in_a_startup_hook_is_reported_and_not_killed(server, queue, tmp_path):
+    hook = "@mq.on_startup\nasync def hang():\n    while not (here / 'go').exists(): await asyncio.sleep(0.01)\n"
+    program = "from echomq.app.worker import supervisor as s; s._SLOW_START_S = 0.1; "
+    program += "s.Supervisor('tasks:mq', processes=1, burst=True).run()"
+    with closing(Process(tmp_path, TASKS + hook, server, queue, command=("-c", program))) as process:
+        wait_until(lambda: process.log.count("has not begun to serve") >= 2)
+        (tmp_path / "go").touch()
+        assert process.wait() == 0, process.log

@@ -24,6 +24,7 @@ GHOST = "EMQSTALE job gone"
 """The refusal of a verb that has met a member without a row, which it drops (protocol §5)."""
 
 ELSEWHERE = {
+    "copy_write",
     "node_renew",
     "check_queues",
     "take_wakes",

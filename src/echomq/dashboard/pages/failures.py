@@ -167,7 +167,7 @@ def _cells(visit: Visit, group: FailureInfo, chosen: dict[str, str], counts: _Co
 
 
 def _run_buttons(visit: Visit, group: FailureInfo, chosen: dict[str, str]) -> Html:
-    subject = f"the retrying jobs of {short(group.name)}"
+    subject = f"{counted(group.retrying, 'retrying job')} of {short(group.name)}"
     now = page_parts.button(visit, "Run now", subject, "ask", "promote", **_retrying(group, chosen))
     return (now if group.retrying else Html()) + _button(visit, "Run again", "retry", group, chosen)
 

@@ -52,8 +52,16 @@
   // Times are typed as they are shown: in the reader's zone.
   for (const zone of main.querySelectorAll(".filter [name=tz]")) zone.value ||= Intl.DateTimeFormat().resolvedOptions().timeZone;
   localize(main);
-  // A long flow scrolls sideways, and should open at the job whose page this is.
-  const flow = document.getElementById("flow"), here = flow?.querySelector("[aria-current]");
-  if (here) flow.scrollLeft = here.getBoundingClientRect().right - flow.getBoundingClientRect().right + 24;
+  // A long flow scrolls sideways. Show the job whose page this is when the flow appears, and when its width changes.
+  let shownAtWidth = 0;
+  function showOwnJob() {
+    const flow = document.getElementById("flow"), here = flow?.querySelector("[aria-current] > rect");
+    if (!here || flow.clientWidth === shownAtWidth) return;
+    shownAtWidth = flow.clientWidth;
+    flow.scrollLeft += here.getBoundingClientRect().right - flow.getBoundingClientRect().right + 24;
+  }
+  showOwnJob();
+  addEventListener("resize", showOwnJob);
+  document.addEventListener("refreshed", showOwnJob);
   if ("live" in main.dataset) setTimeout(tick, unfinished ? SOON_MS : EVERY_MS);
 })();

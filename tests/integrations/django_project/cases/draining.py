@@ -2,16 +2,20 @@
 
 import os
 import signal
+import sys
+from types import SimpleNamespace
 from unittest import mock
 
+from asgiref import sync
 from asgiref.sync import sync_to_async
 from django.contrib.auth.models import Group
 from django.db import connection
 from shop import tasks
 
 from cases.base import Committing, InTransaction, refreshed
-from echomq import Depends, EchoMQ, Worker
+from echomq import Depends, EchoMQ, SerializationError, Worker
 from echomq.django import drain, mq
+from echomq.django._step_results import TASK_RESULT
 
 COUNTING = (tasks.count, tasks.acount, tasks.count_apart)
 
@@ -135,3 +139,30 @@ def counts_of_hooks():
     with app.testing(os.environ["SERVER"]):
         app.drain_blocking()
     return counts
+
+
+class Guards(InTransaction):
+    def test_a_stored_path_outside_the_installed_apps_is_not_imported(self):
+        stored = TASK_RESULT.write(tasks.count.enqueue())
+        for path in ("this.s", "os.system"):
+            stored["task"]["path"] = path
+            with self.assertRaisesMessage(SerializationError, "`imports`"):
+                TASK_RESULT.read(stored)
+        assert "this" not in sys.modules
+
+    def test_a_job_runs_without_the_private_name_of_the_caches(self):
+        job = mq.job(name="uncached")(lambda: 7).enqueue()
+        with mock.patch("django.core.cache.caches", SimpleNamespace(settings={"default": {}})):
+            Worker(mq, burst=True).run()
+        assert job.get(0) == 7
+
+    def test_an_async_job_runs_without_the_undocumented_names_of_asgiref(self):
+        async def answer():
+            return 7
+
+        public = {name: getattr(sync, name) for name in ("ThreadSensitiveContext", "sync_to_async")}
+        renamed = SimpleNamespace(SyncToAsync=object, AsyncToSync=object, **public)
+        job = mq.job(name="renamed")(answer).enqueue()
+        with mock.patch.dict(sys.modules, {"asgiref.sync": renamed}):
+            Worker(mq, burst=True).run()
+        assert job.get(0) == 7

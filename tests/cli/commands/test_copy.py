@@ -1,0 +1,129 @@
+"""`echomq copy` makes an exact copy, refuses unsafe ones, and notices changes."""
+
+from __future__ import annotations
+
+import pytest
+
+from echomq import EchoMQ, chain, workers
+from echomq.cli.commands.copy import _Progress
+from echomq.protocol.keys import keys
+from support import embedded
+from support.apps import burst
+from support.servers import wait_until
+
+
+@pytest.fixture
+def other(start_server):
+    return start_server()
+
+
+@pytest.fixture
+def at_step(monkeypatch):
+    """Functions by the name of a step. Each is called once, when the step begins."""
+    actions = {}
+    monkeypatch.setattr(_Progress, "show", lambda _, step, *__: actions.pop(step, lambda: None)())
+    return actions
+
+
+def contents(server):
+    with server.client() as raw:
+
+        def value(key):
+            match raw.execute("TYPE", key):
+                case "hash" | b"hash":
+                    flat = raw.execute("HGETALL", key)
+                    return dict(zip(flat[::2], flat[1::2], strict=True))
+                case "zset" | b"zset":
+                    return raw.execute("ZRANGE", key, 0, -1, "WITHSCORES")
+                case "list" | b"list":
+                    return raw.execute("LRANGE", key, 0, -1)
+                case "set" | b"set":
+                    return set(raw.execute("SMEMBERS", key))
+            return raw.execute("GET", key)
+
+        return {key: (value(key), raw.execute("PEXPIRETIME", key)) for key in raw.execute("KEYS", "emq:*")}
+
+
+def test_large_and_binary_keys_of_every_type_are_copied_with_their_expiries(run_cli, shop, server, other):
+    job, many = shop.put(), [b"\xff\0%d" % n for n in range(2_600)]
+    shop.raw.execute("RPUSH", shop.keys.subkey(job, "logs"), *many)
+    shop.raw.execute("SADD", shop.keys.declared, *many)
+    shop.raw.execute("HSET", shop.keys.job_history("ü"), *many)
+    shop.raw.execute("ZADD", shop.keys.history, "inf", "x", *(w for n, m in enumerate(many) for w in (str(n / 7), m)))
+    shop.raw.execute("SET", shop.keys.subkey(job, "result"), b"\xfe" * 2_000_000, "EX", 900)
+    for key in (shop.keys.history, shop.keys.job_history("ü")):
+        shop.raw.execute("EXPIRE", key, 900)
+    before = contents(server)
+    result = run_cli("copy", "--to", other.url, "--json")
+    assert (result.code, result.json["queues"], "copying" in result.err) == (0, [shop.queue], True)
+    assert contents(other) == before == contents(server)
+    with other.client() as raw:
+        assert (raw.execute("KEYS", "{emq}:node:*"), raw.execute("HEXISTS", "{emq}:queues", shop.queue)) == ([], 1)
+
+
+def test_named_queues_warn_of_flows_and_the_audit_finds_a_missing_child(run_cli, server, other):
+    with EchoMQ(server.url) as mq:
+        chain(*(mq.remote("step", queue=name).s() for name in ("first", "last"))).enqueue()
+    assert run_cli("copy", "lats", "--to", other.url).code == 2
+    result = run_cli("copy", "last", "--to", other.url)
+    assert (result.code, "left out: first" in result.err) == (3, True)
+    assert all(key.startswith(b"emq:{last}") for key in contents(other))
+    assert run_cli("copy", "first", "--to", other.url).code == 0
+
+
+@pytest.mark.parametrize("side", ["source", "destination"])
+def test_a_live_worker_prevents_the_copy(run_cli, shop, server, other, side):
+    shop.put()
+    with EchoMQ((server if side == "source" else other).url) as mq:
+        mq.run(workers.beat("served", "w", "{}"))
+    before, result = contents(other), run_cli("copy", "--to", other.url)
+    assert (result.code, f"the {side} has live workers" in result.err, contents(other)) == (1, True, before)
+
+
+def test_an_existing_queue_is_never_overwritten(run_cli, shop, server):
+    shop.put()
+    before, result = contents(server), run_cli("copy", "--to", server.url, "--restart")
+    assert (result.code, "already has" in result.err, contents(server)) == (1, True, before)
+
+
+@pytest.mark.parametrize("change", ["send", "edit", "delete", "interrupt"])
+def test_a_copy_that_fails_can_be_restarted(run_cli, shop, server, other, at_step, change):
+    def interrupt():
+        raise KeyboardInterrupt
+
+    job = shop.put()
+    shop.raw.execute("RPUSH", logs := shop.keys.subkey(job, "logs"), "line")
+    at_step["auditing"] = {
+        "send": shop.put,
+        "edit": lambda: shop.raw.execute("HSET", shop.keys.job(job), "payload", "{}"),
+        "delete": lambda: shop.raw.execute("DEL", logs),
+        "interrupt": interrupt,
+    }[change]
+    for code in (130 if change == "interrupt" else 1, 1):
+        result = run_cli("copy", "--to", other.url)
+        assert (result.code, "--restart" in result.err) == (code, True)
+    assert "only an incomplete copy" in run_cli("copy", "--url", other.url, "--to", other.url, "--restart").err
+    assert run_cli("copy", "--to", other.url, "--restart").code == 0
+    assert contents(other) == contents(server)
+
+
+def test_a_key_that_expires_meanwhile_is_no_change(run_cli, shop, other, at_step):
+    shop.put()
+    key = keys(shop.queue).limiter
+    at_step["copying"] = lambda: shop.raw.execute("SET", key, 1, "PX", 100)
+    at_step["auditing"] = lambda: wait_until(lambda: not shop.raw.execute("EXISTS", key))
+    assert run_cli("copy", "--to", other.url).code == 0
+
+
+@pytest.mark.slow
+def test_a_backup_of_a_cluster_in_a_folder_is_restored(run_cli, cluster, other):
+    queues = [cluster.queue_on(primary) for primary in cluster.primaries()]
+    with EchoMQ(cluster.url) as mq:
+        sent = [mq.remote("echo", queue=name).enqueue(name) for name in queues]
+    with embedded.folder() as home:
+        assert run_cli("copy", "--url", cluster.url, "--to-home", str(home)).code == 0
+        assert run_cli("copy", "--from-home", str(home), "--to", other.url).code == 0
+    with EchoMQ(other.url, queues=queues) as mq:
+        mq.job(name="echo")(lambda text: text)
+        burst(mq)
+        assert [mq.handle(job.id).get(0) for job in sent] == queues

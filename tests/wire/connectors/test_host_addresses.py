@@ -1,0 +1,66 @@
+"""An async connection tries each of a host's addresses."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from contextlib import ExitStack
+
+import pytest
+import uvloop
+
+from echomq.wire import aconnect
+from echomq.wire.connectors import async_connection, host_addresses
+from support.deployments.certificates import Authority
+from support.requirements import require_linux
+
+
+@pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
+@pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
+def test_a_silent_first_address_is_passed_over_and_then_tried_last(server, tmp_path, monkeypatch, new_loop, tls):
+    require_linux("127.0.0.2, and a full backlog that is silent")
+    monkeypatch.setattr(host_addresses, "_failed", set())
+    context, tried, relays = None, [], []
+    if tls:
+        Authority(tmp_path).found()
+        Authority(tmp_path).sign("server", "DNS:localhost")
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(tmp_path / "server.pem", tmp_path / "server.key")
+    open_tcp, within = async_connection.AsyncConnection._open_tcp, async_connection._within
+    monkeypatch.setattr(
+        async_connection.AsyncConnection, "_open_tcp", lambda self, ip, tls: tried.append(ip) or open_tcp(self, ip, tls)
+    )
+    # Only the silent address gets a short timeout, so that a busy machine cannot fail the test.
+    monkeypatch.setattr(
+        async_connection, "_within", lambda s, work: within(0.05 if tried == ["127.0.0.2"] else s, work)
+    )
+
+    async def two_addresses(_, port, **options):
+        return [info for ip in ("127.0.0.2", "127.0.0.1") for info in socket.getaddrinfo(ip, port, **options)]
+
+    async def forward(reader, writer):
+        while data := await reader.read(1 << 16):
+            writer.write(data)
+        writer.close()
+
+    async def relay(reader, writer):
+        replies, commands = await asyncio.open_unix_connection(server.socket_path)
+        relays.append(asyncio.gather(forward(reader, commands), forward(replies, writer)))
+
+    async def connect_twice():
+        async with await asyncio.start_server(relay, "127.0.0.1", 0, ssl=context) as front:
+            port = front.sockets[0].getsockname()[1]
+            sockets.enter_context(socket.create_server(("127.0.0.2", port), backlog=0))
+            sockets.enter_context(socket.create_connection(("127.0.0.2", port)))
+            asyncio.get_running_loop().getaddrinfo = two_addresses
+            url = f"valkeys://localhost:{port}?ssl_ca_certs={tmp_path}/ca.pem" if tls else f"valkey://localhost:{port}"
+            for _ in range(2):
+                conn = await aconnect(url, lease_node=False)
+                assert await conn.execute("PING") == b"PONG"
+                await conn.close()
+            await asyncio.gather(*relays)
+
+    with ExitStack() as sockets, asyncio.Runner(loop_factory=new_loop) as runner:
+        runner.run(connect_twice())
+    assert tried == ["127.0.0.2", "127.0.0.1", "127.0.0.1"]
