@@ -9,7 +9,7 @@ groups:
         expr: |
           ((echomq_deaths_total - echomq_cancelled_total or echomq_deaths_total) unless echomq_deaths_total offset 10m)
             and ignoring (queue) echomq_up offset 10m == 1
-          or increase((echomq_deaths_total - echomq_cancelled_total or echomq_deaths_total)[10m:15s])
+          or increase((echomq_deaths_total - echomq_cancelled_total or echomq_deaths_total)[10m:])
 
       - record: echomq:completed:increase10m
         expr: |

@@ -20,6 +20,7 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "job": (mint(), "--url", NOWHERE),
     "signal": (mint(), "paid", "1", "--url", NOWHERE),
     "waits": ("q", "--url", NOWHERE),
+    "copy": ("--url", NOWHERE, "--to", NOWHERE),
     "demo": (),
     "cron": ("@daily",),
     "send": (f"{__name__}:APP", "work"),
@@ -125,4 +126,4 @@ def test_help_and_success_are_as_ever(run_cli: Any, shop: Any) -> None:
         ),
         "jobs": 1,
     }
-    assert run_cli("health", shop.queue, "--json").json["queues"]
+    assert run_cli("health", shop.queue, "--json").json["copy", "queues"]

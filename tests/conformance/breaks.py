@@ -120,7 +120,7 @@ BREAKS = [
     Break(
         "overlap looks where the last occurrence is",
         ("cron_fire",),
-        r"not is_held and ",
+        r"running or (?=admit)",
         "",
         {"cron_overlap"},
     ),

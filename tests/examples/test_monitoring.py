@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import re
@@ -18,6 +19,7 @@ import pytest
 from echomq import EchoMQ
 from echomq.app.inspect.health import QueueProblem
 from echomq.prometheus import Collector
+from echomq.runtime import Pump
 from support.apps import burst
 from support.examples import ROOT
 from support.servers import Server, free_port, wait_until
@@ -105,6 +107,11 @@ def scraping(exporter: str, folder: Path) -> Iterator[Callable[..., Any]]:
             prometheus.kill()
 
 
+async def fire_until_blocked(mq: EchoMQ, queue: str) -> None:
+    async with Pump(mq.connection_factory(), queue):
+        await asyncio.to_thread(wait_until, lambda: mq.queue(queue).info().blocked_schedules)
+
+
 def filled_in(query: str) -> str:
     """Put in the variables, as Grafana does when all queues are chosen."""
     return query.replace("$job", "echomq").replace("$queue", ".*").replace("$__rate_interval", "1m")
@@ -115,7 +122,7 @@ def filled_in(query: str) -> str:
 def test_every_query_of_the_dashboard_has_an_answer(server: Server, queue: str, tmp_path: Path) -> None:
     command = ("-m", "echomq.cli", "prometheus", "--port", "0")
     with (
-        EchoMQ(server.url, default_queue=ODD_QUEUE, queues=[queue]) as mq,
+        EchoMQ(server.url, default_queue=ODD_QUEUE, queues=[queue, f"{queue}-blocked"]) as mq,
         closing(Process(tmp_path, "", server, queue, command=command)) as exporter,
     ):
         divide = mq.job(name=ODD_NAME, max_attempts=1)(lambda by: 1 / by)
@@ -129,10 +136,12 @@ def test_every_query_of_the_dashboard_has_an_answer(server: Server, queue: str, 
 
         mq.enqueue_many([divide.options(queue=queue).s(1)] * 3 + [divide.after(hours=1).s(1)])
         work()
+        divide.options(queue=f"{queue}-blocked").every(seconds=0.01, name="often", overlap="skip").register(1)
+        asyncio.run(fire_until_blocked(mq, f"{queue}-blocked"))
         address = exporter.line().split("/")[2]
         promtool("check", "metrics", given=over_http(f"http://{address}", "/metrics").body.decode())
         with scraping(address, tmp_path) as ask:
-            wait_until(lambda: answers("echomq_run_seconds_count"), what="the first scrape")
+            wait_until(lambda: answers("count_over_time(echomq_run_seconds_count[10m:])"), what="the first scrape")
             work()
             wait_until(lambda: answers("echomq_run_seconds_count == 4"), what="a scrape after the second runs")
             found = {title: answers(query) for title, query in QUERIES.items()}
@@ -143,10 +152,10 @@ def test_every_query_of_the_dashboard_has_an_answer(server: Server, queue: str, 
             wait_until(lambda: answers(f'ALERTS{{alertname="EchoMQNoWorker", queue="{queue}"}}'), what="one alert")
             wait_until(lambda: answers('ALERTS{alertname="EchoMQJobsDie", alertstate="firing"}'), what="another")
 
-    assert choices == {"job": {"echomq"}, "queue": {queue, ODD_QUEUE}}
+    assert choices == {"job": {"echomq"}, "queue": {queue, f"{queue}-blocked", ODD_QUEUE}}
     assert [title for title, series in found.items() if not series] == []
     most = {title: max(float(each["value"][1]) for each in series) for title, series in found.items()}
-    right = {"Server": 1, "Pending": 3, "Active": 0, "Scheduled": 1, "Dead": 2, "Paused queues": 0, "Claimable jobs": 3}
+    right = {"Server": 1, "Pending": 4, "Active": 0, "Scheduled": 1, "Dead": 2, "Paused queues": 0, "Claimable jobs": 3}
     assert {title: most[title] for title in right} == right
     for title in ("Oldest claimable job", "Completed jobs", "Failed attempts", "Deaths", "Mean run time"):
         assert most[title] > 0, title

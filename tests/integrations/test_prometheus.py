@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
-from echomq import EchoMQ, InvalidInputError, admin, jobs, lanes, mint
+from echomq import EchoMQ, InvalidInputError, admin, jobs, mint
 from echomq.prometheus import Collector
 from echomq.protocol.keys import keys
 from echomq.protocol.verbs import history
@@ -176,7 +176,7 @@ def test_demand_counts_due_work_without_a_worker_and_falls_to_zero(server: Serve
         work.after(seconds=0.01).enqueue()
         work.every(hours=1, name="hourly", first_in=0).register()
         work.options(lane="acme").enqueue()
-        mq.run(lanes.pause_for(queue, lanes.lane_id("acme"), 10))
+        mq.lane("acme").pause(seconds=0.01)
         wait_until(lambda: scrape()["demand_jobs", queue] == 3)
         mq.queue(queue).pause()
         assert scrape()["demand_jobs", queue] == 0

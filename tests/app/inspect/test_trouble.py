@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from echomq import EchoMQ, admin, chain, jobs, mint, workers
+from echomq import EchoMQ, chain, jobs, mint, workers
 from echomq.app.inspect import trouble
 from echomq.prometheus import Collector
 from echomq.protocol.keys import keys
@@ -71,7 +71,7 @@ def test_jobs_that_die_at_once_are_trouble_but_cancelled_ones_are_not(mq):
     first, second = (mq.handle(job.id) for job in list(mq.inspect.jobs(state="dead", error="OSError"))[:2])
     first.retry()
     assert info(mq).trouble == "10 died in the last 5 minutes"
-    mq.run(admin.remove(mq.default_queue, second.id))
+    second.remove()
     assert info(mq).trouble is None
 
 
@@ -93,7 +93,7 @@ def test_parents_of_a_cancelled_child_are_no_trouble(mq, queue):
 def test_a_blocked_ordered_lane_is_reported_with_its_error_and_can_be_run_now(mq, queue):
     errors = [OSError("the bank is down")]
 
-    @mq.job(name="book", lane="acme", ordered=True, backoff=[3_600])
+    @mq.job(name="book", lane="acme", lane_ordered=True, backoff=[3_600])
     def book():
         if errors:
             raise errors.pop()
@@ -122,7 +122,7 @@ def test_more_retrying_jobs_than_a_queue_tracks_are_never_a_wrong_number(mq):
     for _ in range(3):
         dead(mq, "OSError: down")
     for path in ("", "failures"):
-        assert set(re.findall(r"\d+ ?\+", show(mq, path).text)) == {"200+"}
+        assert set(re.findall(r">(\d+\+)[< ]", show(mq, path).source)) == {"200+"}
     assert "Made 205 jobs due now" in show(mq, "failures").press("Run now").press("Run 205 jobs now").text
 
 

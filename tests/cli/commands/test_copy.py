@@ -117,7 +117,7 @@ def test_a_key_that_expires_meanwhile_is_no_change(run_cli, shop, other, at_step
 
 @pytest.mark.slow
 def test_a_backup_of_a_cluster_in_a_folder_is_restored(run_cli, cluster, other):
-    queues = [cluster.queue_on(primary) for primary in cluster.primaries()]
+    queues = [cluster.queue_on(primary) for primary in cluster.primaries]
     with EchoMQ(cluster.url) as mq:
         sent = [mq.remote("echo", queue=name).enqueue(name) for name in queues]
     with embedded.folder() as home:

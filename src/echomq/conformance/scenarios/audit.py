@@ -25,7 +25,7 @@ _REGISTRY = re.compile(
             "g:[A-Z]{3}[0-9A-Za-z]{11}:pending|lanes:jobs|ring:(stale|mended)",
             "pending|active|schedule|dead|ring|paused|glimit|gactive|gweight|wake|meta|limiter|lanes|turn",
             "metrics:(completed|failed)(:data)?|de:.+|repeat(:.+)?|cron(:.+)?|flow:(outbox|rejected|parents)",
-            "workers(:.+)?|completed(:ends)?",
+            "workers(:.+)?|completed(:ends)?|metrics:(died|blocked)",
         )
     )
 )

@@ -13,9 +13,10 @@ from django.db import connection
 from shop import tasks
 
 from cases.base import Committing, InTransaction, refreshed
-from echomq import Depends, EchoMQ, SerializationError, Worker
+from echomq import Depends, EchoMQ, Worker
 from echomq.django import drain, mq
 from echomq.django._step_results import TASK_RESULT
+from echomq.errors import SerializationError
 
 COUNTING = (tasks.count, tasks.acount, tasks.count_apart)
 
