@@ -59,7 +59,7 @@ def test_a_server_out_of_reach_is_reported_in_json(command: str, run_cli: Any) -
 @pytest.mark.parametrize("command", ARGUMENTS)
 @pytest.mark.parametrize("wrong", [("--no-such-option",), ("a", "b", "c", "d")])
 def test_a_wrong_command_line_is_reported_in_json(command: str, wrong: tuple[str, ...], run_cli: Any) -> None:
-    if command == "health" and wrong[0] == "a":
+    if command in ("health", "copy") and wrong[0] == "a":
         return  # it takes any number of queues
     error_of(run_cli(command, *ARGUMENTS[command], *wrong, "--json"), 2)
 
@@ -126,4 +126,4 @@ def test_help_and_success_are_as_ever(run_cli: Any, shop: Any) -> None:
         ),
         "jobs": 1,
     }
-    assert run_cli("health", shop.queue, "--json").json["copy", "queues"]
+    assert run_cli("health", shop.queue, "--json").json["queues"]

@@ -107,7 +107,7 @@ def trouble_note(visit: Visit, queue: QueueInfo) -> Html:
     """Return the headline for a queue that is in trouble."""
     why = link(visit.url("failures", queue=queue.name), "See why")
     if queue.behind_retries:
-        why = html("{} {}", why, link(visit.url("lanes", queue=queue.name), "See the lanes"))
+        why = html("<span>{} · {}</span>", why, link(visit.url("lanes", queue=queue.name), "See the lanes"))
     return page_parts.note(f"Jobs are failing in {short(queue.name)}.", f"{queue.trouble}.", why)
 
 

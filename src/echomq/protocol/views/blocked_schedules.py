@@ -15,7 +15,7 @@ from echomq.protocol.views.queue_view import minted_ms
 
 _MOST: Final = 200
 _ADVICE: Final = {
-    "active": "is still running: if it hangs, cancel it and give the job a timeout",
+    "active": "is still running: if it hangs, cancel it or restart its worker, and give the job a timeout",
     "pending": "still waits to start: give the job a higher priority, or add workers",
 }
 _OTHER_ADVICE: Final = "is waiting, such as for a retry: look at the job, or cancel it"
