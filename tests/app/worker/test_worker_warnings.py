@@ -7,8 +7,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from echomq import EchoMQ
+from echomq import EchoMQ, current_job
 from echomq.app.client import wait_in_job
+from echomq.app.client.result_waiter import ResultWaiter
 from echomq.app.execution import claim_warnings
 from echomq.prometheus import Collector
 from echomq.protocol.call import Call
@@ -66,6 +67,8 @@ def test_scheduled_runs_behind_a_backlog_get_one_warning(mq, caplog, monkeypatch
 def test_jobs_that_wait_long_for_a_job_get_one_warning_and_their_result(mq, caplog, monkeypatch, way):
     monkeypatch.setattr(wait_in_job, "AFTER_S", 0.02)
     monkeypatch.setattr(wait_in_job, "_warned", set())
+    waits, wait = [], ResultWaiter.wait
+    monkeypatch.setattr(ResultWaiter, "wait", lambda self, *args: waits.append(args) or wait(self, *args))
 
     @mq.job(name="price")
     def price():
@@ -86,6 +89,7 @@ def test_jobs_that_wait_long_for_a_job_get_one_warning_and_their_result(mq, capl
         assert [job.get() for job in sent] == [[7], [7]]
     (warning,) = logged(caplog, "deadlock")
     assert (warning.startswith("invoice has waited"), "gather" in warning) == (True, True)
+    assert all(timeout is None for *_, timeout in waits), "a wait that began again could fail in an outage"
 
 
 def test_jobs_sent_without_the_codec_run_with_one_warning(mq, server, queue, caplog):
@@ -110,3 +114,15 @@ def test_a_completion_is_retried_four_times_after_an_unknown_error(mq, caplog, m
     burst(mq)
     assert (job.state(), runs, refusals) == (state, [1], [])
     assert len(logged(caplog, "cannot be settled")) == (state == "active")
+
+
+@pytest.mark.slow
+def test_a_schedule_behind_a_sleeping_run_is_reported_on_a_cluster_unless_paused(cluster, queue, caplog):
+    with EchoMQ(cluster.url, default_queue=queue) as mq:
+        nap = mq.job(name="nap")(lambda: current_job().sleep("long", hours=1))
+        nap.every(seconds=0.05, name="naps", overlap="skip").register()
+        with live_worker(mq):
+            wait_until(lambda: logged(caplog, "'naps' keeps skipping") and mq.queue(queue).info().scheduled)
+        assert "is waiting" in mq.queue(queue).info().blocked_schedules[0]
+        mq.schedule("naps").pause()
+        assert mq.queue(queue).info().blocked_schedules == ()

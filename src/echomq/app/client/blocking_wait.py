@@ -14,9 +14,9 @@ from contextlib import suppress
 from math import inf
 from typing import Final
 
-from echomq.app.client import wait_in_job
 from echomq.app.client.backend import Connected
 from echomq.app.client.no_worker_warning import NoWorkerWarning
+from echomq.app.client.wait_in_job import warning_if_long
 from echomq.app.errors import ResultTimeoutError
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import DisconnectedError, EchoMQError
@@ -47,7 +47,8 @@ def ending(mq: Connected, queue: str, job_id: str, timeout_s: float | None) -> J
             return status
     if must_poll():
         return _poll(mq, queue, job_id, time_left(timeout_s, began))
-    return mq.backend.connections.loop_thread.run(mq.aending(queue, job_id, time_left(timeout_s, began)))
+    wait = warning_if_long(mq.aending(queue, job_id, time_left(timeout_s, began)), job_id, timeout_s)
+    return mq.backend.connections.loop_thread.run(wait)
 
 
 def time_left(seconds: float | None, began: float) -> float | None:
@@ -88,17 +89,12 @@ def is_watched(mq: Connected, timeout_s: float | None) -> bool:
 
 
 def watched_ending(mq: Connected, queue: str, job_id: str, timeout_s: float | None) -> JobStatus:
-    """Like `ending`, but a long wait checks for a worker in a test, and logs a warning in a job."""
+    """Like `ending`, but in a test, look after a while whether anybody works."""
     if is_watched(mq, timeout_s):
         if (status := ending(mq, queue, job_id, PATIENCE_S)).is_final:
             return status
         mq.run(check_served(queue, job_id, timeout_s))
         timeout_s = timeout_s and timeout_s - PATIENCE_S
-    if mq.backend.eager is None and (caller := wait_in_job.caller_to_warn(timeout_s)):
-        if (status := ending(mq, queue, job_id, wait_in_job.AFTER_S)).is_final:
-            return status
-        wait_in_job.warn(caller, job_id)
-        timeout_s = timeout_s and timeout_s - wait_in_job.AFTER_S
     return ending(mq, queue, job_id, timeout_s)
 
 
@@ -109,12 +105,7 @@ async def awatched_ending(mq: Connected, queue: str, job_id: str, timeout_s: flo
             return status
         await mq.arun(check_served(queue, job_id, timeout_s))
         timeout_s = timeout_s and timeout_s - PATIENCE_S
-    if mq.backend.eager is None and (caller := wait_in_job.caller_to_warn(timeout_s)):
-        if (status := await mq.aending(queue, job_id, wait_in_job.AFTER_S)).is_final:
-            return status
-        wait_in_job.warn(caller, job_id)
-        timeout_s = timeout_s and timeout_s - wait_in_job.AFTER_S
-    return await mq.aending(queue, job_id, timeout_s)
+    return await warning_if_long(mq.aending(queue, job_id, timeout_s), job_id, timeout_s)
 
 
 def check_served(queue: str, job_id: str, timeout_s: float | None) -> Plan[None]:

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import logging
 import sys
-from typing import Final
+from collections.abc import Coroutine
+from typing import Any, Final, TypeVar
 
 from echomq.app.payload.encoding import name_in
+
+T = TypeVar("T")
 
 log: Final = logging.getLogger("echomq.worker")
 
@@ -28,6 +31,22 @@ def caller_to_warn(timeout_s: float | None) -> str | None:
     if isinstance(token, ActiveJob):
         caller = name_in(token.job.payload, len(token.job.payload)) or "a handler"
     return None if caller in _warned else caller
+
+
+def warning_if_long(wait: Coroutine[Any, Any, T], awaited_id: str, timeout_s: float | None) -> Coroutine[Any, Any, T]:
+    """Add the warning to a wait. Call this in the job's context; the result may run on another thread's loop."""
+    if (caller := caller_to_warn(timeout_s)) is None:
+        return wait
+    import asyncio  # here: a blocking sender starts faster without it
+
+    async def timed() -> T:
+        timer = asyncio.get_running_loop().call_later(AFTER_S, warn, caller, awaited_id)
+        try:
+            return await wait
+        finally:
+            timer.cancel()
+
+    return timed()
 
 
 def warn(caller: str, awaited_id: str) -> None:
