@@ -185,9 +185,11 @@ def test_what_is_no_call_is_refused(mq: EchoMQ, server: Server, queue: str, send
     assert mq.run(metrics.counts(queue)).pending == 0
 
 
-@pytest.mark.parametrize("kind", ["plain", "lane", "time"])
+@pytest.mark.parametrize("kind", ["plain", "lane", "time", "key"])
 def test_a_thousand_calls_are_four_script_calls(mq: EchoMQ, send, monkeypatch, kind: str) -> None:
     def shaped(n: int) -> Any:
+        if kind == "key":
+            return send.options(dedup=f"key {n % 900}", lane="acme" if n % 2 else None)
         return {"plain": send, "lane": send.options(lane=f"tenant {n % 7}"), "time": send.after(hours=1 + n)}[kind]
 
     sent_calls: list[Any] = []
@@ -196,6 +198,34 @@ def test_a_thousand_calls_are_four_script_calls(mq: EchoMQ, send, monkeypatch, k
     monkeypatch.setattr(type(connector), "run_many", lambda self, calls: sent_calls.extend(calls) or run_many(calls))
     mq.enqueue_many(shaped(n).s("a", n) for n in range(1_000))
     assert [call.script for call in sent_calls] == [script("enqueue_many" if kind == "plain" else "admit_many")] * 4
+
+
+@pytest.mark.parametrize("awaited", [False, True])
+def test_a_held_key_returns_its_holder_and_is_free_once_that_has_run(
+    mq: EchoMQ, queue: str, send, awaited: bool
+) -> None:
+    def send_all(*keys: str) -> list[Any]:
+        calls = [send.options(dedup=key).s("a") for key in keys]
+        return asyncio.run(mq.aenqueue_many(calls)) if awaited else mq.enqueue_many(calls)
+
+    earlier = send.options(dedup="earlier").enqueue("a")
+    held, new, twice = send_all("earlier", "new", "new")
+    assert [(job.id, job.duplicate) for job in (held, new, twice)] == [
+        (earlier.id, True),
+        (new.id, False),
+        (new.id, True),
+    ]
+    mq.run(jobs.complete_many(queue, [(job.id, 1) for job in mq.run(jobs.claim_many(queue, 9)).jobs]))
+    assert not any(job.duplicate for job in send_all("earlier", "new"))
+
+
+def test_a_key_that_another_function_holds_is_warned_of(
+    mq: EchoMQ, queue: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    names = [f"{queue} {number}" for number in range(2)]
+    mq.enqueue_many(mq.remote(name).options(dedup="user:7").s() for name in names)
+    [warning] = [message for message in caplog.messages if "share the" in message]
+    assert warning.startswith(f"jobs {names[0]!r} and {names[1]!r} share the deduplication key 'user:7'")
 
 
 def test_lanes_take_turns_in_the_order_of_their_first_calls(mq: EchoMQ, queue: str, send) -> None:

@@ -13,7 +13,7 @@ from echomq.protocol.call import Call
 from echomq.protocol.errors import ServerError
 from echomq.protocol.replies import Admission
 from echomq.protocol.validation import MAX_MS
-from echomq.protocol.verbs import admission, lanes
+from echomq.protocol.verbs import admin, admission, jobs, lanes
 from support.call_runner import Scene
 from support.job_scenes import HOUR
 
@@ -81,3 +81,53 @@ def test_a_refused_job_leaves_nothing_and_stops_no_other(scene: Scene) -> None:
         assert str(answers[at]).startswith(f"admit {ids[at]}: ")
         assert why in str(answers[at])
         assert scene.row(ids[at]) == {}
+
+
+def keys_in_use(scene: Scene, ids: Sequence[str]) -> None:
+    """Give a key to a job in each state that a send treats differently."""
+    running, cancelling, waiting, expired, throttled = ids
+    for job_id, key in ((running, "running"), (cancelling, "cancelling")):
+        scene.run(admission.admit(scene.queue, job_id, b"p", dedup=admission.Dedup(key)))
+    scene.run(jobs.claim_many(scene.queue, 2))
+    scene.run(admin.cancel_job(scene.queue, cancelling))
+    scene.run(admission.admit(scene.queue, waiting, b"p", dedup=admission.Dedup("waiting")))
+    scene.run(admission.admit(scene.queue, expired, b'{"expires_ms":5}', dedup=admission.Dedup("expired")))
+    scene.run(admission.admit(scene.queue, throttled, b"p", dedup=admission.Throttle("throttled", HOUR)))
+    scene.execute("SET", scene.keys.dedup("gone"), "JOB0NgWEfAEJfs")
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_with_deduplication_keys_it_answers_and_stores_what_single_calls_do(scene: Scene, seed: int) -> None:
+    random, holders, ids = Random(seed), scene.minter.mint_many(5), scene.minter.mint_many(40)
+    names = ["running", "cancelling", "waiting", "expired", "throttled", "gone", "free", 'é "\\ 🙂', *"abcdef"]
+    given = [options(random.choice([None, GROUPS[0]]), random.choice([None, None, 5])) for _ in ids]
+    keys = [admission.Dedup(random.choice(names), random.choice([None, HOUR])) for _ in ids]
+    outcomes = []
+    for together in (False, True):
+        scene.execute("FLUSHDB")
+        keys_in_use(scene, holders)
+        if together:
+            packed = [
+                admission.with_key(admission.packed_options(**one), key) for one, key in zip(given, keys, strict=True)
+            ]
+            verdicts = scene.run(admission.admit_many(scene.queue, ids, [b"p"] * len(ids), packed))
+            answers = list(map(admission.accepted, verdicts, ids))
+        else:
+            sends = zip(ids, given, keys, strict=True)
+            answers = [
+                scene.run(admission.admit(scene.queue, job_id, b"p", **one, dedup=key)) for job_id, one, key in sends
+            ]
+        rows = [{name: value for name, value in scene.row(job_id).items() if b"due" not in name} for job_id in ids]
+        held = [(scene.execute("GET", key), scene.execute("PTTL", key) > 0) for key in map(scene.keys.dedup, names)]
+        outcomes.append((answers, rows, held, [scene.places(job_id) for job_id in ids]))
+    assert outcomes[0] == outcomes[1]
+    scene.execute("FLUSHDB")  # the key of the job that is gone
+
+
+def test_a_key_of_the_wrong_type_refuses_only_its_job(scene: Scene) -> None:
+    scene.execute("HSET", scene.keys.dedup("broken"), "not", "a string")
+    ids = scene.minter.mint_many(2)
+    packed = [admission.with_key(b"{}", admission.Dedup(key)) for key in ("broken", "sound")]
+    refused, admitted = scene.run(admission.admit_many(scene.queue, ids, [b"p"] * 2, packed))
+    scene.execute("DEL", scene.keys.dedup("broken"))
+    assert ("WRONGTYPE" in str(refused), admitted, scene.row(ids[0])) == (True, Admission.ADMITTED, {})

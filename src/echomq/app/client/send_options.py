@@ -474,10 +474,20 @@ class SendOptions(Record, frozen=True, dict=True):
         return {**shared, **options_of(dedup=self.key, own_id=self.own_id)} if self.dedup or self.own_id else shared
 
     def packed(self) -> bytes | None:
-        """Return the options as `admit_many` takes them, or None if the job has a key or an id: it needs a call."""
-        if self.dedup or self.id or self.own_id:
+        """Return the options as `admit_many` takes them, or None if the job needs a call of its own.
+
+        It does with an id, a debounce, a throttle, or a key that replaces.
+        """
+        if self.id or self.own_id or self.debounce_or_throttle or (self.dedup and self.dedup.replace):
             return None
-        return _map_and_json(_for_map(self))[1]
+        shared = _map_and_json(_for_map(self))[1]
+        return shared if self.dedup is None else admission.with_key(shared, self.dedup.verb())
+
+    def record_for_tests(self, job_id: str) -> None:
+        """Add a send with a key to `KEYED_SENDS`."""
+        if KEYED_SENDS and self.dedup is not None:
+            for sent in tuple(KEYED_SENDS.values()):
+                sent[job_id] = self
 
     def admit(self, queue: str, job_id: str, payload: bytes) -> Call[Admission] | Call[Admitted]:
         """Return the call that enqueues the job, using the simplest verb that supports these options."""
@@ -488,9 +498,7 @@ class SendOptions(Record, frozen=True, dict=True):
             if when.delay_ms is not None:
                 return jobs.enqueue_in(queue, job_id, payload, delay_ms=when.delay_ms)
             return jobs.enqueue(queue, job_id, payload)
-        if self.dedup is not None:
-            for sent in tuple(KEYED_SENDS.values()):
-                sent[job_id] = self
+        self.record_for_tests(job_id)
         options = self.for_server
         call = admission.admit_with(queue, job_id, payload, options)
         return warning_of_sharer(call, payload, options) if self.dedup or self.own_id else call

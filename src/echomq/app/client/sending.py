@@ -13,7 +13,9 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, TypeAlias, cast
+from typing import Any, Final, TypeAlias, TypeVar, cast
+
+from msgspec.structs import replace
 
 from echomq.app.client.backend import Connected
 from echomq.app.client.concurrent_sends import bulk_ranges
@@ -22,17 +24,20 @@ from echomq.app.client.planned import Planned, Send
 from echomq.app.client.send_options import NO_OPTIONS
 from echomq.app.client.send_order import any_ordered, sections
 from echomq.app.client.sender_events import announce_added, is_observed, observed
+from echomq.app.client.shared_key_warning import warn_of_sharer
 from echomq.app.client.watched_sends import WatchedSend, is_watched
 from echomq.identity.id_format import unix_ms
 from echomq.identity.minter import mint, minter, wall_clock_ms
-from echomq.protocol.call import Call, Plan
+from echomq.protocol.call import Call, Plan, Reply
 from echomq.protocol.composition import together
 from echomq.protocol.errors import DisconnectedError, EchoMQError, ReplicationError, WireError
-from echomq.protocol.replies import Admission
+from echomq.protocol.replies import Admission, as_list
 from echomq.protocol.verbs import jobs
-from echomq.protocol.verbs.admission import Admitted, accepted, admit_many, fresh_ids, name_id
+from echomq.protocol.verbs.admission import Admitted, accepted, admit_many, fresh_ids, name_id, sharer_in
 from echomq.wire.calls import run_plan, run_plan_blocking
 from echomq.wire.replication import REMEMBER_IDS_MS
+
+T = TypeVar("T")
 
 BATCH_SIZE: Final = 2_000
 """Jobs per round trip."""
@@ -193,7 +198,7 @@ class _Tries:
 
 
 class _Batch:
-    """Jobs sent in one round trip, each with a new id. Those without a deduplication key share bulk calls."""
+    """Jobs sent in one round trip, each with a new id. As far as their options allow, they share bulk calls."""
 
     def __init__(self, mq: Connected, sends: list[Send], payloads: list[bytes]) -> None:
         self._sends = sends
@@ -238,7 +243,20 @@ class _Batch:
 
     def _add_admissions(self, queue: str, options: dict[int, bytes]) -> None:
         for part, ids, payloads in self._parts([*options]):
-            self._calls.append((part, admit_many(queue, ids, payloads, [options[at] for at in part])))
+            call = admit_many(queue, ids, payloads, [options[at] for at in part])
+            if keyed := [at for at in part if self._sends[at].options.dedup]:
+                for at in keyed:
+                    self._sends[at].options.record_for_tests(self._ids[at])
+                call = replace(call, decode=partial(self._warn_and_decode, part, call.decode))
+            self._calls.append((part, call))
+
+    def _warn_and_decode(self, part: list[int], decode: Callable[[Reply], T], reply: Reply) -> T:
+        """Decode the reply of `admit_many`, and warn if the server has found another function under a job's key."""
+        answers = decode(reply)
+        for at, item in zip(part, as_list(reply), strict=True):
+            if other := sharer_in(item):
+                warn_of_sharer(self._sends[at].name, other, self._sends[at].options.for_server)
+        return answers
 
     def _parts(self, indexes: list[int]) -> Iterator[tuple[list[int], list[str], list[bytes]]]:
         """Split jobs into bulk calls. Yield the indexes, ids and payloads of each."""

@@ -185,31 +185,47 @@ def packed_options(**options: Any) -> bytes:
     return msgspec.json.encode(options_of(**options))
 
 
+def with_key(packed: bytes, dedup: Dedup) -> bytes:
+    """Add a deduplication key without `replace` to `packed_options`. Nothing is validated."""
+    if dedup.window_ms is not None:
+        packed = msgspec.json.encode(msgspec.json.decode(packed) | {"dedup_ms": str(dedup.window_ms)})
+    return b"%b\n%b" % (packed, dedup.key.encode())
+
+
 def admit_many(
     queue: str, ids: Sequence[str], payloads: Sequence[bytes], options: Sequence[bytes]
-) -> Call[tuple[Admission | ServerError, ...]]:
+) -> Call[tuple[Admission | Admitted | ServerError, ...]]:
     """Enqueue up to 1,000 jobs, each with its `packed_options`. A job's refusal is returned, not raised.
+
+    If another job holds a job's key, its answer is an `Admitted` with the holder's id.
 
     Nothing is validated: it is for ids and payloads that the caller has just built.
     """
     args: list[Arg] = [""] * (3 * len(ids))
     args[::3], args[1::3], args[2::3] = ids, payloads, options
 
-    def decode(reply: Reply) -> tuple[Admission | ServerError, ...]:
+    def decode(reply: Reply) -> tuple[Admission | Admitted | ServerError, ...]:
         items = as_list(reply)
         if len(items) != len(ids):
             raise unexpected(reply, f"{len(ids)} answers")
         return tuple(
-            _VERDICTS[item] if type(item) is int else from_reply(as_text(item), verb="admit", subject=job_id)
+            _VERDICTS[item] if type(item) is int else _rare_answer(item, job_id)
             for item, job_id in zip(items, ids, strict=True)
         )
 
     return Call("admit", (keys_for_adding(queue).job(ids[0]),), tuple(args), decode, _ADMIT_MANY, subject=queue)
 
 
+def _rare_answer(item: Reply, job_id: str) -> Admission | Admitted | ServerError:
+    """Decode the answer of `admit_many` for a job that was refused, or whose key was in use."""
+    if not isinstance(item, list):
+        return from_reply(as_text(item), verb="admit", subject=job_id)
+    return _VERDICTS[item[0]] if isinstance(item[0], int) else Admitted(Admission.DUPLICATE, as_text(item[0]))
+
+
 def sharer_in(reply: Reply) -> str | None:
     """The name of another function whose job held the key or the own id, from the server's reply to `admit`."""
-    if not isinstance(reply, list):
+    if not isinstance(reply, list) or len(reply) < 2:
         return None
     try:
         return msgspec.json.decode(as_bytes(reply[1]), type=str)

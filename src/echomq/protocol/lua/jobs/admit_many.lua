@@ -1,11 +1,12 @@
 #!lua
--- admit many: add up to 1,000 jobs, each as `admit` would, but none with a deduplication key (protocol §5, §6, §12.3).
+-- admit many: add up to 1,000 jobs, each as `admit` would (protocol §5, §6, §12.3).
 -- For jobs without options, see enqueue_many.lua.
 -- KEYS[1] -> the first job's row
 -- ARGV -> id, payload, options, id ...; the options are those of admit.lua, as a JSON object of strings, and for a
---   gathered child the row's `parent`, `parent_policy` and `parent_queue` (protocol §15)
+--   gathered child the row's `parent`, `parent_policy` and `parent_queue` (protocol §15). A deduplication key follows them
+--   after a line break, so that jobs with different keys share their options. Its `dedup_way` is always keep
 -- returns per job, in order: 1 pending, 2 scheduled, 0 if the id has a row or a stored result, or the text of a refusal;
---   ERR arity, EMQKIND, before the first write
+--   for a key that is in use, the reply of admit.lua as an array; ERR arity, EMQKIND, before the first write
 -- @include check_shape
 local wrong = check_list_shape('admit_many', 0, 3)
 if wrong or #ARGV > 3000 then return wrong or arity_error('admit_many') end
@@ -43,10 +44,22 @@ local function new_kind(text)
   return { options = options, fields = row_options(options), lane = lane, due = due and string.format('%.0f', due) }
 end
 
+-- Give a key that is not in use to a job, and return whether it was.
+local function take_free_key(id, key, window)
+  local name = base .. 'de:' .. key
+  if redis.call('EXISTS', name, base .. 'last:' .. key) > 0 then return false end
+  if window then redis.call('SET', name, id, 'PX', window) else redis.call('SET', name, id) end
+  return true
+end
+
+-- The jobs whose key is in use. They are admitted one by one, once the others are in their sets.
+local contested = {}
 local any_taken = any_id_is_taken(1, #ARGV, 3)
 local answers, seen, filled, timed, priorities = {}, {}, {}, {}, {}
 for i = 1, #ARGV, 3 do
-  local id, text, answer = ARGV[i], ARGV[i + 2], 0
+  local id, text, answer, key = ARGV[i], ARGV[i + 2], 0, nil
+  local line_break = not kinds[text] and string.find(text, '\n', 1, true)
+  if line_break then text, key = string.sub(text, 1, line_break - 1), string.sub(text, line_break + 1) end
   if not kinds[text] then
     local sound, kind = pcall(new_kind, text)
     kinds[text] = sound and kind or caught_error(kind)
@@ -54,10 +67,14 @@ for i = 1, #ARGV, 3 do
   local kind = kinds[text]
   if kind.err then
     answer = kind.err
-  elseif not (seen[id] or (any_taken and id_is_taken(id))) then
+  elseif seen[id] or (any_taken and id_is_taken(id)) then
+    answer = 0
+  elseif key and not take_free_key(id, key, kind.options.dedup_ms) then
+    contested[#contested + 1] = { place = #answers + 1, id = id, payload = ARGV[i + 1], key = key, text = text }
+  else
     local lane = kind.lane
     answer, seen[id], lane.count = kind.due and 2 or 1, true, lane.count + 1
-    new_row(id, ARGV[i + 1], kind.due and 'scheduled' or 'pending', kind.fields)
+    new_row(id, ARGV[i + 1], kind.due and 'scheduled' or 'pending', key and { 'dedup', key, unpack(kind.fields) } or kind.fields)
     if apply_rule then lane.rule = kind.options.lane_rule or lane.rule end
     if kind.options.priority then priorities[id] = kind.options.priority end
     if kind.due then
@@ -84,4 +101,20 @@ if #timed > 0 then
   if seen[redis.call('ZRANGE', base .. 'schedule', 0, 0)[1]] then wakes = wakes + 1 end
 end
 wake(wakes)
+if #contested > 0 then
+  -- Included here so that other calls do not create these functions.
+  -- @include admit_job
+  local function admit_contested(job)
+    if id_is_taken(job.id) then return 0 end
+    local options = cjson.decode(job.text)
+    options.dedup = job.key
+    local due = due_of(options)
+    local added, scheduled, sharer = admit_job(job.id, job.payload, options, due)
+    return { added == 1 and scheduled and 2 or added, sharer or nil }
+  end
+  for _, job in ipairs(contested) do
+    local sound, answer = pcall(admit_contested, job)
+    answers[job.place] = sound and answer or caught_error(answer).err
+  end
+end
 return answers
