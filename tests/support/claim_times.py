@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from echomq import current_job
@@ -13,15 +14,14 @@ class ClaimTimes:
 
     def __init__(self) -> None:
         self._times: dict[tuple[str, int], int] = {}
-        make = replies.Claims
 
-        def noting(*fields: Any) -> replies.Claims:
+        def noting(make: type[replies.Claims], *fields: Any) -> replies.Claims:
             claims = make(*fields)
             for job in claims.jobs:
                 self._times[job.id, job.attempts] = claims.now_ms
             return claims
 
-        replies.Claims = noting
+        replies.Claims, replies.RatedClaims = partial(noting, replies.Claims), partial(noting, replies.RatedClaims)
 
     def of_current_job_ms(self) -> int:
         """Call this once in a run."""

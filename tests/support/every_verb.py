@@ -9,7 +9,7 @@ import math
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from echomq.protocol import flow_backups, stored_schedules
+from echomq.protocol import claim_time, flow_backups, stored_schedules
 from echomq.protocol.call import Call
 from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import (
@@ -262,6 +262,9 @@ FLAT: dict[str, Verb] = {
     "admit": lambda s: admission.admit(
         s.queue, s.mint(), b"p", at_ms=5, group=A, lane_text="a", dedup=admission.Dedup("k")
     ),
+    "admit many with keys": lambda s: admission.admit_many(
+        s.queue, s.minter.mint_many(2), [b"p"] * 2, [admission.with_key(b"{}", admission.Dedup("k"))] * 2
+    ),
     "admit many": lambda s: admission.admit_many(
         s.queue,
         s.minter.mint_many(3),
@@ -323,6 +326,9 @@ FLAT: dict[str, Verb] = {
     "release of a cancelled one": lambda s: jobs.release(s.queue, _cancelled(s, _active_lane_job(s)), 1),
     "delay of a lane": lambda s: jobs.delay(s.queue, _active_lane_job(s), 1, at_ms=5),
     "release": lambda s: jobs.release(s.queue, _active_jobs(s)[0], 1),
+    "release with a refund": lambda s: claim_time.for_refunded_release(
+        jobs.release(s.queue, _active_lane_job(s), 1), 5
+    ),
     "release to a lane": lambda s: jobs.release(s.queue, _active_lane_job(s), 1),
     "promote": lambda s: _then((_due(s), _due(s)), lambda: jobs.promote(s.queue)),
     "promote to a lane": lambda s: _then(_due(s, A), lambda: jobs.promote(s.queue)),

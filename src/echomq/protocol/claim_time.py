@@ -24,3 +24,8 @@ def for_retry_in_order(call: Call[RetryReply], claimed_ms: int) -> Call[RetryRep
 def for_forwarded(call: Call[Completion], claimed_ms: int) -> Call[Completion]:
     """Extend a call of `jobs.complete` that has no callback. The job spends no rate."""
     return replace(call, args=(*call.args, "", "", "", claimed_ms))
+
+
+def for_refunded_release(call: Call[RetryReply | None], claimed_ms: int) -> Call[RetryReply | None]:
+    """Extend a call of `jobs.release`. The job spends no rate."""
+    return replace(call, args=(*call.args, claimed_ms))

@@ -134,6 +134,11 @@ class Released(Outcome):
 
 
 @dataclass(frozen=True, slots=True)
+class Refunded(Released):
+    """The job is released before it has started, and spends no rate."""
+
+
+@dataclass(frozen=True, slots=True)
 class Lapsed(Outcome):
     """The job process has died: the lease ends now and counts as a lapse.
 
@@ -148,6 +153,7 @@ class Lapsed(Outcome):
 
 DONE: Final = Done()
 RELEASED: Final = Released()
+REFUNDED: Final = Refunded()
 
 
 def is_last_attempt(earlier_failures: int, max_attempts: int | None) -> bool:

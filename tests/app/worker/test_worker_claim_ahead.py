@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import threading
 from collections import Counter
 from contextvars import ContextVar
 from pathlib import Path
@@ -53,13 +54,13 @@ def ahead(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 class Jam:
     """A backlog whose first hundred jobs end at once. The others wait for `go`."""
 
-    def __init__(self, mq: EchoMQ, count: int = 500) -> None:
+    def __init__(self, mq: EchoMQ, count: int = 500, **options: Any) -> None:
         self.mq, self.count = mq, count
         self.ran: list[int] = []
         self.attempts: set[int] = set()
         self.go = asyncio.Event()
 
-        @mq.job(name="jam")
+        @mq.job(name="jam", **options)
         async def jam(number: int) -> None:
             self.ran.append(number)
             self.attempts.add(current_job().attempt)
@@ -181,20 +182,85 @@ async def test_a_job_does_not_inherit_the_context_of_the_one_whose_slot_it_takes
 LIMITS = {
     "rate": lambda queue: admin.set_rate(queue, 1_000_000, period_ms=1_000),
     "ceiling": lambda queue: admin.set_ceiling(queue, 1_000),
-    "lane limit": lambda queue: lanes.limit(queue, lanes.lane_id("acme"), 1_000),
     "lane rate": lambda queue: set_lane_rate(queue, lanes.lane_id("acme"), "1000/1s"),
 }
 
 
 @pytest.mark.parametrize("limit", LIMITS)
 async def test_nothing_is_claimed_ahead_under_a_limit_that_is_not_reached(
-    mq: EchoMQ, queue: str, working, ahead, limit: str
+    mq: EchoMQ, queue: str, working, ahead, limit: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    jam = Jam(mq, 300)
+    monkeypatch.setattr("echomq.runtime.consumer.consumer.AFTER_LANE_RATE_S", 600)
+    jam = Jam(mq, 300, lane="acme")
     mq.run(LIMITS[limit](queue))
     async with working():
         await jam.finish()
     assert set(ahead) == {0}
+
+
+async def test_jobs_that_are_claimed_ahead_count_towards_the_limit_of_their_lane(
+    mq: EchoMQ, queue: str, working
+) -> None:
+    jam = Jam(mq, lane="acme", lane_limit=100)
+    async with working(queues=[queue]) as worker:
+        await until(lambda: len(jam.ran) == 110 and worker.consumers[0]._slots.unstarted)
+        await worker.consumers[0].beat()
+        assert 10 < jam.active() <= 100
+        await jam.finish()
+    assert jam.ran == list(range(500))
+
+
+async def test_a_limited_lane_does_not_keep_other_jobs_from_being_claimed_ahead(mq: EchoMQ, working) -> None:
+    jam = Jam(mq)
+    mq.lane("acme").limit(1)
+    async with working() as worker:
+        await jam.is_full(worker)
+        await jam.finish()
+
+
+async def test_the_first_job_of_a_lane_with_a_rate_never_waits_for_a_slot_and_spends_the_rate_once(
+    mq: EchoMQ, queue: str, working, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("echomq.runtime.consumer.consumer.AFTER_LANE_RATE_S", 600)
+    rated = mq.job(name="rated", lane="acme", lane_rate="1/1h")(lambda: "ran")
+    jam = Jam(mq)
+    async with working(queues=[queue]) as worker:
+        await jam.is_full(worker)
+        job = rated.enqueue()
+        for running in jam.jobs[105:107]:
+            await running.acancel()  # its slot goes to a waiting job; the second job to be claimed ahead is the lane's
+        await until(lambda: jam.active() == 10)
+        assert (job.state(), mq.run(metrics.row(queue, job.id))["attempts"]) == ("pending", b"1")
+        await jam.finish()
+        assert await job.result() == "ran"
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+async def test_pause_lane_hands_back_the_waiting_jobs_of_that_lane_and_no_others(
+    mq: EchoMQ, queue: str, working, is_async: bool
+) -> None:
+    ran: list[tuple[str, int]] = []
+    may_pause, paused = threading.Event(), threading.Event()
+
+    @mq.job(name="pull", lane_by="shop")
+    async def pull(shop: str, page: int) -> None:
+        ran.append((shop, page))
+        if len(ran) > 100:
+            await until(may_pause.is_set if (shop, page) == ("a", 51) else paused.is_set)
+        if (shop, page) == ("a", 51):
+            job = current_job()
+            await (job.apause_lane(hours=1) if is_async else asyncio.to_thread(job.pause_lane, hours=1))
+            paused.set()
+
+    mq.enqueue_many(pull.s(shop, page) for page in range(200) for shop in "ab")
+    async with working(queues=[queue]) as worker:
+        await until(lambda: worker.consumers and len(ran) == 110 and len(worker.consumers[0]._slots.unstarted) > 50)
+        may_pause.set()
+        await until(lambda: ("b", 199) in ran and not mq.run(metrics.counts(queue)).active)
+        assert {shop for shop, _ in ran[110:]} == {"b"}
+        mq.lane("a").resume()
+        await until(lambda: len(ran) == 400)
+    assert [[page for name, page in ran if name == shop] for shop in "ab"] == [list(range(200))] * 2
 
 
 @pytest.mark.parametrize("options", [{"claim_ahead": False}, {"concurrency": 1}, {"order": "strict"}])
@@ -267,7 +333,7 @@ def test_job_processes_get_it_unless_the_flag_says_no(
 
 
 @pytest.mark.slow
-async def test_ordered_lanes_keep_their_order_and_are_not_claimed_ahead(mq: EchoMQ, working, ahead: list[int]) -> None:
+async def test_ordered_lanes_are_claimed_ahead_and_keep_their_order(mq: EchoMQ, working, ahead: list[int]) -> None:
     ran: dict[int, list[int]] = {account: [] for account in range(200)}
 
     @mq.job(name="book", lane_by="account", lane_ordered=True, backoff=0.01)
@@ -279,5 +345,5 @@ async def test_ordered_lanes_keep_their_order_and_are_not_claimed_ahead(mq: Echo
     await mq.aenqueue_many(book.s(account, entry) for entry in range(3) for account in ran)
     async with working():
         await until(lambda: all(len(each) == 4 for each in ran.values()))
-    assert max(ahead) == 0
+    assert max(ahead) > 0
     assert list(ran.values()) == [[0, 1, 1, 2]] * 200

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from echomq.protocol import claim_time
 from echomq.protocol.many_queues import QueueNeed, check_queues
+from echomq.protocol.replies import RatedClaims
 from echomq.protocol.verbs import admin, admission, jobs, lanes
 from echomq.protocol.views import lane_view
 from support.call_runner import PAST, Scene
@@ -187,3 +189,21 @@ def test_the_audit_clears_the_rule_of_a_lane_whose_last_job_an_older_version_end
     assert found(scene, mend=True) == []
     for key in (scene.keys.lanes_rules, scene.keys.glimit, scene.keys.lanes):
         assert {name.partition(b":")[0] for name in scene.execute("HKEYS", key)} == {B.encode()}
+
+
+def test_a_claim_says_whether_it_has_spent_the_rate_of_a_lane(scene: Scene) -> None:
+    send(scene, "1 0 0", "limited")
+    assert type(scene.run(jobs.claim_many(scene.queue, 9))) is not RatedClaims
+    first, _ = send(scene, ONE_AN_HOUR, "a", "a")
+    claims = scene.run(jobs.claim_many(scene.queue, 9))
+    assert (type(claims), [job.id for job in claims.jobs]) == (RatedClaims, [first])
+    assert type(scene.run(jobs.claim_many(scene.queue, 9))) is not RatedClaims
+
+
+@pytest.mark.parametrize("payload", [b"p", b'{"expires_ms":5}'], ids=["live", "expired"])
+def test_a_refunded_release_returns_only_what_the_job_has_spent(scene: Scene, payload: bytes) -> None:
+    released, _ = send(scene, f"0 5 {HOUR}", "a", "a")
+    scene.execute("HSET", scene.keys.job(released), "payload", payload)
+    claims = scene.run(jobs.claim_many(scene.queue, 2))
+    scene.run(claim_time.for_refunded_release(jobs.release(scene.queue, released, 1), claims.now_ms))
+    assert scene.execute("LLEN", scene.keys.lane_starts(A)) == 1

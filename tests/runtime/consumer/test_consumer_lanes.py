@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from echomq.identity.minter import mint
 from echomq.protocol.replies import Claimed
 from echomq.protocol.verbs import lanes
+from echomq.runtime.consumer.fetcher import Fetcher
 from echomq.wire import aconnect
 from support.consumer_scene import ConsumerScene, until
 
@@ -97,3 +100,17 @@ async def test_nobody_waits_for_more_claims_than_there_are_others_with_work(scen
         fetcher = [place for place, group in enumerate(order) if group == each]
         gaps = [later - sooner for sooner, later in zip([-1, *fetcher], fetcher, strict=False)]
         assert max(gaps) <= 5, (each, fetcher)
+
+
+@pytest.mark.usefixtures("no_timed_commands", "no_early_markers")
+async def test_each_job_of_a_lane_with_a_limit_of_one_costs_one_round_trip(
+    scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    trips: list[object] = []
+    send = Fetcher.send
+    monkeypatch.setattr(Fetcher, "send", lambda *args, **options: trips.append(args) or send(*args, **options))
+    await fill(scene, 40)
+    scene.raw.execute("DEL", scene.key("wake"))
+    async with scene.consuming(concurrency=5, beat_ms=MINUTE) as consumer:
+        await until(lambda: consumer.tally.completed == 40)
+        assert len(trips) == 41

@@ -70,7 +70,7 @@ class LocalCalls:
             except EnvelopeError as error:
                 log.warning("%s is handed back, since it cannot be decoded again: %s", member.run.claimed.id, error)
                 return RELEASED
-        return self._rules.check_again(member.run, member.token)
+        return self._rules.check_again(member.run, member.token, was_called=member.was_called)
 
     def can_interrupt(self, member: Member) -> bool:
         """See `Caller`."""

@@ -57,7 +57,7 @@ class ProcessRuns:
 
     async def _run_singly(self, run: Run, token: CancelToken | None, context: JobContext) -> Outcome:
         async def check() -> Outcome | None:
-            if refusal := self._rules.check_time(run, token):
+            if refusal := self._rules.check_time(run, token) or self._rules.check_lane(run, token):
                 return await _outcome_of(refusal)
             return await check_before_process(run.job, run.queue, token)
 
@@ -82,7 +82,7 @@ class ProcessRuns:
 
     def prepare(self, member: Member) -> Outcome | None:
         """See `Caller`."""
-        return self._rules.check_again(member.run, member.token)
+        return self._rules.check_again(member.run, member.token, was_called=member.was_called)
 
     def can_interrupt(self, _member: Member, /) -> bool:
         """See `Caller`."""

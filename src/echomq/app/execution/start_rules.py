@@ -1,7 +1,7 @@
 """Decides whether a claimed job may start here and now, and what happens to it otherwise.
 
 It may not start if it has expired, is outside its hours, has stalled and must wait for a turn, or needs code that only
-another worker may have.
+another worker may have. Neither may it if a job of this worker has paused its lane since its claim.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from echomq.app.did_you_mean import nearest
 from echomq.app.execution.host import Host
 from echomq.app.execution.job_log import LogEntry
 from echomq.app.execution.job_run import Run
+from echomq.app.jobs.lane_pauses import lane_pauses
 from echomq.app.payload.encoding import Envelope
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import cut
@@ -28,7 +29,7 @@ from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.cancellation import CancelToken
 from echomq.runtime.consumer.lane_order import is_ordered
 from echomq.runtime.consumer.stale_claims import not_begun
-from echomq.runtime.outcomes import RELEASED, Bury, Later, Outcome, OutsideHours
+from echomq.runtime.outcomes import REFUNDED, RELEASED, Bury, Later, Outcome, OutsideHours
 from echomq.scheduling.hours_opening import opening_ms
 from echomq.scheduling.hours_text import hours_words
 
@@ -55,18 +56,29 @@ class StartRules:
             token.run = LogEntry(run.claimed, run.job, run.envelope)  # it is logged, but not counted as a run
         return refusal
 
+    def check_lane(self, run: Run, token: CancelToken | None) -> Outcome | None:
+        """Hand back a job whose claim was sent before a job of this worker paused its lane."""
+        if (lane := run.claimed.group) is None or not isinstance(token, ActiveJob):
+            return None
+        return REFUNDED if lane_pauses.has_pause_since(run.queue, lane, token.asked_at) else None
+
     def check_turn(self, run: Run, token: CancelToken | None) -> Outcome | None:
         """Give a stalled job a turn, or refuse it if none is free."""
         if self._host.isolation is None or not isinstance(token, ActiveJob):
             return None
         return self._host.isolation.postponement(run.queue, token, run.job.name)
 
-    def check_again(self, run: Run, token: CancelToken | None) -> Outcome | None:
-        """Refuse a job whose time or lease has run out while it waited for a batch's call."""
+    def check_again(self, run: Run, token: CancelToken | None, *, was_called: bool) -> Outcome | None:
+        """Refuse a job whose time or lease has run out, or whose lane was paused, while it waited for a batch's call.
+
+        A job that `was_called` has started, so a pause doesn't stop its halves. Its failures would never be counted.
+        """
         if isinstance(token, ActiveJob) and token.lease_ends <= monotonic():
             return not_begun(token)
         if self._host.is_job_process and token is not None and token.check():
             return RELEASED  # the whole batch was cancelled, which the worker settles
+        if not was_called and (handed_back := self.check_lane(run, token)):
+            return handed_back
         refusal = self._check_expiry(run.queue, run.envelope) or self._check_hours(run)
         return refusal if isinstance(refusal, Outcome) else None
 

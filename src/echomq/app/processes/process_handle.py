@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from echomq._system import system
+from echomq.app.jobs.lane_pauses import lane_pauses
 from echomq.app.processes.app_loader import Address
 from echomq.app.processes.process_link import (
     Frames,
@@ -222,8 +223,10 @@ class JobProcess:
 
     async def _frame(self) -> list[Any]:
         """Return the next message. Raises `JobProcessDiedError` if the process is gone."""
-        if (message := await self._inbox.next()) is not None:
-            return message
+        while (message := await self._inbox.next()) is not None:
+            if message[0] != "lane paused":
+                return message
+            lane_pauses.add(*message[1:])
         self.kill()  # it is useless without its link
         raise JobProcessDiedError(f"its process ended with {exit_text(await asyncio.shield(self.exited))}")
 

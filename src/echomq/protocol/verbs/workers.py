@@ -122,10 +122,9 @@ farewell = unregister
 
 
 def limit_checks(queue: str) -> list[Call[bool]]:
-    """Return calls that are all false unless the queue has a ceiling or a rate, or a lane has a limit or a rate."""
+    """Return calls that are all false unless the queue has a ceiling or a rate."""
     k = keys(queue)
     return [
         Call("has ceiling", (k.meta,), ("concurrency",), as_flag, command="HEXISTS", subject=queue),
         Call("has rate", (k.meta,), ("max",), as_flag, command="HEXISTS", subject=queue),
-        Call("has lane limits", (k.glimit,), (), as_flag, command="EXISTS", subject=queue),
     ]

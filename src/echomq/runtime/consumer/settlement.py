@@ -27,7 +27,6 @@ from echomq.runtime.events.observers import Cancelled, Completed, Dead, Delayed,
 from echomq.runtime.events.observers import Retried as RetriedStep
 from echomq.runtime.maintenance.parent_deaths import ParentDeaths, read_fields
 from echomq.runtime.outcomes import (
-    RELEASED,
     Bury,
     Done,
     Forwarded,
@@ -36,6 +35,7 @@ from echomq.runtime.outcomes import (
     NotForwarded,
     Outcome,
     OutsideHours,
+    Refunded,
     Released,
     Retry,
     Waiting,
@@ -95,6 +95,11 @@ class Settlements(Record, frozen=True):
     single: list[ActiveJob]
     notes: int = 0
 
+    @property
+    def may_open_lane(self) -> bool:
+        """Whether a job of a lane is completed. If the lane was at its limit, its next job can then be claimed."""
+        return any(active.job.group and isinstance(active.outcome, Done) for active in self.done + self.single)
+
 
 class Settler:
     """Tracks finished jobs until the server confirms them.
@@ -141,10 +146,10 @@ class Settler:
         self._handed_back_waiting = 0
         self._temporary_error: EchoMQError | None = None
 
-    def hand_back(self, unstarted: list[ActiveJob]) -> None:
+    def hand_back(self, unstarted: list[ActiveJob], outcome: Released) -> None:
         """Release jobs that have not started. They all go with the next round trip, whatever its limit."""
         for active in unstarted:
-            active.outcome = RELEASED
+            active.outcome = outcome
         self.waiting[:0] = unstarted
         self.handed_back += len(unstarted)
         self._handed_back_waiting += len(unstarted)
@@ -267,6 +272,9 @@ class Settler:
         match outcome:
             case Later():
                 return self._delay(job, outcome, active.claimed_ms)
+            case Refunded():
+                release = jobs.release(self._queue, job.id, job.attempts)
+                return claim_time.for_refunded_release(release, active.claimed_ms)
             case Released():
                 return jobs.release(self._queue, job.id, job.attempts)
             case Lapsed():

@@ -70,3 +70,19 @@ def test_what_no_server_can_do_is_refused_before_it_is_sent(scene: Scene) -> Non
         complete_and_claim(scene.queue, [(scene.mint(), 1)], 0)
     with pytest.raises(UnexpectedReplyError, match="completions and a claim"):
         complete_and_claim(scene.queue, [(scene.mint(), 1)]).decode([1])
+
+
+@pytest.mark.parametrize(("lanes_with_jobs", "older", "expected"), [(1, 0, 0), (1, 2, 2), (1, 64, 64), (2, 0, 2)])
+def test_wakes_for_opened_lanes_are_withdrawn_if_the_claim_leaves_nothing(
+    scene: Scene, lanes_with_jobs: int, older: int, expected: int
+) -> None:
+    for group in (A, lanes.lane_id("b"))[:lanes_with_jobs]:
+        scene.run(lanes.limit(scene.queue, group, 1))
+        in_lane(scene, group)
+        in_lane(scene, group)
+    done = [(job.id, 1) for job in scene.run(jobs.claim_many(scene.queue, 9)).jobs]
+    scene.drop_tokens()
+    if older:
+        scene.execute("LPUSH", scene.keys.wake, *["1"] * older)
+    scene.run(complete_and_claim(scene.queue, done, 1))
+    assert scene.tokens() == expected

@@ -17,4 +17,9 @@ if refused then return refused end
 local answers = complete_jobs(ARGV, 3)
 local served, claims = pcall(claim_jobs)
 if not served then claims = caught_error(claims) end
+-- If the claim has left nothing, the wakes for the opened lanes would only cause empty claims. Older wakes stay, since
+-- they may announce a due time.
+if lane_wakes > 0 and redis.call('EXISTS', base .. 'pending', base .. 'ring') == 0 then
+  best_effort('LPOP', base .. 'wake', lane_wakes)
+end
 return { answers, claims.err or claims }

@@ -39,6 +39,7 @@ local function from_lane(group, claimable, share, rate)
       no_flat = false
     elseif rate and not has_expired(taken) then
       rated.count_start(rate)
+      spent_lane_rate = true
     end
     claimable = claimable > 1 and claimable - 1 or lane_claimable(group)
   end

@@ -8,7 +8,7 @@
 -- @include misplaced
 -- @include rare_paths
 local jobs, reply_length, leased = {}, 3, 0
-local taken, touched, lane_error, more_lanes = 0, false, nil, false
+local taken, touched, lane_error, more_lanes, spent_lane_rate = 0, false, nil, false, false
 local stuck, reading_id, reading_lane = {}, nil, nil
 local deadline
 

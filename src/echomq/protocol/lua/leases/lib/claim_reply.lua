@@ -1,6 +1,6 @@
 -- Build a claim's reply (protocol §12.2): {now ms, why, next ms or -1, then per job: id, payload, attempts, failures,
--- stalled, group or ''}. `next` is the earliest scheduled job, schedule, end of a lane's rest or end
--- of a rate window.
+-- stalled, group or '', then 'rated' if a job has spent a lane's rate}. `next` is the earliest scheduled job, schedule,
+-- end of a lane's rest or end of a rate window.
 -- A claim that found nothing deletes `wake`, unless flat jobs are pending after all: a lane claim ignores them, and a
 -- death can release a parent. Jobs are already active by now, so a set of the wrong type is treated as empty.
 -- If it stopped among stale ring entries, `why` is '': the caller should claim again.
@@ -27,5 +27,6 @@ local function claim_reply(why)
     if others == 0 then break end
   end
   jobs[1], jobs[2], jobs[3] = now, why, nearest
+  if spent_lane_rate then jobs[reply_length + 1] = 'rated' end
   return jobs
 end

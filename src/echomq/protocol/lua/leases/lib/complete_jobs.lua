@@ -11,6 +11,9 @@
 -- @include dedup_key_free
 -- @include rare_paths
 
+-- How many wakes were pushed for the lanes that the completions opened.
+local lane_wakes = 0
+
 local function new_lane_batch()
   -- Included here so that jobs without a lane do not create these functions.
   -- @include leave_lanes
@@ -82,7 +85,8 @@ local function complete_batch(args, first, last, answers)
   end
   redis.call('DEL', unpack(to_delete))
   best_effort('HINCRBY', base .. 'metrics:completed', 'count', completed)
-  wake_freed(freed, opened)
+  local wakes = wake_freed(freed, opened)
+  if opened > 0 then lane_wakes = lane_wakes + wakes end
   publish_ended(kept)
 end
 

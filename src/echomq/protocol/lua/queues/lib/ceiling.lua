@@ -29,9 +29,13 @@ local function push_freed_wakes(n, opened)
   if not room then return wake(opened) end
   if room < 1 or n < 1 then return end
   local waiting = waiting_up_to(room)
-  wake(waiting - math.max(math.min(waiting - opened, room - n), 0))
+  return wake(waiting - math.max(math.min(waiting - opened, room - n), 0))
 end
 
 -- Push wakes after n jobs stopped being active and `opened` jobs became claimable, no more than the ceiling allows
 -- (protocol §12.2). The jobs have already moved, so a key of the wrong type only costs the wakes.
-local function wake_freed(n, opened) pcall(push_freed_wakes, n, opened) end
+-- Returns how many were pushed.
+local function wake_freed(n, opened)
+  local is_sound, pushed = pcall(push_freed_wakes, n, opened)
+  return is_sound and pushed or 0
+end

@@ -1,5 +1,6 @@
--- wake pushes n wakes for idle consumers, keeping at most 64 in the list (protocol §12.2). wake_if_first pushes one if
--- the member is now the earliest in its set. Wakes are hints: if the list has the wrong type, nothing fails.
+-- wake pushes n wakes for idle consumers, keeping at most 64 in the list (protocol §12.2), and returns how many it has
+-- pushed, if any. wake_if_first pushes one if the member is now the earliest in its set. Wakes are hints: if the list
+-- has the wrong type, nothing fails.
 -- On a cluster, where KEYS has a guard, the first wake in the list is also announced, for workers on many queues.
 -- @include key_prefix
 -- @include best_effort
@@ -13,6 +14,7 @@ local function wake(n)
   for i = 1, n do wakes[i] = '1' end
   redis.call('LPUSH', base .. 'wake', unpack(wakes))
   if room == 64 and KEYS.guard then best_effort('PUBLISH', base .. 'wake', '') end
+  return n
 end
 
 local function wake_if_first(key, member)
