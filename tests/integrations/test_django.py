@@ -17,7 +17,7 @@ import pytest
 
 from echomq import EchoMQ
 from support.postgres import Database
-from support.servers import Server
+from support.servers import Server, wait_until
 from support.subprocesses import SOURCE, Process, python
 
 PROJECT = Path(__file__).with_name("django_project")
@@ -97,6 +97,24 @@ def test_jobs_work_again_after_a_restart_of_the_database(
         assert before.isdisjoint(job.enqueue().get(40) for job in jobs)
         worker.signal(signal.SIGTERM)
         assert worker.wait() == 0
+    finally:
+        worker.close()
+        print(worker.log)
+
+
+def test_with_auto_concurrency_idle_threads_close_their_database_connections(
+    postgres: Database, mq: EchoMQ, server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DATABASE", json.dumps(postgres.django | {"CONN_MAX_AGE": None}))
+    # Without the collector, only closing ends a connection.
+    tasks = "import gc\nfrom echomq.app.worker import auto_slots\ngc.disable()\nauto_slots._TICK_S = 0.01"
+    flags = ("--concurrency", "auto:20", "--import", "tasks")
+    worker = Process(tmp_path, tasks, server, "", *flags, command=(MANAGE, "echomq_worker"))
+    try:
+        backend = mq.remote("shop.tasks.query").enqueue().get(40)
+        wait_until(lambda: not postgres.sql("select 1 from pg_stat_activity where pid = %s", backend))
+        assert mq.remote("shop.tasks.query").enqueue().get(40) != backend
+        worker.wait_for_log("10 to 20 at once")
     finally:
         worker.close()
         print(worker.log)

@@ -61,3 +61,23 @@ async def test_functions_that_wait_at_the_close_still_run_side_by_side() -> None
     await until(lambda: len(values) == 8)
     assert set(values) == set(range(4))
     await until(lambda: not any(each.name.startswith("pool ") for each in threading.enumerate()))
+
+
+async def test_only_threads_beyond_the_recent_need_end_and_each_calls_on_exit() -> None:
+    values: list[object] = []
+    exited: list[threading.Thread] = []
+    with closing(ThreadPool(8, "pool", on_exit=lambda: exited.append(threading.current_thread()))) as threads:
+        for at_once in (8, 3):
+            values.clear()
+            together = threading.Barrier(at_once)
+            for _ in range(at_once):
+                threads.run(collect, values, together.wait)
+            await until(lambda at_once=at_once: len(values) == at_once)
+            threads.end_idle_threads()
+        await until(lambda: len(exited) == 5 and not any(thread.is_alive() for thread in exited))
+        values.clear()
+        together = threading.Barrier(8)
+        for _ in range(8):
+            threads.run(collect, values, together.wait)
+        await until(lambda: len(values) == 8)
+        assert len(exited) == 5

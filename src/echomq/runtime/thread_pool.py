@@ -29,9 +29,13 @@ class ThreadShortageError(EchoMQError):
 
 
 class ThreadPool:
-    """At most `size` daemon threads, started as they are needed. They never keep a process alive."""
+    """At most `size` daemon threads, started as they are needed. They never keep a process alive.
 
-    def __init__(self, size: int, name: str) -> None:
+    Each thread calls `on_exit` before it ends.
+    """
+
+    def __init__(self, size: int, name: str, *, on_exit: Callable[[], None] | None = None) -> None:
+        self._on_exit = on_exit
         self._size = size
         self._name = name
         self._loop = asyncio.get_running_loop()
@@ -44,6 +48,8 @@ class ThreadPool:
         self._threads = 0
         self._shortage_logged = False
         self._busy = 0
+        self._most_busy = 0
+        """The most functions at one time since `end_idle_threads`."""
 
     def run(self, done: Done[T], tag: T, function: Callable[[], object]) -> None:
         """Run `function` in a thread, then `done(tag, value, error)` on the loop. Call this from the loop only.
@@ -54,6 +60,8 @@ class ThreadPool:
         if self._busy >= self._threads < self._size:
             self._grow()
         self._busy += 1
+        if self._busy > self._most_busy:
+            self._most_busy = self._busy
         self._work.append((done, tag, function))
         self._wake()
         if self._busy > self._threads:
@@ -80,6 +88,13 @@ class ThreadPool:
             self._threads += 1
             self._shortage_logged = False
 
+    def end_idle_threads(self) -> None:
+        """End as many threads as have not been needed since the last call. Call this from the loop only."""
+        while self._threads > self._most_busy:
+            self._threads -= 1
+            self._wakes.put(False)
+        self._most_busy = self._busy
+
     def close(self) -> None:
         """Let the threads exit once their work is done."""
         for wake in [True] * len(self._work) + [False] * self._threads:
@@ -90,6 +105,8 @@ class ThreadPool:
             self._waking = False
             while self._run_next():
                 pass
+        if self._on_exit is not None:
+            self._on_exit()
 
     def _run_next(self) -> bool:
         """Run the oldest queued function. Return False if there is none or the loop is closed."""

@@ -9,13 +9,13 @@ class TimedOutThreads:
     """How many of a worker's `slots` such functions hold."""
 
     def __init__(self, slots: int) -> None:
-        self._slots = slots
+        self.slots = slots
         self.count = 0
 
     @property
     def hold_every_slot(self) -> bool:
         """Whether the worker is stuck: it can start no job until one of them returns."""
-        return self.count >= self._slots
+        return self.count >= self.slots
 
 
 _shared = WeakKeyDictionary[object, TimedOutThreads]()

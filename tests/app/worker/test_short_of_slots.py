@@ -51,7 +51,7 @@ async def test_it_names_the_flag_and_a_number_once(
         assert "_watch" not in [task.get_coro().__qualname__ for task in asyncio.all_tasks()]
     [hint] = hints(caplog)
     assert hint.startswith(f"jobs of {queue} have waited")
-    assert "try --concurrency 20 instead of 4" in hint
+    assert "use --concurrency auto, or try --concurrency 20 instead of 4" in hint
 
 
 async def test_it_says_so_for_short_jobs_too(mq: EchoMQ, working, looks, caplog: pytest.LogCaptureFixture) -> None:

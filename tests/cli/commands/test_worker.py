@@ -172,6 +172,7 @@ def test_a_wrong_usage_is_exit_code_2(here: Any, argv: list[str]) -> None:
         (["worker", "tasks:mq", "--concurrency", "0"], "'0'; a whole number, from 1 to 100000, is allowed"),
         (["worker", "tasks:mq", "-c", "200000"], "'200000'; a whole number, from 1 to 100000, is allowed"),
         (["worker", "tasks:mq", "-c", "many"], "'many'; a whole number, from 1 to 100000, is allowed"),
+        (["worker", "tasks:mq", "-c", "auto:0"], "'auto:0'; a whole number, from 1 to 100000, is allowed, or auto"),
         (["worker", "tasks:mq", "--grace", "-1"], "'-1'; a number of seconds, 0 or more, is allowed"),
         (["worker", "tasks:mq", "--grace", "nan"], "'nan'; a number of seconds, 0 or more, is allowed"),
         (["worker", "tasks:mq", "--grace", "soon"], "'soon'; a number of seconds, 0 or more, is allowed"),

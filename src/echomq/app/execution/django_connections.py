@@ -95,6 +95,13 @@ def on_loop() -> Generator[None]:
             os.environ.pop(_ALLOW_ON_LOOP, None)
 
 
+def close_all() -> None:
+    """Close this thread's connections, because the thread ends."""
+    if is_set_up():
+        with suppress(Exception):  # a connection that fails to close is broken already
+            _close(for_good=True)
+
+
 def callers_connections() -> Sequence[Any]:
     """Return this thread's connections, open or not; none without Django."""
     return _connections().all() if is_set_up() else ()

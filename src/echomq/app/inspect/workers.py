@@ -36,7 +36,7 @@ class WorkerInfo:
     in_hand: int | None
     """How many active jobs it has."""
     concurrency: int | None
-    """How many jobs it can run at once."""
+    """How many jobs it can run at once. With `concurrency="auto"`, the current number."""
     lease: timedelta | None
     """The length of its leases."""
     ids: tuple[str, ...]

@@ -12,6 +12,7 @@ from echomq.app.app import App
 from echomq.app.did_you_mean import nearest
 from echomq.app.execution.unknown_jobs import IMPORTERS
 from echomq.app.payload.encoding import envelope_head, name_in
+from echomq.app.worker.concurrency_option import MAX_CONCURRENCY
 from echomq.identity.errors import InvalidInputError
 from echomq.identity.text import MAX_CHARS
 from echomq.protocol.validation import integer
@@ -19,8 +20,6 @@ from echomq.runtime.consumer.reserved_slots import ReservedSlots
 from echomq.runtime.consumer.shared_concurrency import MAX_WEIGHT
 
 log: Final = logging.getLogger("echomq.worker")
-
-MAX_CONCURRENCY: Final = 100_000
 
 Order: TypeAlias = Literal["shares", "strict"]
 Queues: TypeAlias = Iterable[str] | Mapping[str, int]

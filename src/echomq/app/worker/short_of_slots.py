@@ -12,6 +12,7 @@ from pathlib import Path
 from time import monotonic
 from typing import Final, TypeAlias
 
+from echomq.app.worker.concurrency_option import AUTO_MAX
 from echomq.identity.errors import EchoMQError
 from echomq.runtime.consumer.consumer import Consumer
 
@@ -51,10 +52,12 @@ async def _watch(full: Callable[[], Consumers], concurrency: int) -> None:
         load = (_processor_s() - worked) / (monotonic() - began)
         if load < _MOSTLY_IDLE and (queue := await _queue_that_waits(consumers)) is not None:
             times = min(int(2 * _MOSTLY_IDLE / max(load, 0.01)), _MAX_TIMES)
+            auto = "auto" if concurrency * times <= AUTO_MAX else f"auto:{concurrency * times}"
             log.warning(
                 "jobs of %s have waited for over %g s while this worker's slots were all busy and it used %.0f%% of a "
-                "processor: try --concurrency %d instead of %d, if what the jobs wait for can take that many at once",
-                *(queue, PATIENCE_S, load * 100, concurrency * times, concurrency),
+                "processor: use --concurrency %s, or try --concurrency %d instead of %d, if what the jobs wait for can "
+                "take that many at once",
+                *(queue, PATIENCE_S, load * 100, auto, concurrency * times, concurrency),
             )
             return
 

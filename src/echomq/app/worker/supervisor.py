@@ -28,12 +28,13 @@ from echomq.app.processes.app_loader import Address, address_of
 from echomq.app.processes.pool_place import PROCESS_VARIABLE
 from echomq.app.processes.process_link import LinkClosedError, ProcessLink, exit_text, start
 from echomq.app.times import Seconds, nonnegative_ms
+from echomq.app.worker.concurrency_option import CONCURRENCY, slot_range
 from echomq.app.worker.cpus import usable_cpus
 from echomq.app.worker.main_guard import line_imported_by_child, missing_guard, unguarded_line
 from echomq.app.worker.own_process import MARGIN_S, leave_pid_1
 from echomq.app.worker.reload import watch
 from echomq.app.worker.signals import ignore_stop_signals, supervisor_signals
-from echomq.app.worker.worker import CONCURRENCY, GRACE, Worker, WorkerOptionsDict, limit_grace, set_number
+from echomq.app.worker.worker import GRACE, Worker, WorkerOptionsDict, limit_grace, set_number
 from echomq.identity.errors import EchoMQError, InvalidInputError
 from echomq.identity.text import counted
 from echomq.protocol.backoff import Exponential, delay_ms
@@ -236,7 +237,7 @@ class Supervisor:
     def _start_successors(self) -> None:
         """Replace the workers that have reached a limit, while they finish their jobs."""
         # Each of them runs at least one job, so without a bound long jobs would pile up processes.
-        most = min(self._options.get("concurrency", CONCURRENCY), _MAX_RETIRING)
+        most = min(slot_range(self._options.get("concurrency", CONCURRENCY))[0], _MAX_RETIRING)
         for index, place in enumerate(self._places):
             child = place.child
             retiring = sum(each.number == place.number for each in self._retiring)

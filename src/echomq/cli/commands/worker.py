@@ -6,7 +6,7 @@ import logging
 import os
 from datetime import timedelta
 from functools import partial
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 import typer
 
@@ -19,16 +19,29 @@ from echomq.identity.errors import EchoMQError, InvalidInputError
 log: Final = logging.getLogger("echomq.worker")
 
 
+def _concurrency(text: str) -> int | str:
+    """Parse a number, `auto` or `auto:MAX`."""
+    name, colon, most = str(text).partition(":")
+    number = integer(1, 100_000)
+    try:
+        if name != "auto":
+            return number(text)
+        return f"auto:{number(most)}" if colon else name
+    except typer.BadParameter:
+        allowed = "a whole number, from 1 to 100000, is allowed, or auto, or auto:MAX with such a number"
+        raise typer.BadParameter(f"{str(text)!r:.200}; {allowed}") from None
+
+
 def worker(
     target: Annotated[str | None, typer.Argument(metavar="[APP]", help="The app, an EchoMQ, as in tasks:mq.")] = None,
     concurrency: Annotated[
-        int,
+        Any,
         typer.Option(
             "--concurrency",
             "-c",
-            parser=integer(1, 100_000),
-            metavar="N",
-            help="Jobs that run at once, over all queues.",
+            parser=_concurrency,
+            metavar="N|auto[:MAX]",
+            help="Jobs that run at once, over all queues. With auto it varies from 10 to MAX, by default 200.",
         ),
     ] = 10,
     queue: Annotated[
@@ -137,6 +150,7 @@ def worker(
     Examples:
       echomq worker tasks:mq
       echomq worker shop.tasks:mq --queue mail=3 --queue images --concurrency 50
+      echomq worker tasks:mq --concurrency auto:50
       echomq worker tasks:mq --queue urgent --queue other --strict
       echomq worker tasks:mq --processes 4 --max-rss 512M
       echomq worker tasks:mq --reload

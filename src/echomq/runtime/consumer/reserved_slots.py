@@ -48,14 +48,22 @@ class ReservedSlots:
         kept_free = min(self._queues - len(self.held) - has_none, self._slots // 2)
         return max(self._slots - kept_free - self._total - promised, int(has_none))
 
+    def resize(self, slots: int) -> None:
+        """The worker's number of slots has changed."""
+        self._slots, self.changed = slots, True
+        self._update_is_full()
+
     def hold(self, queue: LongJobs, slots: int) -> None:
         if more := slots - self.held.get(queue, 0):
             self._total += more
             self.held[queue] = slots
             if not slots:
                 del self.held[queue]
-            if self._is_full != (is_full := bool(self.held) and not self.room(next(iter(self.held)))):
-                self._is_full, self.changed = is_full, True
+            self._update_is_full()
+
+    def _update_is_full(self) -> None:
+        if self._is_full != (is_full := bool(self.held) and not self.room(next(iter(self.held)))):
+            self._is_full, self.changed = is_full, True
 
     def long_among(self, jobs: Iterable[ActiveJob]) -> list[ActiveJob]:
         return [each for each in jobs if not (each.job.payload.startswith(self._last_quick) or self._is_quick(each))]

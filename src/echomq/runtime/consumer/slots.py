@@ -107,6 +107,17 @@ class Slots:
         self._is_suspended = suspended
         self.changed()
 
+    def resize(self, concurrency: int) -> None:
+        """Change the number of slots. Jobs beyond a smaller number run to their end."""
+        self.concurrency = concurrency
+        self.changed()
+        if self.may_find_jobs or self.unstarted:
+            self.wake()
+
+    def running(self) -> set[ActiveJob]:
+        """Return the jobs that have started and not ended."""
+        return {active for active in self._active if active.outcome is None}.difference(self.unstarted)
+
     # Claims
 
     def ask(self, jobs: int) -> int:

@@ -90,7 +90,7 @@ class Heartbeat:
         timed_out: TimedOutThreads | None = None,
     ) -> None:
         self._timed_out = timed_out or TimedOutThreads(1)
-        self._said_timed_out = 0
+        self._said_timed_out = self._said_concurrency = 0
         self._load_report = who.load_report if isinstance(who, DeclaringWorker) else dict[str, object]
         self._said_of_loads: Mapping[str, object] = {}
         self._server_ms = server_ms
@@ -118,15 +118,18 @@ class Heartbeat:
         return True
 
     def _is_misleading(self) -> bool:
-        """Whether the last heartbeat hides that the worker is stuck, or is outdated on returned threads or on loads."""
-        if self._said_of_loads != self._load_report():
+        """Whether the last heartbeat hides that the worker is stuck, or is outdated on threads, loads or slots.
+
+        Too low a number of slots needs no correction: readers take the highest of a worker's queues.
+        """
+        if self._said_of_loads != self._load_report() or self._said_concurrency > self._concurrency():
             return True
         said, now = self._said_timed_out, self._timed_out.count
         return now < said or (now > said and self._timed_out.hold_every_slot)
 
     def beat(self) -> Call[int]:
         who, active = self._identity, self._active()
-        self._lists_jobs = bool(active)
+        self._lists_jobs, self._said_concurrency = bool(active), self._concurrency()
         ahead_ms = self._server_ms() - wall_clock_ms()
         info: dict[str, object] = {
             "host": who.host,
@@ -134,7 +137,7 @@ class Heartbeat:
             "queues": who.queues if len(who.queues) <= _MAX_QUEUES else (self._queue,),
             "in_hand": len(active),
             "ids": sorted(each.job.id for each in active)[:_MAX_IDS],
-            "concurrency": self._concurrency(),
+            "concurrency": self._said_concurrency,
             "lease_ms": self._lease_ms(),
             "version": __version__,
             "started_ms": who.started_ms + (ahead_ms if abs(ahead_ms) > _WRONG_CLOCK_MS else 0),

@@ -1,0 +1,211 @@
+"""The rule of `concurrency="auto"`, without I/O. `auto_slots.py` applies it to a worker.
+
+The worker measures how long each function *usually* takes, with its least number of slots. It then changes that number
+in *steps*: up while jobs wait and take about their usual time, and down when they take longer or fail more often.
+
+The rule compares times, not rates. A worker that shares a full database can raise its own rate by taking the share of
+other workers, so by rates they would all grow without end. So would workers that took each other's load for usual.
+Hence all workers measure the usual times at the same instants of the server's clock.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass
+from math import ceil, exp, inf, log, log2, sqrt
+from typing import Final
+
+_GROWTH: Final = 1.6
+_FULL_GROWTH_BELOW: Final = 1.12
+_TARGET_SLOWDOWN: Final = 1.3
+"""From this many times the usual time, slots are given up. A service is then fully used, and a few jobs wait for it."""
+_BUSY: Final = 0.85
+"""Of one core."""
+_LOOP_DELAY_S: Final = 0.01
+"""What a fully busy event loop adds to a job's time."""
+
+_MIN_JOBS: Final = 30
+_MAX_ERROR: Final = 0.08
+_MIN_RUNS: Final = 20
+"""The usual time of a rare function comes from this many runs, with whatever number of slots."""
+_SHORTEST_S: Final = 0.001
+"""Added to every time, so that differences of microseconds don't count."""
+
+_MIN_PERIOD_S: Final = 32
+_PERIOD_FACTOR: Final = 80
+"""The usual times are kept for at least this many times as long as it took to measure them."""
+_IDLE_S: Final = 10.0
+
+_FREE_FAILURES: Final = 6
+_MAX_USUAL_FAILURES: Final = 0.2
+"""If this share of the jobs fails even with the least number of slots, that number doesn't grow."""
+_FAILURE_MEMORY: Final = 200
+_FIRST_HOLD_S: Final = 30.0
+_LONGEST_HOLD_S: Final = 600.0
+
+
+@dataclass(frozen=True, slots=True)
+class Reading:
+    """The state of a worker at one moment."""
+
+    now: float
+    """Monotonic seconds."""
+    server_s: float
+    """The server's clock, which all workers share."""
+    processor_s: float
+    """The processor time that the process has used."""
+    running: int
+    median_age_s: float
+    """How long the running jobs have run so far."""
+    has_backlog: bool
+
+
+@dataclass(slots=True)
+class _UsualTime:
+    """The mean logarithm of a function's times. Unlike their plain mean, it is not ruled by a few very long runs."""
+
+    runs: int = 0
+    mean_log: float = 0.0
+
+
+@dataclass(slots=True)
+class _Sample:
+    """The jobs that have completed since `start`. Each counts by the time that its function usually holds a slot."""
+
+    start: Reading
+    is_settled: bool
+    """Whether the jobs that started under the previous number of slots had mostly ended by `start`."""
+    jobs: int = 0
+    weight: float = 0.0
+    log_slowdown: float = 0.0
+    """The weighted sum of the logarithms of their times, relative to the usual times."""
+    squares: float = 0.0
+    """The sum of the squares of its terms."""
+    readings: int = 0
+    with_backlog: int = 0
+
+    @property
+    def is_conclusive(self) -> bool:
+        """Whether the slowdown's standard error is small: by itself, or beside a large slowdown."""
+        return self.jobs >= _MIN_JOBS and sqrt(self.squares) <= max(_MAX_ERROR * self.weight, self.log_slowdown / 4)
+
+
+class AutoConcurrency:
+    """Chooses `slots`, from `least` to `most`. Tell it of each job that ends, and `review` it often."""
+
+    def __init__(self, least: int, most: int, start: Reading) -> None:
+        self.slots: int = least
+        self._previous_slots = self._least = least
+        self._most = most
+        self._ceiling: int = most
+        """Below `most` after failures. It rises again once `_holds_until` has passed."""
+        self._usual = defaultdict[object, _UsualTime](_UsualTime)
+        self._usual_until: float | None = None
+        """When the usual times expire, on the server's clock. None while they are being measured."""
+        self._period_s = _MIN_PERIOD_S
+        self._sample = _Sample(start, is_settled=False)
+        self._changed_at = self._busy_at = start.now
+        self._excess_failures = 0.0
+        """How many more of the recent jobs have failed than is tolerated."""
+        self._usual_failures, self._usual_ended = 1.0, 1
+        """A moving average of the share of failures. It begins with one, since a few successes prove little."""
+        self._holds_until, self._hold_s = -inf, _FIRST_HOLD_S
+
+    def completed(self, function: object, took_s: float, now: float) -> None:
+        self._count(took_s, now, failed=False)
+        sample = self._sample
+        if not sample.is_settled:
+            return
+        usual, log_time = self._usual[function], log(took_s + _SHORTEST_S)
+        if self._usual_until is None or usual.runs < _MIN_RUNS:
+            usual.runs += 1
+            usual.mean_log += (log_time - usual.mean_log) / usual.runs
+        weight = min(exp(usual.mean_log), now - self._changed_at + _SHORTEST_S)  # or one long job would outweigh all
+        log_slowdown = weight * (log_time - usual.mean_log)
+        sample.jobs += 1
+        sample.weight += weight
+        sample.log_slowdown += log_slowdown
+        sample.squares += log_slowdown * log_slowdown
+
+    def failed(self, took_s: float, now: float) -> bool:
+        """Return whether to `review` at once. Refusals are quick, so one slot too many could fail a whole backlog."""
+        self._count(took_s, now, failed=True)
+        return self._fails_too_often()
+
+    def review(self, reading: Reading) -> None:
+        """Change `slots` if there is reason to."""
+        sample = self._sample
+        sample.readings += 1
+        sample.with_backlog += reading.has_backlog
+        if reading.has_backlog or reading.running >= self._least:
+            self._busy_at = reading.now
+        if self._fails_too_often():
+            self._back_off(reading)
+        elif self._must_measure_again(reading):
+            self._usual.clear()
+            self._usual_until = None
+            self._resize(self._least, reading)
+        elif reading.now - sample.start.now <= 2 * reading.median_age_s:
+            pass  # the jobs that hold most slots have yet to end
+        elif not sample.is_settled:
+            self._sample = _Sample(reading, is_settled=True)
+        elif sample.is_conclusive:
+            self._end_step(reading)
+
+    def _count(self, took_s: float, now: float, *, failed: bool) -> None:
+        if now - took_s < self._changed_at:
+            return  # it started under another number of slots
+        if self.slots > self._least:
+            self._excess_failures = max(self._excess_failures + failed - (2 * self._usual_failures + 0.03), 0.0)
+        else:
+            self._usual_ended = min(self._usual_ended + 1, _FAILURE_MEMORY)
+            self._usual_failures += (failed - self._usual_failures) / self._usual_ended
+
+    def _fails_too_often(self) -> bool:
+        """The more jobs usually fail, the longer the runs of failures that chance alone brings."""
+        return self._excess_failures > _FREE_FAILURES + 100 * self._usual_failures
+
+    def _back_off(self, reading: Reading) -> None:
+        """Return to the previous number of slots, and hold that as a ceiling: the longer, the more often it happens."""
+        if reading.now >= self._holds_until:
+            self._holds_until, self._hold_s = reading.now + self._hold_s, min(2 * self._hold_s, _LONGEST_HOLD_S)
+        self._resize(min(self._previous_slots, self.slots * 9 // 10), reading)
+        self._ceiling = self.slots
+
+    def _must_measure_again(self, reading: Reading) -> bool:
+        """A worker that keeps up with its jobs is left alone, since fewer slots would make them late."""
+        if self._usual_until is None:
+            return False
+        if reading.server_s >= self._usual_until:
+            self._usual_until = self._next_instant(reading)
+            return self._sample.with_backlog > self._sample.readings / 2
+        return reading.now - self._busy_at >= _IDLE_S
+
+    def _next_instant(self, reading: Reading) -> float:
+        """Periods are powers of two, so workers with different periods still share instants."""
+        return (reading.server_s // self._period_s + 1) * self._period_s
+
+    def _end_step(self, reading: Reading) -> None:
+        sample = self._sample
+        span_s = reading.now - sample.start.now
+        if self._usual_until is None:
+            self._period_s = 2 ** ceil(log2(max(_PERIOD_FACTOR * sample.weight / self._least, _MIN_PERIOD_S)))
+            self._usual_until = self._next_instant(reading)
+            sample.log_slowdown = 0.0
+        if reading.now >= self._holds_until:
+            self._ceiling = min(ceil(self._ceiling * 1.1), self._most)
+            self._hold_s = _FIRST_HOLD_S if self._ceiling == self._most else self._hold_s
+        load = min((reading.processor_s - sample.start.processor_s) / span_s, 1.0)
+        slowdown = exp(sample.log_slowdown / sample.weight) - load * _LOOP_DELAY_S * sample.jobs / sample.weight
+        factor = _GROWTH if slowdown < _FULL_GROWTH_BELOW else max(_TARGET_SLOWDOWN / slowdown, 0.5)
+        has_backlog = sample.with_backlog >= 0.8 * sample.readings
+        if not (has_backlog and load < _BUSY and self._usual_failures < _MAX_USUAL_FAILURES):
+            factor = min(factor, 1.0)
+        self._resize(round(self.slots * factor), reading)
+
+    def _resize(self, slots: int, reading: Reading) -> None:
+        slots = max(min(slots, self._ceiling), self._least)
+        self._sample = _Sample(reading, is_settled=slots == self.slots and self._usual_until is not None)
+        if slots != self.slots:
+            self._previous_slots, self.slots, self._changed_at = self.slots, slots, reading.now
+            self._excess_failures = 0.0

@@ -1,0 +1,105 @@
+"""Applies `concurrency="auto"` to a worker: measures it, changes its slots and ends its idle threads.
+
+For the rule, see `auto_concurrency.py`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import asynccontextmanager
+from statistics import median_low
+from time import monotonic, process_time
+from typing import Final
+
+from echomq.app.execution.job_run import Run
+from echomq.app.worker.auto_concurrency import AutoConcurrency, Reading
+from echomq.runtime.active_jobs import ActiveJob
+from echomq.runtime.consumer.consumer import Consumer, has_backlog, make_resizable
+from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
+from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Retry, Waiting
+from echomq.runtime.thread_pool import ThreadPool
+from echomq.runtime.timed_out_threads import TimedOutThreads
+
+log: Final = logging.getLogger("echomq.worker")
+
+_SUCCESSES: Final = (Done, Waiting)
+_FAILURES: Final = (Retry, Bury, Later, Lapsed)
+"""A snooze is among them, because it is the usual answer to a 429."""
+
+_REVIEW_S: Final = 0.01
+"""How often the number of slots is reviewed while jobs end."""
+_TICK_S: Final = 1.0
+_TICKS_TO_END_THREADS: Final = 10
+
+
+class AutoSlots:
+    """Varies the slots of `consumers`, from those of `shared` up to `most`. Create it before they start."""
+
+    def __init__(
+        self, consumers: Sequence[Consumer], shared: SharedConcurrency, threads: ThreadPool, most: int
+    ) -> None:
+        self._consumers = consumers
+        self._shared = shared
+        self._threads = threads
+        parts = [make_resizable(consumer, threads, self._on_job_ended) for consumer in consumers]
+        self._queue_slots = [slots for slots, _ in parts]
+        self._timed_out: set[TimedOutThreads] = {timed_out for _, timed_out in parts}
+        self._rule = AutoConcurrency(shared.slots, most, self._read())
+        self._review_at = 0.0
+
+    @asynccontextmanager
+    async def running(self) -> AsyncGenerator[None, None]:
+        """Review the slots and end idle threads in the background, also while no job ends."""
+        task = asyncio.ensure_future(self._tick())
+        try:
+            yield
+        finally:
+            task.cancel()
+            await asyncio.wait([task], timeout=0.5)
+
+    async def _tick(self) -> None:
+        while True:
+            for _ in range(_TICKS_TO_END_THREADS):
+                await asyncio.sleep(_TICK_S)
+                self._review()
+            self._threads.end_idle_threads()
+
+    def _on_job_ended(self, active: ActiveJob) -> None:
+        run, outcome, now = active.run, type(active.outcome), monotonic()
+        if not isinstance(run, Run) or active.reason is not None:
+            return  # it has not run, or was cancelled
+        if outcome in _SUCCESSES:
+            self._rule.completed(run.job.name, now - active.claimed_at, now)
+        elif outcome in _FAILURES and self._rule.failed(now - active.claimed_at, now):
+            self._review()
+            log.info("jobs fail or snooze more often than usual: it now runs %d at once", self._rule.slots)
+        if now >= self._review_at:
+            self._review()
+
+    def _read(self) -> Reading:
+        now = monotonic()
+        starts = [active.claimed_at for slots in self._queue_slots for active in slots.running()]
+        return Reading(
+            now=now,
+            server_s=self._consumers[0].server_ms() / 1_000,
+            processor_s=process_time(),
+            running=len(starts),
+            median_age_s=now - median_low(starts) if starts else 0.0,
+            has_backlog=any(map(has_backlog, self._consumers)),
+        )
+
+    def _review(self) -> None:
+        reading = self._read()
+        self._review_at = reading.now + _REVIEW_S
+        self._rule.review(reading)
+        if (count := self._rule.slots) != self._shared.slots:
+            log.debug("it now runs %d jobs at once", count)
+            self._shared.slots = count
+            if self._shared.reserved is not None:
+                self._shared.reserved.resize(count)
+            for timed_out in self._timed_out:
+                timed_out.slots = count
+            for slots in self._queue_slots:
+                slots.resize(count)
