@@ -137,9 +137,9 @@ def test_the_count_notices(kind: str | None, more: list[Event], dead: dict[str, 
 
 
 def test_only_a_run_of_a_minute_must_have_claimed_ahead_heard_live_and_batched() -> None:
-    tried = [event("claimed ahead", jobs=1), event("done", "same"), event("called", languages=["en", "en"])]
+    tried = [event("claimed ahead", jobs=1, ordered=1), event("done", "same"), event("called", languages=["en", "en"])]
     runs = [(SOUND, 59), (SOUND, 60), (SOUND + tried, 60)]
-    assert [sum(map(len, count.untried(*run).values())) for run in runs] == [0, 3, 0]
+    assert [sum(map(len, count.untried(*run).values())) for run in runs] == [0, 4, 0]
 
 
 def test_stuck_dead_and_damaged_jobs_are_found_on_the_server() -> None:

@@ -1,4 +1,4 @@
-"""Bursts of very short jobs, which workers claim ahead. Their queue has no rate or limit, which would prevent it."""
+"""Bursts of very short jobs, which workers claim ahead. Their queue has no rate or ceiling, which would prevent it."""
 
 from __future__ import annotations
 
@@ -6,9 +6,11 @@ import asyncio
 import random
 from typing import Any
 
+from echomq.app.worker.auto_concurrency import AutoConcurrency, Reading
 from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.consumer import claim_ahead
 from echomq.runtime.consumer.claim_ahead import ClaimAhead
+from echomq.runtime.consumer.lane_order import is_ordered
 from support.chaos import timely
 from support.chaos.app import journal, mq, run
 
@@ -21,14 +23,18 @@ async def quick(send: str, seconds: float) -> None:
 
 
 def burst(send: str, jobs: int, dice: random.Random) -> list[Any]:
-    """Every twentieth job has hours."""
+    """Every twentieth job has hours. Of the others, about a fifth are in ordered lanes, and a fifth have keys."""
     seconds = dice.choice([0, 0.001, 0.005])
-    return [
-        quick.s(f"{send}/{number}", seconds)
-        if number % 20
-        else timely.in_hours(f"{send}/{number}", dice, queue="bursts")
-        for number in range(1, jobs + 1)
-    ]
+
+    def call(number: int) -> Any:
+        part = f"{send}/{number}"
+        if number % 20 == 0:
+            return timely.in_hours(part, dice, queue="bursts")
+        if number % 5 == 3:
+            return timely.entry_in_burst(part, dice)
+        return (quick.options(dedup=part) if number % 5 == 4 else quick).s(part, seconds)
+
+    return [call(number) for number in range(1, jobs + 1)]
 
 
 def be_patient() -> None:
@@ -44,7 +50,21 @@ def note_claims_ahead(worker: str) -> None:
     def noting(self: ClaimAhead, claimed: list[ActiveJob], round_trip_s: float) -> None:
         spare = max(self._slots._reserved - len(self._slots.unstarted), 0)
         if len(claimed) > spare:
-            journal.write("claimed ahead", worker=worker, jobs=len(claimed) - spare)
+            ordered = sum(is_ordered(active.job) for active in claimed[spare:])
+            journal.write("claimed ahead", worker=worker, jobs=len(claimed) - spare, ordered=ordered)
         add(self, claimed, round_trip_s)
 
     ClaimAhead.add = noting
+
+
+def note_slots() -> None:
+    """From now on, write down each change of this worker's automatic concurrency."""
+    review = AutoConcurrency.review
+
+    def noting(self: AutoConcurrency, reading: Reading) -> None:
+        before = self.slots
+        review(self, reading)
+        if self.slots != before:
+            journal.write("resized", slots=self.slots)
+
+    AutoConcurrency.review = noting

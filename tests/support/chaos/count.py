@@ -263,8 +263,10 @@ def faults(events: Sequence[Event], dead: Mapping[str, str]) -> dict[str, list[s
 def untried(events: Sequence[Event], seconds: float) -> dict[str, list[str]]:
     """What a run of this length should have put to the test, and did not. A short one may miss it by chance."""
     shared = [event for event in _of(events, "called") if len(event["languages"]) > 1]
+    ordered_ahead = [event for event in _of(events, "claimed ahead") if event["ordered"]]
     wanted = {
         "never claimed ahead": (_of(events, "claimed ahead"), "no worker claimed a job before it had a slot"),
+        "never ordered ahead": (ordered_ahead, "no job of an ordered lane was claimed before it had a slot"),
         "never heard live": (_heard_live(events), "no listener had an item before its job was done"),
         "never batched": (shared, "no call of a batch function had several items"),
     }
@@ -299,6 +301,7 @@ def summary(events: Sequence[Event]) -> str:
     ordered = {event["id"] for event in _of(events, "started") if "account" in event}
     with_hours = {event["id"] for event in _of(events, "started") if event.get("closes") is not None}
     held, put_off = ({event["id"] for event in _of(events, what)} for what in ("held its lane", "put off"))
+    ahead, slots = _of(events, "claimed ahead"), [event["slots"] for event in _of(events, "resized")]
     injected = Counter(event["name"] for event in _of(events, "nemesis"))
     return (
         f"{sum(len(event['ids']) for event in _of(events, 'confirmed')):,} jobs confirmed, {len(done):,} done, "
@@ -312,8 +315,10 @@ def summary(events: Sequence[Event]) -> str:
         f"signal came; of {len(steps):,} steps, {sum(times > 1 for times in steps.values()):,} were interrupted\n"
         f"{len(_of(events, 'rows')):,} jobs wrote {sum(len(each['rows']) for each in _of(events, 'rows')):,} rows in "
         f"transactions; {len(_of(events, 'rolled back')):,} times one rolled back after its save\n"
-        f"{sum(event['jobs'] for event in _of(events, 'claimed ahead')):,} jobs were claimed ahead, and "
+        f"{sum(event['jobs'] for event in ahead):,} jobs were claimed ahead, "
+        f"{sum(event['ordered'] for event in ahead):,} of them in ordered lanes, and "
         f"{len(_of(events, 'nemesis aimed')):,} faults began right after such a claim\n"
+        f"the worker with automatic concurrency changed it {len(slots):,} times, up to {max(slots, default=10)}\n"
         f"{len(ordered):,} jobs ran in ordered lanes, and {len(held):,} held their lane; {len(with_hours):,} ran with "
         f"hours, and {len(put_off):,} were put off, {len(put_off & ordered):,} of them in an ordered lane\n"
         f"{_summary_of_streams_and_batches(events)}"

@@ -84,6 +84,12 @@ def entries(sends: list[str], dice: random.Random) -> list[Any]:
     return calls
 
 
+def entry_in_burst(send: str, dice: random.Random) -> Any:
+    """A call for an ordered lane in the queue that workers claim ahead from."""
+    (fate,) = dice.choices(["works", "fails", "snoozes"], [94, 3, 3])
+    return entry.options(queue="bursts").s(send, f"burst account{dice.randrange(60)}", fate, None)
+
+
 def last_entry(send: str) -> Any:
     """A call that does not make the end of the run wait."""
     return entry.s(send, send, "works", None)

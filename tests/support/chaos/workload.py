@@ -277,6 +277,8 @@ def main(name: str) -> None:
         bursts.note_claims_ahead(name)
         timely.note_claims_and_waits()
         queues = [*QUEUES, *BATCH_QUEUES, name]
-        Worker(mq, queues=queues, concurrency=20, lease=timedelta(seconds=WORKERS[name])).run()
+        bursts.note_slots()
+        concurrency = "auto:60" if name == "worker-3" else 20
+        Worker(mq, queues=queues, concurrency=concurrency, lease=timedelta(seconds=WORKERS[name])).run()
     else:
         asyncio.run(_produce(blocking=name == "blocking"))
