@@ -185,7 +185,7 @@ def test_a_whole_run_is_written_into_the_pages(tmp_path: Path, monkeypatch: pyte
 
     table = (tmp_path / "README.md").read_text(encoding="utf-8").partition(pages.BEGIN)[2].partition(pages.END)[0]
     _head, _rule, *rows = table.strip().splitlines()
-    assert [row.startswith("| 1 ms away") for row in rows] == [True] * 3 + [False] * 3
+    assert [row.startswith("| 1 ms away") for row in rows] == [True] * 4 + [False] * 3
     told = " ".join((tmp_path / "docs" / "performance.md").read_text(encoding="utf-8").split())
     assert "Redis 8.8.0" in told
     assert "through the relay took 1.23 ms" in told

@@ -16,7 +16,7 @@ from environments import ROOT, MissingError, relay
 from field import Field, gathered
 from measures import Figures
 from processes import adopt, busy, worked_in_all
-from rows import DISTANT, FEATURES, LIBRARIES, ROWS
+from rows import DISTANT, FEATURES, LANES, LIBRARIES, ROWS, WAITING
 
 LOUD = 0.15
 """Cores that others may use before a figure is worth little."""
@@ -66,7 +66,7 @@ def measured(field: Field, row: str, key: str, scale: float) -> Figures | None:
     others = (busy() - all_began - worked_in_all(os.getpid()) + ours_began) / (time.monotonic() - began)
     told = "  ".join(f"{name} {value:,.{0 if value >= 100 else 2}f}" for name, value in figures.items() if value)
     loud = f"   OTHER PROGRAMS USED {others:.1f} CORES" if others > LOUD else ""
-    print(f"{time.strftime('%T')} {row:9} {key:20} {told}{loud}", flush=True)
+    print(f"{time.strftime('%T')} {row:13} {key:20} {told}{loud}", flush=True)
     return figures
 
 
@@ -92,7 +92,7 @@ def compare(given: argparse.Namespace) -> None:
     wanted = {key for row in given.rows for key in ROWS[row].jobs}
     try:
         field = gathered([key for key in LIBRARIES if key in wanted], given.alone, given.against)
-        if DISTANT.keys() & given.rows:
+        if (DISTANT | WAITING | LANES).keys() & given.rows:
             relay()
     except MissingError as error:
         raise SystemExit(f"make bench: {error}") from None

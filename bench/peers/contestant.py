@@ -46,9 +46,9 @@ class Contestant:
         answer: dict[str, Any] = json.loads(done.stdout.splitlines()[-1])
         return answer
 
-    def worker(self, port: int, concurrency: int) -> Worker:
+    def worker(self, port: int, concurrency: int, **variables: str) -> Worker:
         """A worker for the server on this port of the loopback."""
-        return Worker(self._words("work", str(concurrency)), self._variables(port), self.log)
+        return Worker(self._words("work", str(concurrency)), self._variables(port) | variables, self.log)
 
     def _words(self, role: str, *rest: str) -> list[str]:
         return [str(self.python), str(HERE / "role.py"), role, self.adapter, *rest]

@@ -33,9 +33,11 @@ def note(number: int) -> None:
 
 
 def become(*command: str) -> None:
-    """Replaces this process with a command of its environment."""
+    """Replaces this process with a command of its environment. With `$BENCH_LAUNCHED`, it writes the time there."""
     name, *words = " ".join(command).split()
     program = str(Path(sys.executable).with_name(name))
+    if path := os.environ.get("BENCH_LAUNCHED"):
+        Path(path).write_text(repr(_now()), encoding="ascii")
     os.execv(program, [program, *words])
 
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import sys
+import tempfile
 import time
 from collections.abc import Sequence
 from contextlib import nullcontext
 from dataclasses import replace
+from pathlib import Path
 
 from adapters.steps import STEPS
 from contestant import Contestant
@@ -42,7 +44,7 @@ def drain(contestant: Contestant, count: int, concurrency: int, round_trip_ms: f
     """Jobs a second that one worker runs, from the start of the first function to that of the last.
 
     Its processor time and growth are those after the first twentieth. With `round_trip_ms`, the worker reaches the
-    server through a relay that adds this time.
+    server through a relay that adds this time. `later_rate` is that of the second half of the jobs.
     """
     with (
         contestant.server() as server,
@@ -64,7 +66,17 @@ def drain(contestant: Contestant, count: int, concurrency: int, round_trip_ms: f
             figures |= {"grown_mb": (resident(worker.pid) - size) / 1e6, "results": server.expiring()}
             runs = worker.executions()
     times = sorted(each.at for each in runs)
-    return {"rate": (len(times) - 1) / (times[-1] - times[0]), **figures, **faults(runs, range(count))}
+    rates = {"rate": per_second(times), "later_rate": per_second(times[len(times) // 2 :])}
+    return {**rates, **figures, **faults(runs, range(count))}
+
+
+def per_second(times: Sequence[float]) -> float:
+    return (len(times) - 1) / (times[-1] - times[0])
+
+
+def with_everyday_job(contestant: Contestant, **variant: object) -> Contestant:
+    """`adapters/everyday/__init__.py` reads the variant."""
+    return replace(contestant, adapter=f"everyday.{contestant.adapter}", variant=json.dumps(variant))
 
 
 def everyday(
@@ -75,12 +87,45 @@ def everyday(
     concurrency: int = 0,
     wait_ms: float = 0,
     round_trip_ms: float = 0,
+    auto: bool = False,
 ) -> Figures:
     """A drain of everyday jobs, `plain` or `async`. The defaults are empty jobs on the loopback, as shipped."""
-    variant = f"{kind} wait_ms={wait_ms}"
-    contestant = replace(contestant, adapter=f"everyday.{contestant.adapter}", variant=variant)
+    contestant = with_everyday_job(contestant, kind=kind, wait_ms=wait_ms, auto=auto)
     figures = drain(contestant, count, concurrency, round_trip_ms)
     return figures | {"without a result": max(0, count - figures["results"])}
+
+
+def service(contestant: Contestant, count: int, places: int, wait_ms: float) -> Figures:
+    """Everyday jobs that use a service, which makes all but `places` of them wait. EchoMQ runs with `auto`.
+
+    The share of the capacity that is used, and the jobs at once, are means over the third quarter of the jobs.
+    """
+    contestant = with_everyday_job(contestant, wait_ms=wait_ms, places=places, auto=True)
+    with contestant.server() as server:
+        contestant.send(server, "fill", count)
+        with contestant.worker(server.port, 0) as worker:
+            worker.reach(2 * count)
+            records = worker.executions()
+    starts = {record.number: record.at for record in records if record.number >= 0}
+    ends = {-1 - record.number: record.at for record in records if record.number < 0}
+    times = sorted(ends.values())[count // 2 : count * 3 // 4]
+    busy_s = sum(max(min(end, times[-1]) - max(starts[number], times[0]), 0) for number, end in ends.items())
+    return {
+        "capacity": per_second(times) * wait_ms / 1_000 / places * 100,
+        "at_once": busy_s / (times[-1] - times[0]),
+        **faults(records, range(count)),
+    }
+
+
+def launch(contestant: Contestant, _count: int) -> Figures:
+    """Milliseconds from the launch of the library's worker command to the start of a job that waits for it."""
+    contestant = with_everyday_job(contestant, kind="plain")
+    with contestant.server() as server, tempfile.NamedTemporaryFile(prefix="emqb-") as launched:
+        contestant.send(server, "one_by_one", 1)
+        with contestant.worker(server.port, 0, BENCH_LAUNCHED=launched.name) as worker:
+            if not worker.reach(1):
+                raise RuntimeError(f"the worker of {contestant.key} does not run a single job")
+            return {"ms": (worker.executions()[0].at - float(Path(launched.name).read_text("ascii"))) * 1_000}
 
 
 def in_django(contestant: Contestant, count: int) -> Figures:
@@ -108,9 +153,9 @@ def steps(contestant: Contestant, count: int, kind: str) -> Figures:
     return {"rate": done / seconds} | {name: cost / done * 1e6 for name, cost in costs.items()}
 
 
-def feature(contestant: Contestant, count: int, name: str, concurrency: int) -> Figures:
+def feature(contestant: Contestant, count: int, name: str, concurrency: int, round_trip_ms: float = 0) -> Figures:
     """What EchoMQ's tuned job costs with one feature more: to send it in bulk, and to run it."""
-    return drain(replace(contestant, adapter="features", variant=name), count, concurrency)
+    return drain(replace(contestant, adapter="features", variant=name), count, concurrency, round_trip_ms)
 
 
 def start(contestant: Contestant, count: int, step: float = 0.02) -> Figures:

@@ -14,7 +14,7 @@ from chart import bars
 from environments import ROOT, versions
 from field import Field
 from report import Rounds, lines, median
-from rows import DISTANT, EVERYDAY, FEATURES, IN_DJANGO, LIBRARIES, RESUMING, ROWS, TUNED
+from rows import DISTANT, EVERYDAY, FEATURES, IN_DJANGO, LANES, LIBRARIES, RESUMING, ROWS, TUNED, WAITING
 
 BEGIN = "<!-- `make bench` writes what follows -->\n"
 END = "<!-- `make bench` wrote what precedes -->\n"
@@ -24,7 +24,7 @@ HEADLINES = (*DISTANT, "everyday", "plain", *IN_DJANGO)
 
 def write(field: Field, rounds: Rounds) -> None:
     figures = (
-        table(rounds, (*DISTANT, *EVERYDAY, *IN_DJANGO, *RESUMING, *TUNED)),
+        table(rounds, (*DISTANT, *WAITING, *EVERYDAY, *IN_DJANGO, *RESUMING, *LANES, *TUNED)),
         features(rounds),
         method(field, rounds),
     )
@@ -54,7 +54,9 @@ def chart(rounds: Rounds) -> str:
     """The rates at a distance."""
     return bars(
         {
-            row.lines[0].title: {LIBRARIES[key].name: median(seen, "rate") for key, seen in rounds[name].items()}
+            row.lines[0].title.replace("`", ""): {
+                LIBRARIES[key].name: median(seen, row.lines[0].figure) for key, seen in rounds[name].items()
+            }
             for name, row in DISTANT.items()
         }
     )
@@ -63,7 +65,7 @@ def chart(rounds: Rounds) -> str:
 def features(rounds: Rounds) -> str:
     """What each feature costs."""
     written = [
-        "What a feature costs, in microseconds of processor time a job:\n",
+        "What a feature costs, in microseconds of processor time a job. All rows but one use scripts:\n",
         "| the tuned job, with | to run it: worker | server | to send it in bulk: sender | server |",
         "|---|---|---|---|---|",
     ]
@@ -77,7 +79,7 @@ def features(rounds: Rounds) -> str:
 def costs(rounds: Rounds) -> str:
     """What EchoMQ's own processes and the server work for a job."""
     written = ["| | worker | sender | server |", "|---|---|---|---|"]
-    for row in DISTANT | EVERYDAY | IN_DJANGO | TUNED:
+    for row in DISTANT | EVERYDAY | IN_DJANGO | LANES | TUNED:
         seen = rounds[row][next(iter(ROWS[row].jobs))]
         if "server_us" in seen[0]:
             found = [
@@ -109,4 +111,4 @@ def method(field: Field, rounds: Rounds) -> str:
 def counts(rounds: Rounds) -> str:
     """How many rounds the rows had."""
     first, few, rest = (len(next(iter(rounds[row].values()))) for row in ("far", "memory", "drain"))
-    return f"{first} for the first five rows, {few} for bytes, {rest} for the rest"
+    return f"{first} for the first four rows and the empty everyday jobs, {few} for bytes, {rest} for the rest"

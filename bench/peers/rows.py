@@ -70,7 +70,8 @@ def rate(title: str) -> tuple[Line, ...]:
     return (Line(title, "rate", "/s"),)
 
 
-def feature(name: str, title: str, jobs: int = 20_000, key: str = "ours6", concurrency: int = 100) -> tuple[str, Row]:
+def feature(name: str, title: str, jobs: int = 20_000, key: str = "ours", concurrency: int = 100) -> tuple[str, Row]:
+    """By scripts, since the native module leaves several of the features to them."""
     measure = partial(measures.feature, name=name, concurrency=concurrency)
     return f"with-{name}", Row(measure, {key: jobs}, (Line(title, "worker_us", " µs", more=False),))
 
@@ -97,6 +98,54 @@ DISTANT = {
         rate("1 ms away: async job of 5 ms, as shipped"),
         MANY,
     ),
+    "far-auto": Row(
+        partial(measures.everyday, round_trip_ms=1, wait_ms=5, auto=True),
+        {"ours": 20_000, "blitzq": 5_000, "chasquimq": 8_000},
+        (Line("1 ms away: async job of 5 ms, EchoMQ with `auto`", "later_rate", "/s"),),
+        MANY,
+    ),
+}
+
+WAITING = {
+    "far-hundred": Row(
+        partial(measures.everyday, round_trip_ms=1, wait_ms=5, concurrency=100),
+        {"ours": 15_000, "blitzq": 5_000, "chasquimq": 8_000},
+        rate("1 ms away: async job of 5 ms, 100 at once each"),
+    ),
+    "far-slow": Row(
+        partial(measures.everyday, round_trip_ms=1, wait_ms=100),
+        {"ours": 300, "blitzq": 2_500},
+        rate("1 ms away: async job of 100 ms, as shipped"),
+    ),
+    "far-slow-auto": Row(
+        partial(measures.everyday, round_trip_ms=1, wait_ms=100, auto=True),
+        {"ours": 10_000, "blitzq": 4_000},
+        (
+            Line("1 ms away: async job of 100 ms, EchoMQ with `auto`", "later_rate", "/s"),
+            Line("the same over all 10,000 jobs, while `auto` grows too", "rate", "/s"),
+        ),
+    ),
+    "service": Row(
+        partial(measures.service, places=30, wait_ms=50),
+        {"ours": 2_400, "blitzq": 2_400},
+        (
+            Line("a service with 30 places, EchoMQ with `auto`: capacity used", "capacity", " %"),
+            Line("jobs at once for that", "at_once", more=False),
+        ),
+    ),
+}
+
+LANES = {
+    name: Row(
+        partial(measures.feature, name=name, concurrency=10, round_trip_ms=1),
+        {"ours": jobs},
+        rate(f"1 ms away: tuned job, {title}"),
+    )
+    for name, jobs, title in (
+        ("one-ordered", 800, "in one ordered lane"),
+        ("many-ordered", 12_000, "in 300 ordered lanes"),
+        ("beside", 20_000, "beside a lane with a limit"),
+    )
 }
 
 EVERYDAY = {
@@ -111,6 +160,11 @@ EVERYDAY = {
         {"ours": 15_000, "blitzq": 5_000, "dramatiq": 1_500, "celery": 800},
         rate("loopback: empty plain function, as shipped"),
         MANY,
+    ),
+    "launch": Row(
+        measures.launch,
+        {"ours": 1, "blitzq": 1, "dramatiq": 1, "celery": 1},
+        (Line("from a worker's launch to its first job", "ms", " ms", more=False),),
     ),
 }
 
@@ -136,7 +190,7 @@ FEATURES = dict(
         feature("nothing", "nothing", 40_000),
         feature("log", "a log line for each job"),
         feature("ten", "concurrency 10", concurrency=10),
-        feature("scripts", "scripts, without the native module", key="ours"),
+        feature("native", "the native module", 40_000, key="ours6"),
         feature("result", "a kept result"),
         feature("timeout", "a timeout"),
         feature("dataclass", "a dataclass as its argument"),
@@ -229,4 +283,4 @@ TUNED = {
     ),
 }
 
-ROWS = DISTANT | EVERYDAY | IN_DJANGO | RESUMING | TUNED | FEATURES
+ROWS = DISTANT | WAITING | EVERYDAY | IN_DJANGO | RESUMING | LANES | TUNED | FEATURES

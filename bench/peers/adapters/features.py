@@ -56,6 +56,8 @@ JOB: dict[str, dict[str, Any]] = {
     "keep_info": {"result_ttl": 3600},
     "timeout": {"timeout": 30},
     "process": {"process": True},
+    "one-ordered": {"lane": "one", "lane_ordered": True},
+    "many-ordered": {"lane": "many", "lane_ordered": True},
 }
 BODY = {
     "result": returning,
@@ -77,6 +79,8 @@ def call(argument: str) -> Any:
             return task.s(order(argument))
         case "lanes":
             return task.options(lane=f"tenant{argument[6:8]}").s(argument)
+        case "many-ordered":
+            return task.options(lane=f"tenant{int(argument[:8]) % 300}").s(argument)
         case "priority":
             return task.options(priority=int(argument[7])).s(argument)
         case "dedup":
@@ -91,6 +95,8 @@ def enqueue(argument: str) -> None:
 
 
 def enqueue_many(arguments: Sequence[str]) -> None:
+    if FEATURE == "beside":
+        mq.lane("other").limit(1)
     mq.enqueue_many([call(argument) for argument in arguments])
 
 

@@ -7,16 +7,21 @@ It takes a dataclass, has a timeout and one middleware, is acknowledged after it
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 from dataclasses import dataclass
 
 from handler import note
 
-_variant = os.environ["BENCH_VARIANT"]
-PLAIN = _variant.startswith("plain")
+_variant = json.loads(os.environ["BENCH_VARIANT"]) if os.environ["BENCH_VARIANT"].startswith("{") else {}
+PLAIN = _variant.get("kind") == "plain"
 """Whether the job is a plain function, not a coroutine function."""
-WAIT = float(_variant.partition("wait_ms=")[2] or 0) / 1_000
+WAIT = _variant.get("wait_ms", 0) / 1_000
 """Seconds that an async job waits, as if for another service."""
+AUTO = _variant.get("auto", False)
+"""Whether EchoMQ runs with `--concurrency auto`."""
+_places = asyncio.Semaphore(_variant["places"]) if "places" in _variant else None
+"""Those of the service, if they are limited. A job then records its end too, as -1 minus its number."""
 
 
 @dataclass
@@ -38,6 +43,10 @@ def total(order: Order) -> dict[str, int]:
 
 async def atotal(order: Order) -> dict[str, int]:
     result = total(order)
-    if WAIT:
+    if _places is not None:
+        async with _places:
+            await asyncio.sleep(WAIT)
+        note(-1 - order.number)
+    elif WAIT:
         await asyncio.sleep(WAIT)
     return result

@@ -8,7 +8,7 @@ from typing import Any
 
 from handler import URL, become
 
-from adapters.everyday import PLAIN, atotal, order, total
+from adapters.everyday import AUTO, PLAIN, atotal, order, total
 from echomq import EchoMQ
 
 
@@ -42,4 +42,5 @@ def enqueue_many(arguments: Sequence[str]) -> None:
 
 
 def work(concurrency: int) -> None:
-    become(f"echomq worker {__name__}:mq", f"--concurrency {concurrency}" if concurrency else "")
+    slots = "auto" if AUTO else concurrency
+    become(f"echomq worker {__name__}:mq", f"--concurrency {slots}" if slots else "")
