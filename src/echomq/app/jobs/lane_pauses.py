@@ -18,21 +18,21 @@ class LanePauses:
     """When each lane was last paused, in monotonic seconds. Safe in any thread."""
 
     def __init__(self) -> None:
-        self._paused_at = OrderedDict[tuple[str, str], float]()
+        self.paused_at = OrderedDict[tuple[str, str], float]()
         self.on_pause: Callable[[str, str], None] | None = None
         """Called with the queue and the lane. A job process tells its worker this way."""
 
     def add(self, queue: str, lane: str) -> None:
         """Record a pause that the server has just confirmed."""
-        self._paused_at[queue, lane] = monotonic()
-        self._paused_at.move_to_end((queue, lane))
-        if len(self._paused_at) > _MAX_LANES:
-            self._paused_at.popitem(last=False)
+        self.paused_at[queue, lane] = monotonic()
+        self.paused_at.move_to_end((queue, lane))
+        if len(self.paused_at) > _MAX_LANES:
+            self.paused_at.popitem(last=False)
         if self.on_pause is not None:
             self.on_pause(queue, lane)
 
     def has_pause_since(self, queue: str, lane: str, since: float) -> bool:
-        return self._paused_at.get((queue, lane), -inf) >= since
+        return self.paused_at.get((queue, lane), -inf) >= since
 
 
 lane_pauses: Final = LanePauses()
