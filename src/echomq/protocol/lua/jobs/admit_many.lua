@@ -44,7 +44,7 @@ local function new_kind(text)
   return { options = options, fields = row_options(options), lane = lane, due = due and string.format('%.0f', due) }
 end
 
--- Give a key that is not in use to a job, and return whether it was.
+-- Give the key to the job and return true, unless the key is in use.
 local function take_free_key(id, key, window)
   local name = base .. 'de:' .. key
   if redis.call('EXISTS', name, base .. 'last:' .. key) > 0 then return false end
