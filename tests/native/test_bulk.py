@@ -75,6 +75,13 @@ def test_enqueue_answers_duplicate_while_a_result_lives_and_takes_over_a_ghost(p
     assert pair.both(lambda s: jobs.enqueue(s.queue, ghost, b"p")) == 1
 
 
+@pytest.mark.leaves_unsound("an id that no client of ours mints")
+def test_enqueue_many_takes_an_earlier_row_in_the_place_of_a_result_for_a_duplicate(pair: Pair) -> None:
+    (job_id,) = pair.mint_many(1)
+    args = (f"{job_id}:result", b"p", job_id, b"p")
+    assert pair.both(lambda s: replace(jobs.enqueue_many(s.queue, [(job_id, b"p")]), args=args)) == [1, 0]
+
+
 @pytest.mark.parametrize("count", [1, 63, 65, 999, 1_000, 1_001, 2_345])
 def test_enqueue_many_admits_any_number(pair: Pair, count: int) -> None:
     ids = pair.mint_many(count)

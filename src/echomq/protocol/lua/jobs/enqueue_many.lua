@@ -26,6 +26,7 @@ for first = 1, #ARGV, 2000 do
   local any_taken = any_id_is_taken(first, last, 2)
   for i = first, last, 2 do
     local id = ARGV[i]
+    any_taken = any_taken or #id ~= 14 -- the row of a malformed id, `X:result`, may be the result key of a later one
     if seen[id] or (any_taken and id_is_taken(id)) then
       answers[#answers + 1] = 0
     else
