@@ -20,8 +20,18 @@ _COUNTS: Final = ("pending", "pending_in_lanes", "active", "scheduled", "dead", 
 """The columns after the queue's name."""
 
 HEADINGS: Final = (
-    *("queue", ">pending", ">in lanes", ">active", ">scheduled", ">dead", ">completed", ">died"),
-    *(">workers", ">oldest", ">late", "notes"),
+    "queue",
+    ">pending",
+    ">in lanes",
+    ">active",
+    ">scheduled",
+    ">dead",
+    ">completed",
+    ">died",
+    ">workers",
+    ">oldest",
+    ">late",
+    "notes",
 )
 SPARE: Final = (">in lanes", ">died")
 """What a narrow terminal can do without. `echomq queues QUEUE` has them."""

@@ -63,9 +63,14 @@ def read(queue: str, ids: Iterable[str], groups: Iterable[str], execute_all: Exe
                 *(("ZRANGE", base + name, 0, -1, "WITHSCORES") for name in _STATE_OF),
                 *(("HGETALL", f"{base}job:{job_id}") for job_id in ids),
                 *(("ZRANGE", f"{base}g:{group}:pending", 0, -1, "WITHSCORES") for group in groups),
-                *(("LRANGE", base + "ring", 0, -1), ("LRANGE", base + "wake", 0, -1), ("SMEMBERS", base + "paused")),
-                *(("HGETALL", base + "glimit"), ("HGETALL", base + "gactive"), ("HGETALL", base + "ring:stale")),
-                *(("ZRANGE", base + "resting", 0, -1, "WITHSCORES"), ("HGETALL", base + "lanes:rules")),
+                ("LRANGE", base + "ring", 0, -1),
+                ("LRANGE", base + "wake", 0, -1),
+                ("SMEMBERS", base + "paused"),
+                ("HGETALL", base + "glimit"),
+                ("HGETALL", base + "gactive"),
+                ("HGETALL", base + "ring:stale"),
+                ("ZRANGE", base + "resting", 0, -1, "WITHSCORES"),
+                ("HGETALL", base + "lanes:rules"),
                 # One command compares them, because both sets may expire between two.
                 *(("ZDIFF", 2, base + one, base + other) for one, other in (_COMPLETED, _COMPLETED[::-1])),
             ]

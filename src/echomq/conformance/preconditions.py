@@ -52,8 +52,14 @@ def _probes(scene: ScenarioQueue) -> Iterator[Callable[[], object]]:
     active = [(first, "1"), (second, "1")]
     key = scene.key("de:trial")
     plain = (  # UNLINK comes first, so that a user who cannot delete keys writes none
-        *(("UNLINK", key), ("SCAN", "0", "COUNT", 1), ("EXISTS", key), ("DUMP", key), ("PTTL", key), ("TIME",)),
-        *(("SET", key, "1"), ("EVAL", "return 1", 1, key)),
+        ("UNLINK", key),
+        ("SCAN", "0", "COUNT", 1),
+        ("EXISTS", key),
+        ("DUMP", key),
+        ("PTTL", key),
+        ("TIME",),
+        ("SET", key, "1"),
+        ("EVAL", "return 1", 1, key),
     )
     for command in plain:
         yield partial(conn.execute, *command)

@@ -60,7 +60,9 @@ def drawn(visit: Visit, queue: str, progress: Progress) -> Html:
     at_least, oldest = "" if progress.is_exact else "At least ", instant(progress.oldest_left_ms)
     summary = html(
         '<p class="lead">{}{} left, {:,} running, {}.{}</p>',
-        *(at_least, counted(progress.left, "slot"), progress.running),
+        at_least,
+        counted(progress.left, "slot"),
+        progress.running,
         link(visit.url("jobs", queue=queue, lane=progress.lane, state="dead"), f"{len(progress.failed):,} failed"),
         oldest and html(" It has reached {}.", moment(oldest)),
     )

@@ -30,7 +30,11 @@ def bars(values: Sequence[Bar], ago: tuple[str, str], label: str, *, in_ms: bool
             '<g><title>{0}</title><rect class="halo" x="{1}" width="1" height="100"/>'
             '<path class="part" d="M{1}.1 100h.8v-{2:.1f}h-.8"/>'
             '<path class="last" d="M{1}.1 {3:.1f}h.8v-{4:.1f}h-.8"/></g>',
-            *(each.tip, at, good, 100 - good, bad),
+            each.tip,
+            at,
+            good,
+            100 - good,
+            bad,
         )
 
     return html(

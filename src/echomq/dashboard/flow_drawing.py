@@ -64,13 +64,22 @@ def _box(visit: Visit, part: FlowPart, job_id: str) -> Html:
         title = ", ".join(filter(None, (name, values, part.words, returned, cut(job.cause or "") * part.has_failed)))
         inside = html(
             '<text class="strong" y="17">{}</text> <text class="state" y="33">{}</text> <text y="49">{}</text>',
-            *(name, part.words, values or returned),
+            name,
+            part.words,
+            values or returned,
         )
     return html(
         '<a class="{}" href="{}"{}><title>{}</title><rect width="{}" height="{}" rx="6"/>'
         '<svg x="8" width="{}" height="{}">{}</svg></a> ',
-        *(style, url, html(' aria-current="true"' if job and job.id == job_id else ""), title),
-        *(_WIDTH, _HEIGHT, _TEXT, _HEIGHT, inside),
+        style,
+        url,
+        html(' aria-current="true"' if job and job.id == job_id else ""),
+        title,
+        _WIDTH,
+        _HEIGHT,
+        _TEXT,
+        _HEIGHT,
+        inside,
     )
 
 
@@ -86,6 +95,9 @@ def _count(part: FlowPart) -> Html:
     return html(
         '<text class="strong" y="17">{:,} {}</text> {}<text class="small" y="41">{}</text> '
         '<text class="small" y="53">{}</text>',
-        *(total, "in a row" if part.example else "more", join(bars), ", ".join(numbers[:-1] or numbers)),
+        total,
+        "in a row" if part.example else "more",
+        join(bars),
+        ", ".join(numbers[:-1] or numbers),
         numbers[-1] if numbers[1:] else "",
     )

@@ -65,10 +65,14 @@ def _row(axis: Axis, span: SpanInfo, more: Html) -> Html:
     mark = "failed" if span.error and (is_named or span.kind == "run") else "now" if span.ongoing else ""
     return html(
         '<li class="{} {}"><span>{}<b>{}</b> <em>{}</em></span>{}<span class="n">{}</span>{}</li>',
-        *("inside" if span.kind in ("step", "cursor") else "", style),
+        "inside" if span.kind in ("step", "cursor") else "",
+        style,
         html('<span class="soft">{}</span> ', span.kind) if is_named else None,
         span.name if is_named else span.name[:1].upper() + span.name[1:],
-        *(mark, _bar(axis, span), length, more),
+        mark,
+        _bar(axis, span),
+        length,
+        more,
     )
 
 
@@ -83,5 +87,6 @@ def _bar(axis: Axis, span: SpanInfo) -> Html:
         f"{start:%Y-%m-%d %H:%M:%S}",
         f", failed after {duration(span.end - start)}" if span.error else "",
         f"{style} folded" if axis.is_folded(span) else style,
-        *(left * 0.99, max(right, left + 0.006) * 0.99),
+        left * 0.99,
+        max(right, left + 0.006) * 0.99,
     )

@@ -35,9 +35,28 @@ def exists(queue: str, key: str = "") -> Call[bool]:
     """Whether the queue exists. One of nothing but waiting flow parents is found only by a `key` of theirs."""
     k = keys(queue)
     names = (
-        *(k.pending, k.active, k.schedule, k.dead, k.ring, k.paused, k.glimit, k.gactive, k.gweight, k.lanes),
-        *(k.wake, k.meta, k.metrics_completed, k.metrics_failed, k.repeat, k.cron, k.plans),
-        *(k.outbox, k.rejected, k.workers, k.flow_adding, k.base + key),
+        k.pending,
+        k.active,
+        k.schedule,
+        k.dead,
+        k.ring,
+        k.paused,
+        k.glimit,
+        k.gactive,
+        k.gweight,
+        k.lanes,
+        k.wake,
+        k.meta,
+        k.metrics_completed,
+        k.metrics_failed,
+        k.repeat,
+        k.cron,
+        k.plans,
+        k.outbox,
+        k.rejected,
+        k.workers,
+        k.flow_adding,
+        k.base + key,
     )
     return Call("exists", names, (), bool, command="EXISTS", subject=queue)
 

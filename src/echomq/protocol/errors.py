@@ -103,8 +103,16 @@ DENIED: Final = frozenset({Refusal.NATIVE_DENIED, Refusal.OTHER_DENIED})
 UNKNOWN: Final = frozenset({Refusal.NATIVE_UNKNOWN, Refusal.OTHER_UNKNOWN})
 """The server has no such command."""
 FINAL: Final = UNKNOWN | {
-    *(Refusal.NOT_DEAD, Refusal.NO_FLOW_COPY, Refusal.FLOW_ID_TAKEN, Refusal.LEFT_TO_SCRIPT, Refusal.OTHER_RULE),
-    *(Refusal.FLOW_HELD, Refusal.CROSS_SLOT, Refusal.DENIED_IN_SCRIPT, Refusal.BAD_PROTOCOL, Refusal.INVALID),
+    Refusal.NOT_DEAD,
+    Refusal.NO_FLOW_COPY,
+    Refusal.FLOW_ID_TAKEN,
+    Refusal.LEFT_TO_SCRIPT,
+    Refusal.OTHER_RULE,
+    Refusal.FLOW_HELD,
+    Refusal.CROSS_SLOT,
+    Refusal.DENIED_IN_SCRIPT,
+    Refusal.BAD_PROTOCOL,
+    Refusal.INVALID,
 }
 """The call itself is at fault, so sending it again cannot help."""
 _TEMPORARY: Final = NOT_NOW | HALF_MOVED | UNSERVED | {Refusal.PRIMARY_DOWN}

@@ -130,7 +130,12 @@ def with_options(definition: ScheduleDefinition, options: Mapping[str, str]) -> 
 
 REPLACED: Final = (
     *(name for name in ScheduleDefinition.__match_args__ if name != "catch_up_limit"),
-    *("slot_ms", "slot_offset", "waits_for", "paused", "resting", "rest"),
+    "slot_ms",
+    "slot_offset",
+    "waits_for",
+    "paused",
+    "resting",
+    "rest",
 )
 """The fields that a new definition does not inherit. The others are its history, or another client's."""
 

@@ -116,7 +116,9 @@ class ScheduleStore:
         if self._ahead_ms:
             occurrences = [replace(each, due_ms=each.due_ms - self._ahead_ms) for each in occurrences]
         return cron.fire(
-            *(self.queue, entry, tuple(occurrences)),
+            self.queue,
+            entry,
+            tuple(occurrences),
             next_slot_ms=next_slot_ms,
             next_due_ms=self._stored(next_due_ms),
             offset_ms=offset_ms,

@@ -234,6 +234,8 @@ def _check_responsive(active_jobs: ActiveJobs) -> bool:
     if not is_responsive and not was_given_up:
         log.error(
             "queue %s: the event loop has stood still for %d ms; its %s given up",
-            *(active_jobs.queue, active_jobs.stuck_ms, counted(len(active_jobs.active), "job is", "jobs are")),
+            active_jobs.queue,
+            active_jobs.stuck_ms,
+            counted(len(active_jobs.active), "job is", "jobs are"),
         )
     return is_responsive

@@ -48,5 +48,10 @@ def check_meaning(text: str, fields: list[str]) -> None:
         _log.warning(
             "cron line %r runs on each of the days %s and also on every %s: for only the %s among those days, write * "
             "as the day and %s#%d as the weekday",
-            *(text, day, name, name, name.lower(), _WEEKS[day]),
+            text,
+            day,
+            name,
+            name,
+            name.lower(),
+            _WEEKS[day],
         )

@@ -19,8 +19,28 @@ IDLE_S: Final = 5.0
 
 _READS: Final = frozenset(
     {
-        *("DBSIZE", "EXISTS", "GET", "GETRANGE", "HELLO", "HEXISTS", "HGET", "HGETALL", "HLEN", "HMGET", "HSCAN"),
-        *("INFO", "LLEN", "LRANGE", "SCAN", "SCARD", "SISMEMBER", "TIME", "ZCARD", "ZCOUNT", "ZRANGE", "ZSCAN"),
+        "DBSIZE",
+        "EXISTS",
+        "GET",
+        "GETRANGE",
+        "HELLO",
+        "HEXISTS",
+        "HGET",
+        "HGETALL",
+        "HLEN",
+        "HMGET",
+        "HSCAN",
+        "INFO",
+        "LLEN",
+        "LRANGE",
+        "SCAN",
+        "SCARD",
+        "SISMEMBER",
+        "TIME",
+        "ZCARD",
+        "ZCOUNT",
+        "ZRANGE",
+        "ZSCAN",
     }
 )
 """The plain commands by which verbs read."""

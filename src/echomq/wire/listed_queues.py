@@ -16,9 +16,23 @@ from echomq.protocol.keys import ANY_QUEUE, queue_of
 
 MAY_CREATE_QUEUE: Final = frozenset(
     {
-        *("enqueue", "enqueue_many", "admit", "admit_many", "schedule", "flow_add"),
-        *("cron_put", "repeat_register", "repeat_upsert", "settings", "lane_limit", "lane_pause", "lane_weight"),
-        *("worker_heartbeat", "flow_add_rest", "flow_upload", "declared_write"),
+        "enqueue",
+        "enqueue_many",
+        "admit",
+        "admit_many",
+        "schedule",
+        "flow_add",
+        "cron_put",
+        "repeat_register",
+        "repeat_upsert",
+        "settings",
+        "lane_limit",
+        "lane_pause",
+        "lane_weight",
+        "worker_heartbeat",
+        "flow_add_rest",
+        "flow_upload",
+        "declared_write",
     }
 )
 """The names of the scripts that may write a queue's first key."""

@@ -51,13 +51,37 @@ _SENT_IN_PARTS: Final = frozenset({"flow_upload", "flow_backup_store"})
 
 REPLICATED: Final = _REPEATED_BY_WORKERS | {
     *_SENT_IN_PARTS,
-    *("enqueue", "enqueue_many", "admit", "admit_many", "schedule"),
-    *("flow_add", "flow_add_rest", "flow_build"),
-    *("flow_existing_children", "flow_recorded"),  # they find a first run
-    *("memo_load", "memo_put", "signal", "signal_again"),  # the first decides that a signal has timed out
-    *("cancel_job", "remove", "reprocess", "reschedule", "lane_end_wait", "update_data"),
-    *("cron_put", "cron_run", "cron_pause", "cron_cancel", "repeat_register", "repeat_upsert", "repeat_cancel"),
-    *("cron_rename", "declared_write"),  # each step of a schedule's move relies on the one before, on another node
+    "enqueue",
+    "enqueue_many",
+    "admit",
+    "admit_many",
+    "schedule",
+    "flow_add",
+    "flow_add_rest",
+    "flow_build",
+    # These two find the children that an earlier run added.
+    "flow_existing_children",
+    "flow_recorded",
+    "memo_load",  # it decides that a signal has timed out
+    "memo_put",
+    "signal",
+    "signal_again",
+    "cancel_job",
+    "remove",
+    "reprocess",
+    "reschedule",
+    "lane_end_wait",
+    "update_data",
+    "cron_put",
+    "cron_run",
+    "cron_pause",
+    "cron_cancel",
+    "repeat_register",
+    "repeat_upsert",
+    "repeat_cancel",
+    # Each step of a schedule's move relies on the previous step, which ran on another node.
+    "cron_rename",
+    "declared_write",
     "copy_write",
     "complete_and_claim",  # a worker sends the two apart instead
 }
@@ -116,7 +140,10 @@ class ReplicatedPipeline(Pipeline[S]):
             _log.warning(
                 "%s has %s, but replicas=%d: a failover may promote one that lacks confirmed jobs; "
                 "set replicas=%d, unless the others are never promoted",
-                *(self._address, counted(count, "replica"), wanted, count),
+                self._address,
+                counted(count, "replica"),
+                wanted,
+                count,
             )
         return terms
 

@@ -42,17 +42,36 @@ _MAX_SECONDS: Final = 86_400
 _SCHEME: Final = r"unix|((valkey|redis)\+)?socket|sentinel|(valkey|redis)s?([+-]sentinel)?"
 _SECURE: Final = ("valkeys", "rediss")
 _TLS_OPTIONS: Final = (
-    *("ssl_ca_certs", "ssl_ca_path", "ssl_ca_data", "ssl_certfile", "ssl_keyfile", "ssl_password"),
-    *("ssl_cert_reqs", "ssl_check_hostname", "ssl_strict"),
+    "ssl_ca_certs",
+    "ssl_ca_path",
+    "ssl_ca_data",
+    "ssl_certfile",
+    "ssl_keyfile",
+    "ssl_password",
+    "ssl_cert_reqs",
+    "ssl_check_hostname",
+    "ssl_strict",
 )
 _OPTIONS: Final = ("username", "password", "db", "wire", "connect_timeout", "call_timeout", "replicas", *_TLS_OPTIONS)
 _SENTINEL_OPTIONS: Final = ("master_name", "sentinel_username", "sentinel_password", "sentinel_ssl")
 _SYNONYMS: Final = {"check_hostname": "ssl_check_hostname", "sentinelMasterId": "master_name", "virtual_host": "db"}
 _REDIS_PY_TIMEOUTS: Final = {"call_timeout": "socket_timeout", "connect_timeout": "socket_connect_timeout"}
 _IGNORED: Final = (
-    *("protocol", "decode_responses", "legacy_responses", "encoding", "encoding_errors"),
-    *("health_check_interval", "socket_keepalive", "socket_read_size", "retry_on_timeout", "retry_on_error"),
-    *("max_connections", "timeout", "client_name", "lib_name", "lib_version"),
+    "protocol",
+    "decode_responses",
+    "legacy_responses",
+    "encoding",
+    "encoding_errors",
+    "health_check_interval",
+    "socket_keepalive",
+    "socket_read_size",
+    "retry_on_timeout",
+    "retry_on_error",
+    "max_connections",
+    "timeout",
+    "client_name",
+    "lib_name",
+    "lib_version",
 )
 """None of them makes a connection safer. Those of redis-py that do, such as `ssl_min_version`, are refused."""
 _HOST: Final = r"(\[[\w:.%]*\]|[\w.%-]*)(:\d{1,5})?"

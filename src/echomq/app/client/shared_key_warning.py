@@ -39,6 +39,9 @@ def warn_of_sharer(name: str, other: str | None, options: Options) -> None:
     log.warning(
         "jobs %r and %r share the %s %r, so one of them may never run: %s belongs to the whole queue; "
         "if both should run, give each %s of its own",
-        *(cut(other), cut(name), what, cut(own_id or options["dedup"])),
+        cut(other),
+        cut(name),
+        what,
+        cut(own_id or options["dedup"]),
         *(("an own_id", "one") if own_id else ("a key", "a key")),
     )

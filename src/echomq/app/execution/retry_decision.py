@@ -90,5 +90,9 @@ def hint_at_short_backoff(job: JobFunction[..., Any]) -> None:
         log.info(
             "job %s is retried after only %d ms: %s counts in milliseconds; if you meant seconds, write %d_000 or "
             "timedelta(seconds=%d)",
-            *(job.name, first_ms, type(policy).__name__, first_ms, first_ms),
+            job.name,
+            first_ms,
+            type(policy).__name__,
+            first_ms,
+            first_ms,
         )

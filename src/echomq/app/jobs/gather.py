@@ -142,7 +142,8 @@ class Gather:
         _log.warning(
             "%s: %s has other calls than those it sent, and gets their results by position; "
             "build the calls from arguments and recorded values",
-            *(self._memo.id, words(self._entry)),
+            self._memo.id,
+            words(self._entry),
         )
         return ids
 

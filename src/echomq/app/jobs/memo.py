@@ -286,7 +286,9 @@ class Memo:
         for each in sorted(self._state.raised.keys() - self.entries.keys()):
             _log.warning(
                 "%s: %s has raised, so it runs again after %s; catch the error inside the step to record it",
-                *(self.id, words(each), words(entry)),
+                self.id,
+                words(each),
+                words(entry),
             )
         if at_ms is not None:
             delay_ms = max(0, at_ms - self.mq.backend.server_clock.now_ms())
@@ -420,7 +422,8 @@ def _warn_if_rolled_back(job_id: str, entry: str, ended: Transaction) -> None:
         _log.warning(
             "%s: the transaction around %s was rolled back, but the step stays recorded and won't run again; "
             "let the step's function commit its own work",
-            *(job_id, words(entry)),
+            job_id,
+            words(entry),
         )
 
 

@@ -238,7 +238,8 @@ class MemoState:
                 _log.warning(
                     "%s is retried after %s ran in an except or finally block; the retry repeats neither that step nor "
                     "what it has undone: undo work only `if not job.will_retry(error)`",
-                    *(self._id, words(entry)),
+                    self._id,
+                    words(entry),
                 )
 
 

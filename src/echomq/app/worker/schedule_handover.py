@@ -54,12 +54,37 @@ _WAIT_EXPIRES_MS: Final = 60_000
 """If no worker has confirmed a wait for this long, the deploy was probably rolled back, and the wait starts again."""
 _MOST_LINKED: Final = 32
 _TIMES: Final = (
-    *("every_ms", "line", "tz", "anchor_ms", "start_ms", "end_ms", "jitter_ms", "exclude", "after_end"),
-    *("catch_up", "catch_up_limit", "overlap", "max_runs"),
+    "every_ms",
+    "line",
+    "tz",
+    "anchor_ms",
+    "start_ms",
+    "end_ms",
+    "jitter_ms",
+    "exclude",
+    "after_end",
+    "catch_up",
+    "catch_up_limit",
+    "overlap",
+    "max_runs",
 )
 _HISTORY: Final = (
-    *("runs", "skipped", "last_slot_ms", "last_run_ms", "last_late_ms", "last_id", "former_id", "ended_ms"),
-    *("other_ids", "slot_offset", "since_ms", "gap", "ran_ahead", "left_queue", "left_id", "left_until_ms"),
+    "runs",
+    "skipped",
+    "last_slot_ms",
+    "last_run_ms",
+    "last_late_ms",
+    "last_id",
+    "former_id",
+    "ended_ms",
+    "other_ids",
+    "slot_offset",
+    "since_ms",
+    "gap",
+    "ran_ahead",
+    "left_queue",
+    "left_id",
+    "left_until_ms",
     "first_interval",
 )
 

@@ -253,7 +253,8 @@ class ScheduleSync:
             log.warning(
                 "schedules that the code no longer declares still run: %s; end one with `%s`, or all of the app's in a "
                 "worker's queues by starting it with --prune-schedules",
-                *(f"{named} and {more} more" if more > 0 else named, _command(forgotten[0], "remove")),
+                f"{named} and {more} more" if more > 0 else named,
+                _command(forgotten[0], "remove"),
             )
 
 

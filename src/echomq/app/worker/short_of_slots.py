@@ -57,7 +57,12 @@ async def _watch(full: Callable[[], Consumers], concurrency: int) -> None:
                 "jobs of %s have waited for over %g s while this worker's slots were all busy and it used %.0f%% of a "
                 "processor: use --concurrency %s, or try --concurrency %d instead of %d, if what the jobs wait for can "
                 "take that many at once",
-                *(queue, PATIENCE_S, load * 100, auto, concurrency * times, concurrency),
+                queue,
+                PATIENCE_S,
+                load * 100,
+                auto,
+                concurrency * times,
+                concurrency,
             )
             return
 

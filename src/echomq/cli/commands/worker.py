@@ -63,7 +63,8 @@ def worker(
     processes: Annotated[
         int,
         typer.Option(
-            *("--processes", "-p"),
+            "--processes",
+            "-p",
             parser=integer(1, 1_000),
             metavar="N",
             help="Worker processes, each with its own --concurrency; one that dies is replaced.",
@@ -72,7 +73,7 @@ def worker(
     pool: Annotated[
         int | None,
         typer.Option(
-            *("--pool",),
+            "--pool",
             parser=integer(1, 100_000),
             metavar="N",
             help="Processes per worker for jobs with process=True. Default: one per usable CPU, at most --concurrency.",

@@ -21,7 +21,8 @@ _JOB = "job:JOB[0-9A-Za-z]{11}"
 _REGISTRY = re.compile(
     "|".join(
         (
-            *(_JOB, _JOB + ":(logs|lock|dependencies|processed|failed|unsuccessful|result)"),
+            _JOB,
+            _JOB + ":(logs|lock|dependencies|processed|failed|unsuccessful|result)",
             "g:[A-Z]{3}[0-9A-Za-z]{11}:pending|lanes:jobs|ring:(stale|mended)",
             "pending|active|schedule|dead|ring|paused|glimit|gactive|gweight|wake|meta|limiter|lanes|turn",
             "metrics:(completed|failed)(:data)?|de:.+|repeat(:.+)?|cron(:.+)?|flow:(outbox|rejected|parents)",

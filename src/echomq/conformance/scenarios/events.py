@@ -135,10 +135,22 @@ def _telemetry(scene: ScenarioQueue) -> None:
     step("finish", jobs.complete(queue, job_id, 5), lambda reply: reply.value)
     step("finish again", jobs.complete(queue, job_id, 5), lambda reply: reply.value)
     wanted = [
-        *(("add", "admitted"), ("add again", "duplicate"), ("start", (True, 1, 0)), ("delayed", "None")),
-        *(("promote", 1), ("start", (True, 2, 0)), ("fail", "scheduled"), ("promote", 1), ("start", (True, 3, 1))),
-        *(("stall", (1, 0)), ("start", (4, 1, 1)), ("fail for good", "dead"), ("reprocessing", True)),
-        *(("start", (5, 0, 0)), ("finish", "retired"), ("finish again", "gone")),
+        ("add", "admitted"),
+        ("add again", "duplicate"),
+        ("start", (True, 1, 0)),
+        ("delayed", "None"),
+        ("promote", 1),
+        ("start", (True, 2, 0)),
+        ("fail", "scheduled"),
+        ("promote", 1),
+        ("start", (True, 3, 1)),
+        ("stall", (1, 0)),
+        ("start", (4, 1, 1)),
+        ("fail for good", "dead"),
+        ("reprocessing", True),
+        ("start", (5, 0, 0)),
+        ("finish", "retired"),
+        ("finish again", "gone"),
     ]
     for seen, want in zip(steps, wanted, strict=True):
         scene.expect(f"the reply to {want[0]}", seen, want)

@@ -141,7 +141,9 @@ class Runner:
         log.error(
             "job %s goes on %g s after its %s: its coroutine catches CancelledError or is slow to clean up; "
             "the job is settled and gives its place back",
-            *(active.job.id, abandoned_tasks.UNWIND_S, after),
+            active.job.id,
+            abandoned_tasks.UNWIND_S,
+            after,
             extra={"job_id": active.job.id},
         )
         abandoned_tasks.add(active.task)
@@ -239,7 +241,8 @@ class Runner:
         active.cancel(f"not done after {limit_ms} ms")
         log.error(
             "job %s goes on past its time, in a thread that nothing can stop; %s up concurrency",
-            *(active.job.id, counted(self.timed_out_threads.count, "such job uses", "such jobs use")),
+            active.job.id,
+            counted(self.timed_out_threads.count, "such job uses", "such jobs use"),
             extra={"job_id": active.job.id},
         )
         if self.timed_out_threads.hold_every_slot:

@@ -155,7 +155,9 @@ class Telemetry:
                     self._faulty.append(observer)
                     log.error(
                         "observer %s raised at %s; it stays registered, and further errors are not logged: %s",
-                        *(one_line(observer), one_line(step), error_line(error)),
+                        one_line(observer),
+                        one_line(step),
+                        error_line(error),
                     )
 
 

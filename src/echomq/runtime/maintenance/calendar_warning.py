@@ -34,6 +34,8 @@ class CalendarWarning:
             self._named.add(name)
             log.warning(
                 "queue %s: the calendar of schedule %r was read until %s, and later days off are not left out: %s",
-                *(self._queue, one_line(name), last_day),
+                self._queue,
+                one_line(name),
+                last_day,
                 "restart a worker to read it again" if definition.owner else "register the schedule again",
             )

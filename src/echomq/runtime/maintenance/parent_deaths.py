@@ -142,7 +142,9 @@ class ParentDeaths:
     def _log_unreadable(self, lookup: _Lookup, error: Exception) -> None:
         log.warning(
             "job %s of %s: cannot report whether a parent died with it, because its row is unreadable: %s",
-            *(lookup.job, lookup.queue, error_line(error)),
+            lookup.job,
+            lookup.queue,
+            error_line(error),
         )
 
 

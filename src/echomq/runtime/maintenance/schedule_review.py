@@ -57,7 +57,8 @@ class ScheduleReview:
             if has_schedules:
                 log.warning(
                     "queue %s: the server's clock went back by %.0f s; schedules do not repeat the slots that have run",
-                    *(self._queue, (before_ms - self._clock_ms) / 1_000),
+                    self._queue,
+                    (before_ms - self._clock_ms) / 1_000,
                 )
         elif self._clock_ms > before_ms + _LEAP_MS:
             self._watch_until = monotonic() + _WATCH_S
@@ -83,7 +84,8 @@ class ScheduleReview:
         if self._moved and not self.is_due:
             log.warning(
                 "queue %s: moved the next run of %s, as time-zone data or the server's clock have changed",
-                *(self._queue, counted(self._moved, "schedule")),
+                self._queue,
+                counted(self._moved, "schedule"),
             )
             self._moved = 0
         return moved

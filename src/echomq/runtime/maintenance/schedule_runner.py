@@ -130,7 +130,8 @@ class ScheduleRunner:
                     moved += 1
                     log.error(
                         "queue %s: schedule %r has a record that cannot be read and no longer runs; register it again",
-                        *(self._queue, one_line(_name(due))),
+                        self._queue,
+                        one_line(_name(due)),
                     )
                 elif answer.verdict is Firing.DUPLICATE:
                     pending.append(due)  # an id was already in use: retry with new ones
