@@ -20,7 +20,7 @@ def pause_collector() -> None:
 
 
 def resume_collector() -> None:
-    """End a pause, if there is one. Later collections skip the objects that exist now."""
+    """Resume collections if they are paused. Later collections skip the objects that exist now."""
     global _is_paused
     if _is_paused:
         _is_paused = False

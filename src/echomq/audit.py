@@ -1,4 +1,4 @@
-"""Verbs that check a queue's consistency."""
+"""Protocol operations that check a queue's consistency."""
 
 from echomq.protocol.verbs.audit import *  # noqa: F403  (a re-export)
 from echomq.protocol.verbs.audit import __all__ as __all__

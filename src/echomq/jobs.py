@@ -1,4 +1,4 @@
-"""Verbs that enqueue, claim and settle jobs."""
+"""Protocol operations that enqueue, claim and settle jobs."""
 
 from echomq.protocol.verbs.jobs import *  # noqa: F403  (a re-export)
 from echomq.protocol.verbs.jobs import __all__ as __all__

@@ -1,4 +1,4 @@
-"""A job and its data in one transaction (docs/outbox.md). It needs `pip install 'sqlalchemy[asyncio]'`."""
+"""Commit a job and its data in one transaction (docs/outbox.md). Needs `pip install 'sqlalchemy[asyncio]'`."""
 
 from echomq.integrations.extras import needs
 

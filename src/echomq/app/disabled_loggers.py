@@ -6,7 +6,7 @@ import logging
 from typing import Final
 
 _UNUSED: Final = logging.getLogger("echomq.unused")
-"""Nobody disables this one on purpose, so it tells that side effect from a user's choice."""
+"""A sentinel logger. No user disables it on purpose, so if it is disabled, `dictConfig` or `fileConfig` did that."""
 
 
 def enable_loggers() -> None:

@@ -1,7 +1,8 @@
 """Lets startup hooks set up logging, although `echomq worker` has given the root logger a handler before they run.
 
-That handler is only a default. It gives way to `basicConfig` and to a handler that prints, and stays beside one that
-writes elsewhere. It is on the root logger until the hooks have ended, since they may log, adjust it or wrap it.
+That handler is only a default. It is replaced by `basicConfig` or by another handler that prints to the console, but is
+kept alongside a handler that writes elsewhere. It stays on the root logger until the hooks have finished, because they
+may log, adjust it or wrap it.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ log: Final = logging.getLogger("echomq.worker")
 
 @dataclass(frozen=True, slots=True)
 class WorkerLog:
-    """What the command has set up, and which of it the flags have asked for."""
+    """The log handler that `echomq worker` installed, and whether its flags set the level and the format."""
 
     handler: logging.Handler
     may_print: Callable[[logging.Handler], bool]
@@ -27,21 +28,21 @@ class WorkerLog:
 
 
 class _RootHandlers(list[logging.Handler]):
-    """Seems empty to `basicConfig`, which otherwise does nothing.
+    """A handler list that looks empty to `basicConfig`, which does nothing if the root logger has handlers.
 
-    A list that really was empty would make `logging.info` call `basicConfig` too. A patch of that function would miss
-    the modules that have imported it by name.
+    A list that really was empty would make `logging.info` call `basicConfig` too. Patching `basicConfig` would miss the
+    modules that have already imported it by name.
     """
 
     def __init__(self, own: WorkerLog) -> None:
         super().__init__(logging.root.handlers)
-        self._own = own
+        self._default = own
         self.is_configured = False
 
     def __len__(self) -> int:
         caller = sys._getframe(1).f_code.co_name  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
-        if caller == "basicConfig" and self == [self._own.handler]:
-            if not self._own.has_format:
+        if caller == "basicConfig" and self == [self._default.handler]:
+            if not self._default.has_format:
                 self.is_configured = True
                 return 0
             log.warning("logging.basicConfig in a startup hook has no effect; leave out --log-format to use it")
@@ -49,33 +50,35 @@ class _RootHandlers(list[logging.Handler]):
 
 
 worker_logs: Final[list[WorkerLog]] = []
-"""The command adds its own here."""
+"""`echomq worker` registers its log handler here."""
 
 
 @contextmanager
 def open_to_hooks() -> Generator[None, None, None]:
-    """Let the code in this block replace the worker's log."""
-    root, ours = logging.root, logging.getLogger("echomq")
-    own = next((each for each in worker_logs if each.handler in root.handlers), None)
-    if own is None:
+    """Let the code in this block replace the worker's default log handler."""
+    root, echomq_logger = logging.root, logging.getLogger("echomq")
+    default = next((worker_log for worker_log in worker_logs if worker_log.handler in root.handlers), None)
+    if default is None:
         yield
         return
 
-    def stays(_: object = None) -> bool:
-        others = [each for each in root.handlers if each is not own.handler]
-        if own.has_format or not others or own.handler not in root.handlers:
+    def keeps_default_handler(_: object = None) -> bool:
+        others = [handler for handler in root.handlers if handler is not default.handler]
+        if default.has_format or not others or default.handler not in root.handlers:
             return True
-        return not (handlers.is_configured or any(map(own.may_print, others)))
+        return not (handlers.is_configured or any(map(default.may_print, others)))
 
-    root.handlers = handlers = _RootHandlers(own)
-    own.handler.addFilter(stays)
-    level = ours.level
-    if not own.has_level:
-        ours.setLevel(logging.NOTSET)  # so that the level of a hook's root logger counts
+    root.handlers = handlers = _RootHandlers(default)
+    default.handler.addFilter(keeps_default_handler)
+    level = echomq_logger.level
+    if not default.has_level:
+        echomq_logger.setLevel(logging.NOTSET)  # inherit the level that a hook sets on the root logger
     try:
         yield
     finally:
-        own.handler.removeFilter(stays)
-        root.handlers = [each for each in root.handlers if each is not own.handler or stays()]
-        if own.handler in root.handlers and not ours.level:
-            ours.setLevel(level)
+        default.handler.removeFilter(keeps_default_handler)
+        root.handlers = [
+            handler for handler in root.handlers if handler is not default.handler or keeps_default_handler()
+        ]
+        if default.handler in root.handlers and not echomq_logger.level:
+            echomq_logger.setLevel(level)

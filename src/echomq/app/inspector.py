@@ -1,4 +1,4 @@
-"""`mq.inspect`: what the queues, jobs and workers on an app's server are doing."""
+"""`mq.inspect`: reads the state of the queues, jobs and workers on an app's server."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ T = TypeVar("T")
 
 _log: Final = logging.getLogger("echomq")
 
-_BATCH: Final = 100
+_BATCH_SIZE: Final = 100
 
 
 class Inspect:
-    """What `mq.inspect` returns: it reads what the queues, jobs and workers are doing.
+    """Reads the state of the queues, jobs and workers. `mq.inspect` returns an instance.
 
     Without `queue`, a method covers every queue on the server, or those with the app's `prefix`.
     """
@@ -63,29 +63,29 @@ class Inspect:
             ```
         """
         self._mq.warn_on_a_loop("queues")
-        return self._mq.run(self._over(None, queue_infos))
+        return self._mq.run(self._read_queues(None, queue_infos))
 
     async def aqueues(self) -> list[QueueInfo]:
         """Async version of `queues`."""
-        return await self._mq.arun(self._over(None, queue_infos))
+        return await self._mq.arun(self._read_queues(None, queue_infos))
 
     def running(self, queue: str | None = None) -> list[JobInfo]:
         """List the active jobs with their workers, the longest running first."""
         self._mq.warn_on_a_loop("running")
-        return self._mq.run(self._over(queue, running))
+        return self._mq.run(self._read_queues(queue, running))
 
     async def arunning(self, queue: str | None = None) -> list[JobInfo]:
         """Async version of `running`."""
-        return await self._mq.arun(self._over(queue, running))
+        return await self._mq.arun(self._read_queues(queue, running))
 
     def workers(self, queue: str | None = None) -> list[WorkerInfo]:
-        """List the workers, most recent heartbeat first. One that has died stays for a while, but is not `alive`."""
+        """List the workers, most recent heartbeat first. A dead worker stays listed for a while, but is not `alive`."""
         self._mq.warn_on_a_loop("workers")
-        return self._mq.run(self._over(queue, workers))
+        return self._mq.run(self._read_queues(queue, workers))
 
     async def aworkers(self, queue: str | None = None) -> list[WorkerInfo]:
         """Async version of `workers`."""
-        return await self._mq.arun(self._over(queue, workers))
+        return await self._mq.arun(self._read_queues(queue, workers))
 
     def failures(
         self,
@@ -183,20 +183,20 @@ class Inspect:
     def lanes(self, queue: str | None = None) -> list[LaneInfo]:
         """List the lanes, the longest first within each queue."""
         self._mq.warn_on_a_loop("lanes")
-        return self._mq.run(self._over(queue, _lanes))
+        return self._mq.run(self._read_queues(queue, _lanes))
 
     async def alanes(self, queue: str | None = None) -> list[LaneInfo]:
         """Async version of `lanes`."""
-        return await self._mq.arun(self._over(queue, _lanes))
+        return await self._mq.arun(self._read_queues(queue, _lanes))
 
     def schedules(self, queue: str | None = None) -> list[ScheduleInfo]:
         """List the schedules, by next run within each queue."""
         self._mq.warn_on_a_loop("schedules")
-        return self._mq.run(self._over(queue, self._schedules))
+        return self._mq.run(self._read_queues(queue, self._schedules))
 
     async def aschedules(self, queue: str | None = None) -> list[ScheduleInfo]:
         """Async version of `schedules`."""
-        return await self._mq.arun(self._over(queue, self._schedules))
+        return await self._mq.arun(self._read_queues(queue, self._schedules))
 
     def jobs(
         self,
@@ -222,13 +222,13 @@ class Inspect:
                 ignored. The whole `error` of a `FailureInfo`, with its stars, finds the jobs of that group; elsewhere a
                 star is just a star.
             text: A part of the id, own id, name, arguments, `meta`, result, wait or whole error, as the dashboard
-                writes them. Case is ignored. `"order_id=17"` matches that whole name and value, so not 170, and the
+                displays them. Case is ignored. `"order_id=17"` matches that whole name and value, so not 170, and the
                 quotes around a string may be left out. A positional argument has a name only if the app has the job's
-                function. What a codec has encoded cannot be searched. Without `waits_for`, actions such as `remove()`
-                skip the jobs that have the text only in their wait, and log how many.
+                function. Data that a codec has encoded cannot be searched. Without `waits_for`, actions such as
+                `remove()` skip the jobs that have the text only in their wait, and log how many.
             lane: The name or id of a lane.
-            since: Jobs that ended at or after this time or, if they have not ended, were sent then. It is an aware
-                datetime, or seconds or a `timedelta` before now.
+            since: Jobs that ended at or after this time. For a job that has not ended, the time of sending counts. It
+                is an aware datetime, or seconds or a `timedelta` before now.
             until: The latest such time, given like `since`.
             waits_for: Jobs that are in a wait of this kind: `"signal"`, `"sleep"` or `"gather"`. Add the whole name for
                 one wait, as in `"signal:paid"`, or give a `Signal`.
@@ -243,16 +243,16 @@ class Inspect:
             print(found.retry(), "run again")
             ```
         """
-        for what, value in (("error", error), ("text", text)):
+        for option, value in (("error", error), ("text", text)):
             if value is not None and not isinstance(value, str):
-                raise InvalidInputError(f"{what} must be the text to look for, not {value!r:.200}")
+                raise InvalidInputError(f"{option} must be the text to look for, not {value!r:.200}")
         places = places_of([] if state is None else [str(state)])
         lane_id, times = None if lane is None else id_of_lane(lane), time_range(since, until)
         writer, wait = ValueWriter(functions_of(self._mq)), checked_wait("waits_for", waits_for)
         query = Query(places, _names(name), error, text, lane_id, times, reverse=True, writer=writer, waits_for=wait)
         return JobSearch(self._mq, None if queue is None else self._mq.queue_name(queue), query)
 
-    def _over(self, queue: str | None, read: Callable[[Sequence[str]], Plan[T]]) -> Plan[T]:
+    def _read_queues(self, queue: str | None, read: Callable[[Sequence[str]], Plan[T]]) -> Plan[T]:
         return (yield from read((yield from _queues(self._mq, queue))))
 
     def _failures(
@@ -275,7 +275,7 @@ class Inspect:
 
     def _history(self, queue: str | None, names: Sequence[str], period: str, *, total: bool) -> Plan[list[JobHistory]]:
         ring = ring_of("period", period)
-        return self._over(queue, lambda queues: history(queues, names, ring, total=total))
+        return self._read_queues(queue, lambda queues: history(queues, names, ring, total=total))
 
     def _schedules(self, queues: Sequence[str]) -> Plan[list[ScheduleInfo]]:
         return of_readable([schedules([queue], self._mq.ahead_ms) for queue in queues])
@@ -283,23 +283,23 @@ class Inspect:
 
 @dataclass(frozen=True, slots=True)
 class JobPage:
-    """A part of a search. Until `next` is None there may be more, even if this page is short or empty."""
+    """One page of search results. Until `next` is None there may be more, even if this page is short or empty."""
 
     jobs: list[JobInfo]
     """The matches on this page."""
     next: str | None
-    """What to pass as `after` for the next page. It is safe in a URL."""
+    """The cursor to pass as `after` to get the next page. It is URL-safe."""
     looked_at: int
     """How many jobs were read for this page."""
     hint: str | None = None
-    """If completed jobs were asked for and none is kept: how to keep them, and what that costs."""
+    """If the search was for completed jobs and none are kept, a hint on how to keep them and what that costs."""
 
 
 class JobSearch:
-    """The jobs that match a search. `for` and `async for` give a `JobInfo` for each, read from the server as you go.
+    """The jobs that match a search. `for` and `async for` yield a `JobInfo` per job, read lazily from the server.
 
-    Jobs come by queue, state and lane, and within those newest first. Scheduled jobs come by due time, the latest
-    first. Completed jobs come newest first, whatever their queue.
+    Jobs are ordered by queue, state and lane, and then newest first. Scheduled jobs are ordered by due time, latest
+    first. Completed jobs are ordered newest first across all queues.
 
     The methods that change jobs skip completed ones, except for `send_again`. They raise `InvalidInputError` if `name`,
     `error` or `text` is empty or blank, since that could select every job.
@@ -317,18 +317,18 @@ class JobSearch:
         self._mq.warn_on_a_loop("jobs", "use async for")
         search = self._mq.run(self._start())
         while search.next:
-            yield from self._mq.run(_next_jobs(search, _BATCH))
+            yield from self._mq.run(_next_jobs(search, _BATCH_SIZE))
         self._mq.run(self._warn(search))
 
     async def __aiter__(self) -> AsyncIterator[JobInfo]:
         search = await self._mq.arun(self._start())
         while search.next:
-            for job in await self._mq.arun(_next_jobs(search, _BATCH)):
+            for job in await self._mq.arun(_next_jobs(search, _BATCH_SIZE)):
                 yield job
         await self._mq.arun(self._warn(search))
 
     def page(self, after: str | None = None, size: int = 50) -> JobPage:
-        """Return up to `size` matches. It looks at 10,000 jobs at most, so a page may be empty although more follow.
+        """Return up to `size` matches. It reads at most 10,000 jobs, so a page may be empty although more follow.
 
         Pass the page's `next` as `after` until it is None.
         """
@@ -349,9 +349,9 @@ class JobSearch:
         return await self._mq.arun(self._count())
 
     def retry(self) -> int:
-        """Run all matching dead jobs again, and return how many. Each takes along the dead jobs of its flow.
+        """Run all matching dead jobs again, and return how many. The dead jobs in their flows are retried too.
 
-        Cancelled jobs are dead too. A warning in the log says how many of those it has brought back.
+        Cancelled jobs count as dead. A warning is logged with the number of cancelled jobs that were retried.
         """
         self._mq.warn_on_a_loop("retry")
         return self._mq.run(self._apply("retry"))
@@ -420,7 +420,7 @@ class JobSearch:
     def _count(self) -> Plan[int]:
         search, total = (yield from self._start()), 0
         while search.next:
-            total += len((yield from search.take(_BATCH)))
+            total += len((yield from search.take(_BATCH_SIZE)))
         yield from self._warn(search)
         return total
 

@@ -1,6 +1,7 @@
-"""Writes the log lines of one round trip together, because a write costs more than making a line.
+"""Writes the log lines of one round trip together, because a write costs more than formatting a line.
 
-A `LogRecord` costs more still, so none need be made if only the worker's own handler would get it: see `only_reader`.
+Creating a `LogRecord` costs even more, so it is skipped if only the worker's own handler would receive the record: see
+`only_reader`.
 """
 
 from __future__ import annotations
@@ -14,18 +15,19 @@ from types import FunctionType
 from typing import Final, TextIO
 
 _ATOMIC_BYTES: Final[int] = getattr(select, "PIPE_BUF", 512)
-"""The most that a pipe takes in one piece. A longer write could be torn by another process that shares the pipe."""
+"""The largest atomic write to a pipe. A longer write could interleave with another process's writes to the pipe."""
 
 
 class JobError(Exception):
-    """Stands for a job's exception in a record's `exc_info`, with its message and traceback as text.
+    """A stand-in for a job's exception in a record's `exc_info`, with the message and traceback as text.
 
-    The exception itself is gone when the server has confirmed the outcome, and may have been in another process.
+    The original exception is gone by the time the server confirms the outcome, and may have been raised in another
+    process.
     """
 
 
 class LineFormatter(logging.Formatter):
-    """A formatter that can do without records."""
+    """A formatter that can also format lines without creating log records."""
 
     def lines(self, logger: str, level: int, entries: Iterable[tuple[str, Mapping[str, object]]]) -> list[str]:
         """Return what `format` would for records made now, given the message and the extra fields of each."""
@@ -33,7 +35,7 @@ class LineFormatter(logging.Formatter):
 
 
 class _Batch(threading.local):
-    """Holds back this thread's lines until the block ends. The block must not await."""
+    """Buffers this thread's log lines until the block ends. The block must not await."""
 
     held: dict[BatchingHandler, list[str]] | None = None
 
@@ -103,5 +105,5 @@ def only_reader(logger: logging.Logger, level: int) -> BatchingHandler | None:
         handlers = handlers + logger.handlers
     if len(handlers) != 1 or type(handler := handlers[0]) is not BatchingHandler:
         return None
-    is_as_made = handler.formatter is handler.own_formatter and handler.filters == handler.own_filters
-    return handler if is_as_made and handler.level <= level else None
+    is_unmodified = handler.formatter is handler.own_formatter and handler.filters == handler.own_filters
+    return handler if is_unmodified and handler.level <= level else None

@@ -1,4 +1,4 @@
-"""What to write instead of the names that people know from Celery, RQ, Dramatiq and arq."""
+"""Error hints that give EchoMQ's equivalents for names from Celery, RQ, Dramatiq and arq."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ _KEYWORDS: Final = {
 
 
 class _Missing:
-    """An attribute that is not there, and says what is. Unlike `__getattr__`, it does not slow down the others."""
+    """A descriptor that raises `AttributeError` with advice. Unlike `__getattr__`, it doesn't slow other attributes."""
 
     def __init__(self, owner: type, name: str, advice: str) -> None:
         self._owner, self._name, self._advice = owner, name, advice
@@ -54,7 +54,7 @@ class _Missing:
         try:  # a user's subclass may inherit the name from a later base
             return getattr(cast("object", super(self._owner, kind if instance is None else instance)), self._name)
         except AttributeError:
-            # With a name of its own, Python adds no "Did you mean".
+            # Passing `name` stops Python from adding its own "Did you mean" suggestion.
             raise AttributeError(f"{kind.__name__} has no attribute {self._name!r}: {self._advice}", name="") from None
 
 
@@ -66,5 +66,5 @@ def advise_on(owner: type, advice: Mapping[str, str]) -> None:
 
 
 def keyword_advice(keyword: str) -> str | None:
-    """Return what to write instead of another queue's option of a job or a send."""
+    """Return advice for a job or send option that belongs to another queue library, or None."""
     return next((text for names, text in _KEYWORDS.items() if keyword in names.split()), None)

@@ -22,7 +22,7 @@ Seconds: TypeAlias = float | timedelta
 
 
 class Days(Protocol):
-    """Anything that can say `day in it`, such as a calendar of holidays."""
+    """Any container that supports `day in container`, such as a calendar of holidays."""
 
     def __contains__(self, day: Any, /) -> bool: ...
 
@@ -49,7 +49,7 @@ UNIT_HINTS: Final = {
     for unit, line in _CALENDAR_UNITS.items()
     for word in (unit, f"{unit}s")
 }
-"""What to write for the units that a duration does not have."""
+"""Error hints for the calendar units that a duration does not accept."""
 
 
 def instant_ms(what: str, when: datetime) -> int:
@@ -60,7 +60,7 @@ def instant_ms(what: str, when: datetime) -> int:
 def unix_ms(what: str, when: datetime) -> int:
     """Convert an aware datetime to Unix ms, rounded up.
 
-    Do this before comparing or subtracting: Python goes by the wall clock when two datetimes have the same zone.
+    Do this before comparing or subtracting: Python uses wall-clock time when two datetimes have the same zone.
     """
     if not isinstance(when, datetime):
         raise InvalidInputError(
@@ -74,7 +74,7 @@ def unix_ms(what: str, when: datetime) -> int:
             "as in datetime.now(UTC) or when.replace(tzinfo=ZoneInfo('Europe/Berlin'))"
         )
     if (localize := getattr(when.tzinfo, "localize", None)) and when.tzname() == "LMT":
-        # Given as tzinfo=, a zone of pytz has its offset of the 19th century, such as +00:53 for Berlin.
+        # When passed as `tzinfo=`, a pytz zone uses its 19th-century offset, such as +00:53 for Berlin.
         when = localize(when.replace(tzinfo=None))
     return _ceil_ms(when - EPOCH)
 
@@ -152,7 +152,7 @@ def limit_ms(what: str, span: Seconds) -> int:
 
 
 def timeout_seconds(timeout: Seconds | None) -> float | None:
-    """Convert how long a caller will wait to seconds: None is for ever, and 0 is one look."""
+    """Convert a caller's timeout to seconds. None means wait forever, and 0 means check once."""
     return None if timeout is None or timeout == math.inf else wait_ms("timeout", timeout) / 1_000
 
 

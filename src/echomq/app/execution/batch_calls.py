@@ -1,6 +1,7 @@
-"""One call of a batch function in this process, in a task or a thread. `batch_halving.py` decides which jobs it has.
+"""Makes one call of a batch function in this process, in a task or a thread.
 
-Like a job's run, each call has its own arguments, contexts, cancel token, timeout, dependencies and framework scopes.
+`batch_halving.py` decides which jobs are in the call. Like a job's run, each call has its own arguments, contexts,
+cancel token, timeout, dependencies and framework scopes.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ log: Final = logging.getLogger("echomq.worker")
 
 
 class LocalCalls:
-    """Runs the jobs of batch functions in this process, and is their `Caller`. `layers` is the app's middleware."""
+    """The `Caller` that runs batch functions in this process. `layers` is the app's middleware."""
 
     def __init__(self, host: Host, rules: StartRules, layers: list[Layer]) -> None:
         self._host = host
@@ -50,14 +51,14 @@ class LocalCalls:
         args: tuple[object, ...],
         kwargs: dict[str, object],
     ) -> Outcome:
-        """Run a job as a coroutine that waits for its call. Middleware encloses the wait, and no timeout limits it."""
+        """Run a job as a coroutine that waits for its batch call. Middleware wraps the wait, which has no timeout."""
         host, member = self._host, Member(run, current.get(None), run.timeout_ms, child_results)
         run.timeout_ms, run.call = None, (args, kwargs)
         context = middleware = None
         if self._layers or host.layers:
             context = run.context(member.token)
             middleware = MiddlewareRunner(context, [*self._layers, *host.layers], {}, {}, host.side_threads)
-        elif active is None:  # otherwise `current_job()` creates the context, if it is called
+        elif active is None:  # otherwise `current_job()` creates the context on demand
             context = run.context(member.token)
         outcome = await run.run_async(active, context, middleware, host.batches.join, (member, self), {})
         return member.refusal or outcome
@@ -66,7 +67,7 @@ class LocalCalls:
         """See `Caller`."""
         if member.was_called:
             try:
-                member.run = _decoded_again(member.run, member.child_results)
+                member.run = _with_fresh_arguments(member.run, member.child_results)
             except EnvelopeError as error:
                 log.warning("%s is handed back, since it cannot be decoded again: %s", member.run.claimed.id, error)
                 return RELEASED
@@ -81,7 +82,7 @@ class LocalCalls:
         return await _Call(self._host, members, token).make()
 
 
-def _decoded_again(run: Run, child_results: ChildResults | None) -> Run:
+def _with_fresh_arguments(run: Run, child_results: ChildResults | None) -> Run:
     """Return a copy of a run with its arguments as they were sent. An earlier call may have changed them."""
     job, envelope = run.job, run.as_sent()
     if envelope.codec is not None and (codec := job.mq.codecs.get(envelope.codec)) is not None:
@@ -143,7 +144,7 @@ class _Call:
             self._host.in_threads.discard(self)
 
     async def _interrupt(self, task: asyncio.Task[Any]) -> None:
-        """Cancel the call's coroutine, and abandon it if it goes on regardless."""
+        """Cancel the call's coroutine, and abandon it if it ignores the cancellation."""
         if not self._token.interrupt_awaited():
             task.cancel()
         abandoned_tasks.add(task)

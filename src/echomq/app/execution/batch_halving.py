@@ -1,4 +1,4 @@
-"""Makes the calls of one batch. A call that fails is halved, until each job that makes it fail is alone.
+"""Makes the calls for one batch. A failed call is split in half repeatedly, until each failing job is isolated.
 
 `batches.py` collects the batch. A `Caller` makes each call: see `batch_calls.py` and `process_runs.py`.
 """
@@ -25,10 +25,10 @@ from echomq.runtime.timed_out_threads import TimedOutThreads
 
 log: Final = logging.getLogger("echomq.worker")
 
-_OUTAGE: Final = 3
-"""When this many jobs in a row fail alone, the cause is taken to be an outage, and not their items."""
+_OUTAGE_THRESHOLD: Final = 3
+"""When this many single-job calls fail in a row, the cause is assumed to be an outage rather than bad items."""
 
-_FOR_THE_WHOLE_CALL: Final = (Retry, Snooze, JobProcessUnavailableError)
+_WHOLE_CALL_ERRORS: Final = (Retry, Snooze, JobProcessUnavailableError)
 
 Answers: TypeAlias = Sequence[object] | BaseException
 """A result or an error for each job of a call, or the error of the call itself."""
@@ -36,7 +36,7 @@ Answers: TypeAlias = Sequence[object] | BaseException
 
 @dataclass(slots=True, eq=False)
 class Member:
-    """A job that waits for its call, or is in it."""
+    """A job in a batch, either waiting for its call or being processed by it."""
 
     run: Run
     token: CancelToken | None
@@ -44,21 +44,22 @@ class Member:
     """The timeout of each call."""
     child_results: ChildResults | None = None
     due: float = 0.0
-    """When it has waited long enough for others, by the loop's clock."""
+    """The loop time at which the job stops waiting for more jobs to join its batch."""
     batch: RunningBatch | None = None
     was_called: bool = False
     refusal: Outcome | None = None
-    """The job's outcome, if it was refused a call."""
+    """The job's outcome if it was not allowed to join a call."""
     answer: asyncio.Future[tuple[Any, TracebackType | None]] = field(default_factory=asyncio.Future[Any])
 
     def tell(self, value: object) -> None:
-        """Give the job its result, or the error to raise, unless it has an answer or has left."""
+        """Give the job its result, or the error to raise, unless it already has an answer or was cancelled."""
         if not self.answer.done():
-            # Many jobs may raise one error, and each would add to its traceback.
-            self.answer.set_result((value, _users_frames(value) if is_error(value) else None))
+            # Many jobs may raise the same exception object, and every raise extends its traceback, so save the original
+            # traceback.
+            self.answer.set_result((value, _user_traceback(value) if is_error(value) else None))
 
     def refuse(self, outcome: Outcome) -> None:
-        """End the job's wait without a call. It raises `Snooze`, which middleware does not count as a failure."""
+        """End the job's wait without a call. The job raises `Snooze`, which middleware does not count as a failure."""
         if self.was_called and isinstance(outcome, OutsideHours):
             outcome = replace(outcome, has_started=True)
         self.refusal = outcome
@@ -66,7 +67,7 @@ class Member:
 
 
 class Caller(Protocol):
-    """Calls batch functions in one place: in this process, or in a job process."""
+    """Calls batch functions, either in this process or in a job process."""
 
     def prepare(self, member: Member, /) -> Outcome | None:
         """Make a job ready for a call. Return its outcome instead if it may no longer start."""
@@ -77,12 +78,12 @@ class Caller(Protocol):
         ...
 
     async def call(self, members: list[Member], token: RunToken, /) -> Answers:
-        """Call the function once. If this passes `members` through `may_start`, it answers for those that remain."""
+        """Call the function once. If it filters `members` with `may_start`, it answers only for the remaining jobs."""
         ...
 
 
 def may_start(members: list[Member], caller: Caller) -> bool:
-    """Take out of the list the members that have left or may no longer start, and return whether any remain."""
+    """Remove the members that were cancelled or may no longer start, and return whether any members remain."""
     for member in members:
         if not member.answer.done() and (refusal := caller.prepare(member)) is not None:
             member.refuse(refusal)
@@ -91,7 +92,7 @@ def may_start(members: list[Member], caller: Caller) -> bool:
 
 
 class RunningBatch:
-    """A batch from its first call until every member has its answer. `timed_out` tells whether the worker is stuck."""
+    """A batch, from its first call until every job has an answer. `timed_out` shows whether the worker is stuck."""
 
     def __init__(self, members: list[Member], caller: Caller, timed_out: TimedOutThreads) -> None:
         self._members = members
@@ -101,13 +102,13 @@ class RunningBatch:
         self._token = RunToken()
         """The cancel token of the latest call."""
         self._is_abandoned = False
-        self._failed_alone = 0
+        self._single_failures = 0
         self._logged = set[type[BaseException]]()
-        self._passed_on = set[type[BaseException]]()
+        self._outage_errors = set[type[BaseException]]()
         self.task = asyncio.create_task(self._answer_all())
 
     async def leave(self, member: Member) -> None:
-        """A job was interrupted. If no job is left, cancel the call, and wait for it as for a job's own function."""
+        """Handle an interrupted job. If no other job still needs the call, cancel the call and wait for it to end."""
         if not self._is_abandoned and all(other.answer.done() for other in self._members):
             self._is_abandoned = True
             self._token.cancel("all jobs of the call were cancelled or handed back")
@@ -132,38 +133,38 @@ class RunningBatch:
         for member in part:
             member.was_called = True
         if not isinstance(answers, BaseException):
-            self._failed_alone = 0
+            self._single_failures = 0
             for member, answer in zip(part, answers, strict=True):
                 member.tell(answer)
-        elif isinstance(answers, _FOR_THE_WHOLE_CALL):
+        elif isinstance(answers, _WHOLE_CALL_ERRORS):
             for member in part:
                 member.tell(answers)
         elif len(part) == 1:
             part[0].tell(answers)
-            self._failed_alone += 1
-            if self._failed_alone >= _OUTAGE:
-                self._pass_on(answers)
+            self._single_failures += 1
+            if self._single_failures >= _OUTAGE_THRESHOLD:
+                self._fail_remaining(answers)
         elif _unanswered(part):
             self._log_halving(len(part), answers)
             return [part[: len(part) // 2], part[len(part) // 2 :]]
         return []
 
     def _log_halving(self, size: int, error: BaseException) -> None:
-        """Log each class of error once. If the halves succeed, nothing else records it."""
+        """Log a failed call, once per exception class. If both halves succeed, this is the only record of the error."""
         if (kind := type(error)) not in self._logged:
             self._logged.add(kind)
-            trace = _users_frames(error)
+            trace = _user_traceback(error)
             message = "a call of %s with %d items failed, and is repeated in halves: %s: %s"
             exc_info = None if trace is None else (kind, error, trace)
             log.warning(message, self._name, size, kind.__name__, one_line(error), exc_info=exc_info)
 
-    def _pass_on(self, error: BaseException) -> None:
-        """In an outage, fail the remaining jobs without a call, except those that would die or stall of the error.
+    def _fail_remaining(self, error: BaseException) -> None:
+        """During an outage, fail the remaining jobs without a call, except jobs that the error would kill or stall.
 
-        Which jobs those are depends only on the error's class, so one pass for each class is enough.
+        Which jobs are exempt depends only on the exception class, so one pass per class is enough.
         """
-        if type(error) not in self._passed_on and not isinstance(error, JobProcessDiedError):
-            self._passed_on.add(type(error))
+        if type(error) not in self._outage_errors and not isinstance(error, JobProcessDiedError):
+            self._outage_errors.add(type(error))
             for member in _unanswered(self._members):
                 if member.run.context(member.token).will_retry(error):
                     member.tell(error)
@@ -171,7 +172,8 @@ class RunningBatch:
     async def _hand_back(self, *, was_halved: bool) -> None:
         """The worker is stuck, so return the remaining jobs to their queue, without using up an attempt."""
         remaining = _unanswered(self._members)
-        # A batch that was halved in vain still calls one job. Otherwise every worker could get stuck on it in turn.
+        # If halving the batch has not finished any job, still make a call for one job. Otherwise every worker could get
+        # stuck on this batch in turn.
         last_call = [remaining.pop(0)] if was_halved and len(remaining) == len(self._members) else []
         if remaining:
             log.warning("the worker is stuck, so it hands back %s of %s", counted(len(remaining), "job"), self._name)
@@ -184,8 +186,8 @@ def _unanswered(members: list[Member]) -> list[Member]:
     return [member for member in members if not member.answer.done()]
 
 
-def _users_frames(error: BaseException) -> TracebackType | None:
-    """Return an error's traceback from the first frame that is not ours."""
+def _user_traceback(error: BaseException) -> TracebackType | None:
+    """Return an error's traceback, starting at the first frame outside EchoMQ."""
     trace = traceback_of(error)
     while trace is not None and trace.tb_frame.f_globals.get("__name__", "").startswith("echomq."):
         trace = trace.tb_next

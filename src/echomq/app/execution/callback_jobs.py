@@ -31,18 +31,18 @@ from echomq.runtime.outcomes import Bury, Done, Forwarded, NotForwarded, Outcome
 
 log: Final = logging.getLogger("echomq.worker")
 
-_FORWARD_AGAIN_MS: Final = 1_000
+_FORWARD_RETRY_MS: Final = 1_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AppCallback(Callback):
-    """A callback as the app has planned it, which eager mode needs."""
+    """A callback together with its `Send`, which eager mode needs in order to run it."""
 
     job: Send
 
 
-class _Chosen(NamedTuple):
-    """A callback's name, and the options that it was given with: objects from the code, or JSON from a send."""
+class _CallbackChoice(NamedTuple):
+    """A callback's name and options. The options are objects if set in the job's code, or JSON if set by a send."""
 
     name: str | None
     options: Any = None
@@ -56,21 +56,24 @@ class CallbackFactory:
         self._jobs = mq.names
         self._now_ms = now_ms
         self._forwards = forwards
-        """Whether a callback for another queue is first admitted to its job's, as it must be on a server."""
+        """Whether a callback for another queue is added to its job's queue and then forwarded, as on a server."""
 
     def attach(
         self, outcome: Outcome, job: JobFunction[..., Any], queue: str, claimed: Claimed, envelope: Envelope
     ) -> Outcome:
         """Return the outcome with its callbacks attached."""
         own = job.defaults.callbacks
-        on_success, on_failure = _chosen("on_success", envelope, own), _chosen("on_failure", envelope, own)
+        on_success, on_failure = (
+            _choose_callback("on_success", envelope, own),
+            _choose_callback("on_failure", envelope, own),
+        )
         attempt = claimed.failures + 1
         if isinstance(outcome, Done):
             if on_success.name is None:
                 return outcome
             result = job.returns.plain(payload_of(outcome.result))
             success = Success(claimed.id, job.name, queue, attempt, result, *_args_and_meta(job, envelope))
-            return replace(outcome, then=self._job(on_success, success))
+            return replace(outcome, then=self._try_build_callback(on_success, success))
         if not isinstance(outcome, Retry | Bury):
             return outcome
         error, call = _escaped(outcome.error), _args_and_meta(job, envelope)
@@ -78,14 +81,14 @@ class CallbackFactory:
             claimed.failures, outcome.max_attempts or job.defaults.max_attempts
         ):
             failure = Failure(claimed.id, job.name, queue, attempt, error, False, outcome.delay_ms, *call)
-            return replace(outcome, then=self._job(on_failure, failure))
+            return replace(outcome, then=self._try_build_callback(on_failure, failure))
         failure = Failure(claimed.id, job.name, queue, attempt, error, True, None, *call)
         if isinstance(outcome, Retry):
-            outcome = replace(outcome, then=self._job(on_failure, failure))
-        return replace(outcome, at_death=self._job(_chosen("on_dead", envelope, own), failure))
+            outcome = replace(outcome, then=self._try_build_callback(on_failure, failure))
+        return replace(outcome, at_death=self._try_build_callback(_choose_callback("on_dead", envelope, own), failure))
 
     def for_owed(self, queue: str, owed: OwedCallback) -> Callback | None:
-        """Return the `on_dead` callback of a job that has died without one, or None if nothing names one."""
+        """Return the `on_dead` callback for a job that died without enqueuing it, or None if none is configured."""
         try:
             envelope = decode(owed.payload)
         except EnvelopeError:
@@ -94,18 +97,20 @@ class CallbackFactory:
             envelope = Envelope(1, name)
         job = self._jobs.get(envelope.job)
         own = Callbacks(on_dead=on_dead_of(self._mq)) if job is None else job.defaults.callbacks
-        chosen = _chosen("on_dead", envelope, own)
+        chosen = _choose_callback("on_dead", envelope, own)
         if isinstance(envelope.on_dead, str) and envelope.on_dead != chosen.name:
-            chosen = _Chosen(envelope.on_dead)  # what the sender's code said
+            chosen = _CallbackChoice(envelope.on_dead)  # use the callback that the sender's code specified
         if chosen.name is None or (job is None and chosen.name == envelope.job):
             return None
         name, call = envelope.job if job is None else job.name, _args_and_meta(job, envelope)
-        # An attempt that ended with a lapsed lease is not counted in `failures`.
+        # An attempt that ended with an expired lease is not counted in `failures`.
         attempt = last_attempt(owed.error, failures=owed.failures, stalled=owed.stalled)
-        return self._job(chosen, Failure(owed.id, name, queue, attempt, _escaped(owed.error), True, None, *call))
+        return self._try_build_callback(
+            chosen, Failure(owed.id, name, queue, attempt, _escaped(owed.error), True, None, *call)
+        )
 
     async def forward(self, claimed: Claimed, envelope: Envelope) -> Outcome:
-        """Send a callback on to its own queue, under the same id, so that a repeat adds nothing."""
+        """Forward a callback to its target queue. It keeps its id, so forwarding it twice creates no duplicate."""
         members = msgspec.json.decode(claimed.payload, type=dict[str, msgspec.Raw])
         del members["forward"]
         try:
@@ -116,19 +121,19 @@ class CallbackFactory:
             return Bury(f"the options of this callback cannot be read: {error}")
         except EchoMQError as error:
             log.warning("%s: its queue does not take this callback now: %s", claimed.id, one_line(error))
-            return NotForwarded(_FORWARD_AGAIN_MS, yield_time=True)
+            return NotForwarded(_FORWARD_RETRY_MS, yield_time=True)
         return Forwarded()
 
-    def _job(self, chosen: _Chosen, record: Success | Failure) -> Callback | None:
-        """Build a callback that takes `record`. If that is too large, leave out the arguments and the result."""
+    def _try_build_callback(self, chosen: _CallbackChoice, record: Success | Failure) -> Callback | None:
+        """Build a callback that receives `record`. If the payload is too large, omit the arguments and the result."""
         if (name := chosen.name) is None:
             return None
         try:
             try:
-                return self._callback(name, chosen.options, record)
+                return self._build_callback(name, chosen.options, record)
             except PayloadTooLargeError:
                 omitted = {"args": None, "kwargs": None} | ({"result": None} if isinstance(record, Success) else {})
-                return self._callback(name, chosen.options, msgspec.structs.replace(record, **omitted))
+                return self._build_callback(name, chosen.options, msgspec.structs.replace(record, **omitted))
         except JobDefinitionError as error:
             log.error("%s: %s", record.id, one_line(error))
             return None
@@ -138,8 +143,8 @@ class CallbackFactory:
             log.error("%s: %s cannot be enqueued as its callback: %s", record.id, one_line(name), why)
             return None
 
-    def _callback(self, name: str, given: Any, record: Success | Failure) -> Callback:
-        mq, job = self._mq, self._jobs.get(name)  # another worker may know it, as in a rolling deploy
+    def _build_callback(self, name: str, given: Any, record: Success | Failure) -> Callback:
+        mq, job = self._mq, self._jobs.get(name)  # if unknown here, another worker may have it, as in a rolling deploy
         if given is None:
             given = NO_OPTIONS if job is None else job.defaults.sends
         options = given if isinstance(given, SendOptions) else stored_options(given)
@@ -147,7 +152,7 @@ class CallbackFactory:
         options.check_callback("its callback", name)
         if mq.send_hooks:
             options = options.with_hook_meta(mq.send_hooks, name, queue, (record,))
-        # One step of the server cannot write to two queues.
+        # One atomic server operation cannot write to two queues.
         forwards = self._forwards and options.queue is not None and queue != record.queue
         more = {**options.envelope_fields, "forward": options.stored} if forwards else options.envelope_fields
         write = partial(write_envelope, name) if job is None else partial(encode, job.arguments)
@@ -158,18 +163,18 @@ class CallbackFactory:
         return AppCallback(mint(), payload, options.for_server, job=Send(name, queue, options, 0))
 
 
-def _chosen(keyword: str, envelope: Envelope, own: Callbacks) -> _Chosen:
-    """A send's callback counts over that of the job's code."""
+def _choose_callback(keyword: str, envelope: Envelope, own: Callbacks) -> _CallbackChoice:
+    """Choose the callback for `keyword`. A callback given with the send overrides the one in the job's code."""
     if name := getattr(envelope, "send_on_dead" if keyword == "on_dead" else keyword):
         given: Any = envelope.callbacks
-        return _Chosen(name, given.get(keyword) if isinstance(envelope.callbacks, dict) else None)
-    return _Chosen(getattr(own, keyword), dict(own.options).get(keyword) if own.options else None)
+        return _CallbackChoice(name, given.get(keyword) if isinstance(envelope.callbacks, dict) else None)
+    return _CallbackChoice(getattr(own, keyword), dict(own.options).get(keyword) if own.options else None)
 
 
 def _args_and_meta(
     job: JobFunction[..., Any] | None, envelope: Envelope
 ) -> tuple[list[Any] | None, dict[str, Any] | None, dict[str, Any] | None]:
-    """Return the fields that `Success` and `Failure` end with. Arguments that cannot be decoded here are None."""
+    """Return `args`, `kwargs` and `meta` for a `Success` or `Failure`. Arguments that cannot be decoded are None."""
     if envelope.codec is None:
         return envelope.args, envelope.kwargs, envelope.meta
     if job is not None and (codec := job.mq.codecs.get(envelope.codec)) is not None:
@@ -180,5 +185,5 @@ def _args_and_meta(
 
 
 def _escaped(error: str) -> str:
-    """Escape an error as the job's row does: it may quote invalid Unicode, such as a file name."""
+    """Escape an error message as it is in the job's row. It may contain invalid Unicode, such as from a file name."""
     return error.encode("utf-8", "backslashreplace").decode()

@@ -31,7 +31,7 @@ CallArguments: TypeAlias = tuple[tuple[object, ...], dict[str, object]]
 class ChildResults:
     """A job call whose arguments still contain placeholders."""
 
-    __slots__ = ("_as_read", "_claimed", "_envelope", "_job", "_queue")
+    __slots__ = ("_arguments_json", "_claimed", "_envelope", "_job", "_queue")
 
     def __init__(self, queue: str, claimed: Claimed, job: JobFunction[..., Any], envelope: Envelope) -> None:
         """Raises `EnvelopeError` if the call cannot fit the function, whatever the children returned."""
@@ -40,7 +40,7 @@ class ChildResults:
         self._claimed = claimed
         self._job = job
         self._envelope = envelope
-        self._as_read = b""
+        self._arguments_json = b""
 
     async def run_async(self, run: Callable[..., Awaitable[Outcome]]) -> Outcome:
         """Read the results on the running loop, then await `run(args, kwargs)`."""
@@ -59,15 +59,15 @@ class ChildResults:
         return run(*call)
 
     def as_read(self) -> tuple[list[Any], dict[str, Any]]:
-        """For a further call of a batch function, return a copy of the arguments, as plain JSON with the results."""
-        args, kwargs = msgspec.json.decode(self._as_read)
+        """Return a fresh JSON copy of the arguments, with the children's results, for repeating a batch call."""
+        args, kwargs = msgspec.json.decode(self._arguments_json)
         return args, kwargs
 
     def _arguments(self) -> Plan[CallArguments]:
         children = yield from read_children(self._queue, self._claimed, self._job.mq.codecs)
         arguments = with_results(self._envelope, children)
         if self._job.defaults.batching is not None:
-            self._as_read = msgspec.json.encode(arguments)
+            self._arguments_json = msgspec.json.encode(arguments)
         return self._job.arguments.decode_arguments(*arguments, self._envelope.unset)
 
     def _outcome(self, error: Exception) -> Outcome:

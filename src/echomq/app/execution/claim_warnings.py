@@ -1,4 +1,4 @@
-"""Warnings about claimed jobs that run all the same: one that lacks the codec, and a schedule's run that is late."""
+"""Warnings that don't stop a claimed job: it was sent without a codec, or it is a schedule's run and is late."""
 
 from __future__ import annotations
 
@@ -18,14 +18,17 @@ _REPEAT_S: Final = 3_600.0
 
 
 class ClaimWarnings:
-    """Limits a worker's warnings by job function."""
+    """Logs these warnings for a worker, rate-limited per job function."""
 
     def __init__(self) -> None:
         self._without_codec: set[str] = set()
         self._quiet_until: dict[str, float] = {}
 
     def note_no_codec(self, name: str, claimed: Claimed) -> None:
-        """Warn once. Refusing the job would kill those that wait when a codec is first deployed."""
+        """Warn once that a job was sent without a codec.
+
+        Rejecting the job instead would kill the jobs that are already queued when a codec is first deployed.
+        """
         if name not in self._without_codec:
             self._without_codec.add(name)
             log.warning(
@@ -36,7 +39,10 @@ class ClaimWarnings:
             )
 
     def note_scheduled_run(self, name: str, claimed: Claimed, queue: str) -> None:
-        """Warn once an hour if it was pending for long. Runs in lanes, as in a backfill, may wait by design."""
+        """Warn, at most once an hour, if a schedule's run was pending for a long time.
+
+        Runs in lanes, as in a backfill, are exempt because they may wait by design.
+        """
         if claimed.attempts > 1 or claimed.group is not None or (sent_ms := minted_ms(claimed.id)) is None:
             return
         waited_ms = wall_clock_ms() - sent_ms

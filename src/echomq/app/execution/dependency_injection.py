@@ -90,7 +90,9 @@ def _missing(needs: Needs, values: Values, created: Created, arguments: dict[str
 
 async def _enter_in_thread(manager: Any, stack: AsyncExitStack, side_threads: SideThreads) -> object:
     """Let a task use a blocking context manager, by entering and leaving it in a thread."""
-    handover = Future[None]()  # decides who leaves the manager if the task is cancelled while the thread enters it
+    # Decides whether the thread or the exit stack exits the manager if the task is cancelled while the thread is
+    # entering it.
+    handover = Future[None]()
 
     def enter() -> object:
         value = manager.__enter__()
@@ -111,7 +113,7 @@ async def _enter_in_thread(manager: Any, stack: AsyncExitStack, side_threads: Si
 class LoopManager:
     """Lets a thread use an async context manager. A single task on the loop enters and leaves it.
 
-    The context variables that it sets on entry reach the thread.
+    Context variables that the manager sets on entry are copied to the thread.
     """
 
     def __init__(self, manager: AbstractAsyncContextManager[object], loop: asyncio.AbstractEventLoop) -> None:

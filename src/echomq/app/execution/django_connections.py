@@ -1,7 +1,7 @@
 """Django's database connections around jobs and hooks. Django is not imported unless the app has set it up.
 
 A worker treats a job as Django treats a request. In a test's drain, jobs borrow the test's connections, or else close
-their own, since an open one keeps the test database from being dropped.
+their own, because an open connection prevents the test database from being dropped.
 
 For caches and the script prefix, see `django_scope.py`.
 """
@@ -20,10 +20,10 @@ from typing import Any, Final, TypeVar
 T = TypeVar("T")
 
 _ALLOW_ON_LOOP: Final = "DJANGO_ALLOW_ASYNC_UNSAFE"
-_FOR_A_HOOK: Final = "during a hook of EchoMQ"
+_SET_BY_ECHOMQ: Final = "during a hook of EchoMQ"
 
 _lent: Final = ContextVar[Sequence[Any] | None]("echomq lent connections", default=None)
-"""The connections that a drain has for its jobs, which may be none. None outside of a drain."""
+"""The connections that a drain lends to its jobs, possibly an empty sequence. None outside a drain."""
 
 
 def is_set_up() -> bool:
@@ -42,7 +42,10 @@ def call_with_connections(function: Callable[[], T]) -> T:
 
 @contextmanager
 def in_thread(_: object = None, *, for_good: bool = False) -> Generator[None]:
-    """Close this thread's broken and expired connections before and after the block, and `for_good` all after it."""
+    """Close this thread's broken and expired connections before and after the block.
+
+    With `for_good`, close all of its connections after the block.
+    """
     if lent := _lent.get():
         with _borrowing(lent):
             yield
@@ -56,11 +59,12 @@ def in_thread(_: object = None, *, for_good: bool = False) -> Generator[None]:
 
 @asynccontextmanager
 async def in_task(_: object = None) -> AsyncGenerator[None]:
-    """Give a coroutine's queries a thread of their own, as Django does for an async view, and close what they open."""
+    """Give a coroutine's queries a dedicated thread, as Django does for an async view, and close their connections."""
     sync: Any = import_module("asgiref.sync")
     context = sync.ThreadSensitiveContext()
-    # By itself it would keep the thread of a view or test around it, which may be waiting for this very coroutine.
-    with suppress(AttributeError):  # these names are undocumented, and a worker's own process can do without them
+    # By default asgiref would reuse the thread of an enclosing view or test, which may be blocked waiting for this
+    # coroutine.
+    with suppress(AttributeError):  # undocumented names, which a standalone worker does not need
         context.token = sync.SyncToAsync.thread_sensitive_context.set(context)
         sync.AsyncToSync.executors.current = None
     with_thread = getattr(sync.SyncToAsync, "context_to_thread_executor", None)
@@ -73,7 +77,7 @@ async def in_task(_: object = None) -> AsyncGenerator[None]:
         finally:
             if lent:
                 await sync.sync_to_async(borrowed.close)()
-            elif with_thread is None or context in with_thread:  # or the job has needed no thread
+            elif with_thread is None or context in with_thread:  # otherwise the job never used a thread
                 await sync.sync_to_async(_close)(for_good=True)
 
 
@@ -81,29 +85,29 @@ async def in_task(_: object = None) -> AsyncGenerator[None]:
 def on_loop() -> Generator[None]:
     """Let a plain startup or shutdown hook, or a module that is being imported, use the ORM on the loop.
 
-    In another thread a hook could no longer set a signal handler or reach the loop.
+    The hook is not moved to a thread, because there it could not set a signal handler or access the loop.
     """
     if not is_set_up() or os.environ.get(_ALLOW_ON_LOOP):
         yield
         return
-    os.environ[_ALLOW_ON_LOOP] = _FOR_A_HOOK
+    os.environ[_ALLOW_ON_LOOP] = _SET_BY_ECHOMQ
     try:
         with in_thread(for_good=True):
             yield
     finally:
-        if os.environ.get(_ALLOW_ON_LOOP) == _FOR_A_HOOK:  # or the hook has set it for good
+        if os.environ.get(_ALLOW_ON_LOOP) == _SET_BY_ECHOMQ:  # otherwise the hook set the variable itself, so keep it
             os.environ.pop(_ALLOW_ON_LOOP, None)
 
 
 def close_all() -> None:
-    """Close this thread's connections, because the thread ends."""
+    """Close this thread's connections before the thread exits."""
     if is_set_up():
         with suppress(Exception):  # a connection that fails to close is broken already
             _close(for_good=True)
 
 
 def callers_connections() -> Sequence[Any]:
-    """Return this thread's connections, open or not; none without Django."""
+    """Return this thread's connections, open or not. The result is empty if Django is not set up."""
     return _connections().all() if is_set_up() else ()
 
 
@@ -114,8 +118,8 @@ async def acallers_connections() -> Sequence[Any]:
 
 @contextmanager
 def draining(callers: Sequence[Any], concurrency: int) -> Generator[int]:
-    """Yield a drain's concurrency, which is 1 inside a transaction. With 1, its jobs use the caller's connections."""
-    if any(each.in_atomic_block for each in callers):
+    """Yield a drain's concurrency, which is 1 inside a transaction. If it is 1, jobs use the caller's connections."""
+    if any(connection.in_atomic_block for connection in callers):
         concurrency = 1
     lent = callers if concurrency == 1 else ()
     with ExitStack() as stack:
@@ -128,9 +132,9 @@ def draining(callers: Sequence[Any], concurrency: int) -> Generator[int]:
 
 @contextmanager
 def _borrowing(lent: Sequence[Any]) -> Generator[None]:
-    """Make these the connections of this thread."""
+    """Make this thread use the `lent` connections during the block."""
     connections = _connections()
-    own = {each.alias: each for each in connections.all(initialized_only=True)}
+    own = {connection.alias: connection for connection in connections.all(initialized_only=True)}
     with ExitStack() as stack:
         for connection in lent:
             alias = connection.alias
@@ -153,14 +157,14 @@ def _as_if_committed(connection: Any) -> Generator[None]:
         with import_module("django.test").TestCase.captureOnCommitCallbacks(using=connection.alias, execute=True):
             yield
     finally:
-        del connection.run_on_commit[before:]  # or a capture around the drain would run them again
+        del connection.run_on_commit[before:]  # otherwise a capture around the drain would run them again
 
 
 def _close(*, for_good: bool = False) -> None:
     for connection in _connections().all(initialized_only=True):
-        if connection.in_atomic_block:  # somebody's transaction, such as a test's
+        if connection.in_atomic_block:  # a transaction is open, such as a test's
             continue
-        connection.queries_log.clear()  # which DEBUG fills
+        connection.queries_log.clear()  # this log grows when DEBUG is on
         if for_good:
             connection.close()
         else:

@@ -1,6 +1,6 @@
-"""Gives a job what a request has in Django besides its database connections: the script prefix and cache clients.
+"""Gives a job the script prefix and the cache clients that a Django request has.
 
-Django keeps both in the context, and each job has a new one.
+Django stores both in context variables, and each job runs in a new context.
 
 For the connections, see `django_connections.py`.
 """
@@ -19,14 +19,14 @@ def set_script_prefix() -> None:
 
 
 class DjangoScope:
-    """The block around all jobs of a worker. Each has the cache clients of an earlier job to itself."""
+    """The context manager around each job. It gives the job exclusive use of an earlier job's cache clients."""
 
     def __init__(self) -> None:
         self._has_prefix = import_module("django.conf").settings.FORCE_SCRIPT_NAME is not None
         self._caches: Any = import_module("django.core.cache").caches
         self._idle = deque[dict[str, Any]]()
         self._shared = self._clients()
-        """Those from before the first job, which every coroutine inherits."""
+        """The cache clients that existed before the first job, which every coroutine inherits."""
 
     def __call__(self, _: object) -> Self:
         return self
@@ -42,12 +42,15 @@ class DjangoScope:
             self._caches[alias] = client
 
     def __exit__(self, *_: object) -> None:
-        if clients := {alias: each for alias, each in self._clients().items() if each is not self._shared.get(alias)}:
+        if clients := {
+            alias: client for alias, client in self._clients().items() if client is not self._shared.get(alias)
+        }:
             for client in clients.values():
-                client.close()  # as after a request: each backend decides whether its connection lasts
+                client.close()  # as after a request, the backend decides whether to keep its connection
             self._idle.append(clients)
 
     def _clients(self) -> dict[str, Any]:
-        # The public `all()` gives no aliases. Without this private name, each job makes its own clients.
+        # The public `all()` does not return aliases. If this private attribute is missing, each job creates its own
+        # clients.
         made = getattr(self._caches, "_connections", None)
-        return {alias: each for alias in self._caches.settings if (each := getattr(made, alias, None)) is not None}
+        return {alias: client for alias in self._caches.settings if (client := getattr(made, alias, None)) is not None}

@@ -31,7 +31,7 @@ def framework_layers() -> list[Layer]:
 
 
 def batch_call_layers() -> list[Layer]:
-    """Return what a batch function's call needs besides, because its jobs' middleware does not enclose it."""
+    """Return the extra middleware for a batch function's call, which its jobs' middleware does not wrap."""
     sentry: Any = sys.modules.get("echomq.integrations.sentry")
     return [] if sentry is None else [Layer(around=lambda _: sentry.own_scope()[0])]
 

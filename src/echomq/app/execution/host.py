@@ -1,4 +1,4 @@
-"""All that differs between the four hosts that run jobs: a worker, a drain, a job process and eager mode."""
+"""The settings that differ between the four hosts that run jobs: a worker, a drain, a job process and eager mode."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ class Host:
     """The host's own middleware, which runs inside the app's."""
     has_server: bool = True
     is_job_process: bool = False
-    """If so, callbacks, postponing and the timeouts of plain functions are left to the parent worker."""
+    """In a job process, the parent worker handles callbacks, postponing and the timeouts of plain functions."""
 
     # Where jobs run
     side_threads: SideThreads
     batch_threads: SideThreads = field(default_factory=lambda: SideThreads(most=10_000, name="echomq batch"))
-    """Where plain batch functions are called. Their `calls` and `MAX_TIMED_OUT` are what limits these threads."""
+    """The threads for plain batch functions. In practice the `calls` option and `MAX_TIMED_OUT` limit their number."""
     in_threads: set[object] = field(default_factory=set[object])
     """Has an entry for each call of a plain function that has not returned."""
     batches: Batches = field(default_factory=Batches)
     pool: ProcessPool | None = None
-    """Without one, every job runs in this process."""
+    """The pool of job processes. If None, every job runs in this process."""
 
     # Whether jobs start
     unknown_jobs: UnknownJobs

@@ -2,7 +2,8 @@
 
 For formatters and filters, each record has the attributes `job_id`, `job_name`, `queue`, `attempt`, `outcome`,
 `duration_ms` and, when known, `lane`, `lateness_ms`, `retry_in_ms`, `waits_for`, `error` and `traceback`. Arguments are
-included only on request. Above INFO, a round trip's completed jobs cost just a level check.
+included only on request. If the log level is above INFO, all the jobs completed in one round trip cost a single level
+check.
 
 A record with a `traceback` also has `exc_info` and `exc_text`, which is where other formatters look for one.
 
@@ -93,7 +94,7 @@ class JobLog(BatchReporter):
         return log.isEnabledFor(logging.INFO) or log.disabled
 
     def _write(self, level: int, queue: str, end: End, ended: list[ActiveJob]) -> None:
-        if log.disabled:  # a job has configured logging, as database migrations do
+        if log.disabled:  # a job has reconfigured logging, as database migrations do
             enable_loggers()
         if not log.isEnabledFor(level):
             return
@@ -122,10 +123,13 @@ class JobLog(BatchReporter):
 
 
 def _add_exception(record: logging.LogRecord, error: str, frames: str) -> None:
-    """Python's formatters print `exc_text`. Others, such as loguru's and structlog's, read only `exc_info`."""
+    """Attach an error to a log record.
+
+    Python's formatters print `exc_text`. Others, such as loguru's and structlog's, read only `exc_info`.
+    """
     error, frames = escaped(error), escaped(frames)
     record.exc_info = (JobError, JobError(f"{error}\n{frames}"), None)
-    # The frames of a lone exception are only its calls.
+    # The stored traceback of an exception without causes has only the frames, so add the heading and the message.
     record.exc_text = frames if _HEADING in frames else f"{_HEADING}\n{frames}\n{error}"
 
 
@@ -167,7 +171,7 @@ class LogEntry(msgspec.Struct, eq=False):
             self.took_s = time.perf_counter() - self.began
 
     def describe(self, queue: str, end: str, late_ms: int | None) -> tuple[str, dict[str, object]]:
-        """Return what every line has, as text and as a record's fields."""
+        """Return the part that all log lines have in common, as text and as a record's fields."""
         if self.took_s is None:
             self.stop_timer()
         claimed, name, took_ms = self.claimed, self.job.name, (self.took_s or 0.0) * 1_000
@@ -188,7 +192,7 @@ class LogEntry(msgspec.Struct, eq=False):
         return f"{claimed.id} {name} attempt {attempt} {end}, {took_ms:.1f} ms, {late_ms} ms late", fields
 
     def lateness_ms(self, now_ms: int, now: float) -> int | None:
-        """Return how late the run began, given the present by the server's clock and by `perf_counter`."""
+        """Return how late the run started, given the server's time (`now_ms`) and `perf_counter()` (`now`)."""
         due = due_ms(self.claimed, self.envelope)
         return None if due is None else max(0, now_ms - round((now - self.began) * 1_000) - due)
 
@@ -199,7 +203,7 @@ class LogEntry(msgspec.Struct, eq=False):
 
 
 def end_of(active: ActiveJob, verdict: object) -> End | None:
-    """Return how a run ended, or None if the server's verdict does not say."""
+    """Return how a run ended, or None if the outcome and the server's verdict don't determine that."""
     outcome: Outcome | None = active.outcome
     if verdict is RetryReply.DEAD:
         # A timeout sets the cancel token too, but its outcome is a failure.

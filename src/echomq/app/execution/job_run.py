@@ -65,17 +65,17 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
     worker: str | None
     lifespan_state: Mapping[str, object]
     timeout_ms: int | None
-    """The timeout it was sent with, or else the job's default."""
+    """The timeout that the job was sent with, or else the job's default."""
     callback_factory: CallbackFactory | None
-    """None if no callbacks are to be attached to its outcome."""
+    """None if the run's outcome needs no callbacks."""
     state: dict[str, object] | None = None
     """`JobContext.state`, created on first use."""
     memo_state: MemoState | None = None
     """Created at the job's first step, cursor or wait."""
     sessions: Sequence[OpenTransaction] = ()
-    """The SQLAlchemy sessions among its dependencies."""
+    """The SQLAlchemy sessions among the job's dependencies."""
     call: CallArguments | None = None
-    """What its function is called with, besides the dependencies."""
+    """The arguments of the job's function, excluding dependencies."""
 
     @property
     def function(self) -> Callable[..., Any]:
@@ -115,19 +115,19 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
     def arguments(self) -> CallArguments:
         """See `ContextSource`."""
         (args, kwargs), count = self.call or ((), {}), len(self.envelope.args)
-        # The function gets as many as possible by position, also some that were sent by keyword.
+        # The function receives as many arguments as possible by position, including some that were sent by keyword.
         named = {self.job.arguments.name_of(place): args[place] for place in range(count, len(args))}
         return args[:count], named | kwargs
 
     def note_dependencies(self, values: Collection[object]) -> None:
         """See `ContextSource`."""
-        if "sqlalchemy.orm" in sys.modules:  # or the app has no sessions, and may not have SQLAlchemy
+        if "sqlalchemy.orm" in sys.modules:  # otherwise the app has no sessions, and SQLAlchemy may not be installed
             from echomq.app.jobs.session_writes import watch
 
-            self.sessions = [found for each in values if (found := watch(each)) is not None]
+            self.sessions = [found for value in values if (found := watch(value)) is not None]
 
     def real_error(self, error: BaseException) -> BaseException:
-        """Return what the run ends with, now that its function has raised `error`."""
+        """Return the exception that the run ends with, given that its function raised `error`."""
         return error if self.memo_state is None else self.memo_state.real_error(error)
 
     async def run_async(
@@ -139,13 +139,13 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         args: tuple[object, ...],
         kwargs: dict[str, object],
     ) -> Outcome:
-        """Call and await `function`, inside its middleware and its timeout. Either of these needs the `context`."""
+        """Call and await `function`, inside its middleware and its timeout. Both of those require a `context`."""
         limit, self.call = None, self.call or (args, kwargs)
         if context is not None:
             context.enter(self.timeout_ms)
             if self.timeout_ms is not None:
                 limit = timeouts.Limit(context, self.timeout_ms, active, self.timed_out)
-                limit.start()  # a `with` block would cost every other job two calls
+                limit.start()  # a `with` block would add two calls to every job without a timeout
         try:
             try:
                 value = await (
@@ -217,7 +217,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         self.stop_timer()
         state = self.memo_state
         if state is not None and state.death is not None and type(error) is not Discard:
-            error = Discard(state.death)  # also if its clean-up has timed out
+            error = Discard(state.death)  # even if the job's cleanup timed out
         if state is not None and type(error) is Suspended and isinstance(state.ending, Outcome):
             return state.ending
         outcome = outcome_of_error(error, self.job, self.claimed, self.envelope)
@@ -229,7 +229,7 @@ class Run(LogEntry, ContextSource, eq=False, kw_only=True):
         return self.ended(outcome)
 
     def timed_out(self, context: JobContext, what_became_of_it: str) -> Outcome:
-        """Fail a run that has not ended by itself when its time was over."""
+        """Fail a run that was still running when its timeout expired."""
         return self.failed(TimeoutError(f"not done after {context.limit_ms} ms; {what_became_of_it}"))
 
 

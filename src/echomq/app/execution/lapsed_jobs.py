@@ -1,7 +1,7 @@
-"""What a worker does with a job whose lease has lapsed.
+"""Handles stalled jobs: jobs whose lease has expired.
 
-One lapse says little, since all the jobs of a worker lapse when it dies. After the second, the job runs by itself in a
-fresh process, and the lapses there decide whether it is dead.
+One stall says little about a job, because all of a worker's jobs stall when the worker dies. After its second stall,
+the job runs alone in a fresh process, and further stalls there decide whether it is dead.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ from echomq.wire import AsyncConnector
 log: Final = logging.getLogger("echomq.worker")
 
 ALONE_FROM: Final = 2
-"""After this many lapses a job runs by itself."""
+"""After this many stalls, a job runs alone in a fresh process."""
 
 MAX_ALONE: Final = 3
-"""After this many lapses in a job process it is dead."""
+"""After this many stalls while running alone in a job process, a job is dead."""
 
 _MAX_STALLED: Final = 25
-"""Ends a job that kills workers before they can isolate it, as a payload too large for their memory does."""
+"""The limit on all stalls. It stops a job that kills workers before they can isolate it, as a huge payload can."""
 
 _MIN_WAIT_S: Final = 1.0
 _MAX_WAIT_S: Final = 30.0
@@ -43,82 +43,92 @@ _SPACING_S: Final = 0.1
 
 
 def lapse_rules(lease_ms: int) -> LapseRules:
-    """Return the rules of a worker's sweep. A living holder needs under a second to reach a server that is back."""
+    """Return the rules for a worker's check for expired leases.
+
+    The reprieve is at least a second, because a live worker needs less than that to reconnect to a restarted server.
+    """
     return LapseRules(MAX_ALONE, reprieve_ms=min(max(lease_ms // 3, 1_000), 3_000))
 
 
 def max_stalled(*, can_isolate: bool) -> int:
-    """Return how many lapses of any kind make a job dead."""
+    """Return how many stalls of any kind make a job dead."""
     return _MAX_STALLED if can_isolate else ALONE_FROM + MAX_ALONE
 
 
 class Isolation:
-    """Hands out turns to lapsed jobs. They leave one of the worker's places to other jobs, and `pool` run alone.
+    """Limits how many stalled jobs a worker runs at once, by giving them turns.
 
-    A job waits for its turn as a scheduled job, which takes no place. This worker calls it back when a turn is free,
+    Stalled jobs leave one of the worker's slots free for other jobs, and at most `pool` of them run alone in a process.
+    A job waits for its turn as a scheduled job, which uses no slot. This worker makes it pending when a turn is free,
     and any worker can claim it once its delay is over.
     """
 
     def __init__(self, concurrency: int, pool: int) -> None:
-        self._most = max(concurrency - 1, 1)
-        self._most_alone = min(pool, self._most)
+        self._max_running = max(concurrency - 1, 1)
+        self._max_running_alone = min(pool, self._max_running)
         self._running: list[tuple[ActiveJob, bool]] = []
         """The jobs that were given a turn, and whether each runs alone."""
         self._waiting: dict[bool, dict[tuple[str, str], Claimed]] = {True: {}, False: {}}
-        """By whether they run alone, then by queue and id."""
-        self._calling = 0
+        """The postponed jobs, keyed by whether they will run alone, then by queue and id."""
+        self._promotions_in_flight = 0
 
     @property
     def has_waiting(self) -> bool:
-        """Whether a postponed job is still to be called back."""
-        return bool(self._calling or self._waiting[True] or self._waiting[False])
+        """Whether any postponed job has yet to be made pending again."""
+        return bool(self._promotions_in_flight or self._waiting[True] or self._waiting[False])
 
     def postponement(self, queue: str, active: ActiveJob, name: str) -> Later | None:
-        """Give a lapsed job a turn, which lasts until it has an outcome, or return the outcome that makes it wait."""
+        """Give a stalled job a turn, which lasts until it has an outcome, or return an outcome that postpones it."""
         job = active.job
-        alone = job.stalled >= ALONE_FROM and self._most_alone > 0
+        alone = job.stalled >= ALONE_FROM and self._max_running_alone > 0
         waiting = self._waiting[alone]
         has_waited = waiting.pop((queue, job.id), None) is not None
         why = f"{job.id} {name}: its lease has lapsed {'once' if job.stalled == 1 else f'{job.stalled} times'}"
-        if (not alone and len(self._running) < self._most) or self._free(alone=alone) > 0:
+        if (not alone and len(self._running) < self._max_running) or self._free_turns(alone=alone) > 0:
             self._running.append((active, alone))
             if alone:
                 log.warning("%s, so it runs by itself in a fresh process, as it may kill workers", why)
             return None
         if alone and not has_waited:
-            log.warning("%s and is to run by itself, %d at once; it waits in the queue", why, self._most_alone)
+            log.warning("%s and is to run by itself, %d at once; it waits in the queue", why, self._max_running_alone)
         elif not has_waited:
             log.info("%s; it waits in the queue, because recovered jobs leave one place to the others", why)
         waiting[queue, job.id] = job
-        # Every return costs a claim, so the jobs come back one by one, and less often behind long runs.
+        # Each time a postponed job comes back, it costs a claim. So stagger the delays, and lengthen them while the
+        # running jobs are slow.
         busy_s = monotonic() - self._running[-1][0].claimed_at
         return Later(int(min(max(_MIN_WAIT_S, busy_s / 4, len(waiting) * _SPACING_S), _MAX_WAIT_S) * 1_000))
 
     def call_back(self, conn: AsyncConnector) -> None:
-        """Add to the round trip being sent a call that makes a waiting job pending, for each free turn."""
+        """For each free turn, add a call that makes a waiting job pending to the round trip that is being sent."""
         if not self._running and not self._waiting[True] and not self._waiting[False]:
             return
         for alone, waiting in self._waiting.items():
-            for queue, job_id in list(islice(waiting, max(self._free(alone=alone) - self._calling, 0))):
+            for queue, job_id in list(
+                islice(waiting, max(self._free_turns(alone=alone) - self._promotions_in_flight, 0))
+            ):
                 job = waiting.pop((queue, job_id))
-                with suppress(EchoMQError):  # then it comes back after its delay
-                    answer = conn.submit(end_delay(queue, job), ordered=False)
-                    answer.add_done_callback(partial(self._called, alone, queue, job))
-                    self._calling += 1
+                with suppress(EchoMQError):  # on error, the job still becomes pending after its delay
+                    reply = conn.submit(end_delay(queue, job), ordered=False)
+                    reply.add_done_callback(partial(self._on_promotion_done, alone, queue, job))
+                    self._promotions_in_flight += 1
 
-    def _called(self, alone: bool, queue: str, job: Claimed, answer: asyncio.Future[bool]) -> None:
-        self._calling -= 1
+    def _on_promotion_done(self, alone: bool, queue: str, job: Claimed, answer: asyncio.Future[bool]) -> None:
+        self._promotions_in_flight -= 1
         if not answer.cancelled() and answer.exception() is None and not answer.result():
             self._waiting[alone].setdefault((queue, job.id), job)
 
-    def _free(self, *, alone: bool) -> int:
-        self._running = [each for each in self._running if each[0].outcome is None]
-        free = self._most - len(self._running)
-        return min(free, self._most_alone - sum(each[1] for each in self._running)) if alone else free
+    def _free_turns(self, *, alone: bool) -> int:
+        self._running = [turn for turn in self._running if turn[0].outcome is None]
+        free = self._max_running - len(self._running)
+        return min(free, self._max_running_alone - sum(turn[1] for turn in self._running)) if alone else free
 
 
 async def check_before_process(job: JobFunction[..., Any], queue: str, active: CancelToken | None) -> Later | None:
-    """Return an outcome if the job must not begin, now that its process is ready. Mark a run that is by itself."""
+    """Check a job once its process is ready, and return an outcome if it must not start.
+
+    If the job runs alone, record that on the server.
+    """
     if not isinstance(active, ActiveJob):
         return None
     if active.job.stalled >= ALONE_FROM and active.lease_ends > monotonic():

@@ -34,45 +34,45 @@ log: Final = logging.getLogger("echomq.worker")
 CLEANUP_TIMEOUT_S: Final = 2.0
 """How long to wait for code that cannot be forced to stop."""
 
-_Order: TypeAlias = tuple[Dependency, asyncio.Future[BaseException | None]] | None
-"""For the lifespan's task: a dependency to build and where to put its error, or None to end."""
+_BuildRequest: TypeAlias = tuple[Dependency, asyncio.Future[BaseException | None]] | None
+"""A request to the lifespan's task: a dependency to build and a future for its error, or None to shut down."""
 
 
 class Lifespan:
     """Starts and stops the hooks and worker-scoped dependencies of an app.
 
-    With `in_callers_scope`, jobs keep the database connection and app context of whoever runs them.
+    With `in_callers_scope`, jobs use the database connection and app context of the code that runs them.
     """
 
     def __init__(self, *, in_callers_scope: bool = False) -> None:
         self._in_callers_scope = in_callers_scope
         self.layers: list[Layer] = []
-        """The middleware for the frameworks that were set up by the end of the start."""
+        """The middleware for the frameworks that were set up when startup finished."""
         self._needs: dict[Callable[..., object], Dependency] = {}
         self.state: dict[str, object] = {}
-        """What the lifespans have yielded."""
+        """The merged mappings that the lifespan functions yielded."""
         self.values: dict[Callable[..., object], object] = {}
         """The values of worker-scoped dependencies, by factory."""
         self._task: asyncio.Task[None] | None = None
         self._context = copy_context()
         self._hooks: tuple[tuple[str, Callable[[], object]], ...] = ()
-        self._orders = asyncio.Queue[_Order]()
+        self._build_requests = asyncio.Queue[_BuildRequest]()
         self._is_building = False
         self._provided: set[str] = set()
-        """The names of the jobs that are known to lack nothing."""
+        """The names of the jobs whose worker-scoped dependencies are all built."""
         self.closing: str | None = None
         """The name of the hook or dependency that is being shut down."""
 
     def require(self, dependencies: Iterable[Dependency]) -> None:
-        """Have the worker-scoped ones among these dependencies built at the start."""
-        for each in _worker_scoped(dependencies):
-            self._needs.setdefault(each.factory, each)
+        """Register the worker-scoped dependencies among `dependencies` to be built at startup."""
+        for dependency in _worker_scoped(dependencies):
+            self._needs.setdefault(dependency.factory, dependency)
 
     def lacks(self, job: JobFunction[..., Any]) -> bool:
-        """Return whether `provide` has something to do before this job can run."""
+        """Return whether the job has worker-scoped dependencies that `provide` must build before it can run."""
         if job.name in self._provided or self._in_callers_scope:
             return False
-        if any(each.factory not in self.values for each in _worker_scoped(job.arguments.needs.values())):
+        if any(dependency.factory not in self.values for dependency in _worker_scoped(job.arguments.needs.values())):
             return True
         self._provided.add(job.name)
         return False
@@ -82,7 +82,7 @@ class Lifespan:
         for need in _worker_scoped(job.arguments.needs.values()):
             if need.factory not in self.values:
                 built: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()
-                self._orders.put_nowait((need, built))
+                self._build_requests.put_nowait((need, built))
                 task = self._task or self._new_task(asyncio.get_running_loop().create_future())
                 await asyncio.wait((built, task), return_when=asyncio.FIRST_COMPLETED)
                 if not built.done():
@@ -99,7 +99,7 @@ class Lifespan:
     async def start(self, hooks: Iterable[tuple[str, Callable[[], object]]]) -> None:
         """Start everything. If something raises, stop what has started and raise `StartupError`."""
         self._hooks = tuple(hooks)
-        self._task, self._context, self._orders = None, copy_context(), asyncio.Queue[_Order]()
+        self._task, self._context, self._build_requests = None, copy_context(), asyncio.Queue[_BuildRequest]()
         self._provided.clear()
         self.state.clear()
         self.values.clear()
@@ -113,14 +113,17 @@ class Lifespan:
             with open_to_hooks():
                 await asyncio.wait((started, task), return_when=asyncio.FIRST_COMPLETED)
         except asyncio.CancelledError:
-            await self._cut_short(task)
+            await self._cancel_and_wait(task)
             raise
         enable_loggers()  # a hook may have set up a framework
         if task.done():
             task.result()
 
     def _new_task(self, started: asyncio.Future[None]) -> asyncio.Task[None]:
-        """Some context managers must be left by the task that entered them, and none may see a job's context."""
+        """Create the task that starts and stops everything.
+
+        Some context managers must be exited by the task that entered them, and none may see a job's context.
+        """
         self._task = asyncio.create_task(self._run(started), name="echomq lifecycle", context=self._context)
         return self._task
 
@@ -129,9 +132,9 @@ class Lifespan:
 
         Setting `hurry` cancels the cleanup. If it ignores the cancellation, it is abandoned (see `stuck`).
         """
-        while not self._orders.empty():
-            self._orders.get_nowait()  # its job has left
-        self._orders.put_nowait(None)
+        while not self._build_requests.empty():
+            self._build_requests.get_nowait()  # the job that requested this dependency is no longer waiting
+        self._build_requests.put_nowait(None)
         if self._task is None or self._task.cancelling():
             return
         if self._is_building:
@@ -143,14 +146,14 @@ class Lifespan:
             hurried.cancel()
         if not self._task.done():
             log.warning("at the end of the worker: %s is cut short", self.closing or "what it still does")
-            await self._cut_short(self._task)
+            await self._cancel_and_wait(self._task)
 
     @property
     def stuck(self) -> bool:
         """Whether a hook is still running after being cancelled."""
         return self._task is not None and not self._task.done()
 
-    async def _cut_short(self, task: asyncio.Task[None]) -> None:
+    async def _cancel_and_wait(self, task: asyncio.Task[None]) -> None:
         task.cancel()
         await asyncio.wait((task,), timeout=CLEANUP_TIMEOUT_S)
 
@@ -172,8 +175,8 @@ class Lifespan:
                     raise _startup_error(f"the dependency {need.name}", error) from error
             self._find_frameworks()  # in this task, where a hook may have pushed a context
             started.set_result(None)
-            while (order := await self._orders.get()) is not None:
-                need, built = order
+            while (request := await self._build_requests.get()) is not None:
+                need, built = request
                 built.set_result(None if need.factory in self.values else await self._open_late(need, stack))
 
     async def _open_late(self, need: Dependency, stack: AsyncExitStack) -> BaseException | None:
@@ -243,16 +246,16 @@ class Lifespan:
 
 
 def needs_of(job: JobFunction[..., Any]) -> str | None:
-    """Return the job's name if it has worker-scoped dependencies, which a job process must build before it."""
+    """Return the job's name if it has worker-scoped dependencies, which a job process must build first."""
     return job.name if job.arguments.needs and any(_worker_scoped(job.arguments.needs.values())) else None
 
 
 def _worker_scoped(dependencies: Iterable[Dependency]) -> Iterator[Dependency]:
     """Yield the worker-scoped dependencies, nested ones included, in the order they must be created."""
-    for each in dependencies:
-        yield from _worker_scoped(each.needs.values())
-        if each.scope == "worker":
-            yield each
+    for dependency in dependencies:
+        yield from _worker_scoped(dependency.needs.values())
+        if dependency.scope == "worker":
+            yield dependency
 
 
 def _scope(plain: bool) -> AbstractContextManager[None]:
@@ -267,15 +270,15 @@ async def _call(function: Callable[[], object]) -> None:
 
 
 def _raise_if_cancelled(error: BaseException) -> None:
-    """Re-raise if this task is being cancelled. Anything else that user code raises is its own failure."""
+    """Re-raise `error` if it is this task's cancellation. Any other exception is a failure of the user's code."""
     task = asyncio.current_task()
     if isinstance(error, asyncio.CancelledError) and task is not None and task.cancelling():
         raise error
 
 
-def _startup_error(what: str, error: BaseException) -> StartupError:
-    log.error("%s raised; the worker does not start", what, exc_info=error)
-    return StartupError(f"{what} raised {type(error).__name__}: {one_line(error)}")
+def _startup_error(source: str, error: BaseException) -> StartupError:
+    log.error("%s raised; the worker does not start", source, exc_info=error)
+    return StartupError(f"{source} raised {type(error).__name__}: {one_line(error)}")
 
 
 def _name(function: Callable[..., object]) -> str:

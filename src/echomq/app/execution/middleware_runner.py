@@ -1,8 +1,8 @@
 """Runs a job's function inside its middleware hooks and dependencies.
 
 Each middleware encloses the next: it enters `around`, calls `before`, later `after` or `error`, and leaves `around`.
-Innermost are the dependencies and the function. If entering or leaving an `around` or a dependency fails, so does
-the job. One that swallows the job's error does not make it succeed.
+Innermost are the dependencies and the function. If entering or leaving an `around` or a dependency fails, so does the
+job. If an `around` or a dependency swallows the job's error, the job still fails.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class MiddlewareRunner:
             elif layer.around is not None:
                 self._enter(_checked(layer.around, self._job, "__exit__"))
             if layer.before is not None:
-                await (layer.before(self._job) if layer.before_is_async else self._hook_aside(layer.before))
+                await (layer.before(self._job) if layer.before_is_async else self._hook_in_side_thread(layer.before))
             self._entered.append(layer)
         if not self._needs:
             return await function(*args, **kwargs)
@@ -71,7 +71,7 @@ class MiddlewareRunner:
             except BaseException as error:
                 failure = error
                 if (state := run.used_memo()) is not None:
-                    await state.afinish_steps()  # while they still have the dependencies
+                    await state.afinish_steps()  # finish the steps before their dependencies are closed
                 raise
             finally:
                 fork_guard.end_if_forked(self._forks)
@@ -80,7 +80,7 @@ class MiddlewareRunner:
         return value
 
     async def leave(self, result: object, error: BaseException | None) -> BaseException | None:
-        """Leave the middleware. Never raises, but returns the exception that an `around` has put in the job's place."""
+        """Leave the middleware. Never raises. If an `around` raises a new exception, it is returned for the job."""
         fork_guard.end_if_forked(self._forks)
         raised, cut_short = None, False
         while self._entered:
@@ -95,7 +95,7 @@ class MiddlewareRunner:
             elif not cut_short and (hook := entered.after if error is None else entered.error) is not None:
                 given, on_loop = (result, entered.after_is_async) if error is None else (error, entered.error_is_async)
                 try:
-                    await (hook(self._job, given) if on_loop else self._hook_aside(hook, given))
+                    await (hook(self._job, given) if on_loop else self._hook_in_side_thread(hook, given))
                 except asyncio.CancelledError:
                     # The grace period is over, or a cancel request came late. Either way, the outcome stands.
                     log.warning("%s: the hooks after the job are cut short", self._job.id)
@@ -166,7 +166,7 @@ class MiddlewareRunner:
         manager.__enter__()
         self._entered.append(manager.__exit__)
 
-    async def _hook_aside(self, hook: Hook, *args: object) -> None:
+    async def _hook_in_side_thread(self, hook: Hook, *args: object) -> None:
         value = await self._side_threads.run(partial(hook, self._job, *args))
         if is_awaitable(value):
             await value

@@ -22,14 +22,14 @@ from echomq.runtime.outcomes import Lapsed, Mismatched, Outcome
 
 
 class ProcessRuns:
-    """Runs jobs with `process=True`, and jobs whose lease has lapsed twice. It is the `Caller` of their batches."""
+    """Runs jobs that have `process=True` or have stalled twice. It is also the `Caller` for `process=True` batches."""
 
     def __init__(self, pool: ProcessPool, rules: StartRules, batches: Batches) -> None:
         self._pool = pool
         self._rules = rules
         self._batches = batches
         self.started = 0
-        """Does not count the jobs that no job process could start."""
+        """The number of runs started, excluding jobs that no job process could start."""
 
     async def run(self, run: Run, token: CancelToken | None) -> Outcome:
         """Run a job in a job process, by itself or in a batch."""
@@ -89,16 +89,16 @@ class ProcessRuns:
         return True
 
     async def call(self, members: list[Member], _token: RunToken, /) -> Answers:
-        """Run the jobs in one job process, which decodes and collects them again. Each job's answer is its outcome."""
+        """Run the jobs in one job process, which decodes and batches them again. Each job's answer is its outcome."""
         first, claims = members[0].run, list[Claimed]()
 
         async def check() -> Outcomes | None:
-            may_start(members, self)  # they may have waited long for the process
+            may_start(members, self)  # check again, as the wait for a process may have been long
             claims.extend(member.run.claimed for member in members)
             return None if claims else Outcomes([])
 
         def may_finish() -> bool:
-            """A job that has lost its lease runs elsewhere, so its call must not go on."""
+            """Return False if any job has lost its lease. That job runs elsewhere, so the call must be stopped."""
             return not any(isinstance(member.token, ActiveJob) and member.token.lost for member in members)
 
         limit_s = timeouts.process_limit_s(first.timeout_ms, is_coroutine=False)

@@ -39,12 +39,12 @@ def outcome_of_error(error: BaseException, job: JobFunction[..., Any], claimed: 
     max_attempts = attempts_allowed(job.defaults, envelope.max_attempts, error, failures)
     if (trace := traceback_of(error)) is not None:
         BaseException.with_traceback(error, trace.tb_next)  # hide our own frame
-    again = retry_in(error)
-    wait_ms = None if again is None else again.delay_ms
+    retry = retry_in(error)
+    wait_ms = None if retry is None else retry.delay_ms
     if wait_ms is None:
         wait_ms = 0 if is_last_attempt(claimed.failures, max_attempts) else _backoff_ms(job, envelope, failures)
-    about = error if again is None else again.about
-    return Retry(failure_text(about), delay_ms=wait_ms, max_attempts=max_attempts, error_class=class_path(about))
+    cause = error if retry is None else retry.about
+    return Retry(failure_text(cause), delay_ms=wait_ms, max_attempts=max_attempts, error_class=class_path(cause))
 
 
 def _requested_outcome(error: BaseException) -> Outcome | None:
@@ -60,12 +60,14 @@ def _requested_outcome(error: BaseException) -> Outcome | None:
 def _cancelled(error: Exception) -> Outcome:
     token = current.get(None)
     if token is not None and token.reason == LOST:
-        return RELEASED  # a lost lease, not a cancel request: the server refuses this, and the new owner settles
+        # The lease was lost; this is not a cancel request. The server will reject this outcome, and the job's new owner
+        # settles it.
+        return RELEASED
     return _buried(as_cancellation(str(error)), error)
 
 
 def _buried(reason: str, error: Exception) -> Bury:
-    """A job that ends itself stores just its reason, unless it names a cause with `from`."""
+    """Return the outcome of a job that ended itself. It has a traceback only if `error` was raised `from` a cause."""
     return Bury(reason if error.__cause__ is None else with_traceback(reason, error), error_class=class_path(error))
 
 

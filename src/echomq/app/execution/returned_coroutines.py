@@ -1,7 +1,8 @@
 """Awaits the coroutine that a plain function returns, as an `async def` under an ordinary decorator does.
 
-If the function's thread has entered middleware or dependencies, it has to wait, and then leave them itself. The
-coroutine is still cancelled like any other: at its timeout, by a cancel request, and when the grace period is over.
+If the function's thread has entered middleware or dependencies, the thread must wait for the coroutine and then exit
+them itself. The coroutine is still cancelled like any other: at its timeout, by a cancel request, and when the grace
+period is over.
 """
 
 from __future__ import annotations

@@ -20,20 +20,23 @@ from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.outcomes import Bury, Done, Lapsed, Retry
 
 UNKNOWN: Final = "(unknown)"
-"""Stands for all names that the worker does not know, so that senders cannot make the history grow."""
+"""The name recorded for all jobs unknown to the worker, so that senders cannot grow the history without limit."""
 
 _NAMES_PER_CALL: Final = 50
 
 
 @dataclass(slots=True)
 class _Tally:
-    """The runs of one name since the last beat."""
+    """The statistics of one job name since the worker last wrote them to the server."""
 
     runs: int = 0
     run_s: float = 0.0
     max_run_s: float = 0.0
     sample_at: int = 1
-    """The next run whose wait is worked out. That takes microseconds, so the gaps grow after the first eight."""
+    """The number of the next run whose wait is measured.
+
+    Measuring takes microseconds, so after the first eight runs the gaps between samples grow.
+    """
     sample_gap: int = 1
     not_run: int = 0
     failed: int = 0
@@ -71,7 +74,10 @@ _NO_TALLY: Final = _Tally()
 
 
 class RunRecorder:
-    """The `Recorder` of one of a worker's queues. `known` are its job names, and `kept` those with `keep_info`."""
+    """The `Recorder` for one of a worker's queues.
+
+    `known` holds the worker's job names, and `kept` the names of the jobs with `keep_info`.
+    """
 
     def __init__(
         self,
@@ -131,13 +137,14 @@ class RunRecorder:
         if not self._counts or end in (None, End.DONE):
             return
         if end not in (End.FAILED, End.DEAD, End.LAPSED):
-            # Such a run is not counted, but only a job's first run knows how long the job has waited to start.
+            # This run is not counted. Still record the wait, because only a job's first run knows how long the job
+            # waited to start.
             if isinstance(run, Run) and active.job.attempts == 1:
                 self._tallies[run.job.name].add_wait(run, self._now_ms(self._queue))
             return
         if isinstance(run, Run):
             run.stop_timer()
-            self.completed([active])  # for its times; `totals` subtracts the failures
+            self.completed([active])  # records the run's times; `totals` subtracts the failures
             tally = self._tallies[run.job.name]
         else:
             name = name_in(active.job.payload, len(active.job.payload))

@@ -24,14 +24,14 @@ MAX_THREADS: Final = 32
 class SideThreads:
     """Runs blocking functions in threads. Bound to the loop that first uses it.
 
-    A job process gives its `loop`, because it prepares its jobs in another thread than the loop's.
+    A job process passes `loop` explicitly, because it prepares its jobs outside the loop's thread.
     """
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop | None = None, *, most: int = MAX_THREADS, name: str = "echomq side"
     ) -> None:
         self._loop = loop
-        self._most = most
+        self._max_threads = most
         self._name = name
         self._threads: ThreadPool | None = None
 
@@ -51,7 +51,7 @@ class SideThreads:
 
     def _start(self, context: Context, function: Callable[[], T]) -> asyncio.Future[T]:
         if self._threads is None:
-            self._threads = ThreadPool(self._most, self._name)
+            self._threads = ThreadPool(self._max_threads, self._name)
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         self._threads.run(_resolve_future, future, lambda: context.run(call_with_connections, function))
         return future

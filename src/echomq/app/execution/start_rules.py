@@ -1,7 +1,7 @@
-"""Decides whether a claimed job may start here and now, and what happens to it otherwise.
+"""Decides whether a claimed job may start on this worker now, and what happens to the job otherwise.
 
-It may not start if it has expired, is outside its hours, has stalled and must wait for a turn, or needs code that only
-another worker may have. Neither may it if a job of this worker has paused its lane since its claim.
+A job may not start if it has expired, is outside its hours, has stalled and must wait for a turn, or needs code that
+only another worker may have. It also may not start if another job on this worker has paused its lane since the claim.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ from echomq.scheduling.hours_text import hours_words
 log: Final = logging.getLogger("echomq.worker")
 
 SET_ASIDE: Final = Later(86_400_000)
-"""For a job of another app of the test. It is made due again when the drain ends."""
+"""The outcome for a job that belongs to another app in the same test. The job is made due again when the drain ends."""
 
 Refusal: TypeAlias = Outcome | Awaitable[Outcome]
-"""The outcome of a job that does not start. It has to be awaited if it depends on the server."""
+"""The outcome of a job that does not start, or an awaitable for the outcome if the server must be queried first."""
 
 
 class StartRules:
-    """Asked after the claim, and again after each wait: for a dependency, a job process or a batch."""
+    """The checks made after a job is claimed, and again after it waits for a dependency, a job process or a batch."""
 
     def __init__(self, mq: App, host: Host) -> None:
         self._mq = mq
@@ -53,11 +53,11 @@ class StartRules:
         """Refuse a job that has expired or is outside its hours."""
         refusal = self._check_expiry(run.queue, run.envelope) or self._check_hours(run)
         if refusal and isinstance(refusal, Bury | OutsideHours) and isinstance(token, ActiveJob) and token.run is None:
-            token.run = LogEntry(run.claimed, run.job, run.envelope)  # it is logged, but not counted as a run
+            token.run = LogEntry(run.claimed, run.job, run.envelope)  # log the job, but don't count it as a run
         return refusal
 
     def check_lane(self, run: Run, token: CancelToken | None) -> Outcome | None:
-        """Hand back a job whose claim was sent before a job of this worker paused its lane."""
+        """Release a job if another job on this worker paused its lane after the claim was sent."""
         if (lane := run.claimed.group) is None or not isinstance(token, ActiveJob):
             return None
         return REFUNDED if lane_pauses.has_pause_since(run.queue, lane, token.asked_at) else None
@@ -69,14 +69,15 @@ class StartRules:
         return self._host.isolation.postponement(run.queue, token, run.job.name)
 
     def check_again(self, run: Run, token: CancelToken | None, *, was_called: bool) -> Outcome | None:
-        """Refuse a job whose time or lease has run out, or whose lane was paused, while it waited for a batch's call.
+        """Refuse a job that expired, left its hours, lost its lease or had its lane paused while waiting for a batch.
 
-        A job that `was_called` has started, so a pause doesn't stop its halves. Its failures would never be counted.
+        A job that `was_called` has already started, so a pause doesn't stop it from being retried in half a batch.
+        Otherwise its failures would never be counted.
         """
         if isinstance(token, ActiveJob) and token.lease_ends <= monotonic():
             return not_begun(token)
         if self._host.is_job_process and token is not None and token.check():
-            return RELEASED  # the whole batch was cancelled, which the worker settles
+            return RELEASED  # the whole batch was cancelled, and the parent worker settles it
         if not was_called and (handed_back := self.check_lane(run, token)):
             return handed_back
         refusal = self._check_expiry(run.queue, run.envelope) or self._check_hours(run)
@@ -107,7 +108,7 @@ class StartRules:
         if envelope.job in self._host.set_aside:
             return SET_ASIDE
         if is_ordered(claimed) and (expired := self._check_expiry(queue, envelope)):
-            return expired  # or its lane would go on waiting
+            return expired  # otherwise the job would keep blocking its lane
         why = f"unknown job {cut(envelope.job)!r}; this worker knows: {nearest(envelope.job, self._mq.names)}"
         why += "; if its module is missing, name it in EchoMQ(imports=[...]) or with --import"
         if envelope.slot_ms is not None:
@@ -118,7 +119,7 @@ class StartRules:
     def postpone(
         self, queue: str, claimed: Claimed, why: str, *, name: str = "", level: int = logging.WARNING
     ) -> Refusal:
-        """Leave a job to other workers, or mark it dead if it has waited too long. The keywords are for the log."""
+        """Leave a job to other workers, or mark it dead if it has waited too long. The keywords are for logging."""
         unknown_jobs = self._host.unknown_jobs
 
         def decide(last_run: int) -> Outcome:
@@ -129,7 +130,7 @@ class StartRules:
             return Later(wait_ms, yield_time=True)
 
         async def ask_and_decide() -> Outcome:
-            """Before a job is given up, ask whether another worker has resumed it meanwhile."""
+            """Before giving up on the job, ask the server whether another worker has resumed it in the meantime."""
             try:
                 return decide(await self._mq.arun(memo.last_run(queue, claimed.id)))
             except WireError:

@@ -1,6 +1,6 @@
 """Job timeouts: how the limit is set and extended, and the error that a job fails with when it runs over.
 
-* A coroutine runs under a `Limit`, which cancels it. If it goes on regardless, it is abandoned.
+* A coroutine runs under a `Limit`, which cancels it. If it ignores the cancellation, it is abandoned.
 * A job process is killed by `ProcessPool.run`.
 * A thread cannot be stopped. The consumer times it (`InThread`) and fails the attempt while the function keeps running.
 
@@ -27,10 +27,10 @@ STILL_IN_THREAD: Final = "its function still runs in its thread, which nothing c
 
 
 class Limit:
-    """Like `asyncio.timeout`, for the limit of a job's context, which may be extended.
+    """Like `asyncio.timeout`, but it reads the timeout from a job's context, where the job may extend it.
 
-    If the task goes on after it was cancelled, the job `active` is abandoned with the outcome of `late`. Without such a
-    job, as in a test's eager mode, no runner awaits the task.
+    If the task ignores the cancellation, the job `active` is abandoned with the outcome that `late` returns. If
+    `active` is None, as in a test's eager mode, no runner awaits the task.
     """
 
     __slots__ = (
@@ -60,7 +60,7 @@ class Limit:
         self.expired = False
 
     def start(self, spent_s: float = 0.0) -> None:
-        """Begin to watch the time, of which `spent_s` seconds are gone already."""
+        """Start the timer. `spent_s` seconds of the timeout have already elapsed."""
         self._began -= spent_s
         self._deadlines.watch(self, self._began + self._ms / 1_000, self._expire)
 
@@ -78,7 +78,7 @@ class Limit:
         self.expired = True
         self._context.leave(outlasted=True)
         self._task.cancel()
-        # Count from now: on a blocked loop the coroutine is cancelled late.
+        # Measure the time to unwind from now, because a blocked loop may have delayed the cancellation.
         self._deadlines.watch(self, self._task.get_loop().time() + UNWIND_S, self._abandon)
 
     def _abandon(self) -> None:
@@ -89,9 +89,9 @@ class Limit:
 
 
 def take_over_from_thread(context: JobContext, token: CancelToken) -> Limit | None:
-    """Limit the current task, for which a job's thread waits, to the rest of the job's timeout.
+    """Apply the rest of the job's timeout to the current task, which the job's thread is waiting for.
 
-    The thread's own limit is extended, so that it passes only if the task goes on after it was cancelled.
+    The thread's own timeout is extended, so that it expires only if the task ignores its cancellation.
     """
     if context.limit_ms is None or context.deadline is None:
         return None
@@ -109,7 +109,10 @@ def process_limit_s(timeout_ms: int | None, *, is_coroutine: bool) -> float | No
 
 
 def coroutine_error(context: JobContext, raised: BaseException) -> TimeoutError:
-    """Return the error of a coroutine that timed out. Its context shows where it was, or what it raised meanwhile."""
+    """Return the error for a coroutine that timed out.
+
+    The error's `__context__` shows where the coroutine was, or what it raised while being cancelled.
+    """
     error = TimeoutError(f"not done after {context.limit_ms} ms").with_traceback(traceback_of(raised))
     error.__context__ = (raised.__cause__ or raised) if type(raised) is TimeoutError else raised
     return error

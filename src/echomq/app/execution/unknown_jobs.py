@@ -1,4 +1,7 @@
-"""Decides how long to keep postponing a job this worker does not know. In a rolling deploy, another worker may."""
+"""Decides how long to keep postponing a job that this worker does not know.
+
+During a rolling deploy, another worker may know the job.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +16,10 @@ PATIENCE_S: Final = 300.0
 _BACKOFF: Final = Exponential(base=1_000, cap=60_000)
 _MAX_ATTEMPTS: Final = 1_000
 """Give up after this many claims, even if workers restart too often to remember the job."""
-_REMEMBERED: Final = 10_000
+_MAX_REMEMBERED: Final = 10_000
 
 IMPORTERS: Final[list[Callable[[str], None]]] = []
-"""A framework's functions that import the module of a job, given its name, before the job counts as unknown."""
+"""Functions, registered by frameworks, that try to import a job's module by job name before it counts as unknown."""
 
 
 class UnknownJobs:
@@ -26,16 +29,17 @@ class UnknownJobs:
         self.seconds = seconds
         self._clock = clock
         self._seen: OrderedDict[str, tuple[float, int, int]] = OrderedDict()
-        """By id: when it was first seen, how many times, and under which token at first."""
+        """By job id: when the job was first seen, how many times it was seen, and the token of that first claim."""
 
     def is_over(self, job_id: str, attempts: int) -> bool:
-        """Whether the job would be given up after some patience, unless another worker has run it meanwhile."""
+        """Whether the job has been postponed for too long, assuming that no other worker has run it in the meantime."""
         return self.seconds > 0 and (self._left_ms(job_id) <= 0 or attempts >= _MAX_ATTEMPTS)
 
     def wait_ms(self, job_id: str, attempts: int, last_run: int = 0) -> int | None:
         """Return how long to postpone the job, or None if it has waited long enough.
 
-        A job that resumes may live for months. Only what came after its `last_run`, a token, counts against it.
+        A job that resumes may live for months, so only the time and claims since its last run count. `last_run` is that
+        run's token.
         """
         if job_id in self._seen and last_run > self._seen[job_id][2]:
             del self._seen[job_id]
@@ -44,7 +48,7 @@ class UnknownJobs:
         if left_ms <= 0 or attempts - last_run >= _MAX_ATTEMPTS:
             return None
         self._seen[job_id] = (first, times + 1, token)
-        if len(self._seen) > _REMEMBERED:
+        if len(self._seen) > _MAX_REMEMBERED:
             self._seen.popitem(last=False)
         return max(1, min(delay_ms(_BACKOFF, times + 1), left_ms))
 

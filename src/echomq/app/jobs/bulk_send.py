@@ -1,4 +1,4 @@
-"""`enqueue_many`: reads any number of calls in chunks for `sending`, and collects their handles and errors."""
+"""`enqueue_many`: splits any number of calls into chunks to send, and collects their handles and errors."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ R = TypeVar("R")
 
 YIELD_EVERY: Final = 200
 """Jobs to prepare before yielding to the event loop."""
-_FLOWS_AT_ONCE: Final = 100
+_MAX_FLOWS_PER_BATCH: Final = 100
 
 
 class EnqueueManyError(EchoMQError):
@@ -75,8 +75,8 @@ class BulkSend:
         """
         sends: list[Send] = []
         payloads: list[bytes] = []
-        last: dict[object, Send] = {}  # by function; calls with the same options share it
-        most, size = batch_size(self._mq), 0
+        last: dict[object, Send] = {}  # the latest `Send` per function, reused by calls with the same options
+        max_jobs, size = batch_size(self._mq), 0
         try:
             for bound in self._bounds:
                 if type(bound) is Bound and not bound.takes and bound.job.mq is self._mq:
@@ -84,13 +84,13 @@ class BulkSend:
                     if job is None or job.options is not bound.options:
                         job = last[bound.job] = send_of(bound.job, bound.options, bound.queue)
                 else:
-                    each = as_one("enqueue_many", bound, self._mq)
-                    job, payload = each.job, each.payload
-                    size += BATCH_BYTES // _FLOWS_AT_ONCE
+                    planned = as_one("enqueue_many", bound, self._mq)
+                    job, payload = planned.job, planned.payload
+                    size += BATCH_BYTES // _MAX_FLOWS_PER_BATCH
                 sends.append(job)
                 payloads.append(payload)
                 size += len(payload)
-                if len(sends) >= most or size >= BATCH_BYTES:
+                if len(sends) >= max_jobs or size >= BATCH_BYTES:
                     yield sends, payloads
                     sends, payloads, size = [], [], 0
                 elif not len(sends) % YIELD_EVERY:
@@ -105,7 +105,7 @@ class BulkSend:
         """Record a finished batch. A job that failed keeps the id that it was sent with."""
         mq, handles, admitted = self._mq, self._jobs, Admission.ADMITTED
         for job, job_id, answer in zip(*batch, strict=True):
-            if type(answer) is Admission:  # as `handle_of`, which would slow a bulk send by a tenth
+            if type(answer) is Admission:  # an inlined `handle_of`; calling it would slow a bulk send by 10%
                 handles.append(Job(job_id, job.name, job.queue, False, mq, job.result_ttl_ms > 0))
                 continue
             if isinstance(answer, EchoMQError):

@@ -5,7 +5,7 @@ A callback is a separate job in the same queue, enqueued atomically with the set
 plus `type`, which is `success` or `failure`.
 
 `on_success` runs after a completion, and `on_failure` after every failed attempt, including the last. `on_dead` runs
-when the job dies for any reason: the last failure, a `Discard`, cancellation, expiry, lapsed leases or a dead child.
+when the job dies for any reason: the last failure, a `Discard`, cancellation, expiry, expired leases or a dead child.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ class Success(msgspec.Struct, frozen=True, tag_field="type", tag="success"):
     attempt: int
     """The number of the attempt that succeeded, from 1."""
     result: Any = None
-    """Its result as plain JSON, or None if that would exceed the payload limit."""
+    """The job's result as plain JSON, or None if that would exceed the payload limit."""
     args: list[Any] | None = None
-    """Its positional arguments as plain JSON, or None if they are too large."""
+    """The job's positional arguments as plain JSON, or None if they are too large."""
     kwargs: dict[str, Any] | None = None
-    """Its keyword arguments, like `args`."""
+    """The job's keyword arguments as plain JSON, or None if they are too large."""
     meta: dict[str, Any] | None = None
-    """The `meta` that it was sent with."""
+    """The `meta` that the job was sent with."""
 
 
 class Failure(msgspec.Struct, frozen=True, tag_field="type", tag="failure"):
@@ -52,13 +52,13 @@ class Failure(msgspec.Struct, frozen=True, tag_field="type", tag="failure"):
     dead: bool
     """Whether the job is dead."""
     retry_in_ms: int | None = None
-    """The delay before its next attempt in milliseconds, unless it is dead."""
+    """The delay before the next attempt in milliseconds, or None if the job is dead."""
     args: list[Any] | None = None
-    """Its positional arguments as plain JSON, or None if they are too large."""
+    """The job's positional arguments as plain JSON, or None if they are too large."""
     kwargs: dict[str, Any] | None = None
-    """Its keyword arguments, like `args`."""
+    """The job's keyword arguments as plain JSON, or None if they are too large."""
     meta: dict[str, Any] | None = None
-    """The `meta` that it was sent with."""
+    """The `meta` that the job was sent with."""
 
 
 _FAILURE: Final = Failure("JOB00000000001", "job", "queue", 1, "error", True, None, [], {})

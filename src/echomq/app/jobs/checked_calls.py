@@ -1,4 +1,4 @@
-"""Catches the slips in calls of `step`, `sleep` and the like: wrong arguments, no `await`, and blocking a loop."""
+"""Catches mistakes in calls of `step`, `sleep` and the like: wrong arguments, no `await`, and blocking a loop."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ F = TypeVar("F", bound=Callable[..., object])
 is_cleaning_up: Final = ContextVar("echomq_is_cleaning_up", default=False)
 """Whether the current call was made in an `except` block, or in a `finally` block that an exception passes through.
 
-It is noted at the call, since a coroutine may start in another task, which handles no exception.
+It is recorded at call time, because the coroutine may start in another task, where no exception is being handled.
 """
 
 
 def checked(usage: str) -> Callable[[F], F]:
-    """Decorate a method of an object that has `_mq` and `_memo()`. `usage` is an example of a right call."""
+    """Add these checks to a method of an object with `_mq` and `_memo()`. `usage` is an example of a correct call."""
 
     def decorate(method: F) -> F:
         is_async = inspect.iscoroutinefunction(method)
@@ -34,7 +34,7 @@ def checked(usage: str) -> Callable[[F], F]:
                 returned = method(self, *args, **kwargs)
             except TypeError as error:
                 if error.__traceback__ is None or error.__traceback__.tb_next is not None:
-                    raise  # from inside the method, such as from a step's function
+                    raise  # the error came from inside the method, such as from a step's function
                 raise TypeError(f"{str(error).partition('.')[2]}: write {usage}") from None
             if is_async:
                 self._memo().expect_await(returned, args[0] if args else next(iter(kwargs.values())))
@@ -46,7 +46,7 @@ def checked(usage: str) -> Callable[[F], F]:
 
 
 def _marked_as_async(function: F) -> F:
-    """Mocks with a spec, and `async_to_sync`, ask whether a method is a coroutine function."""
+    """Mark `function` as a coroutine function, because mocks with a spec and `async_to_sync` check for that."""
     if sys.version_info >= (3, 12):
         return inspect.markcoroutinefunction(function)
     vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]

@@ -1,4 +1,4 @@
-"""`Cursor`: how far a loop has come. A save inside a database transaction counts only when that commits."""
+"""`Cursor`: a loop's saved position. A save inside a database transaction takes effect only when that commits."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from echomq.app.payload.memo_values import words
 from echomq.protocol.call import Plan
 
 if TYPE_CHECKING:
-    # Imported lazily: a program that only sends does not need them.
+    # These modules are imported lazily, because a program that only sends jobs does not need them.
     from echomq.app.jobs.memo import Memo
     from echomq.app.jobs.transactions import Transaction
 
@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class Cursor(Generic[T]):
-    """How far a loop has come, as `current_job().cursor(...)` returns it."""
+    """A loop's saved position, as returned by `current_job().cursor(...)`."""
 
     __slots__ = ()
 
@@ -30,10 +30,10 @@ class Cursor(Generic[T]):
         raise NotImplementedError
 
     def save(self, value: T) -> None:
-        """Record that all up to `value` is done. If the worker is stopping, the job goes on elsewhere from here.
+        """Record that all work up to `value` is done. If the worker is stopping, another worker resumes the job here.
 
-        Inside a Django atomic block, or beside uncommitted writes of an injected SQLAlchemy session, the save counts
-        only when that transaction commits, and the job does not leave a stopping worker here.
+        Inside a Django atomic block, or while an injected SQLAlchemy session has uncommitted writes, the save takes
+        effect only when that transaction commits, and the job does not leave a stopping worker at this point.
         """
         raise NotImplementedError
 
@@ -43,7 +43,7 @@ class Cursor(Generic[T]):
 
 
 class _Uncommitted(NamedTuple, Generic[T]):
-    """A save that waits for the transactions which were open around it."""
+    """A save that is pending until its enclosing transactions commit."""
 
     transactions: list[Transaction]
     value: T
@@ -72,7 +72,7 @@ class MemoCursor(Cursor[T]):
     @property
     def value(self) -> T:
         saves = self._uncommitted
-        while saves and any(each.committed is False for each in saves[-1].transactions):
+        while saves and any(transaction.committed is False for transaction in saves[-1].transactions):
             saves.pop()
         return saves[-1].value if saves else self._value
 
@@ -104,20 +104,20 @@ class MemoCursor(Cursor[T]):
             self._value = value
             saves.clear()
             return
-        yield from memo.ask()  # so that a run which has lost its job, or is cancelled, rolls back
+        yield from memo.ask()  # raises if the run lost its lease or was cancelled, which causes a rollback
         if saves and saves[-1].transactions == transactions:
             saves.pop()
         saves.append(_Uncommitted(transactions, value, data))
-        for each in transactions:
-            each.listeners[self] = self._write_if_committed
+        for transaction in transactions:
+            transaction.listeners[self] = self._write_if_committed
 
     def _write_if_committed(self, ended: Transaction) -> None:
         memo, saves = self._memo(), self._uncommitted
         for index in reversed(range(len(saves) if ended.committed else 0)):
-            if all(each.committed for each in saves[index].transactions):
+            if all(transaction.committed for transaction in saves[index].transactions):
                 _, self._value, data = saves[index]
                 del saves[: index + 1]
-                with suppress(Suspended, Discard):  # the commit has to go on; the run ends at its next step or save
+                with suppress(Suspended, Discard):  # don't interrupt the commit; the run ends at its next step or save
                     if ended.wait_for is None:
                         memo.run(memo.write, self._entry, data)
                     else:

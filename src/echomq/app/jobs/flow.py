@@ -30,7 +30,7 @@ R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 T = TypeVar("T")
 
-_numbers: Final = count(1)
+_shared_child_numbers: Final = count(1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,41 +50,41 @@ class Group(Generic[R_co]):
             return []
         mq = self._mq()
         mq.warn_on_a_loop("enqueue")
-        if any(map(_waits_for_outsider, self.members)):
+        if any(map(_waits_for_other_member, self.members)):
             tops = checked_tops(self.members)
-            return [each.job for each in handles_of(mq, tops, send_flow(mq, tops))]
+            return [handles.job for handles in handles_of(mq, tops, send_flow(mq, tops))]
         if has_ordered_flow(self.members):
             return send_all(mq, self.members)
-        of_flows = iter([each.enqueue().job for each in self.members if each.children])
-        of_calls = iter(send_all(mq, [each.parent for each in self.members if not each.children]))
-        return [next(of_flows if each.children else of_calls) for each in self.members]
+        of_flows = iter([member.enqueue().job for member in self.members if member.children])
+        of_calls = iter(send_all(mq, [member.parent for member in self.members if not member.children]))
+        return [next(of_flows if member.children else of_calls) for member in self.members]
 
     async def aenqueue(self) -> list[Job[R_co]]:
         """Async version of `enqueue`."""
         if not self.members:
             return []
         mq = self._mq()
-        if any(map(_waits_for_outsider, self.members)):
+        if any(map(_waits_for_other_member, self.members)):
             tops = checked_tops(self.members)
-            return [each.job for each in handles_of(mq, tops, await asend_flow(mq, tops))]
+            return [handles.job for handles in handles_of(mq, tops, await asend_flow(mq, tops))]
         if has_ordered_flow(self.members):
             return await asend_all(mq, self.members)
-        of_flows = iter([(await each.aenqueue()).job for each in self.members if each.children])
-        of_calls = iter(await asend_all(mq, [each.parent for each in self.members if not each.children]))
-        return [next(of_flows if each.children else of_calls) for each in self.members]
+        of_flows = iter([(await member.aenqueue()).job for member in self.members if member.children])
+        of_calls = iter(await asend_all(mq, [member.parent for member in self.members if not member.children]))
+        return [next(of_flows if member.children else of_calls) for member in self.members]
 
     def _mq(self) -> Client:
         mq = self.members[0].mq
-        for each in self.members:
+        for member in self.members:
             # Check every member before sending any.
-            each.check(mq)
+            member.check(mq)
         return mq
 
 
-def _waits_for_outsider(member: Flow[Any]) -> bool:
-    """Whether one of its jobs waits for a step that another member has as its child."""
-    sharing = [each for each in member.nodes() if shared_by(each)]
-    return bool(set(map(shared_by, sharing)) - {shared_by(each) for each in sharing if each.children})
+def _waits_for_other_member(member: Flow[Any]) -> bool:
+    """Whether a job in this group member waits for a shared child that belongs to another member."""
+    sharing = [node for node in member.nodes() if shared_by(node)]
+    return bool(set(map(shared_by, sharing)) - {shared_by(node) for node in sharing if node.children})
 
 
 def flow(parent: Bound[R], children: Iterable[CallOrFlow[Any]]) -> Flow[R]:
@@ -99,7 +99,7 @@ def flow(parent: Bound[R], children: Iterable[CallOrFlow[Any]]) -> Flow[R]:
         InvalidInputError: The flow has more than 100 levels, or a child has a deduplication key or an id.
     """
     below = tuple(map(_as_flow, _as_list("children", children)))
-    return _within_depth(_above(Flow(_bound(parent), ()), below))
+    return _checked_depth(_with_children(Flow(_bound(parent), ()), below))
 
 
 def chord(children: Iterable[CallOrFlow[Any]] | Group[Any], then: Bound[R]) -> Flow[R]:
@@ -126,12 +126,12 @@ def group(*calls: CallOrFlow[R] | Iterable[CallOrFlow[R]]) -> Group[R]:
     In a `chain`, each member waits for the job before the group, and the job after the group waits for them all.
     """
     flat: list[CallOrFlow[R]] = []
-    for each in calls:
-        if isinstance(each, Bound | Flow):
-            flat.append(each)
+    for given in calls:
+        if isinstance(given, Bound | Flow):
+            flat.append(given)
         else:
-            flat += _as_list("a group", each)
-    return Group(tuple(_as_flow(each) for each in flat))
+            flat += _as_list("a group", given)
+    return Group(tuple(_as_flow(call) for call in flat))
 
 
 def may_fail(child: CallOrFlow[R]) -> Flow[R]:
@@ -189,15 +189,17 @@ def chain(first: Link, /, *steps: Link) -> Flow[Any] | Group[Any]:
     for earlier, step in pairwise((first, *steps)):
         if isinstance(earlier, Group) and isinstance(step, Group):
             raise InvalidInputError("a group cannot follow a group in a chain: put a job between the two")
-        after = (_above(Flow(step, ()), before),) if isinstance(step, Bound) else _following(before, _members(step))
-        before = tuple(map(_within_depth, after))
+        after = (
+            (_with_children(Flow(step, ()), before),) if isinstance(step, Bound) else _link_step(before, _members(step))
+        )
+        before = tuple(map(_checked_depth, after))
     return Group(before) if isinstance((first, *steps)[-1], Group) else before[0]
 
 
-def _following(before: tuple[Flow[Any], ...], members: tuple[Flow[Any], ...]) -> tuple[Flow[Any], ...]:
-    """Return a chain's next step, in which the jobs that would start at once wait for the step before."""
-    starting = [each for member in members for each in member.nodes() if not each.children and not shared_by(each)]
-    if not members or any(each._is_empty for each in starting):  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+def _link_step(before: tuple[Flow[Any], ...], members: tuple[Flow[Any], ...]) -> tuple[Flow[Any], ...]:
+    """Return a chain's next step, with the jobs that have no children made to wait for the previous step, `before`."""
+    starting = [node for member in members for node in member.nodes() if not node.children and not shared_by(node)]
+    if not members or any(node._is_empty for node in starting):  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
         raise InvalidInputError(
             "an empty group or chord can only begin a chain, because it is unclear what would follow the step before "
             "it: leave it out when it is empty"
@@ -212,27 +214,27 @@ def _following(before: tuple[Flow[Any], ...], members: tuple[Flow[Any], ...]) ->
             f"a group of {len(starting):,} follows a step of a chain; at most {MOST_SHARING:,} are allowed: let "
             "that step enqueue them"
         )
-    number = next(_numbers) if len(starting) > 1 else 0
+    number = next(_shared_child_numbers) if len(starting) > 1 else 0
     waiting: Iterator[Flow[Any]] = iter(
-        [replace(_above(starting[0], before), _shares_child=number)]
-        + [replace(each, _shares_child=number) for each in starting[1:]]
+        [replace(_with_children(starting[0], before), _shares_child=number)]
+        + [replace(node, _shares_child=number) for node in starting[1:]]
     )
 
-    def later(each: Flow[Any]) -> Flow[Any]:
-        if each.children:
-            return replace(each, children=tuple(map(later, each.children)))
-        return each if shared_by(each) else next(waiting)
+    def with_dependencies(node: Flow[Any]) -> Flow[Any]:
+        if node.children:
+            return replace(node, children=tuple(map(with_dependencies, node.children)))
+        return node if shared_by(node) else next(waiting)
 
-    return tuple(later(each if len(members) == 1 else _without_key(each)) for each in members)
+    return tuple(with_dependencies(member if len(members) == 1 else _checked_child(member)) for member in members)
 
 
 def _members(step: Link) -> tuple[Flow[Any], ...]:
     return step.members if isinstance(step, Group) else (_as_flow(step),)
 
 
-def _as_list(what: str, given: Iterable[T]) -> list[T]:
+def _as_list(label: str, given: Iterable[T]) -> list[T]:
     if isinstance(given, Bound | Flow) or not isinstance(given, Iterable):
-        raise InvalidInputError(f"{what} must be a list of calls such as send.s(...), not {given!r:.200}")
+        raise InvalidInputError(f"{label} must be a list of calls such as send.s(...), not {given!r:.200}")
     return list(given)
 
 
@@ -248,15 +250,15 @@ def _bound(call: Bound[R]) -> Bound[R]:
     return call
 
 
-def _without_key(each: Flow[R]) -> Flow[R]:
-    if refusal := each.parent.options.refusal(Use.CHILD, "only the one last job of a flow can have"):
-        raise InvalidInputError(f"{call_text(each.parent)} has {refusal}")
-    return each
+def _checked_child(child: Flow[R]) -> Flow[R]:
+    if refusal := child.parent.options.refusal(Use.CHILD, "only the one last job of a flow can have"):
+        raise InvalidInputError(f"{call_text(child.parent)} has {refusal}")
+    return child
 
 
-def _above(alone: Flow[R], children: tuple[Flow[Any], ...]) -> Flow[R]:
+def _with_children(parent: Flow[R], children: tuple[Flow[Any], ...]) -> Flow[R]:
     """Make a call wait for children."""
-    call = alone.parent
+    call = parent.parent
     for place, takes in call.takes:
         if takes == TakesFrom.ONE.value and len(children) != 1:
             raise InvalidInputError(
@@ -268,19 +270,19 @@ def _above(alone: Flow[R], children: tuple[Flow[Any], ...]) -> Flow[R]:
             f"{call_text(call)} would replace the arguments of another flow's last job, but not the jobs before that: "
             "leave out debounce(...) and replace=True"
         )
-    if not children:  # its envelope keeps the placeholders, which a worker fills from no children
-        return Flow(structs.replace(call, takes=()), (), alone.on_death, _is_empty=True)
-    return Flow(call, tuple(map(_without_key, children)), alone.on_death)
+    if not children:  # the envelope keeps its placeholders, so the worker fills in empty results
+        return Flow(structs.replace(call, takes=()), (), parent.on_death, _is_empty=True)
+    return Flow(call, tuple(map(_checked_child, children)), parent.on_death)
 
 
-def _within_depth(each: Flow[R]) -> Flow[R]:
-    if (depth := _levels(each)) > MAX_LEVELS:
+def _checked_depth(root: Flow[R]) -> Flow[R]:
+    if (depth := _depth(root)) > MAX_LEVELS:
         raise InvalidInputError(
-            f"the flow of {call_text(each.parent)} is {depth} levels deep; at most {MAX_LEVELS} are allowed: let "
+            f"the flow of {call_text(root.parent)} is {depth} levels deep; at most {MAX_LEVELS} are allowed: let "
             "one of its jobs enqueue the rest"
         )
-    return each
+    return root
 
 
-def _levels(each: Flow[Any]) -> int:
-    return 1 + max((_levels(child) for child in each.children), default=0)
+def _depth(root: Flow[Any]) -> int:
+    return 1 + max((_depth(child) for child in root.children), default=0)

@@ -62,7 +62,7 @@ class Flow(Generic[R_co]):
     _shares_child: int = 0
     """See `Planned.shares`."""
     _is_empty: bool = False
-    """It was given no children, so its `results()` are an empty list."""
+    """Whether the job was given an empty list of children, so that its `results()` is an empty list."""
 
     def __repr__(self) -> str:
         return f"<flow of {self.parent.job.name} and {counted(len(list(self.nodes())) - 1, 'job')} before it>"
@@ -99,16 +99,16 @@ class Flow(Generic[R_co]):
 
     def check(self, mq: Client) -> None:
         """Raise `InvalidInputError` if a job belongs to another app, or has a placeholder but no children."""
-        for each in self.nodes():
-            if each.mq is not mq:
+        for node in self.nodes():
+            if node.mq is not mq:
                 raise InvalidInputError(
-                    f"{call_text(each.parent)} belongs to another EchoMQ than the others: jobs that are sent "
+                    f"{call_text(node.parent)} belongs to another EchoMQ than the others: jobs that are sent "
                     "together are of one; send it by itself"
                 )
-            if each.parent.takes and not (each.children or shared_by(each)):
-                place, takes = each.parent.takes[0]
+            if node.parent.takes and not (node.children or shared_by(node)):
+                place, takes = node.parent.takes[0]
                 raise InvalidInputError(
-                    f"{argument_text(each.parent, place)} is {source_text(takes)}, and no job is before it: give it "
+                    f"{argument_text(node.parent, place)} is {source_text(takes)}, and no job is before it: give it "
                     "children by flow(...), a step before it by chain(...), or a value"
                 )
 
@@ -118,12 +118,12 @@ CallOrFlow: TypeAlias = Bound[R] | Flow[R]
 
 
 def shared_by(each: Flow[Any]) -> int:
-    """Return the number of the job that this one waits for together with others, or 0."""
+    """Return the number that identifies the child that this job shares with other parents, or 0 if there is none."""
     return each._shares_child  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
 
 
 def planned(each: Flow[Any]) -> Planned:
-    """Return a flow as every way to send takes it."""
+    """Convert a flow to the `Planned` form that all send paths accept."""
     call = each.parent
     children = tuple(map(planned, each.children)) if each.children else ()
     job = new_send(call.job.name, call.queue, call.options, call.job.defaults.result_ttl_ms, children)
@@ -131,35 +131,38 @@ def planned(each: Flow[Any]) -> Planned:
 
 
 def has_ordered_flow(calls: Sequence[Flow[Any]]) -> bool:
-    """Return whether one of these has children, and a job in an ordered lane."""
-    return any(node.parent.options.lane_ordered for each in calls if each.children for node in each.nodes())
+    """Return whether any of `calls` is a flow that has children and contains a job in an ordered lane."""
+    return any(node.parent.options.lane_ordered for call in calls if call.children for node in call.nodes())
 
 
 def as_one(what: str, given: object, mq: Client) -> Planned:
-    """Check what stands for one job with one result: a call, or a flow with its last job. `what` takes it."""
+    """Validate and plan a single call, or a flow that ends in one job. `what` names the caller in error messages."""
     if not isinstance(given, Bound | Flow):
         raise InvalidInputError(
             f"{what} takes calls such as send.s(...), and flows that end with one job; not {type(given).__name__}: "
             f"{given!r:.200}"
         )
-    each: Flow[Any] = given if isinstance(given, Flow) else Flow(given, ())  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
-    if each.mq is not mq:
-        raise InvalidInputError(f"{call_text(each.parent)} belongs to another EchoMQ: give it to that one's {what}")
-    if not each.children:
-        each.parent.check_complete()
-    each.check(mq)
-    return planned(each)
+    root: Flow[Any] = given if isinstance(given, Flow) else Flow(given, ())  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
+    if root.mq is not mq:
+        raise InvalidInputError(f"{call_text(root.parent)} belongs to another EchoMQ: give it to that one's {what}")
+    if not root.children:
+        root.parent.check_complete()
+    root.check(mq)
+    return planned(root)
 
 
 def checked_tops(tops: Sequence[Flow[Any]]) -> list[Planned]:
-    """Check one flow, given as its last job or as the members of the group that it ends with."""
+    """Validate and plan one flow. `tops` is its last job, or the members of the group that it ends with."""
     for top in tops:
         top.check(tops[0].mq)
     return [planned(top) for top in tops]
 
 
 def handles_of(mq: Client, tops: Sequence[Planned], sent: FlowSent) -> list[FlowJobs[Any]]:
-    """If another job holds the flow's key or id, nothing was added, so that one has no children here."""
+    """Return the handles of a flow that was sent.
+
+    If another job holds the flow's deduplication key or id, nothing was added, and the only handle is that job's.
+    """
     nodes, admitted = sent
     if admitted.verdict is Admission.DUPLICATE:
         return [FlowJobs(handle_of(mq, tops[0].job, admitted), ())]
@@ -169,8 +172,8 @@ def handles_of(mq: Client, tops: Sequence[Planned], sent: FlowSent) -> list[Flow
 def _handles(mq: Client, siblings: Sequence[Planned], nodes: Sequence[Node]) -> tuple[FlowJobs[Any], ...]:
     return tuple(
         FlowJobs(
-            Job(node.id, each.job.name, node.queue, False, mq, each.job.result_ttl_ms > 0),
-            _handles(mq, each.job.children, node.children) if node.children else (),
+            Job(node.id, sibling.job.name, node.queue, False, mq, sibling.job.result_ttl_ms > 0),
+            _handles(mq, sibling.job.children, node.children) if node.children else (),
         )
-        for each, node in zip(siblings, nodes, strict=True)
+        for sibling, node in zip(siblings, nodes, strict=True)
     )

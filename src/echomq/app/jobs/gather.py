@@ -1,7 +1,7 @@
 """`current_job().gather(...)`: sends a job's children, and suspends it until they have ended (protocol §15).
 
-Their ids are recorded first, so a run that is interrupted while it sends leaves the rest to the next. They report to
-the job as a flow's children do.
+The children's ids are recorded first, so if a run is interrupted while sending, the next run sends the remaining
+children. The children report to the job just as a flow's children do.
 """
 
 from __future__ import annotations
@@ -42,15 +42,15 @@ from echomq.runtime.outcomes import Later
 
 _log: Final = logging.getLogger("echomq.worker")
 
-_LOOK_AGAIN_MS: Final = 900_000
-"""An older client counts a child, but does not wake a job that gathers."""
+_RECHECK_MS: Final = 900_000
+"""How often a gathering job rechecks its children. An older client records a child's end but does not wake the job."""
 _FULL_AGAIN_MS: Final = 5_000
-_PART: Final = 100
-_PART_BYTES: Final = 256 * 1024
+_MAX_PART_JOBS: Final = 100
+_MAX_PART_BYTES: Final = 256 * 1024
 
 
 class Gather:
-    """One call of `gather`. Calls that it does not take make the job dead."""
+    """One call of `gather`. If it is given an invalid call, the job is marked dead."""
 
     def __init__(self, memo: Memo, entry: str, calls: Iterable[CallOrFlow[Any]]) -> None:
         self._memo, self._entry = memo, entry
@@ -67,20 +67,20 @@ class Gather:
         self._children: dict[str, Flow[Any]] = {}
         """The calls by id."""
         self._numbered: dict[str, Send] = {}
-        """The same with the ids of their flows' jobs, if this run has minted those to keep a lane's order."""
+        """Each child's `Send` by id, if this run minted ids for all jobs of their flows to keep a lane's order."""
 
     def _checked(self, call: CallOrFlow[Any]) -> Flow[Any]:
         if len(self._calls) == MAX_GATHERED:
             raise InvalidInputError(f"it has more than {MAX_GATHERED:,} calls: let each child do a share of the work")
-        each = Flow(call, ()) if isinstance(call, Bound) else call
-        if not isinstance(each, Flow):
+        root = Flow(call, ()) if isinstance(call, Bound) else call
+        if not isinstance(root, Flow):
             raise InvalidInputError(
-                f"it takes calls such as send.s(...), and flows that end with one job; not {each!r:.200}"
+                f"it takes calls such as send.s(...), and flows that end with one job; not {root!r:.200}"
             )
-        each.check(self._memo.mq)
-        if refusal := each.parent.options.refusal(Use.CHILD, "no child can have"):
-            raise InvalidInputError(f"{call_text(each.parent)} has {refusal}")
-        return each
+        root.check(self._memo.mq)
+        if refusal := root.parent.options.refusal(Use.CHILD, "no child can have"):
+            raise InvalidInputError(f"{call_text(root.parent)} has {refusal}")
+        return root
 
     def results(self) -> Plan[list[Any]]:
         """Return the children's results in order, or end the run."""
@@ -101,39 +101,40 @@ class Gather:
         if (calls_entry := OWN_PREFIX + ids[0]) in memo.entries:
             ids = self._in_order_of_calls(ids, memo.restored(calls_entry, self._calls_form))
         self._children = dict(zip(ids, self._calls, strict=True))
-        if self._sent not in memo.entries:
+        if self._sent_entry not in memo.entries:
             unsent = ids if recorded is minted else (yield from self._unsent())
-            if len(unsent) == count and calls_entry not in memo.entries:  # a worker before 0.4 may have sent some
+            # A worker older than 0.4 may have sent some children without recording the fingerprints of their calls.
+            if len(unsent) == count and calls_entry not in memo.entries:
                 yield from memo.write(calls_entry, self._calls_form.stored(self._fingerprints())[0])
             yield from self._send(unsent)
             if recorded is minted:
-                memo.suspend(entry, _LOOK_AGAIN_MS)
+                memo.suspend(entry, _RECHECK_MS)
         done = yield from self._read("processed", ids)
-        left = [child for child in ids if child not in done]
-        ignored = yield from self._read("unsuccessful", left)
-        if left := [child for child in left if child not in ignored]:
-            yield from self._end_if_one_is_dead(left)
-            memo.suspend(entry, _LOOK_AGAIN_MS)
+        unfinished = [child for child in ids if child not in done]
+        ignored = yield from self._read("unsuccessful", unfinished)
+        if unfinished := [child for child in unfinished if child not in ignored]:
+            yield from self._die_if_child_is_dead(unfinished)
+            memo.suspend(entry, _RECHECK_MS)
         return [self._result(child, done.get(child, b"")) for child in ids]
 
     def _mint(self) -> list[str]:
         if not has_ordered_flow(self._calls):
             return minter.mint_many(len(self._calls))
-        numbered = (with_ids(planned(each).job) for each in self._calls)
+        numbered = (with_ids(planned(call).job) for call in self._calls)
         self._numbered = {job.options.id or "": job for job in numbered}
         return list(self._numbered)
 
     @property
-    def _sent(self) -> str:
+    def _sent_entry(self) -> str:
         return OWN_PREFIX + self._entry.partition(":")[2]
 
     @property
     def _calls_form(self) -> MemoValue:
-        """Fingerprints pass through the app's codec, since short arguments could be guessed from them."""
+        """The stored form of the fingerprints. It uses the app's codec, as they could reveal short arguments."""
         return MemoValue(f"the calls of {words(self._entry)}", list[str], self._memo.mq.codecs, sys.maxsize)
 
     def _fingerprints(self) -> list[str]:
-        return [fingerprint(*(node.parent for node in each.nodes())) for each in self._calls]
+        return [fingerprint(*(node.parent for node in call.nodes())) for call in self._calls]
 
     def _in_order_of_calls(self, ids: list[str], sent: list[str]) -> list[str]:
         """Return the id of each call's child, given the fingerprints of the calls that were sent under `ids`."""
@@ -156,7 +157,7 @@ class Gather:
         except ResultError as error:
             why = f"{words(self._entry)}: child {child}: {error}"
             if data.startswith(NOT_KEPT):
-                self._memo.die(why)  # the result is gone, so other code can't read it either
+                self._memo.die(why)  # the result was not stored, so a retry can't read it either
             self._memo.end(ResultError(why))
 
     def _as_parent(self, children: Iterable[str]) -> flows.Node:
@@ -164,12 +165,16 @@ class Gather:
         return flows.Node(self._memo.queue, self._memo.id, b"", below)
 
     def _unsent(self) -> Plan[list[str]]:
-        """A child that has ended may have left no result, so that the server would take its id again."""
+        """Return the ids of the children that have not been sent.
+
+        Resending all of them is unsafe: a finished child may have left no result, so the server would accept its id
+        again.
+        """
         return flows.unsent_children(self._as_parent(self._children))
 
     def _send(self, children: list[str]) -> Plan[None]:
         memo, backend = self._memo, self._memo.mq.backend
-        expire = any(each.parent.options.expires_ms is not None for each in self._calls)
+        expire = any(call.parent.options.expires_ms is not None for call in self._calls)
         if expire and backend.test is None and backend.server_clock.is_stale:
             yield from backend.server_clock.read()
         try:
@@ -181,16 +186,16 @@ class Gather:
         except ServerFullError as error:
             _log.warning("%s: %s is put off for %d ms: %s", memo.id, words(self._entry), _FULL_AGAIN_MS, error)
             memo.end(Later(_FULL_AGAIN_MS))
-        yield from memo.write(self._sent, b"")
+        yield from memo.write(self._sent_entry, b"")
 
     def _send_section(self, children: list[str]) -> Plan[None]:
         memo = self._memo
         for queue, part in self._parts([child for child in children if not self._children[child].children]):
-            yield from memo.ask(self._sent)
+            yield from memo.ask(self._sent_entry)
             memo.check_holds_job()
             yield from self._send_part(queue, part)
         for child in [child for child in children if self._children[child].children]:
-            yield from memo.ask(self._sent)
+            yield from memo.ask(self._sent_entry)
             memo.check_holds_job()
             yield from self._send_flow(child)
 
@@ -202,12 +207,12 @@ class Gather:
             start = size = 0
             for end, child in enumerate(ids, 1):
                 size += len(self._children[child].parent.encoded)
-                if end == len(ids) or end - start == _PART or size >= _PART_BYTES:
+                if end == len(ids) or end - start == _MAX_PART_JOBS or size >= _MAX_PART_BYTES:
                     yield queue, ids[start:end]
                     start, size = end, 0
 
     def _send_flow(self, child: str) -> Plan[object]:
-        """The flow's last job is the child. Under its recorded id, the server takes the flow once."""
+        """Send a child that is a flow. Its last job gets the recorded id, so the server accepts the flow only once."""
         memo, top = self._memo, planned(self._children[child])
         job = self._numbered.get(child) or replace(top.job, options=replace(top.job.options, id=child))
         link = link_to(memo.id, None if top.job.queue == memo.queue else memo.queue, top.on_death)
@@ -216,17 +221,22 @@ class Gather:
     def _send_part(self, queue: str, ids: list[str]) -> Plan[None]:
         memo, calls = self._memo, [self._children[child] for child in ids]
         elsewhere = None if queue == memo.queue else memo.queue
-        options = [of_child(each.parent.options.packed() or b"{}", memo.id, elsewhere, each.on_death) for each in calls]
-        answers = yield admit_many(queue, ids, [each.parent.payload for each in calls], options)
+        options = [of_child(call.parent.options.packed() or b"{}", memo.id, elsewhere, call.on_death) for call in calls]
+        answers = yield admit_many(queue, ids, [call.parent.payload for call in calls], options)
         if memo.mq.events or is_observed():
-            added = [Admitted(each, child) for child, each in zip(ids, answers, strict=True) if _is_added(each)]
-            if publications := [call for each in added if (call := announce_added(queue, each, events=memo.mq.events))]:
+            added = [Admitted(answer, child) for child, answer in zip(ids, answers, strict=True) if _is_added(answer)]
+            if publications := [
+                call for admitted in added if (call := announce_added(queue, admitted, events=memo.mq.events))
+            ]:
                 yield publications
-        if refusal := next((each for each in answers if isinstance(each, ServerError)), None):
+        if refusal := next((answer for answer in answers if isinstance(answer, ServerError)), None):
             raise refusal
 
-    def _end_if_one_is_dead(self, children: list[str]) -> Plan[None]:
-        """A death stays on record while the child is retried, so the child itself is asked."""
+    def _die_if_child_is_dead(self, children: list[str]) -> Plan[None]:
+        """Mark the job dead if one of `children` is dead.
+
+        A child's failure stays recorded while the child is retried, so this checks the child's current state.
+        """
         failed = yield from self._read("failed", children)
         asked = (one(statuses(self._children[child].parent.queue, (child,))) for child in failed)
         gone: list[str] = []
@@ -235,10 +245,10 @@ class Gather:
                 self._memo.die(f"child {child} failed: {status.error}")
             if status.state is State.ABSENT and status.result is None:
                 gone.append(child)
-        # It was deleted, unless its notice is on the way or has just arrived.
+        # An absent child was deleted, unless its parent notice is in transit or has just arrived.
         reporting = yield from flows.live_children(self._as_parent(gone))
         for child, reason in (
-            yield from self._read("failed", [each for each in gone if each not in reporting])
+            yield from self._read("failed", [child for child in gone if child not in reporting])
         ).items():
             self._memo.die(f"child {child} failed: {reason.decode(errors='replace')}")
 

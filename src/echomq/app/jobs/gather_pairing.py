@@ -1,6 +1,7 @@
 """Pairs the calls of a resumed `gather` with the children that an earlier run has sent, whatever their order.
 
-A call is known by its fingerprint (protocol §15), whose three parts go from what it is to what may only be chance.
+A call is identified by its fingerprint (protocol §15). The fingerprint has three parts, ordered from the most
+significant (the job and its arguments) to the least (the order of lists, which may be accidental).
 """
 
 from __future__ import annotations
@@ -16,28 +17,30 @@ import msgspec
 from echomq.app.jobs.job_function import Bound
 from echomq.app.payload.encoding import decode, decode_body
 
-_CALL: Final = 12
-_PART: Final = 4
-"""The characters of a fingerprint's first part, and of each further one."""
-_LEVELS: Final = 32
-"""How deep in an argument lists are sorted."""
+_FIRST_PART_CHARS: Final = 12
+_OTHER_PART_CHARS: Final = 4
+"""The length in characters of a fingerprint's first part, and of each of the other two parts."""
+_MAX_SORT_DEPTH: Final = 32
+"""The maximum nesting depth at which lists in an argument are sorted."""
 
 _encode: Final = msgspec.json.Encoder(order="sorted").encode
 
 
 def fingerprint(*calls: Bound[Any]) -> str:
-    """Digest the job and its arguments; then the queue, the lane and the caller's `meta`; then the order of lists.
+    """Hash a call in three parts: its job and arguments; its queue, lane and caller's `meta`; and its lists' order.
 
-    The last part also has the unset fields of models. A flow is all of its calls.
+    The last part also covers the unset fields of models. For a flow, pass all of its calls.
     """
-    what, where, order = (b"\n".join(part) for part in zip(*map(_parts, calls), strict=True))
-    return _digest(what, _CALL) + _digest(where, _PART) + _digest(order, _PART)
+    identity, routing, order = (b"\n".join(part) for part in zip(*map(_parts, calls), strict=True))
+    return (
+        _digest(identity, _FIRST_PART_CHARS) + _digest(routing, _OTHER_PART_CHARS) + _digest(order, _OTHER_PART_CHARS)
+    )
 
 
 def _parts(call: Bound[Any]) -> tuple[bytes, bytes, bytes]:
     sent = decode(call.encoded)
     if sent.codec is not None and (codec := call.job.mq.codecs.get(sent.codec)) is not None:
-        sent = decode_body(sent, codec)  # encryption gives other bytes each time
+        sent = decode_body(sent, codec)  # hash the plaintext, since encryption gives different bytes each time
     arguments = [*sent.args, sent.kwargs]
     return (
         b",".join([sent.job.encode(), *map(_unordered, arguments)]),
@@ -47,15 +50,15 @@ def _parts(call: Bound[Any]) -> tuple[bytes, bytes, bytes]:
 
 
 def paired(sent: Sequence[str], now: Sequence[str]) -> list[int] | None:
-    """For each fingerprint of `now`, return the place of its own in `sent`. None if they are not the same calls."""
+    """For each fingerprint in `now`, return the index of its match in `sent`. Return None if the calls differ."""
     places: dict[int, int] = {}
-    for length in (_CALL + 2 * _PART, _CALL + _PART, _CALL):
+    for length in (_FIRST_PART_CHARS + 2 * _OTHER_PART_CHARS, _FIRST_PART_CHARS + _OTHER_PART_CHARS, _FIRST_PART_CHARS):
         taken, free = set(places.values()), dict[str, deque[int]]()
-        for place, each in enumerate(sent):
+        for place, digest in enumerate(sent):
             if place not in taken:
-                free.setdefault(each[:length], deque()).append(place)
-        for index, each in enumerate(now):
-            if index not in places and (alike := free.get(each[:length])):
+                free.setdefault(digest[:length], deque()).append(place)
+        for index, digest in enumerate(now):
+            if index not in places and (alike := free.get(digest[:length])):
                 places[index] = alike.popleft()
         if len(places) == len(now):
             return [places[index] for index in range(len(now))]
@@ -66,11 +69,11 @@ def _digest(data: bytes, characters: int) -> str:
     return urlsafe_b64encode(sha256(data).digest())[:characters].decode()
 
 
-def _unordered(value: object, levels: int = _LEVELS) -> bytes:
+def _unordered(value: object, levels: int = _MAX_SORT_DEPTH) -> bytes:
     """Like JSON, but with sorted lists: a set is sent as a list, in an order that differs from process to process."""
     if levels and isinstance(value, list):
-        return b"[%b]" % b",".join(sorted([_unordered(each, levels - 1) for each in cast("list[object]", value)]))
+        return b"[%b]" % b",".join(sorted([_unordered(item, levels - 1) for item in cast("list[object]", value)]))
     if levels and isinstance(value, dict):
         items = sorted(cast("dict[str, object]", value).items())
-        return b"{%b}" % b",".join([b"%b:%b" % (_encode(key), _unordered(each, levels - 1)) for key, each in items])
+        return b"{%b}" % b",".join([b"%b:%b" % (_encode(key), _unordered(item, levels - 1)) for key, item in items])
     return _encode(value)  # pyright: ignore[reportUnknownArgumentType]

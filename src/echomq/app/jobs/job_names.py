@@ -14,7 +14,7 @@ from echomq.identity.errors import InvalidInputError
 _SCRIPT: Final = ("__main__", "__mp_main__")
 """The module names of the main script. A worker imports the same file under its real name."""
 MODULE: Final = re.compile(r"\w[\w -]*(\.\w[\w -]*)*")
-"""More than an `import` statement can name: `run-worker` and `2024_jobs` are modules too."""
+"""Matches a module name. It allows more than `import` does: `run-worker` and `2024_jobs` are modules too."""
 
 
 def check_module(name: str) -> str:
@@ -41,7 +41,7 @@ def names_by_path(function: Callable[..., object]) -> list[str]:
     script = Path(file).absolute()
     module = script.parent if script.stem == "__init__" else script
     dotted = (_dotted(module, folder) for folder in module.parents)
-    return [f"{each}.{getattr(function, '__qualname__', '')}" for each in dotted if each]
+    return [f"{path}.{getattr(function, '__qualname__', '')}" for path in dotted if path]
 
 
 def script_module(main: ModuleType | None) -> str | None:
@@ -59,7 +59,7 @@ def script_module(main: ModuleType | None) -> str | None:
     script = Path(file).resolve()
     folders = [Path(entry).resolve() for entry in sys.path if entry]
     importable = [folder for folder in folders if folder in script.parents and folder != script.parent]
-    for folder in sorted(importable, key=lambda each: len(each.parts), reverse=True):
+    for folder in sorted(importable, key=lambda path: len(path.parts), reverse=True):
         if dotted := _dotted(script, folder):
             return dotted
     return _dotted(script, Path.cwd()) or script.stem

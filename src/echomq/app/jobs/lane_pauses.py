@@ -1,6 +1,6 @@
-"""The lanes that jobs in this process have paused, so that its worker starts none of their jobs that it already holds.
+"""Tracks the lanes that jobs in this process have paused, so that the worker starts no more jobs from them.
 
-The server only stops further claims. For how such a job is handed back, see `execution/start_rules.py`.
+The server only stops further claims. For how an already claimed job is released, see `execution/start_rules.py`.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ _MAX_LANES: Final = 10_000
 
 
 class LanePauses:
-    """When each lane was last paused, in monotonic seconds. Safe in any thread."""
+    """When each lane was last paused, in monotonic seconds. Thread-safe."""
 
     def __init__(self) -> None:
         self.paused_at = OrderedDict[tuple[str, str], float]()
         self.on_pause: Callable[[str, str], None] | None = None
-        """Called with the queue and the lane. A job process tells its worker this way."""
+        """Called with the queue and the lane after each pause. A job process uses it to notify its worker."""
 
     def add(self, queue: str, lane: str) -> None:
         """Record a pause that the server has just confirmed."""

@@ -1,12 +1,13 @@
-"""Reads and writes a job's memo during one run, and decides whether the run may go on (protocol §15).
+"""Reads and writes a job's memo during one run, and decides whether the run may continue (protocol §15).
 
-A job that resumes starts from its first line in every run. Its *memo*, in its row on the server, has an *entry* such as
-`step:charge` for each thing that it has finished, and a step that has an entry returns that value without running. To
-wait, the job ends its run by raising `Suspended`. The job's code can catch any exception, so the reason why a run ends
-is kept in `MemoState` (`memo_state.py`) and not in the exception.
+A job that resumes starts from its first line in every run. Its *memo*, stored in its row on the server, has an *entry*
+such as `step:charge` for each operation that it has finished, and a step that has an entry returns that value without
+running. To wait, the job ends its run by raising `Suspended`. The job's code can catch any exception, so the reason why
+a run ends is kept in `MemoState` (`memo_state.py`) and not in the exception.
 
 Each reply from the server includes the run's *standing*: how long its lease lasts, whether its worker is stopping, and
-whether the job was cancelled. A step starts only on a recent standing, so that a run which has lost its job stops.
+whether the job was cancelled. A step starts only if the standing is recent, so that a run stops once it has lost its
+lease.
 
 The methods that talk to the server are plans that are safe to repeat, and `Memo.run` and `Memo.arun` run them. The
 calls are built in `protocol/verbs/memo.py`, and the methods that users call are in `resumable.py`.
@@ -49,15 +50,18 @@ T = TypeVar("T")
 _log: Final = logging.getLogger("echomq.worker")
 
 _FRESH_S: Final = 0.1
-"""If the standing is older than this, ask again before a step. The process may have been paused and lost the job."""
+"""The maximum age of the run's last status from the server before a step must refresh it.
+
+The process may have been paused and lost its lease in the meantime.
+"""
 _RETRY_S: Final = 0.2
 
 _enclosing_steps: Final[ContextVar[frozenset[str]]] = ContextVar("echomq_steps", default=frozenset())
-"""The entries of the steps that the current code runs inside."""
+"""The memo entries of the steps that enclose the current code."""
 
 
 class Memo:
-    """What a `JobContext` uses to reach the memo of its run. `active` is None in eager mode."""
+    """Gives a `JobContext` access to its run's memo. `active` is None in eager mode."""
 
     __slots__ = ("_active", "_claimed", "_sessions", "_state", "entries", "id", "mq", "queue")
 
@@ -81,14 +85,17 @@ class Memo:
     # Ending the run
 
     def end(self, ending: Outcome | Exception) -> NoReturn:
-        """End the run. An error is stored instead of raised, or the job could mistake it for a step's failure."""
+        """End the run by raising `Suspended`.
+
+        An error is stored rather than raised, so that the job cannot mistake it for a step's failure.
+        """
         if self._state.ending is None:
             self._state.ending = ending
-        del ending  # it will get this traceback, and so refer to this frame
+        del ending  # avoid a cycle: the error will get a traceback that refers to this frame
         raise Suspended
 
     def die(self, reason: str) -> NoReturn:
-        """Make the job dead. The error passes through its code like any other, so that it can clean up in steps."""
+        """Mark the job dead and raise `Discard`. It propagates like any exception, so the job can run cleanup steps."""
         state = self._state
         if state.ending is not None:
             raise Suspended
@@ -97,22 +104,22 @@ class Memo:
         raise Discard(reason)
 
     def expect_await(self, coroutine: CoroutineType[Any, Any, object], subject: object) -> None:
-        """Report it if the job never awaits this call. `subject` is its first argument."""
+        """Track a call's coroutine, to report it if it is never awaited. `subject` is the call's first argument."""
         self._state.expect_await((coroutine, subject))
 
     def _check_may_begin(self) -> None:
-        """Fail a run that has forgotten an `await`. Stop one that has caught the `Discard` of `die` and carries on."""
+        """Fail a run that forgot an `await`, and stop a run that caught the `Discard` from `die` and kept going."""
         state = self._state
         state.notice_dropped_calls()
         if state.death is not None and not is_cleaning_up.get():
-            # Any other task or thread may be one that the job has started in order to clean up.
+            # Other tasks and threads may continue, because the job may have started them to clean up.
             own_task = None if self._active is None else self._active.task
             if _task_or_thread() in (state.died_in, id(own_task)):
                 raise Suspended
 
     def _check_not_ended(self) -> None:
         if self._state.ending is not None:
-            raise Suspended  # again, since the job may have caught the first one
+            raise Suspended  # raise again, since the job may have caught the first `Suspended`
         if (active := self._active) is not None:
             if active.lost or active.outcome is not None:
                 self.end(RELEASED)
@@ -122,7 +129,7 @@ class Memo:
                 self.end(RELEASED)
 
     def _may_have_run_elsewhere(self) -> bool:
-        """Whether the token has skipped a claim since the memo was loaded. Another worker may have added entries."""
+        """Whether another worker may have claimed the job, and added entries, since this run loaded the memo."""
         return self._state.token is not None and self._token > self._state.token + 1
 
     def check_holds_job(self) -> None:
@@ -137,7 +144,7 @@ class Memo:
     def check_may_go_on(self) -> None:
         """Like `check_holds_job`, but also release the job if its worker is stopping.
 
-        It is not released while another step runs, while it cleans up, or inside a transaction.
+        The job is not released while another step is running, during cleanup, or inside a transaction.
         """
         state = self._state
         self.check_holds_job()
@@ -162,8 +169,8 @@ class Memo:
         blocks = atomic_blocks()
         if self.mq.backend.eager is not None:
             self._state.eager_transactions.update(blocks)
-        for each in self._sessions:
-            if (found := each()) is not None:
+        for open_transaction in self._sessions:
+            if (found := open_transaction()) is not None:
                 blocks.append(found)
         return blocks
 
@@ -186,7 +193,7 @@ class Memo:
         return entry
 
     def check_room(self, entry: str, what: str | None = None) -> None:
-        """Count a name towards the limit, before anything is done under it. A dead job's cleanup may exceed it."""
+        """Count an entry towards the limit on names before it is used. A dead job's cleanup may exceed the limit."""
         names = self._state.names
         if entry in names or len(names) < MAX_MEMO_NAMES:
             names.add(entry)
@@ -200,7 +207,7 @@ class Memo:
 
     @contextmanager
     def open_step(self, name: str, function: object) -> Generator[str]:
-        """Reserve a step's name. If the step raises, free it and those of its inner steps, so the job can try again."""
+        """Reserve a step's name. If the step raises, free its name and those of nested steps, to allow a retry."""
         state, entry = self._state, self.take("step", name)
         if not callable(function):
             self.die(f"{words(entry)} needs a function, not {type(function).__name__}: write step(name, f, x)")
@@ -213,9 +220,9 @@ class Memo:
                 state.cleanups[entry] = outside
             yield entry
         except BaseException as error:
-            for each, enclosing in list(state.taken.items()):
-                if each == entry or entry in enclosing:
-                    state.taken.pop(each, None)
+            for taken_entry, enclosing in list(state.taken.items()):
+                if taken_entry == entry or entry in enclosing:
+                    state.taken.pop(taken_entry, None)
             state.note_failed_step(entry, error)
             raise
         finally:
@@ -226,12 +233,12 @@ class Memo:
             state.running.pop(entry, None)
 
     def must_ask(self, entry: str | None) -> bool:
-        """Whether the memo is not loaded yet, or `entry` is not recorded and the standing is too old."""
+        """Whether to query the server: the memo is not loaded, or `entry` is new and the run's status is stale."""
         state = self._state
         return state.token is None or (entry not in self.entries and time.monotonic() - state.asked_at > _FRESH_S)
 
     def starts(self, entry: str, form: StepValue) -> bool:
-        """Return False for a step that is recorded. Otherwise count it as running, or end the run."""
+        """Mark a step as running and return True, or return False if it is already recorded. May end the run."""
         if entry in self.entries:
             return False
         self.check_may_go_on()
@@ -244,7 +251,7 @@ class Memo:
     # Waits
 
     def check_is_alone(self, entry: str) -> None:
-        """Make the job dead if it waits inside or beside a step or task. A wait would cut them off."""
+        """Mark the job dead if it waits inside or alongside a step or task, which the wait would cut off."""
         task = None if self._active is None else self._active.task
         if self._state.death is not None:
             self.die(self._state.death)  # a dead job can't wait
@@ -253,15 +260,15 @@ class Memo:
         self.check_room(entry)
 
     def wait(self, entry: str, delay_ms: int, at_ms: int | None = None) -> None:
-        """Return if the wait is over, and otherwise begin it."""
+        """Return if the wait is already over. Otherwise suspend the job."""
         if entry not in self.entries:
             self.suspend(entry, delay_ms, at_ms)
 
     def receive(self, entry: str, limit_ms: int) -> Plan[bool]:
-        """Return whether a signal has come or this wait for it has timed out. If neither, begin the wait.
+        """Return True if the signal has arrived, or False if this wait has timed out. Otherwise suspend the job.
 
         A job may wait for the same signal again after a timeout. The timeout is stored in the entry that senders write,
-        so the next wait first moves it to an entry of its own.
+        so the next wait first moves the timeout to a separate entry.
         """
         state = self._state
         before = state.timeouts.get(entry, 0)
@@ -283,11 +290,11 @@ class Memo:
         self._check_not_ended()
         if self._may_have_run_elsewhere():
             self.end(RELEASED)
-        for each in sorted(self._state.raised.keys() - self.entries.keys()):
+        for failed_entry in sorted(self._state.raised.keys() - self.entries.keys()):
             _log.warning(
                 "%s: %s has raised, so it runs again after %s; catch the error inside the step to record it",
                 self.id,
-                words(each),
+                words(failed_entry),
                 words(entry),
             )
         if at_ms is not None:
@@ -297,22 +304,22 @@ class Memo:
     # Values
 
     def form(self, entry: str, annotation: Any) -> StepValue:
-        """Return how an entry's value is stored."""
+        """Return the encoder and decoder for an entry's value."""
         return StepValue(words(entry), annotation, self.mq)
 
     def cursor_form(self, entry: str, start: object) -> StepValue:
-        """Like `form`, for a cursor."""
+        """Return the encoder and decoder for a cursor's value, whose type is that of `start`."""
         return self.form(entry, type_of_cursor(start))
 
     def stored(self, form: StepValue, value: object) -> tuple[bytes, Any]:
-        """Encode a value, and return it also as every later run will see it."""
+        """Encode a value. Return the bytes, and the value as later runs will decode it."""
         try:
             return form.stored(value)
         except SerializationError as error:
             self.die(str(error))  # a retry would only repeat the work
 
     def restored(self, entry: str, form: MemoValue) -> Any:
-        """Return an entry's value. If it does not fit, the attempt fails: the next worker may have other code."""
+        """Decode an entry's value. On a type mismatch only the attempt fails, as the next worker's code may differ."""
         try:
             return form.restored(self.entries[entry])
         except SerializationError as error:
@@ -334,14 +341,14 @@ class Memo:
             state.token = token
 
     def ask(self, entry: str | None = None) -> Plan[None]:
-        """Ask the server for the run's standing, unless the last one is recent or `entry` is recorded."""
+        """Refresh the run's `standing` from the server, unless it is recent or `entry` is recorded."""
         if self.must_ask(entry):
             asked_at = time.monotonic()
             self._note_standing((yield memo.check(self.queue, self.id, self._token)), asked_at)
 
     def write(self, entry: str, data: bytes, children: int = 0) -> Plan[bytes]:
-        """Record an entry and return its stored value. If the entry was there already, that is the earlier value."""
-        state, most, asked_at = self._state, MAX_MEMO_PAYLOADS * self.mq.max_payload, time.monotonic()
+        """Record an entry and return its stored value. If the entry already existed, return the earlier value."""
+        state, max_bytes, asked_at = self._state, MAX_MEMO_PAYLOADS * self.mq.max_payload, time.monotonic()
         if entry.startswith("cursor:") and self._may_have_run_elsewhere():
             self.end(RELEASED)
         own_bytes = state.own_bytes + (len(data) if entry.startswith(memo.OWN_PREFIX) else 0)
@@ -353,14 +360,14 @@ class Memo:
                 self._token,
                 entry,
                 data,
-                max_bytes=most + own_bytes,
+                max_bytes=max_bytes + own_bytes,
                 children=children,
                 took_ms=took_ms,
             )
         except StateError:
             if state.death is None:
-                self.die(f"{words(entry)} takes the job's values over {most:,} bytes: keep large data elsewhere")
-            return data  # the job is dead and cleaning up, so let it go on without the record
+                self.die(f"{words(entry)} takes the job's values over {max_bytes:,} bytes: keep large data elsewhere")
+            return data  # the job is dead and cleaning up, so let it continue without recording
         state.own_bytes = own_bytes
         self._note_standing(standing, asked_at)
         if was_there and (first := (yield memo.get(self.queue, self.id, entry))) is not None:
@@ -369,13 +376,13 @@ class Memo:
         return data
 
     def keep(self, entry: str, form: StepValue, value: object) -> Plan[Any]:
-        """Record a step's value, and return it as every later run will see it."""
+        """Record a step's value, and return it as later runs will decode it."""
         data, restored = self.stored(form, value)
         if entry not in self._state.names:
             return restored  # see `check_room`
         recorded = yield from self.write(entry, data)
-        for each in self.open_transactions():
-            each.listeners[self.id, entry] = partial(_warn_if_rolled_back, self.id, entry)
+        for transaction in self.open_transactions():
+            transaction.listeners[self.id, entry] = partial(_warn_if_rolled_back, self.id, entry)
         return restored if recorded is data else self.restored(entry, form)
 
     def _note_standing(self, standing: memo.Standing, asked_at: float) -> None:
@@ -383,7 +390,7 @@ class Memo:
             self._state.standing, self._state.asked_at = standing, asked_at
 
     def run(self, plan: Callable[..., Plan[T]], *args: object) -> T:
-        """Run `load` if needed, then a plan. Keep trying during an outage, or a finished step would run again."""
+        """Run a plan, loading the memo first if needed. Retries during an outage, so a finished step isn't lost."""
         while True:
             token = self._token
             try:

@@ -1,6 +1,6 @@
-"""What all the tasks and threads of one run know about its memo, and how that decides the end of the run.
+"""The memo state that all tasks and threads of one run share, and how that state determines the run's outcome.
 
-`memo.py` explains the design, and fills this in.
+`memo.py` explains the design, and updates this state.
 """
 
 from __future__ import annotations
@@ -30,43 +30,43 @@ from echomq.runtime.outcomes import RELEASED, Outcome
 _log: Final = logging.getLogger("echomq.worker")
 
 _POLL_S: Final = 0.01
-"""How often a failing run looks whether its steps have ended."""
-_MOST_ERRORS: Final = 100
+"""How often a failing run checks whether its steps have finished."""
+_MAX_ERRORS: Final = 100
 
 _has_failed: Final[ContextVar[object]] = ContextVar("echomq_has_failed", default=None)
-"""Set when a job's function raises. Its hooks and dependencies then see the value, but tasks that it started do not."""
+"""Set when a job's function raises. The job's hooks and dependencies see the value, but tasks it started do not."""
 
 _Call: TypeAlias = "tuple[CoroutineType[Any, Any, object], object]"
-"""A coroutine that the job was given, and the first argument of that call: a name, a signal or a position."""
+"""A coroutine returned to the job by `astep` or the like, and the call's first argument: a name, signal or position."""
 
 _TraceKey: TypeAlias = tuple[int, int, int]
-"""Identifies a traceback without keeping it, and so its frames, alive: its id, and its place, since ids are reused."""
+"""Identifies a traceback without keeping its frames alive: its id, plus its line and instruction, as ids are reused."""
 
 
 class MemoState:
-    """The memo of one run. It must not refer to the `ActiveJob`: that refers to the run, which would make a cycle."""
+    """The memo state of one run. It must not refer to the `ActiveJob`, which refers to the run: that makes a cycle."""
 
     def __init__(self, job_id: str, began: float) -> None:
         self._id = job_id
         self._began = began
         self.entries: dict[str, bytes] = {}
         self.ending: Outcome | Exception | None = None
-        """Once set, it decides how the run ends, whatever the job catches. No further step runs."""
+        """Once set, this determines how the run ends, even if the job catches the exception. No further step runs."""
         self.death: str | None = None
-        """Why the job is dead, whatever it catches. It overrides `ending`, but steps that clean up may still run."""
+        """The reason if the job is dead, even if it catches `Discard`. Overrides `ending`; cleanup steps still run."""
         self.died_in: int | None = None
         """The id of the task or thread in which `Memo.die` was called."""
         self.token: int | None = None
         """The token that the memo was loaded under. None until it is loaded."""
         self.standing = memo.Standing(0, False, "")
         self.asked_at = 0.0
-        """When the call that gave the standing was made, in monotonic seconds."""
+        """When the request that returned `standing` was sent, in monotonic seconds."""
         self.taken: dict[str, frozenset[str]] = {}
         """The entries whose names this run has used, each with the steps that enclose it."""
         self.names = set[str]()
-        """The entries that count towards the limit."""
+        """The entries that count towards `MAX_MEMO_NAMES`."""
         self.own_bytes = 0
-        """The size of the entries that are EchoMQ's own, and so don't count towards the limit."""
+        """The total size of EchoMQ's internal entries, which don't count towards the memo's size limit."""
         self.open: dict[str, asyncio.Task[Any] | None] = {}
         """The steps that have been called and have not ended, each with its task if it has one."""
         self.running: dict[str, int] = {}
@@ -74,13 +74,13 @@ class MemoState:
         self.raised: dict[str, FailedStep] = {}
         """The steps that have raised in this run."""
         self._step_by_trace: dict[_TraceKey, str] = {}
-        """The same steps, by the traceback with which each error left its step."""
+        """The entries of the steps that raised, keyed by the error's traceback at the point where it left the step."""
         self.cleanups: dict[str, frozenset[str]] = {}
-        """Like `taken`, for the steps in `except` and `finally` blocks."""
+        """The steps called in `except` and `finally` blocks, each with the steps that enclose it."""
         self.timeouts: dict[str, int] = {}
         """How many of this run's waits for each signal have returned None."""
         self.eager_transactions = set[Transaction]()
-        """In eager mode a job's atomic block may lie in its caller's, and then never commits by itself."""
+        """The job's atomic blocks in eager mode, where they may be nested in the caller's and so never commit."""
         self.loading = threading.Lock()
         self.aloading = asyncio.Lock()
         self._failure: object = None
@@ -100,9 +100,9 @@ class MemoState:
         return FailedStep(entry.partition(":")[2], after_ms, now_ms - after_ms)
 
     def note_failed_step(self, entry: str, error: BaseException) -> None:
-        """Record that `error` is leaving an open step."""
+        """Record that `error` is propagating out of an open step."""
         self.raised[entry] = self.step_so_far(entry)
-        if keys := _trace_keys(error)[1:]:  # the first is that of `Memo.open_step`, which `contextmanager` removes
+        if keys := _trace_keys(error)[1:]:  # skip the frame of `Memo.open_step`, which `contextmanager` removes
             self._step_by_trace[keys[0]] = entry
 
     # A forgotten `await`
@@ -112,11 +112,11 @@ class MemoState:
         self._new_calls.append(call)
 
     def notice_dropped_calls(self) -> None:
-        """Report the coroutines that the run has dropped without starting. One that it keeps may yet be awaited."""
+        """Report the coroutines that the job dropped without awaiting. Those it still holds may be awaited later."""
         while self._new_calls:
             try:
                 coroutine, subject = self._new_calls.popleft()
-            except IndexError:  # another thread has taken the last one
+            except IndexError:  # another thread took the last call
                 return
             if self._is_unawaited(coroutine, subject):
                 method, reference = coroutine.__name__, weakref.ref(coroutine)
@@ -127,14 +127,14 @@ class MemoState:
                     self._kept_calls.append((kept, subject))
 
     def _is_unawaited(self, coroutine: CoroutineType[Any, Any, object], subject: object) -> bool:
-        """Whether it has not started. A recorded step is excused: it may be the argument of a step that is skipped."""
+        """Whether the coroutine never started. A recorded step is exempt: it may be an argument of a skipped step."""
         return is_unstarted(coroutine) and not (coroutine.__name__ == "astep" and f"step:{subject}" in self.entries)
 
     def _report_missing_await(self, method: str, subject: object, *, has_returned: bool) -> None:
         """Fail the run with an error that names the call, since no traceback leads to it.
 
-        A function that has returned is not retried, which would repeat its work. A cursor that was not saved matters
-        only to a later run, so `asave` gets a warning instead.
+        If the function has already returned, the job is not retried, since that would repeat its work. An unsaved
+        cursor matters only to a later run, so `asave` gets a warning instead.
         """
         if method == "asave":
             if not self._has_warned_of_asave:
@@ -162,7 +162,7 @@ class MemoState:
             raise Suspended
 
     def finish_steps(self) -> None:
-        """Wait for the open steps of a function that has raised, or they would run beside its retry."""
+        """After the job's function raises, wait for its open steps, so that they don't overlap with its retry."""
         self._function_raised()
         while self._is_busy():
             time.sleep(_POLL_S)
@@ -171,18 +171,20 @@ class MemoState:
         """Async version of `finish_steps`. A timeout, a cancel request or the grace period's end cancels the steps."""
         self._function_raised()
         task, loop = asyncio.current_task(), asyncio.get_running_loop()
-        with suppress(asyncio.CancelledError):  # the function's error stays
+        with suppress(asyncio.CancelledError):  # keep the function's original error
             while self._is_busy() and not (task and task.cancelling()):  # noqa: ASYNC110  (threads set no event)
                 await asyncio.sleep(_POLL_S)
-        if tasks := {each for each in tuple(self.open.values()) if each and each.get_loop() is loop}:
-            for each in tasks:
-                if not each.cancelling():
-                    each.cancel()
+        if tasks := {
+            step_task for step_task in tuple(self.open.values()) if step_task and step_task.get_loop() is loop
+        }:
+            for step_task in tasks:
+                if not step_task.cancelling():
+                    step_task.cancel()
             await asyncio.wait(tasks)
 
     @property
     def outlives_function(self) -> bool:
-        """Whether the caller is a task or thread that goes on after the job's function has raised."""
+        """Whether the caller is a task or thread that is still running after the job's function raised."""
         return self._failure is not None and _has_failed.get() is not self._failure
 
     def _function_raised(self) -> None:
@@ -199,13 +201,13 @@ class MemoState:
         end_transactions(self.eager_transactions, committed=True)
 
     def _is_busy(self) -> bool:
-        """Whether any open step can still end. One on an event loop that has stopped never will."""
+        """Whether any open step can still finish. A step on a stopped event loop never will."""
         return any(task is None or task.get_loop().is_running() for task in tuple(self.open.values()))
 
     # The end of the run
 
     def real_error(self, raised: BaseException) -> BaseException:
-        """Return what the run ends with, given what its function has raised."""
+        """Return the exception that the run ends with, given the one that its function raised."""
         if self.death is not None:
             if type(raised) is Discard and raised.reason == self.death:
                 return raised
@@ -215,7 +217,7 @@ class MemoState:
         if self.ending is None:
             return raised
         if isinstance(self.ending, Exception):
-            ending, self.ending = self.ending, RELEASED  # its traceback will refer to the run
+            ending, self.ending = self.ending, RELEASED  # drop the error to avoid a cycle through its traceback
             return ending.with_traceback(raised.__traceback__)
         if isinstance(raised, Suspended):
             return raised
@@ -224,7 +226,7 @@ class MemoState:
         return Suspended()
 
     def failed_step(self, error: BaseException) -> FailedStep | None:
-        """Return the step that the run's error or one of its causes came out of, or else one that is still running."""
+        """Return the step that raised the run's error or one of its causes, or else a step that is still running."""
         for cause in _with_causes(error):
             for key in reversed(_trace_keys(cause)):
                 if (entry := self._step_by_trace.get(key)) is not None and entry not in self.entries:
@@ -234,7 +236,7 @@ class MemoState:
     def warn_of_cleanups(self) -> None:
         """Before a retry, warn of recorded cleanup steps. They may have undone steps that the retry will skip."""
         for entry, enclosing in tuple(self.cleanups.items()):
-            if entry in self.entries and not any(each in self.entries for each in enclosing):
+            if entry in self.entries and not any(outer in self.entries for outer in enclosing):
                 _log.warning(
                     "%s is retried after %s ran in an except or finally block; the retry repeats neither that step nor "
                     "what it has undone: undo work only `if not job.will_retry(error)`",
@@ -257,7 +259,7 @@ def _with_causes(error: BaseException) -> list[BaseException]:
     """Return the error, followed by its causes and the members of its groups."""
     errors = [error]
     with suppress(BaseException):  # inspecting a user's exception may raise anything
-        for found in islice(errors, _MOST_ERRORS):
+        for found in islice(errors, _MAX_ERRORS):
             related = (*getattr(found, "exceptions", ()), found.__cause__ or found.__context__)
             errors += (other for other in related if isinstance(other, BaseException))
-    return errors[:_MOST_ERRORS]
+    return errors[:_MAX_ERRORS]

@@ -48,16 +48,17 @@ class Middleware:
     def around(self, job: JobContext) -> AbstractContextManager[object]:  # noqa: ARG002
         """Return a context manager, which the job's own thread or task enters before `before` and leaves last.
 
-        It sees the job's exception, but cannot swallow it. One that it raises itself counts as the job's.
+        The context manager sees the job's exception, but cannot swallow it. If it raises an exception itself, that
+        counts as the job's exception.
         """
         return nullcontext()
 
     def aaround(self, job: JobContext) -> AbstractAsyncContextManager[object]:  # noqa: ARG002
-        """Async version of `around`. A job takes the one of its own kind, or else the other."""
+        """Async version of `around`. If both exist, async jobs use `aaround` and plain jobs use `around`."""
         return nullcontext()
 
     def before(self, job: JobContext) -> HookResult:
-        """Called before the job's function. An exception, including `Snooze` and the like, counts as the job's."""
+        """Called before the job's function. Any exception, even `Snooze`, is treated as if the job had raised it."""
 
     def after(self, job: JobContext, result: object) -> HookResult:
         """Called after the function returns. Exceptions are logged and ignored."""
@@ -73,7 +74,7 @@ class Middleware:
 
 
 class Layer:
-    """One middleware's hooks around a job; None for those that it does not have."""
+    """The hooks that one middleware runs around a job. A missing hook is None."""
 
     def __init__(
         self,
@@ -99,8 +100,8 @@ class MiddlewareStack:
             raise InvalidInputError(
                 f"middleware must be a list of middleware, as in [Audit()], not {middleware!r:.200}"
             )
-        for each in middleware:
-            self.add(each)
+        for layer in middleware:
+            self.add(layer)
 
     def add(self, layer: object) -> None:
         """Add an innermost middleware, instantiating it if it is a class. It must have at least one hook."""
@@ -132,7 +133,7 @@ def _hook(layer: object, name: str) -> Hook | None:
 
 
 def _scopes(layer: object) -> tuple[Hook | None, Hook | None]:
-    """Return its `around` and `aaround`. A function that yields needs no decorator."""
+    """Return a middleware's `around` and `aaround` hooks, wrapping generator functions as context managers."""
     around, aaround = _hook(layer, "around"), _hook(layer, "aaround")
     if around and (inspect.iscoroutinefunction(around) or inspect.isasyncgenfunction(inspect.unwrap(around))):
         raise InvalidInputError(f"around of {layer!r:.200} must be plain: name an async one aaround")

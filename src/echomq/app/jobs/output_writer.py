@@ -1,6 +1,7 @@
 """Copies a run's items to the server, where one script stores them and pushes them to subscribed listeners.
 
-A `yield` never waits for the server. At most one call is in flight, and the next one takes whatever has gathered.
+A `yield` never waits for the server. At most one call is in flight, and the next call sends all items yielded in the
+meantime.
 """
 
 from __future__ import annotations
@@ -25,7 +26,10 @@ _KEEP_MS: Final = 3_600_000
 _KEEP_BESIDE_RESULT_MS: Final = 10_000
 _PAUSE_PER_WRITER_S: Final = 0.002
 _LONGEST_PAUSE_S: Final = 0.1
-"""Without a subscriber, items gather after each write, because a call costs several times as much as an item."""
+"""The longest pause between writes.
+
+Without a subscriber, the writer pauses to batch items, because a call costs several times as much as an item.
+"""
 _RETRY_S: Final = 0.5
 _LAST_WRITE_S: Final = 5.0
 
@@ -33,9 +37,10 @@ _writers: Final[WeakSet[OutputWriter]] = WeakSet()
 
 
 class OutputWriter:
-    """Between `start` and `finish`, append to `items` and call `wake`.
+    """Writes a run's items to the server. Between `start` and `finish`, append to `items` and call `wake`.
 
-    It uses callbacks, not a task, so that an item leaves within its `yield` instead of after all other ready jobs.
+    It uses callbacks rather than a task, so that an item is sent during its `yield` instead of after all other ready
+    jobs have run.
     """
 
     def __init__(self, job: JobContext) -> None:
@@ -75,7 +80,10 @@ class OutputWriter:
                 self._loop.call_soon_threadsafe(self.wake)
 
     async def finish(self, *, has_result: bool) -> None:
-        """Give the last items a moment, as a dead job leaves no other trace of them. It must not time the job out."""
+        """Wait briefly for the last items to be written, because a dead job has no result that would contain them.
+
+        The wait is limited so that it cannot make the job time out.
+        """
         if has_result:
             self._keep_ms = _KEEP_BESIDE_RESULT_MS
         self._run_has_ended = True
@@ -103,7 +111,7 @@ class OutputWriter:
 
     def _send(self, put: Call[output.Written]) -> asyncio.Future[output.Written]:
         if self._connector is not None:
-            with suppress(EchoMQError):  # it is closed or overloaded
+            with suppress(EchoMQError):  # the connector is closed or overloaded
                 reply = self._connector.submit(put)
                 if self._written.was_pushed:
                     self._connector.flush()
@@ -115,11 +123,11 @@ class OutputWriter:
         return await self._connector.run(put)
 
     def _on_reply(self, reply: asyncio.Future[output.Written], *, count: int, is_last: bool) -> None:
-        """Go on after a call that was made when the run had `count` items."""
+        """Handle the reply to a write that was sent when the run had `count` items."""
         self._reply = None
         try:
             self._written = reply.result()
-        except (StaleTokenError, asyncio.CancelledError):  # the run has lost its job, or the loop is ending
+        except (StaleTokenError, asyncio.CancelledError):  # the lease is lost, or the loop is shutting down
             self._stop()
         except EchoMQError as error:
             if is_last:

@@ -1,4 +1,4 @@
-"""`mq.remote(...)`: a job that this app sends, and whose code another program has."""
+"""`mq.remote(...)`: a job that this app sends, and that another program implements."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 _UNKNOWN_TTL_MS: Final = 1
-"""Its workers decide how long a result is kept. So a handle looks for one, but no repeat of a send relies on it."""
+"""A placeholder, because a remote job's workers decide how long its result is kept.
+
+It is above zero so that a handle looks for a result, but too short for a repeated send to rely on one.
+"""
 
 
 class RemoteJob(JobFunction[P, R]):
@@ -40,7 +43,7 @@ class UntypedRemoteJob(JobFunction[..., Any]):
         super().__init__(mq, _any_call, JobOptions(name, queue, result_ttl_ms=_UNKNOWN_TTL_MS))
         self._add = add
 
-    # A coroutine function is also a function that returns some R; the first overload that fits is the right one.
+    # A coroutine function also matches `Callable[P, R]`, so the overloads overlap. The first match is the right one.
     @overload
     def __call__(self, stub: Callable[P, Coroutine[Any, Any, R]], /) -> RemoteJob[P, R]: ...
 
@@ -51,8 +54,8 @@ class UntypedRemoteJob(JobFunction[..., Any]):
     def __call__(self, stub: Callable[P, R], /) -> RemoteJob[P, R]: ...
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> RemoteJob[..., Any]:
-        """Return the job with the arguments and the result of `stub`, which never runs."""
-        if kwargs or len(args) != 1 or not callable(args[0]):  # no function is ever a job's argument
+        """Return the job typed with the parameters and return type of `stub`. The stub never runs."""
+        if kwargs or len(args) != 1 or not callable(args[0]):  # a callable can't be a job argument, so it is a stub
             raise _no_code(self.name)
         check_function(args[0])
         check_lane_by(self.name, args[0], self.defaults.sends.lane_by)

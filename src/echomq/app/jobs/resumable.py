@@ -1,4 +1,4 @@
-"""What `current_job()` offers a job that resumes: `step`, `cursor`, `sleep`, `receive` and `gather`."""
+"""The methods of `current_job()` for jobs that resume: `step`, `cursor`, `sleep`, `receive` and `gather`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from echomq.identity.errors import InvalidInputError
 from echomq.protocol.validation import MAX_SPAN_MS
 
 if TYPE_CHECKING:
-    # Imported lazily: a program that only sends does not need them.
+    # These modules are imported lazily, because a program that only sends jobs does not need them.
     from echomq.app.jobs.flow import CallOrFlow
     from echomq.app.jobs.job_function import Bound
     from echomq.app.jobs.memo import Memo
@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 
 class Resumable:
-    """A job that resumes starts again at its top, and skips what it has recorded under each name."""
+    """The methods for resumable jobs. Such a job restarts from the top and skips the work it has already recorded."""
 
     __slots__ = ()
 
@@ -80,7 +80,7 @@ class Resumable:
                 close_unused(function, given)
                 return cast("T", memo.restored(entry, form))
             value: object = function(*args, **kwargs)
-            if inspect.isawaitable(value):  # else its work is done, and a refusal would only repeat it
+            if inspect.isawaitable(value):  # a plain function has done its work; failing would repeat it
                 value = await value
             return cast("T", await memo.arun(memo.keep, entry, form, value))
 
@@ -106,20 +106,20 @@ class Resumable:
     @checked("job.sleep('trial', days=3), with a name first")
     def sleep(self, name: str, when: Seconds | datetime | None = None, /, **parts: Unpack[SpanDict]) -> None:
         """Continue after a duration or at an aware datetime, and free the worker: `job.sleep("trial", days=3)`."""
-        memo, moment = self._memo(), _moment(name, when, parts)
+        memo, moment = self._memo(), _wake_time(name, when, parts)
         memo.wait(_take_wait(memo, "sleep", name), *moment)
 
     @checked("await job.asleep('trial', days=3), with a name first")
     async def asleep(self, name: str, when: Seconds | datetime | None = None, /, **parts: Unpack[SpanDict]) -> None:
         """Async version of `sleep`."""
-        memo, moment = self._memo(), _moment(name, when, parts)
+        memo, moment = self._memo(), _wake_time(name, when, parts)
         memo.wait(await _atake_wait(memo, "sleep", name), *moment)
 
     @checked("job.receive(PAID, timeout=timedelta(days=7))")
     def receive(self, signal: Signal[T], *, timeout: Seconds) -> T | None:
-        """Wait for the value that somebody gives the job's handle with `signal()`, and free the worker meanwhile.
+        """Wait for a value sent with the job handle's `signal()`, and free the worker in the meantime.
 
-        Returns None if no value has come after `timeout`; the job may then wait again. `math.inf` waits forever.
+        Returns None if no value has arrived after `timeout`; the job may then wait again. `math.inf` waits forever.
         """
         memo, limit_ms = self._memo(), _limit_ms(timeout)
         entry = _take_wait(memo, "signal", checked_signal(signal).name)
@@ -173,7 +173,7 @@ def _take_wait(memo: Memo, kind: str, name: str) -> str:
 async def _atake_wait(memo: Memo, kind: str, name: str) -> str:
     entry = memo.take(kind, name)
     await memo.arun(memo.load)
-    await asyncio.sleep(0)  # a step in a task that was just made has yet to show itself
+    await asyncio.sleep(0)  # let newly created tasks open their steps before the check
     memo.check_is_alone(entry)
     return entry
 
@@ -182,8 +182,8 @@ def _value_of(memo: Memo, entry: str, signal: Signal[T]) -> T:
     return cast("T", memo.restored(entry, memo.form(entry, signal.kind)))
 
 
-def _moment(name: str, when: Seconds | datetime | None, parts: SpanDict) -> tuple[int, int | None]:
-    """Return a sleep's span, or 0 and its instant."""
+def _wake_time(name: str, when: Seconds | datetime | None, parts: SpanDict) -> tuple[int, int | None]:
+    """Return `(delay_ms, None)` for a sleep with a duration, or `(0, at_ms)` for a sleep until a datetime."""
     if isinstance(when, datetime) and not parts:
         return 0, instant_ms("sleep", when)
     if when is None and not parts:

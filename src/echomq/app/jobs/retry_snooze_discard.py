@@ -14,7 +14,7 @@ class Instruction(Exception):  # noqa: N818  (an instruction, not an error)
 
 
 class Suspended(BaseException):
-    """Ends the current run when a job begins to wait, or leaves a stopping worker at a step. The job goes on later.
+    """Ends the current run when a job starts to wait, or reaches a step on a stopping worker. The job resumes later.
 
     Middleware sees it as the run's error, but it is not a failure. Catching it does not change the outcome.
     """
@@ -71,7 +71,7 @@ class Discard(Instruction):
     The job is dead at once. It calls `on_dead`, but not `on_failure`.
 
     Args:
-        reason: Why. It is stored as the job's error, after the word `discarded`.
+        reason: Why the job cannot succeed. It is stored as the job's error, after the word `discarded`.
     """
 
     def __init__(self, reason: str, /) -> None:
@@ -86,7 +86,7 @@ class Cancelled(Instruction):
     Cancel("the order is gone")`.
 
     Args:
-        reason: Why. It becomes part of the job's error.
+        reason: Why the job is cancelled. It becomes part of the job's error.
     """
 
     def __init__(self, reason: str = "cancelled", /) -> None:
@@ -103,10 +103,12 @@ def retry_in(error: BaseException) -> Retry | None:
     return cast("Retry", error) if issubclass(type(error), Retry) else None
 
 
-def _reason(what: str, reason: object) -> str:
+def _reason(class_name: str, reason: object) -> str:
     if not isinstance(reason, str):
         hint = "; write after=timedelta(...)" if isinstance(reason, timedelta) else ""
-        if what == "Retry" and isinstance(reason, int | float):
+        if class_name == "Retry" and isinstance(reason, int | float):
             hint = f"; write after={reason!r}"
-        raise InvalidInputError(f"the reason of {what} must be str, not {type(reason).__name__}: {reason!r:.200}{hint}")
+        raise InvalidInputError(
+            f"the reason of {class_name} must be str, not {type(reason).__name__}: {reason!r:.200}{hint}"
+        )
     return reason

@@ -19,11 +19,11 @@ from echomq.app.payload.user_codecs import Codecs
 from echomq.identity.errors import EchoMQError, InvalidInputError
 
 _ITEMS_PER_TURN: Final = 16
-"""After so many items, even a generator that never awaits lets the loop run."""
+"""Yield to the event loop after this many items, so that a generator that never awaits doesn't block it."""
 
 
 def output_of(function: Callable[..., object]) -> Output:
-    """Return what takes the items of a call of `function`, which may be the running job or only called by someone."""
+    """Return a collector for the items of `function`. It streams them only if `function` is the running job."""
     try:
         job = current_job()
     except InvalidInputError:
@@ -36,7 +36,7 @@ def output_of(function: Callable[..., object]) -> Output:
 
 
 class Output:
-    """The items of a direct call. Add them inside `with` or `async with`."""
+    """Collects the items of a direct call. Add them inside `with` or `async with`."""
 
     def __init__(self) -> None:
         self.items: list[object] = []
@@ -59,7 +59,7 @@ class Output:
 
 
 class _RunOutput(Output):
-    """The items of a job's run. A plain function has no loop for the writer, so it uses the app's background loop."""
+    """Collects and streams a run's items. For a plain function, the writer runs on the app's background loop."""
 
     def __init__(self, job: JobContext, function: Callable[..., object]) -> None:
         super().__init__()
@@ -84,7 +84,7 @@ class _RunOutput(Output):
             await asyncio.sleep(0)
 
     def _keep(self, item: object) -> None:
-        """Keep a copy, since a generator may change what it has yielded. It is stored as it will be in the result."""
+        """Store a copy of an item as it will appear in the result, since the generator may mutate the original."""
         self._job.raise_if_cancelled()
         data, copy = self._stored(item)
         self._bytes += len(data)
@@ -94,8 +94,8 @@ class _RunOutput(Output):
         self._writer.items.append(data)
 
     def _stored(self, item: object) -> tuple[bytes, list[object]]:
-        """Return a list of the item, encoded and as a copy."""
-        if self._yields_text and type(item) is str:  # a model's tokens, which need no checks
+        """Return `[item]` both encoded and as a copy."""
+        if self._yields_text and type(item) is str:  # fast path for text, such as an LLM's tokens
             with suppress(UnicodeError):
                 return encode_value([item]), [item]
         try:

@@ -1,6 +1,7 @@
-"""Follows whether an injected SQLAlchemy session has uncommitted writes, and what becomes of them.
+"""Tracks whether an injected SQLAlchemy session has uncommitted writes, and whether they commit or roll back.
 
-A session is in a transaction from its first query on. One that has only read has nothing to lose, and may never commit.
+A session is in a transaction from its first query on. Only writes are tracked, because a session that has only read has
+nothing to lose and may never commit.
 """
 
 from __future__ import annotations
@@ -27,8 +28,8 @@ _WRITE: Final = re.compile(
 
 
 def watch(value: object) -> OpenTransaction | None:
-    """Follow a dependency from now on, if it is a session of any kind."""
-    kind, given = type(value), cast("Any", value)  # not isinstance(), which would wake a lazy proxy
+    """Start tracking a dependency if it is a SQLAlchemy session of any kind."""
+    kind, given = type(value), cast("Any", value)  # not isinstance(), which would evaluate a lazy proxy
     asynchronous: Any = sys.modules.get("sqlalchemy.ext.asyncio")
     if issubclass(kind, scoped_session) or (asynchronous and issubclass(kind, asynchronous.async_scoped_session)):
         return watch(given())
@@ -39,53 +40,53 @@ def watch(value: object) -> OpenTransaction | None:
 
 def _watch(session: Session, wait_for: Callable[[Awaitable[Any]], object] | None) -> OpenTransaction:
     if __name__ not in session.info:  # a session may serve many jobs
-        session.info[__name__] = _Writes(session, wait_for)
+        session.info[__name__] = _WriteTracker(session, wait_for)
     return partial(session.info[__name__].open_transaction, session)
 
 
-class _Writes:
-    """Listens to one session. It lives in the session's `info`, and has no reference to it."""
+class _WriteTracker:
+    """Tracks one session's writes. It is stored in `session.info`, and holds no reference to the session."""
 
     def __init__(self, session: Session, wait_for: Callable[[Awaitable[Any]], object] | None) -> None:
         self._wait_for = wait_for
         self._has_written = self._has_committed = False
         self._within: dict[SessionTransaction, list[Transaction]] = {}
         """For the transaction and each open savepoint: its own `Transaction`, then those of its released savepoints."""
-        event.listen(session, "after_begin", self._began)
-        event.listen(session, "after_commit", self._committed)
-        event.listen(session, "after_transaction_end", self._ended)
+        event.listen(session, "after_begin", self._on_begin)
+        event.listen(session, "after_commit", self._on_commit)
+        event.listen(session, "after_transaction_end", self._on_transaction_end)
         # The dependency may have run a statement already, such as SET LOCAL. No public call lists the connections.
         for connection, *_ in getattr(session.get_transaction(), "_connections", {}).values():
-            self._began(session, None, connection)
+            self._on_begin(session, None, connection)
 
     def open_transaction(self, session: Session) -> Transaction | None:
         """See `OpenTransaction`."""
         self._has_written = self._has_written or bool(session.new or session.deleted or session.dirty)
         innermost = _innermost(session)
-        return self._of(innermost)[0] if self._has_written and innermost is not None else None
+        return self._transactions_of(innermost)[0] if self._has_written and innermost is not None else None
 
-    def _of(self, scope: SessionTransaction) -> list[Transaction]:
+    def _transactions_of(self, scope: SessionTransaction) -> list[Transaction]:
         return self._within.setdefault(scope, [Transaction(self._wait_for)])
 
-    def _began(self, _session: Session, _scope: object, connection: Connection) -> None:
+    def _on_begin(self, _session: Session, _scope: object, connection: Connection) -> None:
         if not getattr(connection, "_is_autocommit_isolation", bool)():
-            event.listen(connection, "after_cursor_execute", self._executed)
+            event.listen(connection, "after_cursor_execute", self._on_execute)
 
-    def _executed(self, _connection: Connection, _cursor: object, statement: str, *_: object) -> None:
+    def _on_execute(self, _connection: Connection, _cursor: object, statement: str, *_: object) -> None:
         self._has_written = self._has_written or _WRITE.match(statement) is not None
 
-    def _committed(self, _session: Session) -> None:
+    def _on_commit(self, _session: Session) -> None:
         self._has_committed = True
 
-    def _ended(self, session: Session, scope: SessionTransaction) -> None:
+    def _on_transaction_end(self, session: Session, scope: SessionTransaction) -> None:
         if scope.parent is not None and not scope.nested:
-            return  # that of a flush
+            return  # a flush's internal subtransaction
         committed, self._has_committed = self._has_committed, False
         ended = self._within.pop(scope, [])
         if scope.parent is None:
             self._has_written = False
         elif committed and (outer := _innermost(session)) is not None:
-            self._of(outer).extend(ended)
+            self._transactions_of(outer).extend(ended)
             return
         end_transactions(ended, committed=committed)
 

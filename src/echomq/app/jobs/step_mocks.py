@@ -1,4 +1,4 @@
-"""All that steps know about `unittest.mock`: a test may use a mock as a step's function, or get one as its value."""
+"""Support for `unittest.mock` in steps: a test may use a mock as a step's function, or a step may return a mock."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from types import FunctionType, NoneType, SimpleNamespace
 from typing import Any, Final, get_type_hints
 
 TYPE_NAME: Final = "Mock"
-"""Stored in place of a value that is a mock, which is what a mock returns unless it is told otherwise."""
+"""The type name stored when a step's value is a mock. By default, calling a mock returns another mock."""
 
 
 def is_mock(value: object) -> bool:
-    """Whether it is a mock of `unittest.mock`, which is not imported unless a test has done so."""
+    """Whether `value` is a `unittest.mock` mock. This does not import that module."""
     return (module := sys.modules.get("unittest.mock")) is not None and issubclass(type(value), module.NonCallableMock)
 
 
 def mock_behind(function: object) -> object | None:
-    """Return the mock that `function` is, or that it calls because `autospec` made it. None for any other function."""
+    """Return `function` if it is a mock, or its underlying mock if `autospec` created it. Otherwise return None."""
     mock = vars(function).get("mock") if type(function) is FunctionType else function
     return mock if is_mock(mock) else None
 
@@ -38,10 +38,11 @@ def returned_by_mock(function: Any, mock: Any, returned_by: Callable[[Any], Any]
     value = mock.return_value
     kind: type = type(value)  # pyright: ignore[reportUnknownVariableType]
     if isinstance(signature, inspect.Signature) and signature.return_annotation is not signature.empty:
-        # An annotation may be text, and a mock has no globals. So try the modules of what it refers to.
+        # An annotation may be a string, and a mock has no globals to resolve it in. So try the modules of related
+        # objects.
         item: Any = next(iter(value), None) if kind in (list, tuple, set) else value
-        for near in (getattr(function, "__globals__", {}).get("_checksig_"), item, mock.side_effect):
-            module = sys.modules.get(getattr(near, "__module__", None) or "builtins")
+        for related in (getattr(function, "__globals__", {}).get("_checksig_"), item, mock.side_effect):
+            module = sys.modules.get(getattr(related, "__module__", None) or "builtins")
             hints = SimpleNamespace(__annotations__={"return": signature.return_annotation})
             with suppress(Exception):  # evaluating an annotation may raise anything
                 return get_type_hints(hints, vars(module), include_extras=True)["return"]

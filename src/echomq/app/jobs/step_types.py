@@ -1,4 +1,4 @@
-"""Finds the type of a step's value: what its function says that it returns.
+"""Finds the type of a step's value from its function's return annotation.
 
 For how the value is stored, see `step_values.py`.
 """
@@ -24,13 +24,16 @@ _RUNNERS: Final = {
 }
 """By package, the functions that only run the function or coroutine which they are given, and return its value."""
 
-_returned = WeakKeyDictionary[FunctionType, Any]()
-"""Resolving an annotation is a tenth of a step's cost. The keys are weak, since a closure holds its job's data."""
+_return_types = WeakKeyDictionary[FunctionType, Any]()
+"""A cache of return types, since resolving an annotation is a tenth of a step's cost.
+
+The keys are weak, because a closure holds its job's data.
+"""
 
 
 def returned_by(function: Any, args: Iterable[object] = ()) -> Any:
-    """Return the type of what `function` returns when it is called with `args`. A class returns itself."""
-    if type(function) is FunctionType and (known := _returned.get(function)) is not None:
+    """Return the type that `function` returns when called with `args`. For a class, that is the class itself."""
+    if type(function) is FunctionType and (known := _return_types.get(function)) is not None:
         return known
     if (mock := step_mocks.mock_behind(function)) is not None:
         return step_mocks.returned_by_mock(function, mock, returned_by)
@@ -44,16 +47,16 @@ def returned_by(function: Any, args: Iterable[object] = ()) -> Any:
     if isinstance(function, MethodType):
         return returned_by(function.__func__)
     if isinstance(function, FunctionType):
-        return _returned.setdefault(function, return_annotation(function))
+        return _return_types.setdefault(function, return_annotation(function))
     is_function = inspect.isroutine(function) or hasattr(function, "__wrapped__")
     return return_annotation(function if is_function else function.__call__)
 
 
 def close_unused(function: object, args: Iterable[object]) -> None:
-    """Keep Python from warning of the coroutine in `astep(name, wait_for, fetch(), 5)` when that step is skipped."""
-    for each in args:
-        if type(each) is CoroutineType and _is_runner(function) and is_unstarted(each):
-            each.close()
+    """Close a skipped step's coroutine, as in `astep(name, wait_for, fetch(), 5)`, to avoid a never-awaited warning."""
+    for arg in args:
+        if type(arg) is CoroutineType and _is_runner(function) and is_unstarted(arg):
+            arg.close()
 
 
 def _is_runner(function: object) -> bool:
@@ -67,13 +70,13 @@ def is_unstarted(coroutine: Any) -> bool:
 
 
 def _returned_by_first(args: Iterable[object]) -> Any:
-    """Return the type of what the first function or coroutine among a runner's arguments returns."""
+    """Return the return type of the first function or coroutine among the arguments of a runner such as `to_thread`."""
     rest = iter(args)
-    for each in rest:
-        if callable(each):
-            return returned_by(each, rest)
-        if type(each) is CoroutineType and is_unstarted(each):
-            return _returned_by_coroutine(each)
+    for arg in rest:
+        if callable(arg):
+            return returned_by(arg, rest)
+        if type(arg) is CoroutineType and is_unstarted(arg):
+            return _returned_by_coroutine(arg)
     return Any
 
 
@@ -81,8 +84,8 @@ def _returned_by_coroutine(coroutine: Any) -> Any:
     given = inspect.getcoroutinelocals(coroutine)
     owner = given.get("self")
     if callable(owner) and (coroutine.cr_code.co_name == "__call__" or step_mocks.is_mock(owner)):
-        return returned_by(owner)  # such as what `sync_to_async` makes
+        return returned_by(owner)  # such as the wrapper that `sync_to_async` returns
     # A coroutine refers to its function, but has no attribute for it.
-    functions = (each for each in gc.get_referents(coroutine) if type(each) is FunctionType)
-    function = next((each for each in functions if each.__code__ is coroutine.cr_code), None)
+    functions = (referent for referent in gc.get_referents(coroutine) if type(referent) is FunctionType)
+    function = next((candidate for candidate in functions if candidate.__code__ is coroutine.cr_code), None)
     return Any if function is None else returned_by(function, given.values())

@@ -1,6 +1,7 @@
 """The values of steps and cursors, some of which are stored with the name of their type (protocol §15).
 
-What users call as a step is often not theirs to annotate: `uuid.uuid4`, `datetime.now`, `send.enqueue`.
+Users often can't annotate a step's function, because it comes from a library: `uuid.uuid4`, `datetime.now`,
+`send.enqueue`.
 
 For how a step's type is found, see `step_types.py`; for the encoding, `app/payload/memo_values.py`.
 """
@@ -28,18 +29,18 @@ from echomq.app.payload.return_types import members_of
 from echomq.app.payload.signature import Parameter
 from echomq.protocol.verbs.memo import split_type, with_type
 
-_NAMES: Final[dict[type, str]] = {each: each.__name__ for each in (UUID, datetime, date, time, timedelta, Decimal)}
+_NAMES: Final[dict[type, str]] = {kind: kind.__name__ for kind in (UUID, datetime, date, time, timedelta, Decimal)}
 _HANDLE: Final = "Job"
 _MEMBER: Final = "|"
-"""Precedes the name of a union's member."""
-_TYPES: Final[dict[str, Any]] = {name: each for each, name in _NAMES.items()} | {
+"""The prefix of a stored type name that identifies a member of a union."""
+_TYPES: Final[dict[str, Any]] = {name: kind for kind, name in _NAMES.items()} | {
     _HANDLE: tuple[str, str, str, bool, bool]
 }
 
 
 @dataclass(frozen=True, slots=True)
 class NamedType:
-    """A framework's classes whose values a step can return, and how they are written as plain JSON and read again."""
+    """Framework classes that a step can return, with the functions that convert their values to and from plain JSON."""
 
     name: str
     classes: tuple[type, ...]
@@ -51,15 +52,15 @@ FRAMEWORK_TYPES: Final[list[NamedType]] = []
 
 
 class StepValue(MemoValue):
-    """Also keeps a handle of the app, and an id, a time or a decimal that the annotation says nothing about."""
+    """A `MemoValue` that also stores the app's job handles, and UUIDs, times and decimals that aren't annotated."""
 
     def __init__(self, what: str, annotation: Any, mq: Client) -> None:
         super().__init__(what, annotation, mq.codecs, mq.max_payload)
         self._annotation, self._mq = annotation, mq
 
     def why_never_stored(self) -> str | None:
-        """Explain why no value of the annotated type can be stored, if that is so."""
-        if self._parameter.convert is None or not _is_uncarried(self._parameter):
+        """Return the reason why no value of the annotated type can be stored, or None if values can be stored."""
+        if self._parameter.convert is None or not _has_no_json_form(self._parameter):
             return None
         kind = get_origin(self._annotation) or self._annotation
         if kind is Job or _framework_type(kind) is not None:
@@ -92,7 +93,7 @@ class StepValue(MemoValue):
             return self._member_named(name).restored(rest)
         value = self._form_of(name).restored(rest)
         if name != _HANDLE:
-            return next((each.read(value) for each in FRAMEWORK_TYPES if each.name == name), value)
+            return next((named.read(value) for named in FRAMEWORK_TYPES if named.name == name), value)
         job_id, job_name, queue, duplicate, keeps_result = value
         return cast("object", Job(job_id, job_name, queue, duplicate, self._mq, keeps_result))
 
@@ -127,7 +128,7 @@ class StepValue(MemoValue):
 
 
 def _short_name(annotation: Any) -> str:
-    """Name a type without its module, and the same under every version of Python and numpy."""
+    """Return a type's name without its module, in a form that is stable across Python and numpy versions."""
     if names_array(annotation):
         return "ndarray"
     if get_origin(annotation) in (Union, UnionType):
@@ -137,16 +138,16 @@ def _short_name(annotation: Any) -> str:
 
 
 def _framework_type(kind: Any) -> NamedType | None:
-    return next((each for each in FRAMEWORK_TYPES if kind in each.classes), None)
+    return next((named for named in FRAMEWORK_TYPES if kind in named.classes), None)
 
 
 @lru_cache(maxsize=1_024)
-def _is_uncarried(parameter: Parameter) -> bool:
+def _has_no_json_form(parameter: Parameter) -> bool:
     return uncarried_class(parameter.adapted.annotation) is not None
 
 
 def type_of_cursor(start: object) -> Any:
-    """Return the type of a cursor's values. A tuple, such as the keys of the last row, has those of its items."""
+    """Return the type of a cursor's values. A tuple, such as the keys of the last row, is typed item by item."""
     kind: type = type(start)
     if kind is tuple and start:
         return cast("Any", tuple)[tuple(map(type_of_cursor, cast("tuple[object, ...]", start)))]

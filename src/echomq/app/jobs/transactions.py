@@ -1,4 +1,4 @@
-"""The database transactions that are open around a step or a save, and how Django's are found.
+"""Tracks the database transactions that are open around a step or a cursor save, and finds Django's.
 
 Django is not imported unless the app has set it up. SQLAlchemy's side is `session_writes.py`.
 """
@@ -18,30 +18,30 @@ class Transaction:
 
     def __init__(self, wait_for: Callable[[Awaitable[Any]], object] | None = None) -> None:
         self.committed: bool | None = None
-        """None while it is open."""
+        """Whether the transaction committed, or None while it is open."""
         self.listeners: dict[Hashable, Callable[[Transaction], None]] = {}
-        """Called when it has ended. They must not raise, since the database's library calls them."""
+        """Called when the transaction ends. They must not raise, since the database library calls them."""
         self.wait_for = wait_for
-        """If it ends on an event loop, how a listener waits for a coroutine there."""
+        """If the transaction ends on an event loop, the function with which a listener waits for a coroutine."""
 
 
 def end_transactions(transactions: Iterable[Transaction], *, committed: bool) -> None:
-    """End those that are open, all before the first listener is called."""
-    ended = [each for each in tuple(transactions) if each.committed is None]
-    for each in ended:
-        each.committed = committed
-    for each in ended:
-        listeners, each.listeners = each.listeners, {}
+    """Mark all open `transactions` as ended, and only then call their listeners."""
+    ended = [transaction for transaction in tuple(transactions) if transaction.committed is None]
+    for transaction in ended:
+        transaction.committed = committed
+    for transaction in ended:
+        listeners, transaction.listeners = transaction.listeners, {}
         for listener in listeners.values():
-            listener(each)
+            listener(transaction)
 
 
 class _Commit:
-    """The transaction and savepoints that one commit of a Django connection ends, as far as a job has asked."""
+    """The tracked transaction and savepoints that one commit of a Django connection will end."""
 
     def __init__(self) -> None:
         self.waiting: dict[Transaction, None] = {}
-        """Those whose hooks Django has yet to call, in the order in which it will."""
+        """The transactions whose hooks Django has yet to call, in calling order."""
         self.reached: list[Transaction] = []
 
 
@@ -49,9 +49,10 @@ _on_connection: Final = WeakKeyDictionary[Any, _Commit]()
 
 
 class _CommitHook:
-    """An `on_commit` callback. Django has none for a rollback, but drops these then.
+    """An `on_commit` callback. Django has no rollback hook, but it drops its callbacks then, which `__del__` detects.
 
-    Only a commit's last hook reports it, so a cursor is stored once, after the callbacks that came before its saves.
+    Only the last hook of a commit reports the commit. So a cursor is stored once, after the callbacks that were
+    registered before its saves.
     """
 
     __slots__ = ("_commit", "savepoints", "transaction")
@@ -87,18 +88,20 @@ def atomic_blocks() -> list[Transaction]:
     registry: Any = sys.modules.get("django.apps")
     if registry is None or not registry.apps.ready or (db := sys.modules.get("django.db")) is None:
         return []
-    return [_innermost(each) for each in db.connections.all(initialized_only=True) if _will_commit(each)]
+    return [
+        _innermost(connection) for connection in db.connections.all(initialized_only=True) if _will_commit(connection)
+    ]
 
 
 def _will_commit(connection: Any) -> bool:
-    """A `TestCase` never commits its blocks, and without autocommit no block does."""
+    """Whether the connection's atomic blocks will commit: not if a `TestCase` opened them or autocommit is off."""
     blocks = connection.atomic_blocks
-    return bool(connection.commit_on_exit) and not all(getattr(each, "_from_testcase", False) for each in blocks)
+    return bool(connection.commit_on_exit) and not all(getattr(block, "_from_testcase", False) for block in blocks)
 
 
 def _innermost(connection: Any) -> Transaction:
     hook = connection.run_on_commit[-1][1] if connection.run_on_commit else None
-    # One hook serves a whole loop of saves.
+    # Reuse the last hook if possible, so that a loop of saves registers only one.
     is_open = isinstance(hook, _CommitHook) and hook.transaction.committed is None
     if hook is None or not is_open or hook.savepoints != set(connection.savepoint_ids):
         connection.on_commit(hook := _CommitHook(connection))

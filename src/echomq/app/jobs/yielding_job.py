@@ -1,4 +1,4 @@
-"""The job whose items are being collected, and the warning for such a job if it loops with a cursor."""
+"""Tracks the running generator job, in order to warn if it also loops with a cursor."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _log: Final = logging.getLogger("echomq.worker")
 
 
 class YieldingJob(NamedTuple):
-    """A job that yields, and its run."""
+    """A running generator job, and its run."""
 
     id: str
     name: str
@@ -22,7 +22,7 @@ yielding_job: Final = ContextVar[YieldingJob | None]("echomq yielding job", defa
 
 
 def warn_if_yielding(job_id: str) -> None:
-    """Warn if this job, which has saved one cursor twice, yields. Its next run would skip items."""
+    """Called when a job saves a cursor again. Warn if the job is a generator, since its next run would skip items."""
     if (job := yielding_job.get()) is not None and job.id == job_id:
         _warn_once_of_cursor(job.name)
 

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 _PACKAGE: Final = str(Path(__file__).parents[2]) + os.sep
 
 TARGETS: Final = WeakKeyDictionary[App, str]()
-"""The `MODULE:OBJECT` of apps that must be loaded by this one of their names, because it sets a framework up."""
+"""The `MODULE:OBJECT` for apps that must be loaded through that specific name, because doing so sets up a framework."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ class Address:
     under_test: bool = False
     """Whether `server` is that of `mq.testing()`."""
     imports: tuple[str, ...] = ()
-    """Modules to import besides the app's own `imports`. Unlike `modules`, each has to be there."""
+    """Modules to import besides the app's own `imports`. Unlike with `modules`, a failed import is an error."""
 
     def load(self) -> App:
         """Import and configure the app. Raises `InvalidInputError` if it cannot be found."""
@@ -190,14 +190,14 @@ def _modules_beside(name: str, cwd: str) -> list[str]:
             places, prefix = [str(folder)], parent + "."
     # A folder without an __init__.py is a package, too.
     bare = {file.parent.name for place in places for file in Path(place).glob("*/*.py")}
-    return [prefix + each for each in {each.name for each in pkgutil.iter_modules(places)} | bare]
+    return [prefix + name for name in {name.name for name in pkgutil.iter_modules(places)} | bare]
 
 
 def _import_error_text(name: str, error: BaseException) -> str:
     """Describe why an existing module failed to import, and at which line of the user's code."""
     frames = [frame for frame in traceback.extract_tb(error.__traceback__) if "importlib" not in frame.filename]
     # Point at the user's call, not at the line in EchoMQ that rejected it.
-    own = [frame for frame in frames if not frame.filename.startswith(_PACKAGE)]
-    where = f" ({own[-1].filename}, line {own[-1].lineno})" if own else ""
-    what = f"it exits with {error}" if isinstance(error, SystemExit) else f"{type(error).__name__}: {error}"
-    return f"module {name!r} cannot be imported: {what}{where}"
+    user_frames = [frame for frame in frames if not frame.filename.startswith(_PACKAGE)]
+    where = f" ({user_frames[-1].filename}, line {user_frames[-1].lineno})" if user_frames else ""
+    problem = f"it exits with {error}" if isinstance(error, SystemExit) else f"{type(error).__name__}: {error}"
+    return f"module {name!r} cannot be imported: {problem}{where}"

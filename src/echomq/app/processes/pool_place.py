@@ -1,8 +1,8 @@
-"""One numbered place in a pool, with the job process that occupies it.
+"""A `Place` is one numbered slot in the process pool, with the job process that occupies it.
 
-To *load* is to start a process if the place has none, and to have it build a job's worker-scoped dependencies. A load
-belongs to the place, and so goes on if its job is cancelled. `needs_of` names that job, or is None if it has no such
-dependencies.
+To *load* is to start a process if the slot has none, and to have it build a job's worker-scoped dependencies. A load
+belongs to the slot, so it continues if its job is cancelled. `needs_of` is that job's name, or None if the job has no
+such dependencies.
 """
 
 from __future__ import annotations
@@ -21,19 +21,22 @@ from echomq.runtime.error_text import one_line
 log: Final = logging.getLogger("echomq.worker")
 
 PROCESS_VARIABLE: Final = "ECHOMQ_PROCESS"
-"""EchoMQ sets it before it imports your app, so that each process can choose a GPU.
+"""EchoMQ sets this variable before it imports your app, so that each process can choose a GPU.
 
-In a job process it is the number of its place in the pool, from 0, and unique across `--processes`. In a worker of
-`echomq worker` or a `Supervisor`, it is the number of that worker, from 0.
+In a job process it is the number of the process's slot in the pool, from 0, and unique across `--processes`. In a
+worker of `echomq worker` or a `Supervisor`, it is the number of that worker, from 0.
 """
 
 _BACKOFF: Final = Exponential(base=500, cap=30_000)
 _LONG_LOAD_S: Final = 10.0
-"""A load is logged after this long, and again each time that its duration doubles."""
+"""A warning is logged when a load has taken this long, and again each time its duration doubles."""
 
 
 class Place:
-    """Starts and ends its processes with `start` and `end`. `on_change` is called when it may have become ready."""
+    """A slot in the process pool.
+
+    It starts and ends its processes with `start` and `end`, and calls `on_change` whenever it may have become ready.
+    """
 
     def __init__(
         self,
@@ -48,11 +51,11 @@ class Place:
         self._predecessor: JobProcess | None = None
         self.has_job = False
         self.task: asyncio.Task[object] | None = None
-        """Set while it loads, or finishes a cancelled batch."""
+        """The background task, while the slot is loading or finishing a cancelled batch."""
         self._task_is_for: str | None = None
         self._tried: set[str | None] = set()
         self.errors: dict[str | None, str] = {}
-        """The loads that have not succeeded since they failed, the longest ago first."""
+        """The errors of failed loads that have not succeeded since, by job name, oldest first."""
         self._failures = 0
         self.backoff: asyncio.TimerHandle | None = None
         self._long_load: asyncio.TimerHandle
@@ -61,11 +64,11 @@ class Place:
         return self.process is not None and needs_of in self.process.loaded and self.process.is_usable
 
     def is_ready(self, needs_of: str | None, *, fresh: bool = False) -> bool:
-        """Whether a job can start here at once. With `fresh`, only in a process that has run no job."""
+        """Whether a job can start in this slot at once. With `fresh`, the process must not have run any job."""
         return self.task is None and self.has_loaded(needs_of) and not (fresh and self._is_used())
 
     def fit(self, needs_of: str | None, *, fresh: bool) -> tuple[bool, ...]:
-        """Rank this place for a job, so that it starts soon and as few processes as possible load its dependencies."""
+        """Rank this slot for a job, so that the job starts soon and few processes have to load its dependencies."""
         return (
             self.is_ready(needs_of, fresh=fresh),
             not (fresh and self._is_used()),
@@ -77,7 +80,7 @@ class Place:
         )
 
     def begin_load(self, needs_of: str | None, *, fresh: bool = False) -> None:
-        """Load in the background."""
+        """In the background, start a process if needed and build the dependencies of the job `needs_of`."""
         if self.process is not None and (not self.process.is_usable or (fresh and self._is_used())):
             self.retire()
         self._tried.add(needs_of)
@@ -119,7 +122,8 @@ class Place:
             self.errors[needs_of] = one_line(error, 500) or type(error).__name__
             if self._number is not None:
                 log.error("in place %d, %s", self._number, error)
-            # A new process is rid of what the failure has left. But other jobs' dependencies are worth more.
+            # Replace the process to clear any state left by the failure, unless it holds other jobs' dependencies,
+            # which are worth keeping.
             if self.process is not None and not any(self.process.loaded):
                 self.retire()
             self._back_off()
@@ -133,7 +137,7 @@ class Place:
 
     async def _new_process(self) -> JobProcess:
         if self._predecessor is not None and self._predecessor.has_dependencies:
-            await asyncio.shield(self._predecessor.exited)  # a GPU may have no room for a second copy
+            await asyncio.shield(self._predecessor.exited)  # a GPU may lack the memory for two copies
         process = self.process = self._start(self._number)
         process.exited.add_done_callback(lambda exited: self._on_exit(process, exited.result()))
         return process
@@ -147,19 +151,19 @@ class Place:
             self._on_change(self)
 
     def _back_off(self) -> None:
-        def over() -> None:
+        def end_backoff() -> None:
             self.backoff = None
             self._on_change(self)
 
         if self.backoff is not None:
             self.backoff.cancel()
         self._failures += 1
-        self.backoff = asyncio.get_running_loop().call_later(delay_ms(_BACKOFF, self._failures) / 1_000, over)
+        self.backoff = asyncio.get_running_loop().call_later(delay_ms(_BACKOFF, self._failures) / 1_000, end_backoff)
 
     def _warn_after(self, wait_s: float, total_s: float, needs_of: str | None) -> None:
         def warn() -> None:
-            what = "the app" if needs_of is None else f"the dependencies of {needs_of}"
-            doing = "waiting for its predecessor to exit" if self.process is None else f"loading {what}"
+            target = "the app" if needs_of is None else f"the dependencies of {needs_of}"
+            doing = "waiting for its predecessor to exit" if self.process is None else f"loading {target}"
             log.warning("%s is still %s after %g s", self._name, doing, total_s)
             self._warn_after(total_s, 2 * total_s, needs_of)
 

@@ -30,21 +30,21 @@ from echomq.runtime.outcomes import Bury, Done, Lapsed, Later, Mismatched, Outco
 log: Final = logging.getLogger("echomq.worker")
 
 CANCEL_S: Final = 0.5
-"""How long a cancelled job has before its process is killed. Shorter than a shutdown waits for it."""
+"""How long a cancelled job has before its process is killed. This is less than a shutdown waits for the job."""
 
 _LAST_MESSAGE_S: Final = 0.2
 
 _KINDS: Final[dict[str, Any]] = {
-    each.__name__: each for each in (Done, Retry, Later, Waiting, Bury, Mismatched, Released, Lapsed)
+    kind.__name__: kind for kind in (Done, Retry, Later, Waiting, Bury, Mismatched, Released, Lapsed)
 }
 
 JobProcessMain = Callable[[Address, int, ProcessLink], int]
-"""Takes the app's address, the descriptor of the link for cancel requests, and the link for all else."""
+"""A job process's main function. Takes the app's address, the fd of the cancel link, and the main link."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outcomes(Outcome):
-    """What a job process answers to the jobs of a batch: the outcome of each, in their order."""
+    """A job process's reply for a batch: the outcome of each job, in order."""
 
     each: list[Outcome]
 
@@ -93,11 +93,11 @@ class JobProcess:
         self.jobs = 0
         self.rss = 0
         self.job: str | None = None
-        """The id of the job that it is running."""
+        """The id of the job that the process is running."""
         self.loaded: set[str | None] = set()
-        """The jobs whose worker-scoped dependencies it has built, and None once it has imported the app."""
+        """The names of the jobs whose worker-scoped dependencies are built, plus None once the app is imported."""
         self.has_dependencies = False
-        """Whether it has begun to build any."""
+        """Whether the process has started to build any worker-scoped dependencies."""
         self._runs = 0
         self.is_killed = False
         self.exited: asyncio.Future[int] = self._loop.create_future()
@@ -152,7 +152,7 @@ class JobProcess:
         if isinstance(claimed, list):
             self.jobs += len(claimed)
             self.job = f"{claimed[0].id} and the rest of its batch"
-            self._send("run batch", queue, [tuple(each) for each in claimed])
+            self._send("run batch", queue, [tuple(job) for job in claimed])
         else:
             self.jobs += 1
             self.job = claimed.id
@@ -184,7 +184,7 @@ class JobProcess:
             self.kill("its worker cannot wait for it")
 
     def kill(self, why: str | None = None) -> None:
-        """Kill the process and its subprocesses. `why` is for the log, unless the job's outcome says it."""
+        """Kill the process and its subprocesses. `why` is logged; omit it if the job's outcome gives the reason."""
         kills = not self.is_killed and self._tree.kill()
         self.is_killed = True
         if kills and why is not None:
@@ -227,29 +227,29 @@ class JobProcess:
             if message[0] != "lane paused":
                 return message
             lane_pauses.add(*message[1:])
-        self.kill()  # it is useless without its link
+        self.kill()  # the process is useless without its link
         raise JobProcessDiedError(f"its process ended with {exit_text(await asyncio.shield(self.exited))}")
 
     def _exited(self, code: int) -> None:
         self.exited.set_result(code)
-        # Its last message may still be in transit. Don't wait for EOF: a grandchild may keep the link open.
+        # The process's last message may still be in transit. Don't wait for EOF: a grandchild may keep the link open.
         self._loop.call_later(_LAST_MESSAGE_S, self._inbox.connection_lost, None)
 
     def _wait(self) -> None:
         code = self._tree.wait()
-        with suppress(RuntimeError):  # the loop is closed: nobody waits
+        with suppress(RuntimeError):  # the loop is closed, so nothing is waiting
             self._loop.call_soon_threadsafe(self._exited, code)
 
 
 def encode_outcome(outcome: Outcome) -> tuple[str, dict[str, object]]:
     name = type(outcome).__name__
     if isinstance(outcome, Outcomes):
-        return name, {"each": [encode_outcome(each) for each in outcome.each]}
-    return name, {each.name: getattr(outcome, each.name) for each in fields(_KINDS[name])}
+        return name, {"each": [encode_outcome(item) for item in outcome.each]}
+    return name, {field.name: getattr(outcome, field.name) for field in fields(_KINDS[name])}
 
 
 def _decode_outcome(name: str, members: dict[str, Any]) -> Outcome:
     if name == Outcomes.__name__:
-        return Outcomes([_decode_outcome(*each) for each in members["each"]])
+        return Outcomes([_decode_outcome(*encoded) for encoded in members["each"]])
     outcome: Outcome = _KINDS[name](**members)
     return outcome

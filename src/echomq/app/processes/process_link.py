@@ -41,7 +41,10 @@ _starting: Final = threading.RLock()
 system.at_fork(before=_starting.acquire, after_in_parent=_starting.release, after_in_child=_starting.release)
 
 ChildMain = Callable[["ProcessLink"], int]
-"""A child's main function: takes the link and returns the exit code. Module-level, or a `partial` of such a one."""
+"""A child's main function, which takes the link and returns the exit code.
+
+It must be a module-level function, or a `partial` of one.
+"""
 
 
 class LinkClosedError(Exception):
@@ -52,17 +55,17 @@ class ProcessLink:
     """One blocking end of the link between parent and child. One thread reads; any thread may write."""
 
     def __init__(self, end: socket.socket) -> None:
-        end.setblocking(True)  # whatever `socket.setdefaulttimeout` says, in either process
+        end.setblocking(True)  # override any `socket.setdefaulttimeout` in either process
         self.socket = end
         self._frames = Frames()
 
     @classmethod
     def inherited(cls, fd: int) -> ProcessLink:
-        """Return a child's end of a link, which the subprocesses of its jobs must not keep open."""
+        """Return a child's end of a link, and keep its jobs' subprocesses from inheriting it."""
         return cls(system.inherited_socket(fd))
 
     def send(self, *message: object) -> None:
-        """Send one message, unless the other end is gone, which `receive` reports."""
+        """Send one message. If the other end is gone, this does nothing and `receive` reports the error."""
         with suppress(OSError):
             self.socket.sendall(encode_frame(message))
 
@@ -86,7 +89,7 @@ class ProcessLink:
 
 
 class Frames:
-    """Cuts the bytes that arrive on a link into messages."""
+    """Splits the bytes that arrive on a link into messages."""
 
     def __init__(self) -> None:
         self._data = bytearray()
@@ -95,7 +98,7 @@ class Frames:
         self._data += data
 
     def next(self) -> list[Any] | None:
-        """Remove and return the oldest message, or None if it is not yet whole."""
+        """Remove and return the oldest message, or return None if it is still incomplete."""
         data = self._data
         if not data or len(data) < (end := _HEADER_BYTES + int.from_bytes(data[:_HEADER_BYTES], "big")):
             return None
@@ -141,7 +144,7 @@ def start(
     finally:
         theirs.close()
     try:
-        # The child reads this before it writes anything. If it has died, the caller finds out by waiting for it.
+        # The child reads this message before it writes. If the child has died, the caller finds out when it waits.
         ProcessLink(ours).send(sys.path, pickle.dumps(child_main))
     except BaseException:
         ours.close()
@@ -152,7 +155,7 @@ def start(
 
 
 def tree_of(process: subprocess.Popen[bytes]) -> system.ProcessTree:
-    """Return a handle on a child and all that it starts. Raises `OSError`, after killing the child."""
+    """Return a handle on a child and its descendants. On `OSError`, kill the child and re-raise."""
     try:
         with _starting:
             return system.ProcessTree(process)
@@ -194,7 +197,7 @@ def main() -> None:
         sys.exit(1)
     sys.argv[1:] = []
     pause_collector()
-    import_module("echomq.app.execution.dispatcher")  # most of what any child needs; unpickling may import user code
+    import_module("echomq.app.execution.dispatcher")  # preload now, as unpickling may import user code
     resume_collector()
     child_main: ChildMain = pickle.loads(pickled)  # noqa: S301  (from the process that has started this one)
     sys.exit(child_main(link))
