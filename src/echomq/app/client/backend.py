@@ -1,4 +1,4 @@
-"""The server that an app talks to, or what a test puts in its place."""
+"""The server that an app talks to, or a test's replacement for it."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 
 class ServerStandIn(Protocol):
-    """Runs jobs and answers verbs instead of a server."""
+    """Replaces the server in tests: it runs jobs and answers verbs itself."""
 
     def admit(self, queue: str, payload: bytes, options: SendOptions) -> Admitted: ...
 
@@ -44,7 +44,7 @@ class ServerStandIn(Protocol):
 
 
 class ShiftedClock(Protocol):
-    """A test, whose clock may be ahead of the server's."""
+    """A running test, whose clock may be ahead of the server's."""
 
     def ahead_ms(self) -> int | None: ...
 
@@ -64,14 +64,14 @@ class Backend:
     """Replaces the server in eager mode."""
     server_clock: ServerClock = field(default_factory=ServerClock, init=False, compare=False)
 
-    # Former names, kept for the programs that use them.
+    # Deprecated aliases, kept for the programs that use them.
     aside = property(lambda self: self.test_prefix)
     trial = property(lambda self: self.test)
     moved = property(lambda self: self.server_override)
 
 
 class Connected(Protocol):
-    """What sending and waiting need of a `Client`."""
+    """The part of `Client` that is needed to send jobs and wait for results."""
 
     events: bool
     send_hooks: list[SendHook]

@@ -1,7 +1,7 @@
-"""Blocks until a job ends. The wait itself is the `ResultWaiter`'s, on the app's background loop.
+"""Blocks until a job ends. The wait itself runs in a `ResultWaiter`, on the app's background loop.
 
-Where no loop can run in a background thread, under gevent and at a program's exit, it polls instead. Inside
-`mq.testing()`, where no job runs unless the test sees to it, a long wait first checks that anybody works.
+When no loop can run in a background thread (under gevent, or at program exit), the job is polled instead. Inside
+`mq.testing()`, jobs run only if the test runs them, so a long wait also checks that a worker serves the queue.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def ending(mq: Connected, queue: str, job_id: str, timeout_s: float | None) -> J
 
 
 def time_left(seconds: float | None, began: float) -> float | None:
-    """Return what is left of a timeout that `began` at this reading of the monotonic clock."""
+    """Return the remaining seconds of a timeout. `began` is its start time on the monotonic clock."""
     return None if seconds is None else max(0.0, seconds - (time.monotonic() - began))
 
 
@@ -63,7 +63,7 @@ def threads_are_greenlets() -> bool:
 
 
 def must_poll() -> bool:
-    """Return whether a blocking wait has to do without a background thread."""
+    """Return whether a blocking wait must poll, because it cannot use a background thread."""
     return threads_are_greenlets() or not threading.main_thread().is_alive()
 
 
@@ -89,7 +89,7 @@ def is_watched(mq: Connected, timeout_s: float | None) -> bool:
 
 
 def watched_ending(mq: Connected, queue: str, job_id: str, timeout_s: float | None) -> JobStatus:
-    """Like `ending`, but in a test, look after a while whether anybody works."""
+    """Like `ending`, but in a test, check after `PATIENCE_S` that a worker serves the queue."""
     if is_watched(mq, timeout_s):
         if (status := ending(mq, queue, job_id, PATIENCE_S)).is_final:
             return status
@@ -109,7 +109,7 @@ async def awatched_ending(mq: Connected, queue: str, job_id: str, timeout_s: flo
 
 
 def check_served(queue: str, job_id: str, timeout_s: float | None) -> Plan[None]:
-    """If the job waits and no worker serves its queue, warn, or end a wait that has no timeout."""
+    """If the job is waiting and no worker serves its queue, log a warning, or raise if the wait has no timeout."""
     if (yield workers.seen(queue)):
         return
     state: State = yield metrics.state(queue, job_id)  # a drain may just have ended

@@ -42,7 +42,7 @@ SEPARATOR: Final = ":"
 
 
 class Client:
-    """The base class of `EchoMQ` that talks to the server. It is the declared type of a handle's `mq`, the app."""
+    """The base class of `EchoMQ` that talks to the server. Handles declare their `mq` attribute with this type."""
 
     def __init__(
         self,
@@ -57,7 +57,7 @@ class Client:
     ) -> None:
         self.send_hooks = send_hooks
         self.tz = "UTC"
-        """The name of the zone of schedules that give none."""
+        """The name of the default time zone for schedules."""
         self._prefix = "" if prefix is None or prefix == "" else f"{_prefix(prefix)}{SEPARATOR}"
         self.own_default_queue = self.app_queue_name(default_queue)
         self.max_payload = integer("max_payload", max_payload, least=1, most=MAX_PAYLOAD)
@@ -190,7 +190,8 @@ class Client:
     def run(self, call: Call[T] | Plan[T]) -> T:
         """Run a verb of the low-level API, and return its reply: `mq.run(repeat.cancel("mail", "digest"))`.
 
-        Observers are told of the flow jobs and schedule runs that it adds, and of the waiting jobs that it cancels.
+        Observers are notified of the flow jobs and schedule runs that the verb adds, and of the waiting jobs that it
+        cancels.
 
         Raises:
             ServerError: The server rejected the verb.
@@ -216,7 +217,7 @@ class Client:
         return await self.arun(steps)
 
     def scope(self) -> tuple[str, tuple[str, ...]]:
-        """Return what the names of all the app's queues begin with, and the queues that it knows."""
+        """Return the prefix that all of the app's queue names share, and the queues that the app knows."""
         known = dict.fromkeys((self.default_queue, *self.queues, *self._remote_queues()))
         return self._backend.test_prefix + self._prefix, tuple(known)
 
@@ -228,7 +229,7 @@ class Client:
         return None if self._backend.eager is not None else (yield from queue_of(job_id, *self.scope()))
 
     def server_ms(self) -> int:
-        """Return the server's time, which is asked for at most once a minute. Tests go by the host's clock."""
+        """Return the server's time, which is fetched at most once a minute. Tests use the host's clock instead."""
         clock = self._backend.server_clock
         if self._should_read_clock():
             self.connection().run(clock.read())
@@ -248,7 +249,7 @@ class Client:
     def admit(self, name: str, queue: str, payload: bytes, options: SendOptions) -> Admitted:
         """Enqueue a payload under a new id. The reply has that id, or the id of the job holding the dedup key.
 
-        Raises like `run`. If the reply is lost and a repeat cannot help, a note on the error gives the id.
+        Raises like `run`. If the reply is lost and resending cannot help, the job's id is added to the error as a note.
         """
         job = new_send(name, queue, options, self._result_ttl_ms(name))
         return send(self, job, options.without_expiry(payload))
@@ -269,14 +270,14 @@ class Client:
         Raises:
             IdError: The id is invalid.
         """
-        where = self.run(self.queue_of(job_id)) if queue is None else self._queue_or_default(queue)
+        found_queue = self.run(self.queue_of(job_id)) if queue is None else self._queue_or_default(queue)
         self.warn_on_a_loop("cancel")
-        return self.run(admin.cancel_job(where or self.default_queue, job_id, reason=reason))
+        return self.run(admin.cancel_job(found_queue or self.default_queue, job_id, reason=reason))
 
     async def acancel(self, job_id: str, *, queue: str | None = None, reason: str = "cancelled") -> Cancellation:
         """Async version of `cancel`."""
-        where = await self.arun(self.queue_of(job_id)) if queue is None else self._queue_or_default(queue)
-        return await self.arun(admin.cancel_job(where or self.default_queue, job_id, reason=reason))
+        found_queue = await self.arun(self.queue_of(job_id)) if queue is None else self._queue_or_default(queue)
+        return await self.arun(admin.cancel_job(found_queue or self.default_queue, job_id, reason=reason))
 
     def ending(self, queue: str, job_id: str, timeout_s: float | None) -> JobStatus:
         """Wait until a job ends or the timeout passes, and return its status."""
@@ -292,7 +293,7 @@ class Client:
         while True:
             try:
                 waiter = await self._backend.connections.result_waiter()
-            except DisconnectedError:  # the server went away before this loop's first wait
+            except DisconnectedError:  # the server went down before this loop's first wait
                 if time_left(timeout_s, began) == 0:
                     return JobStatus(State.UNKNOWN)
                 await asyncio.sleep(0.1)

@@ -73,9 +73,9 @@ class ConcurrentSends:
                 if not sends[0][2].done():
                     self._submit(queue, sends)
                 continue
-            wanted = [sent for sent in sends if not sent[2].done()]
-            for start, end in bulk_ranges([payload for _, payload, _ in wanted]):
-                self._submit(queue, wanted[start:end])
+            uncancelled = [sent for sent in sends if not sent[2].done()]
+            for start, end in bulk_ranges([payload for _, payload, _ in uncancelled]):
+                self._submit(queue, uncancelled[start:end])
         self._conn.flush()
 
     def _submit(self, queue: str, sends: list[BufferedSend]) -> None:
@@ -100,8 +100,8 @@ class _Verdicts(asyncio.Future[tuple[Admission, ...]]):
 
     def set_result(self, result: tuple[Admission, ...], /) -> None:
         if len(result) != len(self._verdicts):
-            what = f"{len(result)} answers for {len(self._verdicts)} jobs"
-            self.set_exception(UnexpectedReplyError(f"enqueue_many: {what}", reply=what))
+            problem = f"{len(result)} answers for {len(self._verdicts)} jobs"
+            self.set_exception(UnexpectedReplyError(f"enqueue_many: {problem}", reply=problem))
             return
         super().set_result(result)
         for verdict, answer in zip(self._verdicts, result, strict=True):

@@ -23,7 +23,7 @@ from echomq.wire.outage import Reachability
 from echomq.wire.server_choice import ServerChoice
 
 PATIENCE_S = 10.0
-"""Long enough for a failover, which takes 3 to 5 seconds."""
+"""The default time to wait for an unreachable server. It covers a failover, which takes 3 to 5 seconds."""
 
 
 class _LoopConnector:
@@ -104,7 +104,7 @@ class Connections:
         self.server = server
         self._wire: Wire | None = wire
         if server.target is not None and server.target.service is None:
-            router_factory()  # as in `ServerChoice`, nothing is left to import at the first send
+            router_factory()  # import now, as `ServerChoice` does, so that the first send imports nothing
         named = None if server.target is None else server.target.wire
         self.fence = name_of("fence", fence)
         self.wire: Wire = check_wire(wire if wire is not None else named or "auto")
@@ -161,7 +161,8 @@ class Connections:
             connector.close()
             return self._blocking
         self._blocking = connector
-        # Programs often exit without calling close(). Their own exit hooks and finalizers may send after this one.
+        # Programs often exit without calling close(). Only suspend the connector at exit, because the program's own
+        # exit hooks and finalizers may run later and still send jobs.
         with contextlib.suppress(ImportError):  # the interpreter is already shutting down
             self._at_exit = weakref.finalize(self, connector.suspend)
         return connector
@@ -202,8 +203,8 @@ class Connections:
         connector = self._by_loop.get(loop)
         if connector is None or connector.failed:
             # Each entry refers to its own loop, so weak keys alone never free closed loops.
-            for each in self._by_loop.keyrefs():
-                if (ended := each()) is not None and ended.is_closed():
+            for loop_ref in self._by_loop.keyrefs():
+                if (ended := loop_ref()) is not None and ended.is_closed():
                     self._by_loop.pop(ended, None)
             connector = self._by_loop[loop] = _LoopConnector(
                 AsyncConnector(self.server.source(), self.options(), reachability=self._reachability)

@@ -1,6 +1,6 @@
-"""Sends a planned flow, whole or not at all (protocol §8). It gives the jobs their ids, and repeats a lost send.
+"""Sends a planned flow, completely or not at all (protocol §8).
 
-For jobs that are in no flow, see `sending.py`.
+This assigns the jobs' ids, and resends the flow if the reply is lost. For jobs outside flows, see `sending.py`.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _TRIES: Final = 3
 """How many times to send a flow if the reply is lost. Resending is safe (protocol §8)."""
 
 FlowSent = tuple[tuple[Node, ...], Admitted]
-"""A flow's jobs with their ids, and its last job, or the job that holds its key."""
+"""A flow's jobs with their ids, and the reply, which names the last job or the job that already holds its key."""
 
 
 def send_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
@@ -35,7 +35,7 @@ def send_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
     if (eager := mq.backend.eager) is not None:
         nodes = _Numbering(tops, mint(), 0).nodes
         return nodes, eager._admit_flow(tops, nodes)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
-    with WatchedSend(mq, (each.job for each in tops)):
+    with WatchedSend(mq, (top.job for top in tops)):
         return mq.run(flow_plan(mq.backend, tops))
 
 
@@ -44,78 +44,85 @@ async def asend_flow(mq: Connected, tops: Sequence[Planned]) -> FlowSent:
     if (eager := mq.backend.eager) is not None:
         nodes = _Numbering(tops, mint(), 0).nodes
         return nodes, await eager._aadmit_flow(tops, nodes)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
-    with WatchedSend(mq, (each.job for each in tops)):
+    with WatchedSend(mq, (top.job for top in tops)):
         return await mq.arun(flow_plan(mq.backend, tops))
 
 
 def flow_plan(backend: Backend, tops: Sequence[Planned], minted: str = "", link: Options = NO_MAP) -> Plan[FlowSent]:
-    """Add a flow. Its last job gets any id `minted` for it, unless it has one, and the `link` to a job that gathers."""
-    clock, expires = backend.server_clock, any(each.job.options.expires_ms is not None for each in _all_of(tops))
+    """Add a flow.
+
+    Its last job gets the id `minted`, if that is given and the job has no id yet. `link` holds extra options for the
+    last job, which link it to the job that gathers it.
+    """
+    clock, expires = (
+        backend.server_clock,
+        any(planned.job.options.expires_ms is not None for planned in _with_descendants(tops)),
+    )
     if expires and backend.test is None and clock.is_stale:
         yield from clock.read()
     nodes = _Numbering(tops, minted, clock.now_ms() if expires else 0, link).nodes
     return nodes, (yield from _add(tops[0], nodes))
 
 
-def _all_of(siblings: Sequence[Planned]) -> list[Planned]:
+def _with_descendants(siblings: Sequence[Planned]) -> list[Planned]:
     found = list(siblings)
-    for each in found:
-        found += each.job.children
+    for planned in found:
+        found += planned.job.children
     return found
 
 
 class _Numbering:
-    """Turns planned jobs into the nodes that the server takes."""
+    """Assigns ids to planned jobs, and converts them to the nodes that are sent to the server."""
 
     def __init__(self, tops: Sequence[Planned], minted: str, now_ms: int, link: Options = NO_MAP) -> None:
         chosen = tops[0].job.options.id
-        # Ids that are minted together are consecutive, by which the picture of a flow finds its jobs.
-        first, *others = minter.mint_many(len(_all_of(tops)))
+        # Ids that are minted together are consecutive. The flow diagram relies on this to find the flow's jobs.
+        first, *others = minter.mint_many(len(_with_descendants(tops)))
         self._ids: Iterator[str] = iter(others if chosen else [minted or first, *others])
         self._now_ms = now_ms
         self._shared: dict[int, dict[str, str]] = {}
-        """The options of each job that several wait for, by their number."""
+        """The options of each job that has several parents, keyed by the parents' `shares` number."""
         self.nodes, options = self._siblings(tops)
         options[0].update({**link, "once": "1"} if chosen else link)
 
     def _siblings(self, siblings: Sequence[Planned]) -> tuple[tuple[Node, ...], list[dict[str, str]]]:
-        """Return the nodes and their options, to which the caller may still add."""
+        """Return the siblings' nodes and their option dicts, which the caller may still extend."""
         nodes: list[Node] = []
         all_options: list[dict[str, str]] = []
-        beside = 0  # the number of a child that the sibling before this one waits for
+        previous_shares = 0  # the `shares` number of the child that the previous sibling waits for
         # Siblings get ascending ids, because their results are ordered by id.
-        for each, job_id in [(each, each.job.options.id or next(self._ids)) for each in siblings]:
-            job, sent = each.job, each.job.options
+        for planned, job_id in [(sibling, sibling.job.options.id or next(self._ids)) for sibling in siblings]:
+            job, sent = planned.job, planned.job.options
             children: tuple[Node, ...] = ()
             options, payload = (
                 {} if sent is NO_OPTIONS else dict(sent.for_server),
-                sent.with_expiry(each.payload, self._now_ms),
+                sent.with_expiry(planned.payload, self._now_ms),
             )
-            shares_child = bool(each.shares) and not job.children and each.shares == beside
+            shares_child = bool(planned.shares) and not job.children and planned.shares == previous_shares
             if job.children:
-                children, their_options = self._siblings(job.children)
-                self._shared[each.shares] = their_options[0]
-            elif each.shares and not shares_child:
-                self._share(each, job_id, options)
-            if sent.expires_ms is not None and (children or each.shares):
+                children, child_options = self._siblings(job.children)
+                self._shared[planned.shares] = child_options[0]
+            elif planned.shares and not shares_child:
+                self._share(planned, job_id, options)
+            if sent.expires_ms is not None and (children or planned.shares):
                 options["expires_in"] = str(sent.expires_ms)
-            beside = each.shares if children or shares_child else 0
-            priority = int(options.pop("priority", 0))  # where older workers find it, if they finish adding the flow
-            nodes.append(Node(job.queue, job_id, payload, children, each.on_death, shares_child, priority, options))
+            previous_shares = planned.shares if children or shares_child else 0
+            priority = int(options.pop("priority", 0))  # older workers read it from the node if they finish the add
+            nodes.append(Node(job.queue, job_id, payload, children, planned.on_death, shares_child, priority, options))
             all_options.append(options)
         return tuple(nodes), all_options
 
-    def _share(self, each: Planned, job_id: str, options: dict[str, str]) -> None:
-        if (shared := self._shared.get(each.shares)) is None:
-            raise InvalidInputError(f"job {each.job.name!r} waits for a step of a chain: send the whole chain")
-        shared["also"] = "\0".join(filter(None, (shared.get("also"), each.job.queue, job_id)))
+    def _share(self, planned: Planned, job_id: str, options: dict[str, str]) -> None:
+        if (shared := self._shared.get(planned.shares)) is None:
+            raise InvalidInputError(f"job {planned.job.name!r} waits for a step of a chain: send the whole chain")
+        shared["also"] = "\0".join(filter(None, (shared.get("also"), planned.job.queue, job_id)))
         options["shares"] = "1"
 
 
 def _add(top: Planned, nodes: Sequence[Node]) -> Plan[Admitted]:
     root, reply_lost = nodes[0], False
     added = Admitted(Admission.ADMITTED, root.id)
-    for left in reversed(range(_TRIES)):
+    for tries_left in reversed(range(_TRIES)):
         try:
             verdicts = yield from flows.add_tops(nodes)
         except ServerFullError:
@@ -123,17 +130,17 @@ def _add(top: Planned, nodes: Sequence[Node]) -> Plan[Admitted]:
                 raise
             return added  # the first try is what filled the server
         except StateError as error:
-            refusal, said = decode_refusal(error.reply)
+            refusal, detail = decode_refusal(error.reply)
             if refusal is not Refusal.FLOW_HELD:
                 raise
-            holder, _, other = said.partition(" ")
+            holder, _, other = detail.partition(" ")
             warn_of_sharer(top.job.name, sharer_in([holder.encode(), other.encode()]), root.options)
             return added if reply_lost and holder == root.id else Admitted(Admission.DUPLICATE, holder)
         except WireError as error:
             reply_lost |= isinstance(error, DisconnectedError) and error.sent
             note = f"the flow's last job is {root.id} in {root.queue}: if that exists, the whole flow runs"
             if isinstance(error, DisconnectedError):
-                if left:
+                if tries_left:
                     continue
                 if reply_lost and not error.sent:
                     interrupted = interrupted_error(root.id, error)
@@ -142,6 +149,6 @@ def _add(top: Planned, nodes: Sequence[Node]) -> Plan[Admitted]:
             error.add_note(note)
             raise
         else:
-            # The ids are new, so whatever a repeat finds under them is its own first try.
+            # The ids are new, so if a resend finds them taken, the first try added those jobs.
             return added if reply_lost else Admitted(verdicts[root.id], root.id)
     raise AssertionError("unreachable")

@@ -1,4 +1,4 @@
-"""`Hours`: the hours in which a job may start. `scheduling/` does the work, and is loaded when the first are made."""
+"""`Hours`: the hours in which a job may start. The logic is in `scheduling/`, which is imported on first use."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from echomq.identity.times import utc_datetime
 
 
 class Hours:
-    """The hours in which a job may start, for `during=`. They follow the local clock, and their end is not in them.
+    """The hours in which a job may start, for `during=`. They are in local time, and the end time is exclusive.
 
     Args:
         hours: Times of the 24-hour clock, such as `"09:00-17:00"` or `"09:00-12:00,13:00-17:00"`. Hours that pass
@@ -24,7 +24,7 @@ class Hours:
             A calendar is read at once, for two years.
 
     Raises:
-        InvalidInputError: They cannot be read, or do not open within two years.
+        InvalidInputError: The hours cannot be parsed, or do not open within two years.
 
     Example:
         ```python
@@ -59,7 +59,7 @@ class Hours:
         return hash(self._stored)
 
     def next_open(self, at: datetime | None = None) -> datetime:
-        """Return `at` if they are open then, and otherwise when they next open, in their zone. Default: now."""
+        """Return `at` (default: now) if it is within the hours, or else their next opening time, in their time zone."""
         from echomq.scheduling.hours_opening import opening_ms
         from echomq.scheduling.hours_text import parts_of
         from echomq.scheduling.time_zones import zone

@@ -1,4 +1,4 @@
-"""`Lane`: pause, limit, pace or weight one tenant's share of a queue."""
+"""`Lane`: pause one tenant's share of a queue, or set its concurrency limit, rate or weight."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class Lane:
 
     Attributes:
         name (str): The lane's name.
-        id (str): The lane's id, as `current_job().lane` and `echomq.lanes` have it.
+        id (str): The lane's id, as used by `current_job().lane` and `echomq.lanes`.
     """
 
     def __init__(self, mq: Client, name: str, queue: str) -> None:
@@ -38,7 +38,7 @@ class Lane:
     def pause(self, span: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> None:
         """Start no more of the lane's jobs until `resume`, or for a while: `pause(seconds=30)`. Active jobs continue.
 
-        If the lane is already paused, the later end counts. A pause without an end outlasts any other.
+        If the lane is already paused, the later end time applies. A pause without an end outlasts any other.
         """
         call = self._pause(self._mq.checked_queue(self.queue), span, parts)
         self._mq.warn_on_a_loop("pause")
@@ -54,7 +54,7 @@ class Lane:
         return lanes.pause_for(queue, self.id, wait_ms("pause", span, parts), name=self.name)
 
     def resume(self) -> None:
-        """End the lane's pause, timed or not. If the lane has used up its rate, it still waits for that."""
+        """End the lane's pause, timed or not. A lane that has used up its rate limit still has to wait."""
         self._mq.warn_on_a_loop("resume")
         self._mq.run(lanes.resume(self._mq.checked_queue(self.queue), self.id))
 

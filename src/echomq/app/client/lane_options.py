@@ -1,6 +1,6 @@
-"""`lane_by`, `lane_limit`, `lane_rate` and `lane_ordered`: their checks, and the lane that a call's arguments name.
+"""Validates `lane_by`, `lane_limit`, `lane_rate` and `lane_ordered`, and derives a call's lane from its arguments.
 
-For how they are stored, see `protocol/lane_rules.py`.
+For how these options are stored, see `protocol/lane_rules.py`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from echomq.protocol.validation import flag, name_of, new_name
 
 
 def with_lane_options(sends: SendOptions, given: Mapping[str, Any]) -> SendOptions:
-    """Add a job's four keywords to the options of its sends, which have its `lane` already."""
+    """Add a job's four `lane_*` keywords to its send options, which already include its `lane`."""
     limit, ordered = given.get("lane_limit"), given.get("lane_ordered")
     if ordered is not None and flag("lane_ordered", ordered):
         if limit not in (None, 1):
@@ -34,51 +34,51 @@ def with_lane_options(sends: SendOptions, given: Mapping[str, Any]) -> SendOptio
     if by is not None:
         return replace(sends, lane_by=name_of("lane_by, the name of a parameter,", by), lane_rule=rule)
     if rule is not None and sends.lane is None:
-        what = "lane_ordered is the order" if ordered else "lane_limit and lane_rate are limits"
+        subject = "lane_ordered is the order" if ordered else "lane_limit and lane_rate are limits"
         raise JobDefinitionError(
-            f"{what} of a lane, and the job has none: add lane='name' for one lane, "
+            f"{subject} of a lane, and the job has none: add lane='name' for one lane, "
             "or lane_by='parameter' for one for each value of that parameter"
         )
     return sends if rule is None else replace(sends, lane_rule=rule)
 
 
 def check_lane_by(job: str, function: Any, by: str | None) -> None:
-    """Raise `JobDefinitionError` unless `by` is None or a single parameter that senders fill."""
+    """Raise `JobDefinitionError` unless `by` is None or names a non-variadic parameter that the sender passes."""
     if by is None:
         return
     needs = injected(f"job {job!r}", function)
     names = [
         name
-        for name, each in signature_of(function).parameters.items()
-        if name not in needs and each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)
+        for name, parameter in signature_of(function).parameters.items()
+        if name not in needs and parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
     ]
     if by not in names:
-        others = f"nearest: {nearest(by, names)}" if names else "it has none"
-        raise JobDefinitionError(f"lane_by={by!r:.200} is no parameter that job {job!r} is sent with; {others}")
+        hint = f"nearest: {nearest(by, names)}" if names else "it has none"
+        raise JobDefinitionError(f"lane_by={by!r:.200} is no parameter that job {job!r} is sent with; {hint}")
 
 
 def in_lane(
     options: SendOptions, arguments: Arguments, args: tuple[object, ...], kwargs: dict[str, object]
 ) -> SendOptions:
-    """Return the options of one call, with the lane that its argument `lane_by` names. They are final."""
+    """Return the final options of one call, with the lane derived from the argument that `lane_by` names."""
     if (by := options.lane_by) is None:
         return options
-    what = f"argument {by!r} of job {arguments.job!r}, which names its lane,"
+    subject = f"argument {by!r} of job {arguments.job!r}, which names its lane,"
     named = kwargs | arguments.named(args, kwargs) if args or by not in kwargs else kwargs
     if by not in named:  # a remote job without a stub
-        raise InvalidInputError(f"{what} is missing: give it as a keyword")
-    text = name_of(what, _lane_text(what, named[by]))
+        raise InvalidInputError(f"{subject} is missing: give it as a keyword")
+    text = name_of(subject, _lane_text(subject, named[by]))
     return replace(options, lane=new_name("lane", text if options.lane is None else f"{options.lane}:{text}"))
 
 
-def _lane_text(what: str, value: object) -> str:
+def _lane_text(subject: str, value: object) -> str:
     if isinstance(value, Placeholder):
-        raise InvalidInputError(f"{what} is {value!r}, which has no value yet: name the lane with options(lane=...)")
+        raise InvalidInputError(f"{subject} is {value!r}, which has no value yet: name the lane with options(lane=...)")
     if isinstance(value, Enum):
         value = value.value if type(value.value) in (str, int) else value.name
     if isinstance(value, bool) or not isinstance(value, str | int | UUID):
         raise InvalidInputError(
-            f"{what} is {'None' if value is None else f'of type {type(value).__name__}'}: give text, an integer, "
+            f"{subject} is {'None' if value is None else f'of type {type(value).__name__}'}: give text, an integer, "
             "a UUID or a member of an enum, or name the lane with options(lane=...)"
         )
     return str(value)

@@ -1,4 +1,4 @@
-"""Tells somebody who waits for a result without a timeout that no worker will give one."""
+"""Warns a caller that waits for a result without a timeout if no worker is going to run the job."""
 
 from __future__ import annotations
 
@@ -12,30 +12,30 @@ from echomq.protocol.call import Plan
 log: Final = logging.getLogger("echomq")
 
 AFTER_S = 10.0
-"""Long enough for a worker that is just starting to show up."""
+"""The time between checks. It is long enough for a worker that is just starting to show up."""
 
 
 class NoWorkerWarning:
-    """Looks at a queue now and then, and warns once."""
+    """Periodically checks that a queue's jobs can run, and warns once if they cannot."""
 
     def __init__(self, queue: str) -> None:
         self._queue = queue
-        self._look_at = time.monotonic() + AFTER_S
+        self._next_check_at = time.monotonic() + AFTER_S
 
     def check(self) -> Plan[None]:
-        """Look, if it is time."""
-        if time.monotonic() < self._look_at:
+        """Check the queue if a check is due."""
+        if time.monotonic() < self._next_check_at:
             return
         from echomq.protocol.views import queue_view
 
-        self._look_at = time.monotonic() + AFTER_S
-        seen: queue_view.QueueView = yield queue_view.queue(self._queue)
-        if seen.active > seen.lapsed or (seen.workers_alive and not (seen.paused or seen.workers_stuck)):
+        self._next_check_at = time.monotonic() + AFTER_S
+        view: queue_view.QueueView = yield queue_view.queue(self._queue)
+        if view.active > view.lapsed or (view.workers_alive and not (view.paused or view.workers_stuck)):
             return
-        self._look_at = inf
+        self._next_check_at = inf
         why = "no worker serves it: start one, as in `echomq worker tasks:mq`"
-        if seen.workers_stuck:
+        if view.workers_stuck:
             why = "timed-out threads hold every slot of its workers: restart them"
-        if seen.paused:
+        if view.paused:
             why = "it is paused: resume it with `echomq resume`"
         log.warning("still waiting for a result from queue %s, but %s, or give the wait a timeout", self._queue, why)

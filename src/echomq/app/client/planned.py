@@ -1,4 +1,4 @@
-"""A planned job: what is known of a job before it is sent. Every way to send takes this, and passes its options on."""
+"""A planned job: a job's data before it is sent. Every send path takes this, and passes its options on."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from echomq.protocol.verbs.flows import OnDeath
 
 
 class Send(msgspec.Struct, frozen=True, eq=False, gc=False):
-    """What is known of a job to be sent, besides its payload."""
+    """The description of a job to be sent, without its payload."""
 
     name: str
     queue: str
     options: SendOptions
     result_ttl_ms: int
     children: tuple[Planned, ...] = ()
-    """The jobs that it waits for, if it is in a flow."""
+    """The jobs that this job waits for, if it is in a flow."""
 
 
 class Planned(msgspec.Struct, frozen=True, eq=False, gc=False):
@@ -26,12 +26,12 @@ class Planned(msgspec.Struct, frozen=True, eq=False, gc=False):
     payload: bytes
     on_death: OnDeath = OnDeath.FAIL_PARENT
     shares: int = 0
-    """Jobs with the same number wait for the same job. The first has it as its child, and the others have none."""
+    """Jobs with the same nonzero number wait for the same child. Only the first of them has it in `children`."""
 
 
 def new_send(
     name: str, queue: str, options: SendOptions, default_ttl_ms: int, children: tuple[Planned, ...] = ()
 ) -> Send:
-    """`default_ttl_ms` is the `result_ttl` of the job's function, which counts unless the send has its own."""
+    """Build a `Send`. `default_ttl_ms` is the job function's `result_ttl`, which `options` may override."""
     ttl_ms = options.result_ttl_ms
     return Send(name, queue, options, default_ttl_ms if ttl_ms is None else ttl_ms, children)

@@ -1,4 +1,4 @@
-"""`Queue`: look at, pause or configure a whole queue."""
+"""`Queue`: inspect, pause or configure a whole queue."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from echomq.protocol.verbs import admin
 
 
 class QueueSettingsDict(TypedDict, total=False):
-    """The settings of a queue, as `echomq set` has them. None changes nothing; `math.inf` or "none" removes a limit."""
+    """The settings of a queue, as in `echomq set`. None changes nothing; `math.inf` or "none" removes a limit."""
 
     ceiling: float | Literal["none"] | None
     """The concurrency limit: the most jobs that may run at once, across all workers."""

@@ -32,7 +32,7 @@ LINGER_S: Final = 5.0
 """How long a subscription outlives its last waiter, so that consecutive waits can reuse it."""
 
 _ONE_LOOK_S: Final = 1.0
-"""How long the server has to say where a job is, after a wait that was shorter than a poll."""
+"""The timeout for reading a job's status once, after a wait that was shorter than the polling interval."""
 _IDS_PER_CALL: Final = 250
 _BYTES_PER_CALL: Final = 4 << 20
 """Keeps large results from holding up the server, and the other calls on the connection."""
@@ -216,7 +216,7 @@ class QueueWaiter:
             return
         if not self._round:
             self._round = list(self._waits)
-        self._due.update(dict.fromkeys(each for each in self._round[-MAX_IDS:] if each in self._waits))
+        self._due.update(dict.fromkeys(job_id for job_id in self._round[-MAX_IDS:] if job_id in self._waits))
         del self._round[-MAX_IDS:]
 
     async def _poll(self) -> None:
@@ -233,7 +233,7 @@ class QueueWaiter:
                 self._fail(ids, error)
             return
         self._failures = 0
-        self._due.update(dict.fromkeys(each for each in ids[len(found) :] if each in self._waits))
+        self._due.update(dict.fromkeys(job_id for job_id in ids[len(found) :] if job_id in self._waits))
         for job_id, status in zip(ids, found, strict=False):
             wait = self._waits.get(job_id)
             if wait is None:
@@ -247,7 +247,7 @@ class QueueWaiter:
 
     def _retry_poll(self, ids: list[str], error: EchoMQError) -> None:
         log.debug("queue %s: could not poll %s: %s", self.queue, counted(len(ids), "awaited job"), error)
-        self._due.update(dict.fromkeys(each for each in ids if each in self._waits))
+        self._due.update(dict.fromkeys(job_id for job_id in ids if job_id in self._waits))
         self._retry_at = self._loop.time() + _PAUSES_S[min(self._failures, len(_PAUSES_S) - 1)]
         self._failures += 1
 

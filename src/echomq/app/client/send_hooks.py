@@ -33,7 +33,7 @@ class Sending:
         self.meta = meta
         self.args = args
         self.kwargs: Mapping[str, object] = MappingProxyType(kwargs or {})
-        self._mq: Any = None  # the app, once a `Watcher` has seen it
+        self._mq: Any = None  # the app, set by a `Watcher` hook
 
 
 SendHook: TypeAlias = Callable[[Sending], object]

@@ -1,6 +1,7 @@
 """Options for one send (time, queue, lane, dedup key, ...), kept apart from the arguments so those stay typed.
 
-`OPTIONS` has a row for each. Whatever takes, refuses, stores, compares or shows options reads that table.
+The `OPTIONS` table has a row for each option. All code that accepts, rejects, stores, compares or displays options
+reads that table.
 """
 
 from __future__ import annotations
@@ -85,18 +86,18 @@ class NamedJob(Protocol):
 
 JobOrName: TypeAlias = NamedJob | str | None
 CallbackOptions: TypeAlias = tuple[tuple[str, "SendOptions"], ...]
-"""The keyword and the options of each callback that was given with some."""
+"""A (keyword, send options) pair for each callback that was given with options."""
 
 
 class SendOptionsDict(TypedDict, total=False):
     """The options of one send, for `options(...)`. They override the job's own, and None leaves one unchanged."""
 
     queue: str | None
-    """The queue to send it to."""
+    """The queue to send the job to."""
     lane: str | None
-    """The lane to send it to: any printable text. The job's `lane_limit` and `lane_rate` apply to each lane."""
+    """The lane to send the job to: any printable text. The job's `lane_limit` and `lane_rate` apply to each lane."""
     priority: int | None
-    """From -100 to 100. Among the jobs of one lane, a larger one starts first."""
+    """From -100 to 100. Among the jobs of one lane, those with a higher priority start first."""
     dedup: str | Dedup | None
     """A key or a `Dedup`. No job is added while another job in the queue holds the key."""
     max_attempts: int | None
@@ -124,16 +125,16 @@ class SendOptionsDict(TypedDict, total=False):
 
 
 class Place(Enum):
-    """Where the server has an option."""
+    """Where the server stores an option."""
 
     KEYS = auto()
     """In the names of the job's keys."""
     ROW = auto()
-    """In the job's row and the sets that hold it. It is an argument of the verb, not of a plain bulk call."""
+    """In the job's row and the sets that hold its id. The option is a verb argument that plain bulk calls lack."""
     ENVELOPE = auto()
     """In the payload (protocol §13), where only workers read it."""
     ENVELOPE_END = auto()
-    """Last in the payload, where scripts find it, as an instant that is worked out on sending."""
+    """At the end of the payload, where scripts can find it, as a timestamp that is computed at send time."""
 
 
 class Use(Flag):
@@ -144,11 +145,11 @@ class Use(Flag):
     CODE = auto()
     """In `@mq.job(...)`, as a default that stays in the code: a field of `JobOptions` with the same name."""
     CHILD = auto()
-    """On a job that another waits for."""
+    """On a child job in a flow."""
     CALLBACK = auto()
     SCHEDULE = auto()
     COPY = auto()
-    """It is kept when a job is sent again."""
+    """The option is kept when a job is sent again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,26 +157,26 @@ class Option:
     """A row of `OPTIONS`."""
 
     keyword: str
-    """As `options(...)` takes it, and `echomq send` with dashes. Empty if it is set in another way."""
+    """The keyword in `options(...)` and, with dashes, in `echomq send`. Empty if the option is set in another way."""
     check: Callable[[str, Any], object] | None
-    """Takes the keyword and what was given. Returns the value to store, or raises `InvalidInputError`."""
+    """Takes the keyword and the given value. Returns the value to store, or raises `InvalidInputError`."""
     name: str
-    """The field of `SendOptions`, and the name that it is stored under."""
+    """The option's field in `SendOptions`, which is also the name that it is stored under."""
     place: Place
     uses: Use
     noun: str = ""
-    """What a refusal calls it, if not by its keyword."""
+    """The option's name in error messages, if that is not its keyword."""
     methods: str = ""
-    """What sets it, if no keyword does."""
+    """How to set the option if it has no keyword, for error messages."""
 
     @property
     def is_span(self) -> bool:
-        """Whether its value is a duration, in milliseconds."""
+        """Whether the option's value is a duration, in milliseconds."""
         return self.name.endswith("_ms")
 
     @property
     def how_given(self) -> str:
-        """What a program writes to set it."""
+        """The code that sets the option, for error messages."""
         also = " and in @mq.job(...)" if self.uses & Use.JOB else ""
         return self.methods or f"{self.keyword}=... in options(...){also}"
 
@@ -198,7 +199,10 @@ def _callback(keyword: str, value: NamedJob | str) -> str:
 
 
 def callback_options(given: Mapping[str, Any], before: CallbackOptions | None = None) -> CallbackOptions | None:
-    """Update the options of callbacks by the keywords that name one. A bare job or name has those of its definition."""
+    """Return `before`, updated with the send options of the callbacks in `given`.
+
+    A callback that is given as a bare job or a name gets no entry, and so uses the options of its definition.
+    """
     found = dict(before or ())
     for keyword in _CALLBACKS:
         if (callback := given.get(keyword)) is not None:
@@ -265,25 +269,28 @@ OPTIONS: Final = (
     Option("", None, "callbacks", Place.ENVELOPE, _ANY_JOB),
     Option("", None, "on_dead", Place.ENVELOPE, _ANY_JOB),
 )
-BY_KEYWORD: Final = {each.keyword: each for each in OPTIONS if each.keyword}
+BY_KEYWORD: Final = {option.keyword: option for option in OPTIONS if option.keyword}
 
 _KEYWORDS: Final = tuple(BY_KEYWORD)
-_CALLBACKS: Final = frozenset(each.keyword for each in OPTIONS if each.check is _callback)
-_NOT_ALLOWED: Final = {use: [each for each in OPTIONS if use not in each.uses] for use in Use}
-_IN_ENVELOPE: Final = tuple(each.name for each in OPTIONS if each.place is Place.ENVELOPE)
-_IN_ROW: Final = tuple(each.name for each in OPTIONS if each.place is Place.ROW and each.name != "when")
+_CALLBACKS: Final = frozenset(option.keyword for option in OPTIONS if option.check is _callback)
+_NOT_ALLOWED: Final = {use: [option for option in OPTIONS if use not in option.uses] for use in Use}
+_IN_ENVELOPE: Final = tuple(option.name for option in OPTIONS if option.place is Place.ENVELOPE)
+_IN_ROW: Final = tuple(option.name for option in OPTIONS if option.place is Place.ROW and option.name != "when")
 _row_options: Final = attrgetter(*_IN_ROW)
 _AS_TEXT: Final = tuple(
-    each for each in _IN_ROW if each not in ("debounce_or_throttle", "dedup", "lane_by", "lane", "priority")
+    name for name in _IN_ROW if name not in ("debounce_or_throttle", "dedup", "lane_by", "lane", "priority")
 )
-"""The options that `options_of` need not know: the server takes them under their own names, as text."""
-_for_map: Final = attrgetter("when.at_ms", "when.delay_ms", "lane", "priority", *_AS_TEXT)
+"""The row options that bypass `options_of`, because the server takes them as text under their own names."""
+_server_option_values: Final = attrgetter("when.at_ms", "when.delay_ms", "lane", "priority", *_AS_TEXT)
 _EXPIRY: Final = re.compile(rb',"expires_ms":\d+}$')
 
 
 def copied(stored: object, place: Place) -> dict[str, Any]:
-    """Return the options in one place that a copy of a job keeps. `stored` has them by name, like an `Envelope`."""
-    names = (each.name for each in OPTIONS if each.place is place and Use.COPY in each.uses)
+    """Return the options stored in `place` that a copy of a job keeps.
+
+    `stored` has the options as attributes, as an `Envelope` does.
+    """
+    names = (option.name for option in OPTIONS if option.place is place and Use.COPY in option.uses)
     return {name: value for name in names if (value := getattr(stored, name)) is not None}
 
 
@@ -306,7 +313,7 @@ class RunAt:
 class SendOptions(Record, frozen=True, dict=True):
     """The validated options of one send. None means the job's default.
 
-    Many sends may share them, so what follows from them is worked out once.
+    Many sends may share one instance, so derived values are cached.
     """
 
     when: RunAt = RunAt()
@@ -322,25 +329,25 @@ class SendOptions(Record, frozen=True, dict=True):
     priority: int | None = None
     id: str | None = None
     own_id: str | None = None
-    """It is in the job's row as well as in its envelope."""
+    """Stored in the job's row as well as in its envelope."""
     on_success: str | None = None
     on_failure: str | None = None
     send_on_dead: str | None = None
-    """These three name the send's own callbacks, which count over those in the worker's code."""
+    """This and the two fields above name the send's callbacks, which override those in the worker's code."""
     on_dead: str | None = None
-    """The name of the job's `on_dead` callback, for a death outside a worker."""
+    """The name of the `on_dead` callback in the job's definition, in case the job dies outside a worker."""
     debounce_or_throttle: Debounce | Throttle | None = None
     """Set by `debounce(...)` and `throttle(...)`, which put their key in `dedup` too."""
     lane_by: str | None = None
-    """The parameter whose value names the lane. Until `in_lane` has seen a call, `lane` is only what goes before it."""
+    """The parameter whose value names the lane. Until `in_lane` applies a call's arguments, `lane` is only a prefix."""
     lane_rule: str | None = None
     """The job's `lane_limit` and `lane_rate`, as the server stores them."""
     before_hooks: SendOptions | None = None
-    """The options as the sender gave them, if middleware has seen to `meta` since."""
+    """The options as the sender gave them, if middleware hooks have since set `meta`."""
     callbacks: CallbackOptions | None = None
     lane_ordered: bool | None = None
     during: str | None = None
-    """The stored text of its `Hours`."""
+    """The job's `Hours`, in their stored text form."""
 
     def updated(self, options: SendOptionsDict) -> SendOptions:
         """Return a copy with the given options applied. Raises `InvalidInputError` for an invalid one."""
@@ -356,10 +363,10 @@ class SendOptions(Record, frozen=True, dict=True):
         if "lane" in values:
             values["lane_by"] = None
         if "dedup" in values and self.debounce_or_throttle is not None:
-            raise _two_keys(self.debounce_or_throttle)
-        return replace(self, **values)._with_one_identity() if values else self  # noqa: SLF001  (of its own class)
+            raise _two_keys_error(self.debounce_or_throttle)
+        return replace(self, **values)._check_id_or_key() if values else self  # noqa: SLF001  (of its own class)
 
-    def _with_one_identity(self) -> SendOptions:
+    def _check_id_or_key(self) -> SendOptions:
         if self.dedup is not None and (self.id or self.own_id):
             raise InvalidInputError(
                 f"a send with {'id' if self.id else 'own_id'}= cannot have a deduplication, debounce or throttle key, "
@@ -368,10 +375,10 @@ class SendOptions(Record, frozen=True, dict=True):
         return self
 
     def refusal(self, use: Use, where: str) -> str | None:
-        """Say which option is not allowed in this use, if any: "a lane, which {where}: leave out ..."."""
-        for each in () if self is NO_OPTIONS else _NOT_ALLOWED[use]:
-            if (value := getattr(self, each.name)) is not None and value != getattr(NO_OPTIONS, each.name):
-                return f"{each.noun or each.keyword}, which {where}: leave out {each.how_given}"
+        """Describe the first option that `use` does not allow ("a lane, which {where}: leave out ..."), if any."""
+        for option in () if self is NO_OPTIONS else _NOT_ALLOWED[use]:
+            if (value := getattr(self, option.name)) is not None and value != getattr(NO_OPTIONS, option.name):
+                return f"{option.noun or option.keyword}, which {where}: leave out {option.how_given}"
         return None
 
     def check_callback(self, keyword: str, name: str) -> None:
@@ -387,7 +394,9 @@ class SendOptions(Record, frozen=True, dict=True):
     @Cached
     def stored(self) -> msgspec.Raw:
         """All the options that are set, as JSON for `stored_options`."""
-        values = {each.name: getattr(self, each.name) for each in OPTIONS} | {"callbacks": self._stored_callbacks()}
+        values = {option.name: getattr(self, option.name) for option in OPTIONS} | {
+            "callbacks": self._stored_callbacks()
+        }
         return msgspec.Raw(msgspec.json.encode({k: v for k, v in values.items() if v != getattr(NO_OPTIONS, k)}))
 
     def _stored_callbacks(self) -> dict[str, msgspec.Raw] | None:
@@ -413,10 +422,10 @@ class SendOptions(Record, frozen=True, dict=True):
     def with_debounce_or_throttle(self, given: Debounce | Throttle) -> SendOptions:
         """Return debounced or throttled options. Raises `InvalidInputError` if they have a key already."""
         if self.dedup is not None:
-            raise _two_keys(given)
+            raise _two_keys_error(given)
         within(f"{type(given).__name__.lower()} key", given.key, MAX_KEY)
         dedup = Dedup(given.key, replace=isinstance(given, Debounce) or given.replace)
-        return replace(self, debounce_or_throttle=given, dedup=dedup)._with_one_identity()  # noqa: SLF001
+        return replace(self, debounce_or_throttle=given, dedup=dedup)._check_id_or_key()  # noqa: SLF001
 
     @property
     def key(self) -> admission.Dedup | Debounce | Throttle | None:
@@ -433,7 +442,8 @@ class SendOptions(Record, frozen=True, dict=True):
         if self.callbacks:
             out["callbacks"] = self._stored_callbacks()
         if self.dedup is not None and self.dedup.replace:
-            # This payload may replace that of a job with another due time, which that job may keep.
+            # This payload may replace the payload of a job that has a different due time, and that job may keep its
+            # time.
             out["at_ms"] = False
         elif self.when.at_ms is not None:
             out["at_ms"] = self.when.at_ms
@@ -441,11 +451,11 @@ class SendOptions(Record, frozen=True, dict=True):
             out["delay_ms"] = self.when.delay_ms
         if on_dead := self.send_on_dead or self.on_dead:
             out.pop("on_dead", None)
-            out["on_dead"] = on_dead  # it stays last, for the templates of schedules are compared as bytes
+            out["on_dead"] = on_dead  # keep it last, because schedule templates are compared as bytes
         return out
 
     def with_expiry(self, encoded: bytes, now_ms: int) -> bytes:
-        """Add to an envelope the latest start of a job sent at `now_ms`, if it has `expires`."""
+        """If `expires` is set, add to the envelope the latest time at which a job sent at `now_ms` may start."""
         if self.expires_ms is None:
             return encoded
         at_ms = min(self.when.expected_ms(now_ms) + self.expires_ms, MAX_MS)
@@ -457,34 +467,34 @@ class SendOptions(Record, frozen=True, dict=True):
 
     @property
     def _has_row_options(self) -> bool:
-        """Leaves out the time, for which there are simpler verbs."""
+        """Whether any row option is set. The due time does not count, because simpler verbs support it."""
         return any(_row_options(self)) or self.own_id is not None
 
     @property
     def is_bulk(self) -> bool:
-        """Whether the job can go in a plain bulk call: it has a fresh id, and no option for its row."""
+        """Whether the job can go in a plain bulk call: its id is newly minted, and it has no row options."""
         return self is NO_OPTIONS or not (self.when.is_given or self._has_row_options or self.id)
 
     @property
     def for_server(self) -> Options:
-        """The options that the server acts on, as one map. Every way to send passes it on unread."""
+        """The options that the server acts on, as one map. Every send path passes the map on without reading it."""
         if self is NO_OPTIONS:
             return NO_MAP
-        shared = _map_and_json(_for_map(self))[0]
+        shared = _map_and_json(_server_option_values(self))[0]
         return {**shared, **options_of(dedup=self.key, own_id=self.own_id)} if self.dedup or self.own_id else shared
 
     def packed(self) -> bytes | None:
-        """Return the options as `admit_many` takes them, or None if the job needs a call of its own.
+        """Return the options in the format of `admit_many`, or None if the job needs a separate call.
 
-        It does with an id, a debounce, a throttle, or a key that replaces.
+        A job needs a separate call if it has a given id, a debounce, a throttle, or a dedup key with `replace`.
         """
         if self.id or self.own_id or self.debounce_or_throttle or (self.dedup and self.dedup.replace):
             return None
-        shared = _map_and_json(_for_map(self))[1]
+        shared = _map_and_json(_server_option_values(self))[1]
         return shared if self.dedup is None else admission.with_key(shared, self.dedup.verb())
 
     def record_for_tests(self, job_id: str) -> None:
-        """Add a send with a key to `KEYED_SENDS`."""
+        """If this send has a dedup key, record it in `KEYED_SENDS`."""
         if KEYED_SENDS and self.dedup is not None:
             for sent in tuple(KEYED_SENDS.values()):
                 sent[job_id] = self
@@ -514,15 +524,15 @@ def _map_and_json(values: tuple[Any, ...]) -> tuple[Options, bytes]:
 
 
 def stored_options(stored: Mapping[str, Any]) -> SendOptions:
-    """Return options from their decoded JSON, by the names of `OPTIONS`. Raises `msgspec.ValidationError`."""
+    """Build options from decoded JSON that is keyed by the names in `OPTIONS`. Raises `msgspec.ValidationError`."""
     types, values = _types(), dict[str, Any]()
-    for name in (each.name for each in OPTIONS if stored.get(each.name) is not None):
+    for name in (option.name for option in OPTIONS if stored.get(option.name) is not None):
         value = stored[name]
         if name == "meta":
             values[name] = msgspec.Raw(msgspec.json.encode(value))
         elif name == "callbacks":
-            each = msgspec.convert(value, dict[str, dict[str, Any]])
-            values[name] = tuple((keyword, stored_options(options)) for keyword, options in each.items())
+            by_keyword = msgspec.convert(value, dict[str, dict[str, Any]])
+            values[name] = tuple((keyword, stored_options(options)) for keyword, options in by_keyword.items())
         elif name == "debounce_or_throttle":
             values[name] = msgspec.convert(value, Throttle if "window_ms" in msgspec.convert(value, dict) else Debounce)
         else:
@@ -536,10 +546,13 @@ _lane_id: Final = lru_cache(maxsize=4_096)(lane_id)
 NO_OPTIONS: Final = SendOptions()
 
 KEYED_SENDS: Final[dict[object, dict[str, SendOptions]]] = {}
-"""For each running test, the sends with a key, by job id: the server does not keep all that an assertion compares."""
+"""For each running test, the options of sends that have a dedup key, by job id.
+
+Assertions need them because the server does not store every option that they compare.
+"""
 
 
-def _two_keys(given: Debounce | Throttle) -> InvalidInputError:
+def _two_keys_error(given: Debounce | Throttle) -> InvalidInputError:
     method = type(given).__name__.lower()
     return InvalidInputError(
         f"{method}({given.key!r}) and dedup= each give a key, and a send has one: leave dedup= out"

@@ -1,6 +1,7 @@
 """Keeps the order of jobs that are sent together to ordered lanes.
 
-A lane sorts the jobs that have arrived by their ids. So its jobs must both get their ids and arrive in the order given.
+A lane sorts the jobs that have arrived by id. Its jobs must therefore be assigned ids, and also arrive, in the given
+order.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from echomq.app.client.planned import Send
 from echomq.identity.minter import minter
 
 Lanes: TypeAlias = set[tuple[str, str | None]]
-"""Each lane's queue and name."""
+"""A set of lanes, as (queue, lane name) pairs."""
 
 
 def ordered_lanes(job: Send) -> Lanes:
@@ -26,7 +27,7 @@ def ordered_lanes(job: Send) -> Lanes:
 
 
 def any_ordered(jobs: Iterable[Send]) -> bool:
-    """Return whether any of the jobs has `ordered_lanes`. Every bulk send asks, so this builds no sets."""
+    """Return whether any job or descendant is in an ordered lane. Every bulk send calls this, so it builds no sets."""
     found = list(jobs)
     for job in found:
         if job.options.lane_ordered:
@@ -37,32 +38,32 @@ def any_ordered(jobs: Iterable[Send]) -> bool:
 
 
 def sections(jobs: Sequence[Send]) -> Iterator[slice]:
-    """Split jobs into sections, to be sent one after the other. Within one, flows may go last and side by side.
+    """Split jobs into sections that must be sent in sequence. Within a section, flows may be sent last, concurrently.
 
     A section ends before a job that shares an ordered lane with one of the section's flows.
     """
     start = 0
-    of_flows: Lanes = set()
+    flow_lanes: Lanes = set()
     for at, job in enumerate(jobs):
         lanes = ordered_lanes(job)
-        if not lanes.isdisjoint(of_flows):
+        if not lanes.isdisjoint(flow_lanes):
             yield slice(start, at)
             start = at
-            of_flows.clear()
+            flow_lanes.clear()
         if job.children:
-            of_flows |= lanes
+            flow_lanes |= lanes
     yield slice(start, len(jobs))
 
 
 def with_ids(job: Send) -> Send:
-    """Give all jobs of a flow their ids now, so that they sort before later jobs whenever the flow is sent."""
-    # Numbered as `flow_sending` does it: consecutively, and siblings together.
+    """Assign ids to all jobs of a flow now, so that they sort before later jobs no matter when the flow is sent."""
+    # The numbering matches `flow_sending`: ids are consecutive, and siblings get adjacent ids.
     ids = iter(minter.mint_many(_size(job)))
 
-    def numbered(each: Send, job_id: str) -> Send:
-        siblings = [(child, next(ids)) for child in each.children]
+    def numbered(send: Send, job_id: str) -> Send:
+        siblings = [(child, next(ids)) for child in send.children]
         children = tuple(replace(child, job=numbered(child.job, child_id)) for child, child_id in siblings)
-        return replace(each, options=replace(each.options, id=each.options.id or job_id), children=children)
+        return replace(send, options=replace(send.options, id=send.options.id or job_id), children=children)
 
     return numbered(job, next(ids))
 

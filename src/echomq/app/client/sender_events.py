@@ -33,7 +33,7 @@ _WATCHED: Final = frozenset({"flow_add", "flow_add_rest", "flow_build", "cron_ru
 
 @cache
 def _hub() -> Telemetry:
-    """Cached, because an import statement costs as much as the rest of a job's bulk send."""
+    """Return the telemetry hub. Cached, because an import statement costs as much as sending one job in bulk."""
     from echomq.runtime.events.observers import hub
 
     return hub
@@ -62,9 +62,10 @@ def observed(work: Call[T] | Plan[T], *, events: bool) -> Call[T] | Plan[T]:
 
 
 class _CallObserver:
-    """Watches a verb's calls for added flow nodes, added occurrences and cancelled waiting jobs.
+    """Watches a verb's calls for added flow nodes, added schedule runs and cancelled waiting jobs.
 
-    An ordinary send announces itself, because only it knows whether a taken id will be replaced.
+    An ordinary send announces its job itself, because only the sender knows whether it will retry a taken id with a new
+    one.
     """
 
     def __init__(self, *, events: bool) -> None:
@@ -91,7 +92,7 @@ class _CallObserver:
             if isinstance(step, Cancelled):
                 parent_deaths.append(ParentDeaths(step.queue, Telemetry(self._emit)))
                 parent_deaths[-1].child_died(step.job)
-        while any(checks := [each.calls() for each in parent_deaths]) or self._publications:
+        while any(checks := [deaths.calls() for deaths in parent_deaths]) or self._publications:
             publications, self._publications = self._publications, []
             replies = yield [*publications, *chain.from_iterable(checks)]
             rest = iter(replies[len(publications) :])

@@ -1,7 +1,7 @@
 """Sends encoded calls: one at a time or in batches, blocking or awaited, to the server or to eager mode.
 
-Each way takes the same steps. It adds the expiry, mints an id, and tries the simplest verb. Any answer but a plain
-acceptance goes to `_Tries`, which alone decides whether to send again. At last the job is announced.
+Every path takes the same steps: add the expiry, mint an id, and try the simplest verb. Any reply other than a plain
+acceptance goes to `_Tries`, which alone decides whether to resend. Finally the job is announced.
 
 For a send's options, see `send_options.py`; for flows, `flow_sending.py`.
 """
@@ -46,7 +46,7 @@ PART_SIZE: Final = 200
 """An async batch is sent in parts of this size, so the server works on one while the next is packed."""
 
 _MAX_REPEATS: Final = 10
-"""Stops a send that itself makes something on the way close the connection."""
+"""The limit on resends, in case the send itself makes the server or a proxy close the connection."""
 _ADMITTED: Final = Admission.ADMITTED
 _SCHEDULED: Final = Admission.SCHEDULED
 
@@ -56,7 +56,7 @@ Answer: TypeAlias = Admission | Admitted | EchoMQError
 Chunk: TypeAlias = tuple[list[Send], list[bytes]]
 """The jobs of a batch, and their envelopes without expiry."""
 Sent: TypeAlias = tuple[list[Send], list[str], list[Answer]]
-"""The jobs of a finished batch, the id that each was last sent under, and how each send has ended."""
+"""The jobs of a finished batch, the id that each was last sent under, and the outcome of each send."""
 
 
 def send(mq: Connected, job: Send, payload: bytes, in_watch: bool = False) -> Admitted:
@@ -130,19 +130,19 @@ def may_have_run(answer: object) -> bool:
 
 
 class _Tries:
-    """Decides what follows when the server has not accepted a job.
+    """Decides what to do when the server has not accepted a job.
 
-    If the id is taken, the job gets another, unless the sender has chosen it. If the reply was lost, the send is
-    repeated under the same id, as long as the server would still know that id. It does while the job exists, and
-    afterwards while its result is kept (protocol §3). So a repeat that arrives within `result_ttl` of the first try
-    never makes a second job.
+    If the id is taken, the job gets a new id, unless the sender chose it. If the reply was lost, the job is resent
+    under the same id, provided that the server would still recognize that id. The server remembers an id while the job
+    exists, and afterwards while its result is kept (protocol §3). So a resend that arrives within `result_ttl` of the
+    first try never creates a second job.
     """
 
     def __init__(self, mq: Connected, job: Send, minted: str) -> None:
         self.id = job.options.id or minted
         """The id of the next try."""
         self._minted = minted
-        """An id from just before the first try under `id`, which tells its time."""
+        """An id minted just before the first try with `self.id`. Its timestamp gives the time of that try."""
         self._mq = mq
         self._job = job
         self._other_ids = fresh_ids(f"job {job.name!r}", mint)
@@ -151,13 +151,13 @@ class _Tries:
         self._repeats = 0
 
     def outcome(self, answer: Answer) -> Admitted | EchoMQError | None:
-        """Take an answer that is not `accepted`. Return how the send ends, or None if it is to be tried again."""
+        """Handle a reply that is not an acceptance. Return the send's outcome, or None if it should be tried again."""
         if not isinstance(answer, EchoMQError):
             return self._id_taken()
         error = ReplicationError(str(answer), self.id) if isinstance(answer, ReplicationError) else answer
         if self._lost is None:
             self._lost = answer
-        elif isinstance(answer, ReplicationError):  # the connector has been patient already
+        elif isinstance(answer, ReplicationError):  # the connector has already waited for its `patience`
             return error
         else:
             self._repeats += 1
@@ -166,7 +166,7 @@ class _Tries:
         return None if may_have_run(answer) and self._may_repeat() else error
 
     def outcome_or_raise(self, answer: Answer) -> Admitted | None:
-        """Like `outcome`, but raise an error. That of a connection gets a note of the id."""
+        """Like `outcome`, but raise an error instead of returning it. A `WireError` gets the job's id as a note."""
         outcome = self.outcome(answer)
         if isinstance(outcome, WireError):
             name_id(outcome, f"job {self._job.name!r}", self.id)
@@ -175,7 +175,7 @@ class _Tries:
         return outcome
 
     def _id_taken(self) -> Admitted | EchoMQError | None:
-        if self._lost is not None:  # a repeat has found its own first try
+        if self._lost is not None:  # the resend found the job that the first try added
             return Admitted(_SCHEDULED if self._job.options.when.is_given else _ADMITTED, self.id)
         if self._job.options.id:
             return Admitted(Admission.DUPLICATE, self.id)
@@ -186,7 +186,7 @@ class _Tries:
         return None
 
     def _may_repeat(self) -> bool:
-        """Return whether another try is both safe and within the app's patience."""
+        """Return whether another try is safe, and within the app's `patience` time limit."""
         dedup, limits = self._job.options.dedup, self._mq.backend.connections.options()
         if dedup is not None and dedup.replace:  # replacing a payload stores no new id
             return False
@@ -218,11 +218,14 @@ class _Batch:
         else:
             self._add_calls(range(len(sends)))
 
-    def _add_calls(self, wanted: Iterable[int]) -> None:
-        """A queue's jobs with options keep their order, since lanes take turns in the order of their first jobs."""
+    def _add_calls(self, job_indexes: Iterable[int]) -> None:
+        """Build the calls for the jobs at these indexes.
+
+        A queue's jobs with options keep their order, because lanes take turns in the order of their first jobs.
+        """
         plain: defaultdict[str, list[int]] = defaultdict(list)
         with_options: defaultdict[str, dict[int, bytes]] = defaultdict(dict)
-        for at in wanted:
+        for at in job_indexes:
             job = self._sends[at]
             if job.children:
                 self._flows.append(at)
@@ -251,7 +254,7 @@ class _Batch:
             self._calls.append((part, call))
 
     def _warn_and_decode(self, part: list[int], decode: Callable[[Reply], T], reply: Reply) -> T:
-        """Decode the reply of `admit_many`, and warn if the server has found another function under a job's key."""
+        """Decode the reply of `admit_many`, and warn if a job's key is held by a job of a different function."""
         answers = decode(reply)
         for at, item in zip(part, as_list(reply), strict=True):
             if other := sharer_in(item):
@@ -266,13 +269,19 @@ class _Batch:
 
     @property
     def may_overlap(self) -> bool:
-        """Whether to prepare the next batch meanwhile. Not if none is likely, or if its ids must follow a flow's."""
+        """Whether to prepare the next batch while this one is being sent.
+
+        False if a next batch is unlikely, or if its ids must come after those of a flow in this batch.
+        """
         if self._flows:
             return not any_ordered(self._sends[at] for at in self._flows)
         return len(self._sends) >= BATCH_SIZE or sum(map(len, self._payloads)) >= BATCH_BYTES
 
     def plan(self) -> Plan[Sent]:
-        """Send the jobs until each has its outcome, then announce them. It only yields lists, so it never raises."""
+        """Send the jobs until each has an outcome, then announce them.
+
+        The plan yields only lists of calls, whose errors come back as values, so it never raises.
+        """
         tries: dict[int, _Tries] = {}
         while self._calls:
             replies = yield [call for _, call in self._calls]
@@ -280,8 +289,8 @@ class _Batch:
             for at, answer in self._by_job(replies):
                 outcome: Answer | None = answer if answer is _SCHEDULED else accepted(answer, self._ids[at])
                 if outcome is None:
-                    each = tries[at] = tries.get(at) or _Tries(self._mq, self._sends[at], self._minted[at])
-                    outcome, self._ids[at] = each.outcome(answer), each.id
+                    job_tries = tries[at] = tries.get(at) or _Tries(self._mq, self._sends[at], self._minted[at])
+                    outcome, self._ids[at] = job_tries.outcome(answer), job_tries.id
                 if outcome is None:
                     again.append(at)
                 else:
@@ -320,14 +329,14 @@ class _Batch:
         return [
             call
             for job, job_id, answer in zip(self._sends, self._ids, self._answers, strict=True)
-            if not job.children  # a flow announces its own
+            if not job.children  # a flow announces its own jobs
             and (admitted := accepted(answer, job_id))
             and (call := announce_added(job.queue, admitted, events=events))
         ]
 
 
 def batch_size(mq: Connected) -> int:
-    """Return the most jobs in a chunk. Eager mode runs each call before the next is made."""
+    """Return the maximum number of jobs in a chunk. In eager mode it is 1, so each job runs before the next is sent."""
     return BATCH_SIZE if mq.backend.eager is None else 1
 
 
@@ -349,7 +358,7 @@ def _send_batches(mq: Connected, chunks: Iterable[Chunk], record: Callable[[Sent
             record(([job], [admitted.id], [admitted]))
         return
     batches = (
-        _Batch(mq, sends, _with_expiry(sends, payloads, mq.server_ms()) if _expire(sends) else payloads)
+        _Batch(mq, sends, _with_expiry(sends, payloads, mq.server_ms()) if _any_expires(sends) else payloads)
         for chunk in chunks
         for sends, payloads in _in_sections(*chunk)
     )
@@ -369,7 +378,7 @@ def _send_batches(mq: Connected, chunks: Iterable[Chunk], record: Callable[[Sent
 
 
 async def asend_batches(mq: Connected, chunks: Iterable[Chunk | None], record: Callable[[Sent], None]) -> None:
-    """Async version of `send_batches`, which sends a batch in parts. At each None it lets other tasks run."""
+    """Async version of `send_batches`. It sends each batch in parts, and lets other tasks run at each None chunk."""
     send_chunks = _asend_batches if mq.backend.eager is None else _asend_eagerly
     with WatchedSend(mq) as watch:
         await send_chunks(mq, map(watch.reads, chunks), partial(watch.records, record))
@@ -393,15 +402,15 @@ async def _asend_batches(mq: Connected, chunks: Iterable[Chunk | None], record: 
             while sending:
                 record(await sending.pop(0))
             sends, payloads = chunk
-            if _expire(sends):
+            if _any_expires(sends):
                 payloads = _with_expiry(sends, payloads, await mq.aserver_ms())
             is_ordered = any_ordered(set(sends))
             for part in _in_parts(sends, payloads):
-                if is_ordered and sending:  # side by side, it could overtake a flow or a repeated send
+                if is_ordered and sending:  # sent concurrently, this part could overtake a flow or a resend
                     record(await sending.pop())
                 plan = _Batch(mq, *part).plan()
                 sending.append(asyncio.ensure_future(run_plan(plan, mq.arun, partial(_arun_many, mq))))
-                await asyncio.sleep(0)  # let this part leave before the next is built
+                await asyncio.sleep(0)  # let this part be sent before the next is built
         while sending:
             record(await sending.pop(0))
     finally:
@@ -412,7 +421,7 @@ async def _asend_batches(mq: Connected, chunks: Iterable[Chunk | None], record: 
 def _in_sections(sends: list[Send], payloads: list[bytes]) -> list[Chunk]:
     if not any_ordered(set(sends)):
         return [(sends, payloads)]
-    return [(sends[each], payloads[each]) for each in sections(sends)]
+    return [(sends[section], payloads[section]) for section in sections(sends)]
 
 
 def _in_parts(sends: list[Send], payloads: list[bytes]) -> Iterator[Chunk]:
@@ -420,9 +429,9 @@ def _in_parts(sends: list[Send], payloads: list[bytes]) -> Iterator[Chunk]:
         yield from _in_sections(sends[start : start + PART_SIZE], payloads[start : start + PART_SIZE])
 
 
-def _expire(sends: Sequence[Send]) -> bool:
+def _any_expires(sends: Sequence[Send]) -> bool:
     """Return whether any of these jobs expires, so that the server's time is needed."""
-    return any(each.options.expires_ms is not None for each in set(sends))
+    return any(job.options.expires_ms is not None for job in set(sends))
 
 
 def _with_expiry(sends: list[Send], payloads: list[bytes], now_ms: int) -> list[bytes]:

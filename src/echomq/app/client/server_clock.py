@@ -1,4 +1,4 @@
-"""An estimate of the server's clock, so that `expires` holds on a host whose own clock is wrong."""
+"""An estimate of the server's clock, so that `expires` works on a host whose own clock is wrong."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from echomq.protocol import discovery
 from echomq.protocol.call import Plan
 from echomq.protocol.errors import ServerError, WireError
 
-_FRESH_MS: Final = 60_000
+_MAX_AGE_MS: Final = 60_000
 
 QueueClock: TypeAlias = Callable[[str], int]
-"""Returns the time, in Unix ms, on the server that has a queue. A worker knows it from its claims."""
+"""Returns the Unix time, in ms, on the server that holds a given queue. A worker learns that time from its claims."""
 
 
 def host_clock(_queue: str) -> int:
@@ -23,7 +23,7 @@ def host_clock(_queue: str) -> int:
 
 
 class ServerClock:
-    """This host's clock, corrected by the difference last measured."""
+    """This host's clock, corrected by its last measured offset from the server's clock."""
 
     def __init__(self) -> None:
         self._ahead_ms = 0
@@ -34,13 +34,13 @@ class ServerClock:
 
     @property
     def is_stale(self) -> bool:
-        """Whether `read` is due. A large step of the host's clock, either way, makes it due too."""
-        return self._read_ms is None or not 0 <= wall_clock_ms() - self._read_ms < _FRESH_MS
+        """Whether it is time to call `read` again. A large jump of the host's clock, either way, also counts."""
+        return self._read_ms is None or not 0 <= wall_clock_ms() - self._read_ms < _MAX_AGE_MS
 
     def read(self) -> Plan[None]:
-        """Measure the difference. It is zero unless the reply, however slow, proves the host's clock wrong."""
+        """Measure the offset from the server's clock. It is zero unless the round-trip time cannot explain it."""
         sent_ms = wall_clock_ms()
-        with suppress(ServerError, WireError):  # the call that follows reports it
+        with suppress(ServerError, WireError):  # the caller's next call reports the error
             server_ms: int = yield discovery.clock()
             self._ahead_ms = min(max(0, server_ms - wall_clock_ms()), server_ms - sent_ms)
         self._read_ms = wall_clock_ms()

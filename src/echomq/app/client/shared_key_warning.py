@@ -1,4 +1,4 @@
-"""Warns a sender that two functions use one key or own id, so that one takes the other's place."""
+"""Warns a sender when two job functions use the same key or own id, so that one job can displace the other."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _warned: Final = set[frozenset[str]]()
 
 
 def warning_of_sharer(call: Call[Admitted], payload: bytes, options: Options) -> Call[Admitted]:
-    """Return the call, made to warn if the server finds another function under its key or own id."""
+    """Wrap the call so that it warns if its key or own id is held by a job of a different function."""
 
     def decode(reply: Reply) -> Admitted:
         if other := sharer_in(reply):
@@ -30,18 +30,18 @@ def warning_of_sharer(call: Call[Admitted], payload: bytes, options: Options) ->
 
 
 def warn_of_sharer(name: str, other: str | None, options: Options) -> None:
-    """Log once for each pair of functions."""
+    """Log the warning about a shared key, once for each pair of functions."""
     if other is None or other == name or (pair := frozenset((name, other))) in _warned:
         return
     _warned.add(pair)
     own_id = options.get("own_id")
-    what = "own_id" if own_id else _KEYS.get(options["dedup_way"], "deduplication key")
+    key_kind = "own_id" if own_id else _KEYS.get(options["dedup_way"], "deduplication key")
     log.warning(
         "jobs %r and %r share the %s %r, so one of them may never run: %s belongs to the whole queue; "
         "if both should run, give each %s of its own",
         cut(other),
         cut(name),
-        what,
+        key_kind,
         cut(own_id or options["dedup"]),
         *(("an own_id", "one") if own_id else ("a key", "a key")),
     )

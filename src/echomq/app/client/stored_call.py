@@ -1,6 +1,7 @@
-"""A call or a flow as text, to be sent later by any process (protocol §14). Sending it again makes no second job.
+"""Serializes a call or a flow as text, which any process can send later (protocol §14).
 
-It keeps every option of `OPTIONS`, so a new option needs no change here.
+Sending the same text twice does not create a second job. Every option in `OPTIONS` is stored, so a new option needs no
+change here.
 """
 
 from __future__ import annotations
@@ -19,11 +20,14 @@ from echomq.identity.text import cut
 from echomq.protocol.verbs.flows import OnDeath
 
 REMEMBER_MS: Final = 3_600_000
-"""The least `result_ttl` of a job that is stored with its id: a repeat is known as one while the result is kept."""
+"""The minimum `result_ttl` of a job stored with its id. A repeated send is detected only while the result is kept."""
 
-# An own id is in both places, so that a version that would send the job without it leaves the row alone.
-_BESIDE: Final = [each.name for each in OPTIONS if each.place is not Place.ENVELOPE or each.name == "own_id"]
-_IN_ENVELOPE: Final = [each.name for each in OPTIONS if each.place is Place.ENVELOPE]
+# An own id is stored both outside and inside the envelope. A version of EchoMQ that doesn't support it then rejects the
+# row, instead of sending the job without it.
+_OUTSIDE_ENVELOPE: Final = [
+    option.name for option in OPTIONS if option.place is not Place.ENVELOPE or option.name == "own_id"
+]
+_IN_ENVELOPE: Final = [option.name for option in OPTIONS if option.place is Place.ENVELOPE]
 
 
 class _Job(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -40,7 +44,7 @@ class _Stored(_Job, frozen=True):
 
 
 def store_call(job: Send, payload: bytes) -> tuple[Send, str]:
-    """Return the job with its id and its raised `result_ttl`, and its text. `payload` has no expiry yet."""
+    """Return the job, with its id assigned and its `result_ttl` raised, and its text. `payload` has no expiry yet."""
     if job.options.dedup is not None and job.options.dedup.replace:
         raise InvalidInputError(
             f"job {job.name!r} would replace another's arguments, which the outbox does not take, because its rows "
@@ -48,29 +52,30 @@ def store_call(job: Send, payload: bytes) -> tuple[Send, str]:
         )
     if job.children and any_ordered([job]):
         job = with_ids(job)
-    options = replace(job.options, id=job.options.id or mint(), queue=job.queue, lane_by=None)  # `lane` has its value
+    # `lane` is already resolved.
+    options = replace(job.options, id=job.options.id or mint(), queue=job.queue, lane_by=None)
     top = _stored(Planned(replace(job, options=options), payload))
     stored = _Stored(1, wall_clock_ms(), options=top.options, envelope=top.envelope, children=top.children)
     job = replace(job, options=options, result_ttl_ms=max(job.result_ttl_ms, REMEMBER_MS))
     return job, msgspec.json.encode(stored).decode()
 
 
-def _stored(each: Planned) -> _Job:
-    options = replace(each.job.options, queue=each.job.queue, lane_by=None)
-    envelope = msgspec.json.decode(each.payload, type=dict[str, msgspec.Raw])
-    if options.id and each.job.result_ttl_ms < REMEMBER_MS:
+def _stored(planned: Planned) -> _Job:
+    options = replace(planned.job.options, queue=planned.job.queue, lane_by=None)
+    envelope = msgspec.json.decode(planned.payload, type=dict[str, msgspec.Raw])
+    if options.id and planned.job.result_ttl_ms < REMEMBER_MS:
         envelope["result_ttl_ms"] = msgspec.Raw(b"%d" % REMEMBER_MS)
     return _Job(
-        options={name: value for name in _BESIDE if (value := getattr(options, name)) is not None},
+        options={name: value for name in _OUTSIDE_ENVELOPE if (value := getattr(options, name)) is not None},
         envelope=envelope,
-        children=tuple(map(_stored, each.job.children)),
-        on_death=each.on_death,
-        shares=each.shares,
+        children=tuple(map(_stored, planned.job.children)),
+        on_death=planned.on_death,
+        shares=planned.shares,
     )
 
 
 def load_call(text: str) -> tuple[Send, bytes]:
-    """Return the job and its payload, for sending now. Raises `InvalidInputError` unless all of the text is known."""
+    """Return the job and its payload, ready to send. Raises `InvalidInputError` if any part of the text is unknown."""
     try:
         stored = msgspec.json.decode(text, type=_Stored)
         top = _loaded(stored, max(0, wall_clock_ms() - stored.added_ms), stored.options.get("id", ""))
@@ -80,21 +85,21 @@ def load_call(text: str) -> tuple[Send, bytes]:
 
 
 def _loaded(stored: _Job, waited_ms: int, job_id: str) -> Planned:
-    if unknown := stored.options.keys() - _BESIDE:
+    if unknown := stored.options.keys() - _OUTSIDE_ENVELOPE:
         raise InvalidInputError(f"it has the option {min(unknown)!r}")
     members = {name: msgspec.json.decode(stored.envelope[name]) for name in stored.envelope.keys() & _IN_ENVELOPE}
     options = stored_options(members | stored.options)
-    if not (stored.children or stored.shares):  # a parent's times count from the end of its children
-        options = _after(options, waited_ms)
+    if not (stored.children or stored.shares):  # a parent's delay and expiry count from when its children end
+        options = _subtract_wait(options, waited_ms)
     name = msgspec.json.decode(stored.envelope.get("job", b"null"), type=str)
     queue, payload = options.queue or "", msgspec.json.encode(stored.envelope)
-    options.admit(queue, job_id, payload)  # what it refuses would stop a whole batch
-    children = tuple(_loaded(each, waited_ms, job_id) for each in stored.children)
+    options.admit(queue, job_id, payload)  # validate now, because an error later would stop a whole batch
+    children = tuple(_loaded(child, waited_ms, job_id) for child in stored.children)
     return Planned(Send(name, queue, options, REMEMBER_MS, children), payload, stored.on_death, stored.shares)
 
 
-def _after(options: SendOptions, waited_ms: int) -> SendOptions:
-    """Take the time since the call was stored off its delay, and what is left over off its `expires`."""
+def _subtract_wait(options: SendOptions, waited_ms: int) -> SendOptions:
+    """Subtract the time since the call was stored from its delay, and any remainder from its `expires`."""
     if options.when.at_ms is not None:
         return options
     left_ms = (options.when.delay_ms or 0) - waited_ms

@@ -1,6 +1,6 @@
-"""Runs a `StreamReader`, blocking or async: it waits for pushes, and polls when they don't bring the next items.
+"""Runs a `StreamReader`, blocking or async. It waits for published items (pushes), and polls if any are missing.
 
-On a cluster it only polls, because every node would get every published item.
+On a cluster it only polls, because every node would receive every published item.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class StreamListener:
         self._receiver: PushReceiver | None = None
 
     def read(self) -> list[Item]:
-        """Return the next items, or none if there is no news after the reader's pause."""
+        """Return the next items, or an empty list if none has arrived by the end of the reader's pause."""
         items = self.reader.take(self._pause()) if self.reader.pause_s else None
         return self._job.mq.run(self.reader.poll()) if items is None else items
 
@@ -57,7 +57,7 @@ class StreamListener:
         return []
 
     async def _wait_for_pushes(self) -> list[Push | None]:
-        if self.reader.queue is None:  # an outage has interrupted the search for it
+        if self.reader.queue is None:  # an outage interrupted the search for the job's queue
             await asyncio.sleep(self.reader.pause_s)
             return []
         if self._receiver is None or not self._receiver.is_usable:

@@ -21,14 +21,14 @@ from echomq.wire.outage import is_outage
 _log: Final = logging.getLogger("echomq")
 
 _MAX_PUSHES: Final = 32
-"""A listener that is further behind loses the oldest pushes."""
+"""The size of the push buffer. A listener that falls further behind loses the oldest pushes."""
 _IDLE_S: Final = 5.0
 """A receiver closes after a period of this length in which its listener has not asked for pushes."""
 _RETRY_S: Final = 5.0
 
 
 class PushReceiver:
-    """Buffers a job's pushes on the running loop. None among them means that pushes may have been missed."""
+    """Buffers a job's pushes on the running loop. A None in the buffer means that pushes may have been missed."""
 
     def __init__(self, connections: Connections, queue: str, job_id: str) -> None:
         self._connections = connections
@@ -42,7 +42,10 @@ class PushReceiver:
 
     @property
     def is_usable(self) -> bool:
-        """Whether it is open and belongs to the running loop. A fork gives a blocking listener a new loop."""
+        """Whether the receiver is open and belongs to the running loop.
+
+        After a fork, a blocking listener has a new loop.
+        """
         return self._loop is asyncio.get_running_loop() and not (self._task.done() or self._task.cancelling())
 
     async def wait(self, timeout_s: float) -> list[output.Push | None]:

@@ -1,7 +1,7 @@
-"""One listener's way through a job's items: those that its runs have stored, and at last those of its result.
+"""Reads a job's items for one listener: first the items that its runs have stored, and finally those in its result.
 
-The stored list is the truth. Pushes are used only if they continue what has been read; in any other case the reader
-polls. `stream_listener.py` does the waiting and the I/O, blocking or async.
+The stored list is the source of truth. Pushes are used only if they directly follow the items already read; otherwise
+the reader polls. `stream_listener.py` does the waiting and the I/O, blocking or async.
 """
 
 from __future__ import annotations
@@ -30,11 +30,14 @@ _LONGEST_PAUSE_S: Final = 0.25
 _PAUSE_WITH_PUSHES_S: Final = 2.0
 """While pushes arrive, a poll is needed only if one is lost or the worker dies."""
 _PAUSE_AFTER_RUN_S: Final = 0.002
-"""The result follows a run's last push closely."""
+"""The pause after a run's last push. It is short because the result is stored soon afterwards."""
 
 
 class Position(NamedTuple):
-    """A number of items and their checksum. It means the same in any run, in the result and in another process."""
+    """A position in a stream: a number of items, and their checksum.
+
+    It means the same in every run, in the result, and in another process.
+    """
 
     items: int = 0
     checksum: int = 0
@@ -44,7 +47,7 @@ class Position(NamedTuple):
 
 
 class Item(NamedTuple):
-    """An item as its annotated type and as JSON, and the position of a listener that has it."""
+    """An item, as its annotated type and as JSON, and the stream position just after it."""
 
     value: object
     json: bytes
@@ -53,20 +56,23 @@ class Item(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """What a reader needs of a job's handle."""
+    """The parts of a job's handle that a `StreamReader` needs."""
 
     mq: Client
     id: str
     name: str
     queue: str | None
-    """None if it has to be searched for."""
+    """None if the job's queue is not known yet and must be searched for."""
     timeout_s: float | None
     result_of: Callable[[str, JobStatus], Plan[object]]
-    """Given the job's queue and status, it returns or raises what `Job.get` would."""
+    """Given the job's queue and status, returns the result or raises, as `Job.get` would."""
 
 
 class StreamReader:
-    """Reads the items after the position `seen`. Until `is_done`, wait `pause_s` for pushes to `take`, or `poll`."""
+    """Reads the items after the position `seen`.
+
+    Until `is_done`, the caller waits up to `pause_s` for pushes and passes them to `take`, or else calls `poll`.
+    """
 
     def __init__(self, job: Source, seen: Position) -> None:
         self.is_done = False
@@ -76,21 +82,21 @@ class StreamReader:
         self._seen = seen
         self._token = b""
         self._at = Position()
-        """How far it has read the run with that token. After a retry, this has to catch up with `_seen`."""
+        """The read position in the run identified by `_token`. After a retry, it has to catch up with `_seen`."""
         self._checksums = array("I")
-        """The checksum after each item that it has read, to find the first item of a retry that differs."""
+        """The checksum after each item read so far, used to detect the first item that differs in a retry."""
         self._last_push: output.Push | None = None
         self._is_last_poll = job.mq.backend.eager is not None
-        """In eager mode, and after the timeout, only the result is left to look at."""
+        """True in eager mode and after the timeout, when only the job's result remains to be read."""
         self._is_watched = blocking_wait.is_watched(job.mq, job.timeout_s)
         self._no_worker: NoWorkerWarning | None = None
         self._caller = wait_in_job.caller_to_warn(job.timeout_s)
-        self._began = self._last_news = time.monotonic()
+        self._started_at = self._last_item_at = time.monotonic()
 
     @property
     def pause_s(self) -> float:
         """How long to wait before the next poll. It never goes beyond the timeout."""
-        left_s = self._left_s()
+        left_s = self._remaining_s()
         return self._pause_s if left_s is None else min(self._pause_s, left_s)
 
     def take(self, pushes: list[output.Push | None]) -> list[Item] | None:
@@ -99,7 +105,7 @@ class StreamReader:
             return None
         self._last_push = pushes[-1]
         if self._last_push is not None:
-            self._last_news = time.monotonic()
+            self._last_item_at = time.monotonic()
         unread: list[bytes] = []
         for push in pushes:
             if push is None or push.token != self._token:
@@ -114,7 +120,7 @@ class StreamReader:
         return items
 
     def poll(self) -> Plan[list[Item]]:
-        """Return the next items, if there are any yet. An outage is no error, as for any wait for a result."""
+        """Return the next items, if there are any yet. As in a wait for a result, an outage is not an error."""
         try:
             if self.queue is None:
                 self.queue = (yield from self._job.mq.queue_of(self._job.id)) or self._job.mq.default_queue
@@ -123,21 +129,21 @@ class StreamReader:
         except EchoMQError as error:
             if not is_outage(error):
                 raise
-        if self._left_s() == 0:
+        if self._remaining_s() == 0:
             yield from self._job.result_of(self.queue or self._job.mq.default_queue, JobStatus(State.UNKNOWN))
         self._set_pause()
         return []
 
     def _read_page(self, queue: str) -> Plan[list[Item]]:
-        yield from self._look_for_a_worker(queue)
+        yield from self._check_for_worker(queue)
         page: output.Page = yield output.read(queue, self._job.id, self._token, self._at.items)
         if page.token != self._token:
             self._token, self._at = page.token, Position()
         if page.items:
-            self._last_news = time.monotonic()
+            self._last_item_at = time.monotonic()
         elif page.job_has_ended:
             return (yield from self._read_result(queue))
-        self._is_last_poll = not page.is_full and self._left_s() == 0
+        self._is_last_poll = not page.is_full and self._remaining_s() == 0
         items = [item for stored in page.items for item in self._unseen_in(stored)]
         if page.is_full or page.job_has_ended:
             self._pause_s = 0.0
@@ -155,23 +161,23 @@ class StreamReader:
         self._at, self.is_done = Position(), True
         items = self._unseen_in(status.result or b"")
         if self._at != self._seen:
-            raise self._restarted()
+            raise self._restarted_error()
         return items
 
-    def _look_for_a_worker(self, queue: str) -> Plan[None]:
-        """Tell a listener that waits in vain, as a wait for the result does."""
+    def _check_for_worker(self, queue: str) -> Plan[None]:
+        """Warn or raise if the listener may be waiting in vain, with the same checks as a wait for a result."""
         job = self._job
-        if self._is_watched and time.monotonic() - self._began > blocking_wait.PATIENCE_S:
-            self._is_watched = False  # one look is enough
+        if self._is_watched and time.monotonic() - self._started_at > blocking_wait.PATIENCE_S:
+            self._is_watched = False  # check only once
             yield from blocking_wait.check_served(queue, job.id, job.timeout_s)
-        if self._caller and time.monotonic() - self._last_news > wait_in_job.AFTER_S:
+        if self._caller and time.monotonic() - self._last_item_at > wait_in_job.AFTER_S:
             wait_in_job.warn(self._caller, job.id)
         if job.timeout_s is None:
             self._no_worker = self._no_worker or NoWorkerWarning(queue)
             yield from self._no_worker.check()
 
     def _unseen_in(self, stored: bytes) -> list[Item]:
-        """Go through a stored list of items, and return those that the listener lacks."""
+        """Decode a stored list of items, and return those that the listener has not seen yet."""
         returns, unseen = self._job.mq.return_value_of(self._job.name), list[Item]()
         for value, plain in zip(cast("list[object]", returns.value(stored)), returns.plain(stored), strict=True):
             json = encode_value(plain)
@@ -179,25 +185,25 @@ class StreamReader:
             if self._at.items > len(self._checksums):
                 self._checksums.append(self._at.checksum)
             elif self._at.checksum != self._checksums[self._at.items - 1]:
-                raise self._restarted()
+                raise self._restarted_error()
             if self._at.items > self._seen.items:
                 self._seen = self._at
                 unseen.append(Item(value, json, self._at))
             elif self._at.items == self._seen.items and self._at != self._seen:
-                raise self._restarted()
+                raise self._restarted_error()
         return unseen
 
-    def _restarted(self) -> StreamRestartedError:
+    def _restarted_error(self) -> StreamRestartedError:
         return StreamRestartedError(f"job {self._job.id} has run again and yielded other items: read it from the start")
 
     def _set_pause(self) -> None:
         """Set the time until the next poll. Without pushes, it is a tenth of the time since the job's last item."""
-        quiet_s = time.monotonic() - self._last_news
+        quiet_s = time.monotonic() - self._last_item_at
         self._pause_s = min(max(quiet_s / 10, _SHORTEST_PAUSE_S), _LONGEST_PAUSE_S)
         push = self._last_push
         if push is not None and push.token == self._token and push.total == self._at.items:  # no push is overdue
             after_run_s = min(max(quiet_s, _PAUSE_AFTER_RUN_S), self._pause_s)
             self._pause_s = after_run_s if push.run_has_ended else _PAUSE_WITH_PUSHES_S
 
-    def _left_s(self) -> float | None:
-        return blocking_wait.time_left(self._job.timeout_s, self._began)
+    def _remaining_s(self) -> float | None:
+        return blocking_wait.time_left(self._job.timeout_s, self._started_at)

@@ -19,10 +19,14 @@ _warned: Final[set[str]] = set()
 
 
 def caller_to_warn(timeout_s: float | None) -> str | None:
-    """Describe the running job, if there is one, its wait can outlast `AFTER_S`, and it has not had a warning."""
+    """Return the name of the running job, or None if it needs no warning.
+
+    It needs none if the timeout is at most `AFTER_S`, or if it has already been warned about. Outside a job, return
+    None.
+    """
     if "echomq.runtime.active_jobs" not in sys.modules or (timeout_s is not None and timeout_s <= AFTER_S):
         return None
-    from echomq.runtime.active_jobs import ActiveJob  # here: a program that only sends needs no runtime
+    from echomq.runtime.active_jobs import ActiveJob  # imported lazily: a program that only sends needs no runtime
     from echomq.runtime.cancellation import current
 
     if (token := current.get(None)) is None:
@@ -37,7 +41,7 @@ def warning_if_long(wait: Coroutine[Any, Any, T], awaited_id: str, timeout_s: fl
     """Add the warning to a wait. Call this in the job's context; the result may run on another thread's loop."""
     if (caller := caller_to_warn(timeout_s)) is None:
         return wait
-    import asyncio  # here: a blocking sender starts faster without it
+    import asyncio  # imported lazily: a blocking sender starts faster without it
 
     async def timed() -> T:
         timer = asyncio.get_running_loop().call_later(AFTER_S, warn, caller, awaited_id)

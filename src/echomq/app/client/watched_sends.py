@@ -1,4 +1,4 @@
-"""Tells the tracing middleware how each call that sends jobs to the server has ended. It is no hook for users."""
+"""Reports the outcome of each call that sends jobs to the tracing middleware. This is not a public hook."""
 
 from __future__ import annotations
 
@@ -30,17 +30,17 @@ class Watcher:
 
 
 def is_watched(mq: Connected) -> bool:
-    """Return whether an app's sends go to a server, and a middleware wants to hear of them."""
+    """Return whether the app sends to a real server, and has a middleware that watches its sends."""
     return Watcher in map(type, mq.send_hooks) and mq.backend.eager is None
 
 
 class WatchedSend:
-    """A block that sends jobs. The watchers are told when it ends; without any, it keeps nothing."""
+    """A context manager around a send, which notifies the watchers on exit. Without watchers, it keeps no jobs."""
 
     def __init__(self, mq: Connected, jobs: Iterable[Send] = ()) -> None:
         self.mq, self.began_ns = mq, time.time_ns()
         self.id: str | None = None
-        """The id of a job that was sent by itself."""
+        """The job's id, if a single job was sent."""
         self._is_watched = is_watched(mq)
         self._jobs = list(jobs) if self._is_watched else []
         self._answers: list[object] = []
@@ -55,24 +55,24 @@ class WatchedSend:
                 hook.after(self)
 
     def admitted(self, answer: Admitted) -> Admitted:
-        """Note the answer to a single job, and pass it on."""
+        """Record the id in the reply to a single send, and return the reply."""
         self.id = answer.id
         return answer
 
     def reads(self, chunk: _Chunk) -> _Chunk:
-        """Note the jobs of a batch, and pass it on."""
+        """Record the jobs of a chunk, and return the chunk."""
         if self._is_watched and chunk is not None:
             self._jobs += chunk[0]
         return chunk
 
     def records(self, record: Callable[[_Sent], None], batch: _Sent) -> None:
-        """Note the answers to a batch, and pass it on."""
+        """Record the replies to a batch, and pass the batch to `record`."""
         if self._is_watched:
             self._answers += batch[2]
         record(batch)
 
     def outcomes(self) -> Iterator[tuple[Send, BaseException | None]]:
-        """Yield each job, also those inside flows, with the error of its send."""
+        """Yield each job, including those inside flows, with the error of its send or None."""
         for top, answer in zip(self._jobs, self._answers, strict=True):
             flow = [top]
             for job in flow:
