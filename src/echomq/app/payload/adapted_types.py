@@ -1,6 +1,7 @@
-"""Adapt annotations that msgspec cannot read as they are, and find those that nothing can carry.
+"""Adapt annotations that msgspec cannot handle directly, and detect those that cannot be serialized at all.
 
-msgspec takes an enum only if its values are all text or all whole numbers. Any other travels by its members' names.
+msgspec supports an enum only if its values are all strings or all integers. Any other enum is serialized by its
+members' names.
 
 For values of types that msgspec does not know, see `extra_types.py`.
 """
@@ -20,22 +21,22 @@ from echomq.app.payload.extra_types import is_pydantic_type, reader
 from echomq.app.payload.json_values import StandIn, dec_hook, is_model
 from echomq.app.payload.value_errors import NotJsonError
 
-_OTHER_ARRAY: Final = type("an array of anything but real numbers", (), {})
-"""Like any class that cannot be made from JSON, it is refused under its name."""
+_UNSUPPORTED_ARRAY: Final = type("an array of anything but real numbers", (), {})
+"""A stand-in for unsupported arrays. Like any undecodable class, it is rejected, with its name in the error."""
 
 
 class Adapted:
-    """An annotation with stand-ins for such enums, for the classes that hold them, and for pydantic's own types."""
+    """An annotation with stand-ins for unsupported enums, the classes that contain them, and pydantic's own types."""
 
     def __init__(self, annotation: Any) -> None:
         self._stand_ins: dict[object, StandIn] = {}
         self._fields: dict[object, dict[str, Any]] = {}
         self.enums = set[object]()
-        """The enums that travel by name."""
+        """The enums that are serialized by member name."""
         self.annotation = self._adapt(annotation)
 
     def with_names(self, value: Any) -> Any:
-        """Return `value` ready for encoding: with the names of the members of `enums` in their place."""
+        """Return `value` ready for encoding, with each member of `enums` replaced by its name."""
         if not self.enums:
             return value
         kind = type(cast("object", value))
@@ -49,7 +50,7 @@ class Adapted:
 
     def _adapt(self, annotation: Any) -> Any:
         if names_array(annotation):
-            return _OTHER_ARRAY if names_other_than_numbers(annotation) else annotation
+            return _UNSUPPORTED_ARRAY if names_other_than_numbers(annotation) else annotation
         origin: Any = get_origin(annotation)
         if origin is not None:
             parts = get_args(annotation)
@@ -60,17 +61,20 @@ class Adapted:
             generic: Any = Union if origin is UnionType else origin
             return generic[adapted]
         if not isinstance(annotation, type):
-            meant = getattr(annotation, "__value__", None) or getattr(annotation, "__supertype__", None)
-            return self._adapt(meant) if meant and _holds_odd_enum(meant) else annotation  # an alias or a NewType
+            # The annotation may be an alias or a NewType.
+            target = getattr(annotation, "__value__", None) or getattr(annotation, "__supertype__", None)
+            return self._adapt(target) if target and _has_unsupported_enum(target) else annotation
         return self._stand_ins.get(annotation) or self._adapt_class(annotation)
 
     def _adapt_class(self, kind: type[object]) -> type:
-        odd = _holds_odd_enum(kind)
-        if not odd and (is_model(kind) or not kind.__module__.startswith("pydantic") or not is_pydantic_type(kind)):
+        has_unsupported_enum = _has_unsupported_enum(kind)
+        if not has_unsupported_enum and (
+            is_model(kind) or not kind.__module__.startswith("pydantic") or not is_pydantic_type(kind)
+        ):
             return kind
         stand_in = self._stand_ins[kind] = _stand_in_for(kind)
-        if not odd:
-            stand_in.read = partial(dec_hook, kind)  # an `EmailStr`, say, is a plain str
+        if not has_unsupported_enum:
+            stand_in.read = partial(dec_hook, kind)  # for example, an `EmailStr` value is a plain str
         elif issubclass(kind, Enum):
             self.enums.add(kind)
             stand_in.read = partial(_member, kind)
@@ -96,7 +100,7 @@ def _stand_in_for(kind: type[object]) -> StandIn:
     return StandIn(kind.__name__, (), {"__module__": kind.__module__})
 
 
-def _holds_odd_enum(annotation: Any) -> bool:
+def _has_unsupported_enum(annotation: Any) -> bool:
     try:
         msgspec.json.Decoder(annotation)
     except TypeError as error:
@@ -117,7 +121,7 @@ def _record(kind: Any, fields: dict[str, Any], value: object) -> object:
 
 
 def uncarried_class(annotation: Any) -> str | None:
-    """Name a class that values of this annotation must hold and that cannot be made from JSON, if there is one."""
+    """Return the name of a class that this annotation requires but that cannot be decoded from JSON, if any."""
     for kind in _custom_classes(msgspec.inspect.type_info(annotation), set(), optional=False):
         if not isinstance(kind, type) or not (
             kind is object or isinstance(kind, StandIn) or is_model(kind) or reader(kind) or names_array(kind)
@@ -133,7 +137,7 @@ def may_hold_models(annotation: Any) -> bool:
 
 
 def _custom_classes(info: Any, seen: set[int], *, optional: bool) -> Iterator[Any]:
-    """Yield the classes that msgspec leaves to us. With `optional`, also those in unions and fields with defaults."""
+    """Yield the classes that msgspec needs a hook for. With `optional`, include unions and fields with defaults."""
     if id(info) in seen:
         return
     seen.add(id(info))
@@ -143,6 +147,6 @@ def _custom_classes(info: Any, seen: set[int], *, optional: bool) -> Iterator[An
     parts = [getattr(info, name) for name in ("type", "item_type", "key_type", "value_type") if hasattr(info, name)]
     parts += getattr(info, "item_types", ())
     parts += getattr(info, "types", ()) if optional else ()
-    parts += [each.type for each in getattr(info, "fields", ()) if optional or each.required]
+    parts += [field.type for field in getattr(info, "fields", ()) if optional or field.required]
     for part in parts:
         yield from _custom_classes(part, seen, optional=optional)

@@ -1,4 +1,4 @@
-"""Resolves one annotation of a function, whatever the others name, and finds the type of a list's items."""
+"""Resolves one annotation of a function without evaluating the others, and finds the type of a list's items."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from echomq.app.payload.arrays import names_array
 
 
 def annotation_of(function: Callable[..., object], name: str, *, default: object) -> Any:
-    """Return the type of a parameter or of "return", or `default` if it has none. Raises what evaluating it raises."""
+    """Return the type of a parameter or of "return", or `default` if it has none. Evaluation errors propagate."""
     inner = inspect.unwrap(function)
     if sys.version_info >= (3, 14):
         from annotationlib import Format, get_annotations
 
-        # Reading `__annotations__` would evaluate them all, also names that only a type checker imports.
+        # Reading `__annotations__` would evaluate every annotation, including names imported only for type checkers.
         raw = dict(get_annotations(inner, format=Format.FORWARDREF))
     else:
         raw = dict(getattr(inner, "__annotations__", {}))
@@ -29,8 +29,8 @@ def annotation_of(function: Callable[..., object], name: str, *, default: object
 
 
 def item_type(annotation: Any) -> Any:
-    """Return `T` for `list[T]` or a wider type such as `Sequence[T]`, and None for a type that no list has."""
-    annotation = getattr(annotation, "__value__", annotation)  # of `type Rows = list[Row]`
+    """Return `T` for `list[T]` or a wider type such as `Sequence[T]`, or None if a list is not of that type."""
+    annotation = getattr(annotation, "__value__", annotation)  # unwrap an alias like `type Rows = list[Row]`
     if get_origin(annotation) is Annotated:
         return item_type(get_args(annotation)[0])
     if (get_origin(annotation) or annotation) in (list, Sequence, Collection, Iterable, Any, object):

@@ -1,4 +1,4 @@
-"""Numpy's arrays of numbers, which are stored as lists. Nothing here imports numpy: an app that uses it has done so."""
+"""Numeric numpy arrays, which are stored as lists. This never imports numpy: an app that uses it already has."""
 
 from __future__ import annotations
 
@@ -8,11 +8,14 @@ from typing import Annotated, Any, Final, cast, get_args, get_origin
 from echomq.app.payload.value_errors import NotJsonError
 
 _NUMBERS: Final = "biuf"
-"""The kinds of dtype that JSON has: booleans, signed and unsigned integers, and floats."""
+"""The dtype kinds that JSON can represent: booleans, signed and unsigned integers, and floats."""
 
 
 def is_numeric_array(value: Any) -> bool:
-    """Whether a list can stand for this value. Other subclasses of `ndarray` would lose their mask or unit."""
+    """Whether `value` is an array that can be stored as a list.
+
+    Subclasses of `ndarray` other than `memmap` are not, because they would lose their mask or unit.
+    """
     return _is_numpy_class(type(cast("object", value)), "ndarray", "memmap") and _is_numeric(value.dtype)
 
 
@@ -22,7 +25,7 @@ def names_array(annotation: Any) -> bool:
 
 
 def names_other_than_numbers(annotation: Any) -> bool:
-    """Whether an array's annotation has a dtype that is not stored, such as text or complex numbers."""
+    """Whether an array's annotation has a dtype that cannot be stored, such as text or complex numbers."""
     return (dtype := _dtype_of(annotation)) is not None and not _is_numeric(dtype)
 
 
@@ -43,7 +46,7 @@ def read_array(annotation: Any, value: object) -> object:
 
 
 def read_row(annotation: Any, value: object) -> object:
-    """Read one item of the array that a batch function returned. A score or a label stays plain JSON."""
+    """Decode one row of the array that a batch function returned. A scalar, such as a score, stays plain JSON."""
     if not issubclass(type(value), list):
         return value
     try:
@@ -61,7 +64,10 @@ def rounded_like(array: Any, value: object) -> Any:
 
 
 def _is_numpy_class(kind: object, *names: str) -> bool:
-    """Compare by name, since another thread may be halfway through importing numpy."""
+    """Whether `kind` is one of these numpy classes.
+
+    Classes are compared by name, because another thread may still be importing numpy.
+    """
     return isinstance(kind, type) and kind.__name__ in names and kind.__module__ == "numpy"
 
 
@@ -70,7 +76,7 @@ def _is_numeric(dtype: Any) -> bool:
 
 
 def _dtype_of(annotation: Any) -> Any:
-    """Return the dtype in `ndarray[shape, dtype[scalar]]`, or None if it is left open, as by `numpy.floating`."""
+    """Return the dtype in `ndarray[shape, dtype[scalar]]`, or None if absent or abstract (`numpy.floating`)."""
     numpy = sys.modules["numpy"]
     scalars = [scalar for dtype in get_args(_unaliased(annotation))[1:] for scalar in get_args(dtype)]
     return numpy.dtype(scalars[0]) if scalars and scalars[0] in numpy.sctypeDict.values() else None
@@ -82,7 +88,7 @@ def _unaliased(annotation: Any) -> Any:
     if get_origin(annotation) is Annotated:
         return _unaliased(parts[0])
     try:
-        meant = annotation.__value__
-    except (AttributeError, NameError):  # it is no alias, or names what only a type checker imports
+        target = annotation.__value__
+    except (AttributeError, NameError):  # not an alias, or it uses a name imported only for type checkers
         return annotation
-    return _unaliased(meant[parts] if parts and len(parts) == len(getattr(meant, "__parameters__", ())) else meant)
+    return _unaliased(target[parts] if parts and len(parts) == len(getattr(target, "__parameters__", ())) else target)

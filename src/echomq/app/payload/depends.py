@@ -81,11 +81,11 @@ class Dependency:
 
     @cached_property
     def needs(self) -> dict[str, Dependency]:
-        """The factory's own dependencies. Raises `JobDefinitionError` if they are not enough to call it."""
+        """The factory's own dependencies. Raises `JobDefinitionError` if the factory has other required arguments."""
         needs = injected(f"dependency {self.name}", self.factory)
         for parameter in _parameters(self.factory):
-            many = parameter.kind in (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
-            if parameter.default is _EMPTY and not many:
+            is_variadic = parameter.kind in (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
+            if parameter.default is _EMPTY and not is_variadic:
                 raise JobDefinitionError(
                     f"dependency {self.name} needs an argument {parameter.name!r}: give it a default, "
                     f"which may be a Depends(...) of its own{annotated_advice(self.factory)}"
@@ -100,9 +100,9 @@ class Dependency:
 
     def check(self, above: tuple[Dependency, ...] = ()) -> None:
         """Raise `JobDefinitionError` if this dependency can never be resolved."""
-        if any(each.factory is self.factory for each in above):
-            circle = " -> ".join(each.name for each in (*above, self))
-            raise JobDefinitionError(f"dependencies go round in a circle: {circle}")
+        if any(ancestor.factory is self.factory for ancestor in above):
+            cycle = " -> ".join(dependency.name for dependency in (*above, self))
+            raise JobDefinitionError(f"dependencies go round in a circle: {cycle}")
         for need in self.needs.values():
             need.check((*above, self))
 
@@ -141,7 +141,10 @@ def Depends(factory: Callable[..., Any], *, scope: Scope = "job") -> Any:  # noq
 
 
 def injected(what: str, function: Callable[..., object]) -> dict[str, Dependency]:
-    """Return a function's injected arguments by name. Raises `JobDefinitionError` unless they work as keywords."""
+    """Return a function's injected arguments by name.
+
+    Raises `JobDefinitionError` unless they can be passed by keyword.
+    """
     found: dict[str, Dependency] = {}
     for parameter in _parameters(function):
         if isinstance(parameter.default, Dependency):
@@ -159,7 +162,7 @@ def injected(what: str, function: Callable[..., object]) -> dict[str, Dependency
 
 
 def annotated_advice(function: Callable[..., object]) -> str:
-    """Return an addition to an error message if a parameter has FastAPI's spelling, `Annotated[T, Depends(...)]`."""
+    """Return a hint for an error message if a parameter uses FastAPI's style, `Annotated[T, Depends(...)]`."""
     annotated: Any = getattr(function, "__init__", None) if isinstance(function, type) else function
     for parameter in _parameters(function):
         with suppress(Exception):  # evaluating an annotation may raise anything
@@ -181,5 +184,5 @@ def signature_of(function: Callable[..., object], *, follow_wrapped: bool = True
 def _parameters(function: Callable[..., object]) -> list[inspect.Parameter]:
     try:
         return list(signature_of(function).parameters.values())
-    except (TypeError, ValueError):  # a class in C, say
+    except (TypeError, ValueError):  # for example, a class written in C
         return []

@@ -40,19 +40,19 @@ class Envelope(msgspec.Struct, frozen=True):
     result_ttl_ms: Annotated[int, msgspec.Meta(ge=0, le=MAX_MS)] | None = None
     slot_ms: int | None = None
     since_ms: int | None = None
-    """The slot before `slot_ms`."""
+    """The schedule's scheduled time before `slot_ms`."""
     codec: str | None = None
     body: str | None = None
     """`args` and `kwargs` as encoded by the codec, in base64."""
     meta: dict[str, Any] | None = None
     own_id: str | None = None
     during: str | None = None
-    """The hours of this one send, as `scheduling/hours_text.py` writes them."""
+    """The `during` hours given for this send, in the format of `scheduling/hours_text.py`."""
     lane_ordered: bool | None = None
     on_success: str | None = None
     on_failure: str | None = None
     send_on_dead: str | None = None
-    """These three are the callbacks of this one send."""
+    """This and the two fields above name the callbacks given for this send."""
     on_dead: Any = None
     at_ms: Any = None
     """False means that the envelope does not know the job's due time."""
@@ -62,7 +62,7 @@ class Envelope(msgspec.Struct, frozen=True):
     callbacks: Any = None
     """The options of this send's callbacks, by keyword."""
     forward: Any = None
-    """The options of a callback that is on its way to another queue."""
+    """The options of a callback that is being forwarded to another queue."""
     unset: Unset | None = None
     """The fields of pydantic models that the sender did not set."""
 
@@ -186,14 +186,14 @@ _decode_name: Final = msgspec.json.Decoder(_Named).decode
 _decode_text: Final = msgspec.json.Decoder(str).decode
 
 # The start of an envelope as this client writes it, to find the name in a truncated payload.
-_BEGINNING: Final = re.compile(rb'\s*\{\s*"v"\s*:\s*\d+\s*,\s*"job"\s*:\s*("(?:[^"\\]|\\.)*")')
+_ENVELOPE_START: Final = re.compile(rb'\s*\{\s*"v"\s*:\s*\d+\s*,\s*"job"\s*:\s*("(?:[^"\\]|\\.)*")')
 
 
 def first_due_ms(job_id: str, sent: Envelope) -> int | None:
-    """Return when a job was first due: at its slot, its `at`, or when its id was minted plus its delay.
+    """Return when a job was first due: its scheduled time, its `at`, or its id's mint time plus its delay.
 
-    It is unknown if the payload may have replaced that of a job due at another time. A backfilled job has both a slot
-    and a delay, and the delay counts.
+    Return None if the payload may have replaced that of a job due at another time. A backfilled job has both a
+    scheduled time and a delay, and the delay takes precedence.
     """
     if sent.at_ms is False:
         return None
@@ -210,7 +210,7 @@ def name_in(payload: bytes, size: int) -> str | None:
     try:
         if len(payload) >= size:
             return _decode_name(payload).job
-        beginning = _BEGINNING.match(payload)
+        beginning = _ENVELOPE_START.match(payload)
         return _decode_text(beginning[1]) if beginning else None
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return None

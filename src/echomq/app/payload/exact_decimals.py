@@ -1,4 +1,4 @@
-"""Keeps the digits of decimals in JSON that a person wrote, where they are numbers. A sender writes them as text."""
+"""Preserves the digits of decimals in hand-written JSON, where they are numbers. EchoMQ sends them as strings."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from echomq.app.payload.unset_fields import parts_of, without_root
 
 
 def with_all_digits(parameter: Parameter, text: str, value: object) -> object:
-    """Read the JSON of `value` again, so that its decimals do not pass through a float."""
+    """Parse `text`, the JSON of `value`, again so that its decimals do not lose digits by passing through a float."""
     if not parameter.may_hold_models():
         return value if parameter.parse is None else parameter.parse(text.encode())
     # Pydantic keeps a decimal's digits only if they come as a string.
@@ -25,6 +25,6 @@ def _decimals_as_text(value: object, plain: Any, digits: Any) -> object:
     if isinstance(value := without_root(value), Decimal):
         return digits
     for key, part in parts_of(value):
-        with suppress(LookupError, TypeError):  # a default, or a validator has changed the shape
+        with suppress(LookupError, TypeError):  # the part is a default value, or a validator changed the shape
             plain[key] = _decimals_as_text(part, plain[key], digits[key])
     return plain

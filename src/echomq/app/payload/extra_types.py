@@ -1,4 +1,4 @@
-"""Values that msgspec does not know: subclasses of plain types, lazy text, paths, addresses and pydantic's types.
+"""Values that msgspec cannot encode: subclasses of plain types, lazy text, paths, IP addresses and pydantic's types.
 
 For annotations that have to be rewritten, see `adapted_types.py`.
 """
@@ -19,7 +19,7 @@ import msgspec
 from echomq.app.payload.arrays import is_numeric_array
 from echomq.app.payload.value_errors import NotJsonError
 
-# The methods of the base classes: a subclass may print itself differently.
+# Use the base classes' methods, because a subclass may format itself differently.
 _WRITERS: Final[dict[type, Callable[[Any], object]]] = {
     PurePath: str,
     str: str.__str__,
@@ -41,15 +41,15 @@ _ADVICE: Final = {
     ("torch", "Tensor"): "its .tolist()",
 }
 _LAZY: Final = frozenset({"Promise", "LazyString", "LazyProxy"})
-"""The lazy translations of Django, Flask-Babel and Babel."""
+"""The class names of lazy translations in Django, Flask-Babel and Babel."""
 _INSTANTS: Final = (date, time)
 _PLAIN: Final[tuple[type, ...]] = (str, bytes, int, float, Decimal)
 
 
 def written(value: object) -> object:
-    """Return `value` as something that msgspec can write. Raises `NotJsonError` if there is no such thing."""
+    """Convert `value` to something that msgspec can encode. Raises `NotJsonError` if that is impossible."""
     kind: type[object] = type(value)
-    if kind.__name__ == "NaTType":  # it passes for a datetime of the year 1
+    if kind.__name__ == "NaTType":  # it would otherwise be treated as a datetime in the year 1
         raise NotJsonError("pandas.NaT is a missing time, which is not JSON; use None")
     for base, write in _WRITERS.items():
         if isinstance(value, base):
@@ -68,7 +68,7 @@ def written(value: object) -> object:
 
 
 def is_lazy_text(value: object) -> bool:
-    """Whether it is a lazy translation, which stands for its text in the language that is active now."""
+    """Whether `value` is a lazy translation, which evaluates to its text in the currently active language."""
     return any(base.__name__ in _LAZY for base in type(value).__mro__) and bool(value == str(value))
 
 
@@ -88,12 +88,15 @@ def reader(kind: Any) -> Callable[[Any], object] | None:
         return lambda value: make(_text(make, value))
     if issubclass(kind, _INSTANTS):
         return lambda value: make.fromisoformat(_text(make, value))
-    base = next((each for each in _PLAIN if issubclass(kind, each)), None)
+    base = next((plain_type for plain_type in _PLAIN if issubclass(kind, plain_type)), None)
     return None if base is None else lambda value: make(msgspec.convert(value, base))
 
 
 def is_pydantic_type(kind: object) -> bool:
-    """Whether pydantic can write and read this class, as with `HttpUrl`. It writes a secret as stars."""
+    """Whether pydantic can serialize and parse this class, as it can `HttpUrl`.
+
+    Secret types are excluded, because pydantic serializes them as asterisks.
+    """
     return hasattr(kind, "__get_pydantic_core_schema__") and not hasattr(kind, "get_secret_value")
 
 

@@ -1,4 +1,4 @@
-"""Encode values as JSON, and detect those that would silently change on the way."""
+"""Encode values as JSON, and detect those that a round trip through JSON would silently change."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _FIELDS: Final = ("__dataclass_fields__", "__attrs_attrs__")
 
 def leaves_type_open(annotation: object) -> bool:
     """Whether an annotation leaves all or part of a value untyped: `Any`, `dict`, `list[Any]` and so on."""
-    if annotation is Any or annotation is object or any(annotation is each for each in _CONTAINERS):
+    if annotation is Any or annotation is object or any(annotation is container for container in _CONTAINERS):
         return True
     origin = get_origin(annotation)
     if origin is Annotated:
@@ -100,7 +100,7 @@ def _why_not_plain(value: object, style: ErrorStyle, path: str) -> str | None:
 
 
 def has_nan(value: object) -> bool:
-    """Whether a NaN or an infinity hides in `value`: msgspec writes both as null."""
+    """Whether `value` contains a NaN or an infinity. msgspec would write both as null."""
     if isinstance(value, float):
         return not isfinite(value)
     if isinstance(value, dict):
@@ -144,7 +144,7 @@ EMPTY: Final = object()
 
 
 class StandIn(type):
-    """A class that takes the place of another in an annotation, so that msgspec leaves its values to `read`."""
+    """A class that replaces another in an annotation, so that msgspec passes its values to `read` for decoding."""
 
     read: Callable[[Any], object]
 
@@ -196,7 +196,7 @@ def is_model(kind: type[object]) -> bool:
 
 
 encode_value: Final = msgspec.json.Encoder(enc_hook=enc_hook).encode
-"""Any value as JSON."""
+"""Encodes any supported value as JSON."""
 
 
 def with_article(kind: type) -> str:
@@ -257,10 +257,10 @@ def _mapping_difference(
 ) -> str | None:
     if len(value) != len(arrived):
         return with_path(path, f"of {len(value)} keys {len(arrived)} arrive")
-    for (key, item), (other, there) in zip(value.items(), arrived.items(), strict=True):
-        if _difference(key, other, style, ""):
-            return with_path(path, f"the key {style.value(key)} arrives as {style.value(other)}")
-        if why := _difference(item, there, style, f"{path}[{style.value(key)}]"):
+    for (key, item), (arrived_key, arrived_item) in zip(value.items(), arrived.items(), strict=True):
+        if _difference(key, arrived_key, style, ""):
+            return with_path(path, f"the key {style.value(key)} arrives as {style.value(arrived_key)}")
+        if why := _difference(item, arrived_item, style, f"{path}[{style.value(key)}]"):
             return why
     return None
 
@@ -270,8 +270,8 @@ def _set_difference(
 ) -> str | None:
     if len(value) != len(arrived):
         return with_path(path, f"of {len(value)} members {len(arrived)} arrive")
-    forms = {encode_value(each): each for each in arrived}
-    return _first_difference(style, ((path, each, forms.get(encode_value(each))) for each in value))
+    forms = {encode_value(member): member for member in arrived}
+    return _first_difference(style, ((path, member, forms.get(encode_value(member))) for member in value))
 
 
 def _first_difference(style: ErrorStyle, pairs: Iterator[tuple[str, object, object]]) -> str | None:
@@ -320,5 +320,5 @@ def field_names(value: object) -> list[str] | None:
         if hasattr(kind, mark):
             return list(getattr(kind, mark))
     if hasattr(kind, "__attrs_attrs__"):
-        return [each.name for each in kind.__attrs_attrs__]
+        return [attribute.name for attribute in kind.__attrs_attrs__]
     return list(kind._fields) if isinstance(value, tuple) and hasattr(kind, "_fields") else None

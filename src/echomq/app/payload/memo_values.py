@@ -1,4 +1,4 @@
-"""`Signal`, and how the values of steps, cursors and signals are stored: like results, but never dropped."""
+"""`Signal`, and the encoding of step, cursor and signal values. Unlike with results, a failure to store one raises."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from echomq.protocol.validation import new_name
 T = TypeVar("T")
 
 _defined: Final[WeakValueDictionary[int, Signal[Any]]] = WeakValueDictionary()
-"""The signals of this process, by `id`, because equal ones may not live equally long."""
+"""This process's signals, weakly held. Keyed by `id()`, because equal signals may have different lifetimes."""
 
 
 @dataclass(frozen=True)
@@ -38,14 +38,14 @@ class Signal(Generic[T]):
 
 
 def defined_signal(name: str) -> Signal[Any] | None:
-    """Return the signal of a name that this process holds, unless there are several with different types."""
-    signals = (each() for each in _defined.valuerefs())  # a copy, since other threads may define more
-    found = [each for each in signals if each is not None and each.name == name]
-    return found[0] if found and all(each == found[0] for each in found) else None
+    """Return the signal with this name in this process. Return None if there is none, or if several differ in type."""
+    signals = (ref() for ref in _defined.valuerefs())  # a copy, since other threads may define more
+    found = [signal for signal in signals if signal is not None and signal.name == name]
+    return found[0] if found and all(signal == found[0] for signal in found) else None
 
 
 def words(entry: str) -> str:
-    """Name an entry for people: `step 'bill'`."""
+    """Format a memo entry's key for a message, as in `step 'bill'`."""
     kind, _, name = entry.partition(":")
     return f"{kind} {name!r}"
 
@@ -58,7 +58,7 @@ def checked_signal(given: Signal[T]) -> Signal[T]:
 
 
 class MemoValue(ReturnValue):
-    """Encodes and decodes the value of one entry, which errors call `what`."""
+    """Encodes and decodes the value of one memo entry. `what` names the entry in error messages."""
 
     def __init__(self, what: str, annotation: Any, codecs: Codecs, max_bytes: int) -> None:
         super().__init__(what, None, codecs, max_bytes)
@@ -68,7 +68,7 @@ class MemoValue(ReturnValue):
         self._names_enums = bool(self._parameter.adapted.enums)
 
     def stored(self, value: object) -> tuple[bytes, Any]:
-        """Encode a value, and return it also as it will come back. Raises `SerializationError`."""
+        """Return a value's encoded bytes, and the value that they decode to. Raises `SerializationError`."""
         data = self.encoded(value)
         if data.startswith(NOT_KEPT):
             raise SerializationError(f"{self._subject} cannot be kept, {data[1:].decode()}")

@@ -53,7 +53,7 @@ _RESULTS: Final = ResultPlaceholder(TakesFrom.ALL)
 
 
 def previous() -> Any:
-    """In `.s(...)`, stand for the result of the previous job in a chain, or the only child: `parse.s(previous())`.
+    """A placeholder in `.s(...)` for the result of a chain's previous job, or the only child: `parse.s(previous())`.
 
     The result is converted to the parameter's annotated type. It is None if a `may_fail` child died. Type checkers see
     `Any`, because the other job is not known here.
@@ -62,7 +62,7 @@ def previous() -> Any:
 
 
 def results() -> Any:
-    """In `.s(...)`, stand for the list of all children's results, in their order: `total.s(results())`.
+    """A placeholder in `.s(...)` for the list of all children's results, in their order: `total.s(results())`.
 
     The list has None for each `may_fail` child that died.
     """
@@ -98,7 +98,7 @@ class Child:
     result: Any
     """Its result as plain JSON. For a typed value, pass a placeholder to an annotated parameter."""
     error: str | None = None
-    """Why it died; None when it did not."""
+    """Why the child died, or None if it completed."""
 
 
 Results: TypeAlias = dict[str, bytes]
@@ -108,7 +108,7 @@ def read_child_results(queue: str, job_id: str) -> Plan[tuple[Results, Results]]
     """Read the results of a job's children, and the errors of those that were allowed to fail."""
     done = yield from flows.record_in_steps(queue, job_id, "processed")
     ignored = yield from flows.record_in_steps(queue, job_id, "unsuccessful")
-    if not done:  # another run of this job may have completed it long ago
+    if not done:  # another run may have completed this job so long ago that the children's results expired
         done = yield from flows.record_in_steps(queue, job_id, "expired")
     return done, ignored
 
@@ -116,12 +116,12 @@ def read_child_results(queue: str, job_id: str) -> Plan[tuple[Results, Results]]
 def read_children(queue: str, job: Claimed, codecs: Codecs) -> Plan[tuple[Child, ...]]:
     """Return a job's children in id order, which is the order given. Raises `ResultError` for an unreadable result.
 
-    Those that an earlier run has gathered are left out.
+    Children that an earlier run has gathered are left out.
     """
     done, ignored = yield from read_child_results(queue, job.id)
     children = done.keys() | ignored.keys()
     if children and job.attempts > 1:
-        from echomq.protocol.verbs.memo import gathered_ids  # here: a program that only sends needs no such scripts
+        from echomq.protocol.verbs.memo import gathered_ids  # lazy: a program that only sends doesn't need it
 
         children -= yield from gathered_ids(queue, job.id)
     returns = ReturnValue("child", None, codecs, 0)
@@ -163,7 +163,7 @@ def with_blanks(envelope: Envelope) -> tuple[list[Any], dict[str, Any]]:
 
 
 def placeholders_of(envelope: Envelope) -> tuple[tuple[int | str, str], ...]:
-    """Return each placeholder's position or name, with its text as the user wrote it. Malformed ones are none."""
+    """Return each placeholder's position or name, with its text as the user wrote it. Empty if `takes` is malformed."""
     try:
         return tuple((place, _NAMES[takes]) for place, takes in _parse_takes(envelope.takes)) if envelope.takes else ()
     except EnvelopeError:

@@ -1,6 +1,7 @@
 """Which return types can be stored, and why the others cannot.
 
-Unlike a parameter's annotation, a return type never gets a job rejected: its callers may not need the result.
+Unlike a parameter's annotation, a return type never causes a job to be rejected, because callers may not need the
+result.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _cached_parameter: Final = lru_cache(maxsize=1_024)(Parameter)
 
 @dataclass(frozen=True, slots=True)
 class Unresolved:
-    """Stands for a return annotation whose evaluation has raised."""
+    """Represents a return annotation that raised an error when it was evaluated."""
 
     error: str
 
@@ -64,14 +65,14 @@ def members_of(annotation: Any) -> list[Any]:
     if origin in (Union, UnionType):
         return [member for part in get_args(annotation) if part is not NoneType for member in members_of(part)]
     try:
-        meant = getattr(annotation, "__value__", None) if origin is None else None
-    except NameError:  # a `type` statement may name what only a type checker imports
-        meant = None
-    return [annotation] if meant is None else members_of(meant)
+        target = getattr(annotation, "__value__", None) if origin is None else None
+    except NameError:  # a `type` statement may use a name imported only for type checkers
+        target = None
+    return [annotation] if target is None else members_of(target)
 
 
 def _may_be_plain(annotation: Any, depth: int = 0) -> bool:
-    """Whether a value of this type can be plain JSON, which needs no converter. In doubt, it can."""
+    """Whether a value of this type can be plain JSON, which needs no converter. If unsure, return True."""
     for member in members_of(annotation):
         kind = get_origin(member) or member
         if not isinstance(kind, type) or kind is Any or depth > 10 or names_array(member):

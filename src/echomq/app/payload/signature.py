@@ -38,18 +38,18 @@ _POSITIONAL: Final = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSIT
 _EXACT: Final = (str, int, bool)
 """A value of exactly one of these types needs no conversion if it is annotated as such."""
 
-_SHAPES: Final = 16
-"""For how many shapes of a call (the number of positions, and the keywords) a job remembers how they bind."""
+_MAX_CACHED_SHAPES: Final = 16
+"""How many call shapes (the number of positional arguments, plus the keywords) each job caches the binding for."""
 
 _decode: Final = msgspec.json.Decoder().decode
 
 
 _Step: TypeAlias = tuple[int, str, Any, Callable[[object], object] | None]
-"""An argument's place among those received, its name in errors, and its parameter's `exact` and `convert`."""
+"""An argument's index among those received, its name in errors, and its parameter's `exact` and `convert`."""
 
 
 class MismatchError(EnvelopeError):
-    """The arguments do not fit this worker's function. They may fit that of a worker with other code."""
+    """The arguments do not fit this worker's function. They may fit on a worker with another version of the code."""
 
 
 class UnresolvedError(JobDefinitionError):
@@ -66,7 +66,7 @@ class Parameter:
         self.loose = annotation is _EMPTY or leaves_type_open(annotation)
         self.convert: Callable[[object], object] | None = None
         self.parse: Callable[[bytes], object] | None = None
-        """Like `convert`, straight from JSON."""
+        """Like `convert`, but takes JSON bytes."""
         self.adapted = Adapted(annotation)
         annotation = self.adapted.annotation
         if annotation is not _EMPTY and annotation is not Any and annotation is not object:
@@ -75,7 +75,7 @@ class Parameter:
             self.convert = _converter(annotation)
 
     def may_hold_models(self) -> bool:
-        """Whether its values can have pydantic models in them."""
+        """Whether the parameter's values can contain pydantic models."""
         if self.convert is None or self.exact or "pydantic" not in sys.modules:
             return False
         return may_hold_models(self.adapted.annotation)
@@ -95,7 +95,7 @@ def _converter(annotation: Any) -> Callable[[object], object]:
         try:
             return msgspec.convert((value,), box, dec_hook=dec_hook, str_keys=True).value
         except msgspec.ValidationError:
-            pass  # the error's path begins with the box
+            pass  # convert again without the box, so that the error's path doesn't include it
         return msgspec.convert(value, annotation, dec_hook=dec_hook, str_keys=True)
 
     return convert
@@ -104,8 +104,8 @@ def _converter(annotation: Any) -> Callable[[object], object]:
 class Arguments:
     """Validates and converts one job's arguments.
 
-    An annotation that cannot be resolved counts as none. With `strict` it raises `UnresolvedError`. With `of_item`,
-    the function's first parameter is a list, and a call has one item of it.
+    An annotation that cannot be resolved is ignored or, with `strict`, raises `UnresolvedError`. With `of_item`, the
+    function's first parameter is a list, and each call passes one item of that list.
     """
 
     def __init__(
@@ -134,21 +134,25 @@ class Arguments:
             if parameter.kind in _VARIADIC:
                 self._variadic[name] = parameter.kind is inspect.Parameter.VAR_KEYWORD
         self.count = len(self._parameters)
-        """How many parameters senders fill."""
-        self.names_enums = any(each.adapted.enums for each in self._parameters.values())
+        """The number of parameters that senders pass, which excludes the injected ones."""
+        self.names_enums = any(converter.adapted.enums for converter in self._parameters.values())
         """Whether a call must go through `with_names` before it is encoded."""
-        self.has_models = any(each.may_hold_models() for each in self._parameters.values())
-        """Whether a call can have pydantic models, whose unset fields are sent beside it."""
-        self._plan = lru_cache(_SHAPES)(self._plan_call)
+        self.has_models = any(converter.may_hold_models() for converter in self._parameters.values())
+        """Whether a call can contain pydantic models, whose unset fields must then be listed in the envelope."""
+        self._plan = lru_cache(_MAX_CACHED_SHAPES)(self._plan_call)
         parameters = self._signature.parameters.values()
-        self._positional = [(each.name, self._parameters[each.name]) for each in parameters if each.kind in _POSITIONAL]
-        self._required = sum(each.default is _EMPTY for each in parameters if each.kind in _POSITIONAL)
-        if any(each.kind is inspect.Parameter.KEYWORD_ONLY and each.default is _EMPTY for each in parameters):
+        self._positional = [
+            (declared.name, self._parameters[declared.name]) for declared in parameters if declared.kind in _POSITIONAL
+        ]
+        self._required = sum(declared.default is _EMPTY for declared in parameters if declared.kind in _POSITIONAL)
+        if any(
+            declared.kind is inspect.Parameter.KEYWORD_ONLY and declared.default is _EMPTY for declared in parameters
+        ):
             self._required = sys.maxsize
         self.exact: tuple[object, ...] | None = None
         """The positional argument types, if none of them needs converting."""
-        if self._required <= len(self._positional) and all(each.exact for _, each in self._positional):
-            self.exact = tuple(each.exact for _, each in self._positional)
+        if self._required <= len(self._positional) and all(converter.exact for _, converter in self._positional):
+            self.exact = tuple(converter.exact for _, converter in self._positional)
 
     def encode_arguments(self, args: tuple[object, ...], kwargs: dict[str, object]) -> None:
         """Validate a call before it is sent. Raises `TypeError` or `SerializationError`."""
@@ -159,16 +163,16 @@ class Arguments:
                 if parameter.exact is not type(value):
                     self._check(name, parameter, value)
             return
-        for name, parameter, value in self._each(args, kwargs):
+        for name, parameter, value in self._iter_arguments(args, kwargs):
             if parameter.exact is not type(value):
                 self._check(name, parameter, value)
 
     def with_names(
         self, args: tuple[object, ...], kwargs: dict[str, object]
     ) -> tuple[tuple[object, ...], dict[str, object]]:
-        """Return a call with names in the place of the enum members that travel by name."""
-        for each in self._parameters.values():
-            args, kwargs = tuple(each.adapted.with_names(args)), each.adapted.with_names(kwargs)
+        """Return the arguments with enum members replaced by their names, for enums that are serialized by name."""
+        for parameter in self._parameters.values():
+            args, kwargs = tuple(parameter.adapted.with_names(args)), parameter.adapted.with_names(kwargs)
         return args, kwargs
 
     def decode_arguments(
@@ -188,13 +192,13 @@ class Arguments:
                     f"argument {cut(label)!r} does not fit its annotation: {reason_without_value(error)}"
                 ) from None
         if unset and self.has_models:
-            restore_unset(zip(_sent_by(steps, len(args), kwargs), values, strict=True), unset)
+            restore_unset(zip(_sent_positions(steps, len(args), kwargs), values, strict=True), unset)
         if not keywords:
             return tuple(values), {}
         return tuple(values[: -len(keywords)]), dict(zip(keywords, values[-len(keywords) :], strict=True))
 
     def _plan_call(self, count: int, *keywords: str) -> tuple[list[_Step], tuple[str, ...]]:
-        """Return a step for each argument as the function gets it, and the keywords of the last ones."""
+        """Return a conversion step for each argument, in call order, and the trailing arguments' keywords."""
         bound = self.bind_received([*range(count)], {name: count + place for place, name in enumerate(keywords)})
         steps: list[_Step] = []
         for name, given in bound.arguments.items():
@@ -239,8 +243,8 @@ class Arguments:
     def usage(self) -> str:
         """The parameters' names, for an error message: `to, *files, subject=`."""
         return ", ".join(
-            str(inspect.Parameter(name, each.kind)) + "=" * (each.kind is each.KEYWORD_ONLY)
-            for name, each in self._signature.parameters.items()
+            str(inspect.Parameter(name, parameter.kind)) + "=" * (parameter.kind is parameter.KEYWORD_ONLY)
+            for name, parameter in self._signature.parameters.items()
         )
 
     def name_of(self, place: int | str) -> str:
@@ -255,15 +259,15 @@ class Arguments:
         self, args: tuple[object, ...], kwargs: dict[str, object], error: Exception
     ) -> SerializationError:
         """Return an error that names the argument that could not be encoded."""
-        for name, _, value in self._each(args, kwargs):
+        for name, _, value in self._iter_arguments(args, kwargs):
             try:
                 encode_value(value)
-            except Exception as own:  # noqa: BLE001  (a value's own hooks may raise anything)
-                return self._unserialisable(name, full_reason(own))
+            except Exception as value_error:  # noqa: BLE001  (a value's own hooks may raise anything)
+                return self._unserialisable(name, full_reason(value_error))
         return SerializationError(f"the arguments of job {self.job!r} cannot be serialised: {full_reason(error)}")
 
     def _is_positional(self, args: Sized, kwargs: dict[str, object]) -> bool:
-        """Whether the arguments need no binding, which costs more than all the rest."""
+        """Whether the call is purely positional and can skip binding, the costliest part of validation."""
         return not kwargs and self._required <= len(args) <= len(self._positional)
 
     def _bind(self, args: Iterable[object], kwargs: dict[str, object]) -> inspect.BoundArguments:
@@ -276,7 +280,9 @@ class Arguments:
         except TypeError as error:
             raise TypeError(f"{self.job}(): {error}{annotated_advice(self._function)}") from None
 
-    def _each(self, args: tuple[object, ...], kwargs: dict[str, object]) -> Iterator[tuple[str, Parameter, object]]:
+    def _iter_arguments(
+        self, args: tuple[object, ...], kwargs: dict[str, object]
+    ) -> Iterator[tuple[str, Parameter, object]]:
         """Yield each argument's display name, parameter and value."""
         for name, value in self._bind(args, kwargs).arguments.items():
             parameter = self._parameters[name]
@@ -317,7 +323,7 @@ class Arguments:
         return SerializationError(f"argument {name!r} of job {self.job!r} cannot be serialised: {why}")
 
 
-def _sent_by(steps: list[_Step], count: int, keywords: Iterable[str]) -> list[int | str]:
+def _sent_positions(steps: list[_Step], count: int, keywords: Iterable[str]) -> list[int | str]:
     """Return the position or keyword by which each step's argument was sent."""
     places: list[int | str] = [*range(count), *keywords]
     return [places[place] for place, *_ in steps]
@@ -332,18 +338,18 @@ def _redact_keywords(text: str, kwargs: Iterable[str]) -> str:
 
 
 def _without(signature: inspect.Signature, names: Container[str]) -> inspect.Signature:
-    kept = [each for each in signature.parameters.values() if each.name not in names]
+    kept = [parameter for parameter in signature.parameters.values() if parameter.name not in names]
     return signature.replace(parameters=kept)
 
 
 def _items_parameter(job: str, signature: inspect.Signature) -> str:
     first = next(iter(signature.parameters.values()), None)
     if first is None or first.kind not in _POSITIONAL or first.default is not _EMPTY:
-        raise _takes_no_list(job)
+        raise _no_list_error(job)
     return first.name
 
 
-def _takes_no_list(job: str) -> JobDefinitionError:
+def _no_list_error(job: str) -> JobDefinitionError:
     return JobDefinitionError(
         f"job {job!r} is a batch function, so its first parameter must be a list without a default, as in "
         "rows: list[Row]"
@@ -358,7 +364,7 @@ def _parameter(job: str, function: Callable[..., object], declared: inspect.Para
     except Exception as error:
         raise _unresolved(job, error) from error
     if of_item and hint is not _EMPTY and (hint := item_type(hint)) is None:
-        raise _takes_no_list(job)
+        raise _no_list_error(job)
     try:
         found = Parameter(hint)
     except TypeError as error:

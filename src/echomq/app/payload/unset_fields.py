@@ -1,4 +1,4 @@
-"""Carries `model_fields_set` of the pydantic models among a job's arguments (`unset` in protocol §13).
+"""Preserves `model_fields_set` of the pydantic models among a job's arguments (`unset` in protocol §13).
 
 A model's JSON has all of its fields, so that defaults such as a new UUID arrive too. Validating it marks every field as
 set. So the envelope lists the fields that the sender did not set, and the worker unmarks them.
@@ -33,7 +33,7 @@ def find_unset(args: Iterable[object], kwargs: Mapping[str, object]) -> Unset:
 
 
 def restore_unset(arguments: Iterable[tuple[int | str, object]], unset: Unset) -> None:
-    """Mark the fields as unset in decoded arguments, each given with the position or keyword that it was sent by."""
+    """Mark fields as unset in decoded arguments, given as (position or keyword when sent, value) pairs."""
     by_path = dict(unset)
     for path, model in _models(arguments, ()):
         if keys := by_path.get(path):
@@ -41,7 +41,7 @@ def restore_unset(arguments: Iterable[tuple[int | str, object]], unset: Unset) -
 
 
 def parts_of(value: Any) -> Iterable[tuple[int | str, Any]]:
-    """Return what a container or record holds, each part with its index or key in JSON. A root model has `root`."""
+    """Return the items of a container or record, each with its JSON index or key. A root model's only key is `root`."""
     kind: Any = type(value)  # pyright: ignore[reportUnknownVariableType]
     if is_model(kind):
         fields: dict[str, object] = getattr(value, "__dict__", {})  # a deprecated field's attribute would warn
@@ -52,7 +52,7 @@ def parts_of(value: Any) -> Iterable[tuple[int | str, Any]]:
     if issubclass(kind, Mapping):
         return [(str(key.value if isinstance(key, Enum) else key), item) for key, item in value.items()]
     if issubclass(kind, Set):
-        return enumerate(sorted(value, key=_sort_key))  # its own order differs from process to process
+        return enumerate(sorted(value, key=_sort_key))  # a set's order differs between processes
     names = field_names(value) or []
     keys = getattr(kind, "__struct_encode_fields__", names)
     return [(key, getattr(value, name, None)) for name, key in zip(names, keys, strict=True)]
@@ -73,7 +73,7 @@ def _models(parts: Iterable[tuple[int | str, object]], above: Path) -> Iterator[
 
 
 def _keys(model: Any) -> dict[str, str]:
-    """Return the key in JSON of each field that is sent, by its name."""
+    """Map the name of each field that is sent to its key in JSON."""
     fields: dict[str, Any] = getattr(model.__class__, "model_fields", {})  # `is_model` also accepts look-alikes
     return {name: field.serialization_alias or name for name, field in fields.items() if not field.exclude}
 

@@ -40,8 +40,8 @@ class Codecs:
 
     def __init__(self, given: Codec | Iterable[Codec] | None) -> None:
         self._codecs: dict[str, Codec] = {}
-        for each in _several(given):
-            codec = _checked(each)
+        for candidate in _as_iterable(given):
+            codec = _checked(candidate)
             name = name_of("the name of a codec", codec.name)
             if name in self._codecs:
                 raise InvalidInputError(f"two codecs are named {name!r}: a payload says by the name which one it needs")
@@ -87,7 +87,7 @@ def missing(name: str, codecs: Codecs) -> str:
     return f"payload is encoded by the codec {cut(name)!r}, which this worker does not have; it has {codecs.known()}"
 
 
-def _several(given: object) -> Iterable[object]:
+def _as_iterable(given: object) -> Iterable[object]:
     if given is None:
         return ()
     if isinstance(given, Iterable) and not isinstance(given, (Codec, str, bytes)):

@@ -24,7 +24,7 @@ _VALUELESS: Final = re.compile(
 )
 """Messages of msgspec that mention only types, bounds and field names, never the value."""
 _ENCODING: Final = frozenset({"Only dicts with str-like or number-like keys are supported"})
-_DEEP: Final = "it is nested too deeply, or holds itself"
+_TOO_DEEP: Final = "it is nested too deeply, or holds itself"
 _MAX_LISTED: Final = 3
 """How many of a model's errors are listed."""
 
@@ -32,7 +32,7 @@ _UNION: Final = re.compile(r"type `(?P<union>.+)` is not supported$")
 _ALIKE: Final = re.compile(r"more than one (str|int|array|dict)-like")
 _KINDS: Final = {"str": "text", "int": "numbers", "array": "lists", "dict": "objects"}
 _OBJECTS: Final = ("multiple Struct types", "more than one dataclass or attrs type")
-_ONE: Final = "write one of them, or give each an argument of its own"
+_UNION_ADVICE: Final = "write one of them, or give each an argument of its own"
 
 
 class NotJsonError(TypeError):
@@ -57,37 +57,37 @@ class ErrorStyle:
 
 
 def full_reason(error: Exception) -> str:
-    """Why a value could not be encoded or decoded, in a few words, which may quote it."""
+    """Briefly explain why a value could not be encoded or decoded. The text may quote the value."""
     if isinstance(error, RecursionError):
-        return _DEEP
+        return _TOO_DEEP
     return cut(str(error)) or type(error).__name__
 
 
 def reason_without_value(error: Exception) -> str:
     """Like `full_reason`, but never quote the value. For an error from user code, give only its type."""
     if isinstance(error, RecursionError):
-        return _DEEP
+        return _TOO_DEEP
     if isinstance(error, msgspec.DecodeError):
-        return cut(_of_msgspec(error))
+        return cut(_msgspec_reason(error))
     if isinstance(error, UnicodeError) and isinstance(why := getattr(error, "reason", None), str):
         return cut(f"its text is no Unicode: {why}")
     if isinstance(error, NotJsonError) or str(error) in _ENCODING:
         return cut(str(error))
     if isinstance(error, ModelError):
-        return cut(_of_model(error.error, error.kind))
+        return cut(_model_reason(error.error, error.kind))
     if _is_pydantic(error):
-        return cut(_of_model(error, None))
+        return cut(_model_reason(error, None))
     return cut(type(error).__name__)
 
 
 WITH_VALUES: Final = ErrorStyle(lambda value: f"{value!r:.100}", full_reason)
-"""For the sender, who already has the value."""
+"""The error style for the sender, who already has the value."""
 
 WITHOUT_VALUES: Final = ErrorStyle(lambda value: f"<{cut(type(value).__name__)}>", reason_without_value)
-"""For everybody else."""
+"""The error style for logs and stored errors, which must not reveal the value."""
 
 
-def _of_msgspec(error: msgspec.DecodeError) -> str:
+def _msgspec_reason(error: msgspec.DecodeError) -> str:
     text, cause = str(error), error.__cause__
     if isinstance(cause, Exception):
         # A hook called by msgspec raised: the text is that error's message, then the path.
@@ -107,17 +107,17 @@ def _is_pydantic(error: Exception) -> bool:
     return core is not None and isinstance(error, core.ValidationError)
 
 
-def _of_model(error: Exception, kind: type[object] | None) -> str:
+def _model_reason(error: Exception, kind: type[object] | None) -> str:
     """List a model's errors by field path and pydantic error type."""
     if not _is_pydantic(error):
         return type(error).__name__
-    about = cast("Any", error)
-    found: list[dict[str, Any]] = about.errors(include_input=False, include_context=False, include_url=False)
+    invalid = cast("Any", error)
+    found: list[dict[str, Any]] = invalid.errors(include_input=False, include_context=False, include_url=False)
     names = set(_names(getattr(kind, "__pydantic_core_schema__", None)))
-    listed = ", ".join(f"{_error_path(each['loc'], names)} ({each['type']})" for each in found[:_MAX_LISTED])
+    listed = ", ".join(f"{_error_path(detail['loc'], names)} ({detail['type']})" for detail in found[:_MAX_LISTED])
     more = f" and {len(found) - _MAX_LISTED} more" if len(found) > _MAX_LISTED else ""
-    of = "error" if len(found) == 1 else "errors"
-    return f"{len(found)} validation {of} for {about.title if kind is None else kind.__name__}: {listed}{more}"
+    noun = "error" if len(found) == 1 else "errors"
+    return f"{len(found)} validation {noun} for {invalid.title if kind is None else kind.__name__}: {listed}{more}"
 
 
 def _error_path(loc: tuple[int | str, ...], names: set[str]) -> str:
@@ -138,7 +138,7 @@ def _names(schema: object) -> Iterator[str]:
             yield from _names(part)
 
 
-def annotation_error(error: Exception, advice: str = _ONE) -> str:
+def annotation_error(error: Exception, advice: str = _UNION_ADVICE) -> str:
     """Explain why msgspec rejects an annotation, and what to write instead."""
     text = str(error)
     found = _UNION.search(text)
@@ -147,7 +147,7 @@ def annotation_error(error: Exception, advice: str = _ONE) -> str:
     union = cut(found["union"], 200)
     if alike := _ALIKE.search(text):
         return f"the members of {union} are all {_KINDS[alike[1]]} there, and nothing tells which was sent: {advice}"
-    if any(each in text for each in _OBJECTS):
+    if any(phrase in text for phrase in _OBJECTS):
         return (
             f"the members of {union} are all objects there, and nothing tells which was sent: {advice}, or make them "
             "classes that say so, as in class Page(msgspec.Struct, tag=True)"
