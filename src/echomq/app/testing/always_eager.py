@@ -25,7 +25,10 @@ _is_starting: Final = ContextVar("echomq is starting", default=False)
 
 
 class AlwaysEager(Eager):
-    """Unlike `mq.eager()`, it runs the startup hooks before its first job, logs deaths, and forgets old jobs."""
+    """Eager mode for use outside tests.
+
+    Unlike `mq.eager()`, it runs the startup hooks before its first job, logs dead jobs, and forgets old jobs.
+    """
 
     def __init__(self, mq: App) -> None:
         super().__init__(mq)
@@ -62,10 +65,10 @@ class AlwaysEager(Eager):
         return again, callbacks
 
     def _forget_old_jobs(self) -> None:
-        """Once the oldest job is two hours old, drop those of over an hour."""
+        """Once the oldest job is two hours old, drop all jobs that are over an hour old."""
         since_ms = wall_clock_ms() - _KEEP_MS
         if self._sent and unix_ms(self._sent[0].id) < since_ms - _KEEP_MS:
-            self._sent = [each for each in self._sent if unix_ms(each.id) >= since_ms]
-            jobs = self._jobs = {each.id: self._jobs[each.id] for each in self._sent}
+            self._sent = [job for job in self._sent if unix_ms(job.id) >= since_ms]
+            jobs = self._jobs = {job.id: self._jobs[job.id] for job in self._sent}
             self._own_ids = {key: holder for key, holder in self._own_ids.items() if holder in jobs}
             self._throttles = {key: held for key, held in self._throttles.items() if held[0] in jobs}

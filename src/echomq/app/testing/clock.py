@@ -48,7 +48,7 @@ class Clock:
         return None if self._moving else self._ahead_ms
 
     def advance(self, span: Seconds | None = None, /, **parts: Unpack[SpanDict]) -> MovedTimes:
-        """Advance by seconds, a `timedelta` or, say, `hours=1`. Return how many jobs and schedules were moved.
+        """Advance by seconds, a `timedelta` or keywords like `hours=1`. Return how many jobs and schedules were moved.
 
         No job runs until you drain. Raises `InvalidInputError` if the duration is negative, or the total exceeds twenty
         years.

@@ -149,7 +149,7 @@ class _RecordingLog(JobLog):
         super().__init__()
         self.runs: list[Ran] = []
         self.awaiting_retry: set[tuple[str, str]] = set()
-        """The queue and id of each job."""
+        """The (queue, id) of each job that has failed and is waiting for its retry."""
         self.set_aside: set[tuple[str, str]] = set()
         self._raised: dict[str, BaseException] = {}
         self.layer = Layer(None, None, self._record_error)
@@ -194,17 +194,20 @@ class _DrainWorker(Worker):
         elsewhere: Container[str],
     ) -> None:
         super().__init__(mq, burst=True, concurrency=concurrency, unknown_patience=timedelta(0), claim_ahead=False)
-        self._weights = dict.fromkeys(queues, 1)  # also those that the app does not declare
+        self._weights = dict.fromkeys(queues, 1)  # including queues that the app does not declare
         self._queues = tuple(self._weights)
         self._job_log = job_log
         self._schedules = schedules
-        self._periodic_tasks = []  # an outbox's database may be the real one, whose jobs a test must not take
+        self._periodic_tasks = []  # no outbox relay: a test must not take jobs from a real database
         self._host = replace(
             self._host, layers=(job_log.layer,), set_aside=elsewhere, server_ms=host_clock, expiry_ms=host_clock
         )
 
     def _batch_rooms(self) -> dict[str, int]:
-        """With one slot, jobs run one after another, perhaps on the test's own connection. So do the items."""
+        """With a concurrency of 1, run batch items one at a time too.
+
+        Jobs may then be sharing the test's own database connection.
+        """
         return {} if self._concurrency == 1 else super()._batch_rooms()
 
     async def _sync_schedules(self, stack: AsyncExitStack, schedules: ScheduleSync, who: WorkerIdentity) -> None:
@@ -234,14 +237,14 @@ async def run_all(
         if not retried and set(current) <= set(served):
             break
     counts = [await mq.arun(metrics.counts(queue)) for queue in current]
-    done = Drained(await _mark_dead_lapses(mq, job_log.runs), sum(each.schedule for each in counts))
+    done = Drained(await _mark_fatal_stalls(mq, job_log.runs), sum(queue_counts.schedule for queue_counts in counts))
     if how.raise_errors:
         done.raise_errors()
     return done
 
 
-async def _mark_dead_lapses(mq: App, runs: list[Ran]) -> tuple[Ran, ...]:
-    """Mark the lapses that made a job dead. The server's sweep decides that, so we have to ask it."""
+async def _mark_fatal_stalls(mq: App, runs: list[Ran]) -> tuple[Ran, ...]:
+    """Mark the stalled runs after which the job is dead. The server's sweep decides that, so ask the server."""
     places = {(run.queue, run.id): place for place, run in enumerate(runs)}
     marked = list(runs)
     for (queue, job_id), place in places.items():
@@ -282,7 +285,7 @@ async def _stop_at_once(worker: Worker, serving: asyncio.Future[None]) -> None:
 
 
 async def _make_due(mq: App, places: set[tuple[str, str]]) -> int:
-    """Make these jobs due now, forget them, and return their number."""
+    """Make these jobs due now, clear the set, and return how many were promoted."""
     count = 0
     for queue, job_id in sorted(places):
         count += await mq.arun(promote(queue, job_id))

@@ -1,4 +1,4 @@
-"""The event loop of a test's blocking drains. They share it, because pools and clients stay tied to their loop."""
+"""The event loop that all blocking drains of a test share, because pools and clients stay tied to one loop."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ T = TypeVar("T")
 
 
 class DrainLoop:
-    """A loop that runs in the caller's thread during a drain, and stands still in between."""
+    """An event loop that runs in the caller's thread during a drain, and is stopped between drains."""
 
     def __init__(self) -> None:
         self._runner: asyncio.Runner | None = None
         self._in_use = threading.Lock()
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run `work` to its end. While another thread uses the loop, it gets a new one."""
+        """Run `work` to completion. If another thread is using the loop, run it on a new loop instead."""
         if not self._in_use.acquire(blocking=False):
             return asyncio.run(work)
         try:
@@ -31,7 +31,7 @@ class DrainLoop:
             self._in_use.release()
 
     def close(self) -> None:
-        """Cancel the tasks that jobs have left, and close the loop."""
+        """Cancel the tasks that jobs have left running, and close the loop."""
         runner, self._runner = self._runner, None
         if runner is None:
             return

@@ -79,27 +79,27 @@ class EagerJob:
     progress_is_number: bool = False
     log: list[str] = field(default_factory=list[str])
     memo: dict[str, tuple[int, bytes]] = field(default_factory=dict[str, tuple[int, bytes]])
-    """The time and the value of each entry, oldest first."""
+    """The time and the value of each memo entry, oldest first."""
     result: bytes | None = None
-    """What it returned, even if that is not kept."""
+    """The job's encoded return value, even if the job keeps no result."""
     children: Sequence[EagerJob] = ()
     may_fail: bool = False
     started: datetime | None = None
     finished: datetime | None = None
-    """These two are of its latest run."""
+    """`started` and `finished` refer to the job's latest run."""
     failed_attempts: tuple[AttemptInfo, ...] = ()
 
     def children_reply(self, call: Call[Any]) -> Reply:
-        """Reply to a scan of its children's results, or of the errors of those that have died."""
+        """Build the server's reply to a scan of the children's results, or of the dead children's errors."""
         if call.verb == "flow processed":
-            found = [(each.id, each.result) for each in self.children if each.result is not None]
+            found = [(child.id, child.result) for child in self.children if child.result is not None]
         else:
-            found = [(each.id, each.ending.error.encode()) for each in self.children if each.result is None]
+            found = [(child.id, child.ending.error.encode()) for child in self.children if child.result is None]
         return [b"0", [word for child, value in found for word in (child.encode(), value)]]
 
     def killer(self) -> EagerJob | None:
-        """Return a dead child that it cannot do without."""
-        return next((each for each in self.children if each.ending.state is State.DEAD and not each.may_fail), None)
+        """Return a dead child that makes this job fail (one without `may_fail`), if any."""
+        return next((child for child in self.children if child.ending.state is State.DEAD and not child.may_fail), None)
 
     def record(self, entry: str, value: bytes) -> None:
         self.memo.pop(entry, None)
@@ -110,18 +110,18 @@ class EagerJob:
         return tuple(StepInfo(name, kind, instant(at_ms)) for (kind, _, name), at_ms in parts)
 
     def memo_reply(self, call: Call[Any]) -> Reply:
-        """Reply as the memo's scripts would to a run that nothing interrupts."""
-        standing: Reply = [MAX_SPAN_MS, 0, b""]
+        """Build the reply that the server's memo scripts would give to a run that is never interrupted."""
+        run_status: Reply = [MAX_SPAN_MS, 0, b""]
         if call.verb == "memo load":
             fields: Reply = [(FIELD_PREFIX + entry).encode() for entry in self.memo]
-            return [standing, fields, [b"%d %b" % each for each in self.memo.values()]]
+            return [run_status, fields, [b"%d %b" % time_and_value for time_and_value in self.memo.values()]]
         if call.verb == "memo put":
-            entry, value, most = cast("tuple[str, bytes, int]", call.args[2:5])
-            if len(value) + sum(len(each) for other, (_, each) in self.memo.items() if other != entry) > most:
+            entry, value, max_bytes = cast("tuple[str, bytes, int]", call.args[2:5])
+            if len(value) + sum(len(stored) for other, (_, stored) in self.memo.items() if other != entry) > max_bytes:
                 raise StateError("memo is full", reply="EMQSTATE memo is full")
             self.record(entry, value)
-            return [standing, 0]
-        return standing
+            return [run_status, 0]
+        return run_status
 
     def claimed(self) -> Claimed:
         self.claims, self.started = self.claims + 1, datetime.now(UTC)
@@ -142,7 +142,7 @@ class Eager(Trial):
     Delays from `at`, `after` and retries are skipped, and so is a `sleep`, after which the function starts again. A job
     that snoozes stays `SCHEDULED` forever. Callbacks run right after their job, and parents after their children.
     Startup hooks, lifespans and worker-scoped dependencies start on entry: on the caller's loop with `async with`,
-    otherwise on the private one. A lane's limits and its pauses with an end are ignored.
+    otherwise on the private one. A lane's limits and timed pauses are ignored.
     """
 
     def __init__(self, mq: App, *, raise_errors: bool = False) -> None:
@@ -162,9 +162,9 @@ class Eager(Trial):
         self._jobs: dict[str, EagerJob] = {}
         self._sent: list[Enqueued] = []
         self._throttles: dict[tuple[str, str], tuple[str, float]] = {}
-        """By queue and key: the job that holds it, and until when."""
+        """Maps (queue, throttle key) to the id of the job that holds the key, and the time when the throttle ends."""
         self._own_ids: dict[str, str] = {}
-        """Job ids, by the key that a server would have them in."""
+        """Maps the server key of each own id to the job's id."""
         self._on_callers_loop = False
 
     # Test helpers
@@ -233,11 +233,11 @@ class Eager(Trial):
         return JobStatus(State.ABSENT) if job is None else job.ending
 
     def info(self, queue: str, job_id: str, *, decode: bool = False) -> JobInfo:
-        """Describe a job. It has no worker."""
+        """Describe a job. Its `worker` is always None in eager mode."""
         if (job := self._jobs.get(job_id)) is None:
             return JobInfo(job_id, queue, State.ABSENT)
         call, result = encoding.decode(job.payload), job.ending.result
-        sent = next(each for each in reversed(self._sent) if each.id == job.id)
+        sent = next(enqueued for enqueued in reversed(self._sent) if enqueued.id == job.id)
         info = JobInfo(
             job.id,
             job.queue,
@@ -301,7 +301,7 @@ class Eager(Trial):
                 return call.decode(job.children_reply(call))
             case "flow expired":
                 return b"0", ()
-            case "memo fields":  # to find the children of its gathers, and it has none
+            case "memo fields":  # used to find gathered children, and eager mode has none
                 return ()
             case "pause lane for":
                 return None
@@ -309,7 +309,7 @@ class Eager(Trial):
                 if job is None or job.ending is not _SNOOZED:
                     return Cancellation.GONE
                 job.ending = JobStatus(State.DEAD, error=_text(call.args[1]), failures=job.failures)
-                for callback in self._added(self._owed(job)):
+                for callback in self._add_callbacks(self._on_dead_callback(job)):
                     with self._unblocked_loop() as loop:
                         self._run(callback, loop)
                 return Cancellation.DEAD
@@ -323,34 +323,34 @@ class Eager(Trial):
         in_order: list[tuple[EagerJob, Planned]] = []
         shared: dict[int, Sequence[EagerJob]] = {}
 
-        def add(each: Planned, node: Node) -> EagerJob:
-            children = [add(*pair) for pair in zip(each.job.children, node.children, strict=True)]
-            job = self._add(node.queue, each.payload, each.job.options, node.id)
-            job.children = children or shared.get(each.shares, ())
-            if each.shares:
-                shared[each.shares] = job.children
-            job.ending, job.may_fail = _WAITING, each.on_death is OnDeath.IGNORE
-            in_order.append((job, each))
+        def add(planned: Planned, node: Node) -> EagerJob:
+            children = [add(*pair) for pair in zip(planned.job.children, node.children, strict=True)]
+            job = self._add(node.queue, planned.payload, planned.job.options, node.id)
+            job.children = children or shared.get(planned.shares, ())
+            if planned.shares:
+                shared[planned.shares] = job.children
+            job.ending, job.may_fail = _WAITING, planned.on_death is OnDeath.IGNORE
+            in_order.append((job, planned))
             return job
 
         for pair in zip(tops, nodes, strict=True):
             add(*pair)
-        for job, each in in_order:
-            if killer := job.killer():
-                job.ending = JobStatus(State.DEAD, error=f"child {killer.id} failed: {killer.ending.error}")
-                yield from self._added(self._owed(job))
+        for job, planned in in_order:
+            if failed_child := job.killer():
+                job.ending = JobStatus(State.DEAD, error=f"child {failed_child.id} failed: {failed_child.ending.error}")
+                yield from self._add_callbacks(self._on_dead_callback(job))
             elif all(child.ending.is_final for child in job.children):
-                job.payload = each.job.options.with_expiry(job.payload, wall_clock_ms())
+                job.payload = planned.job.options.with_expiry(job.payload, wall_clock_ms())
                 job.ending = JobStatus(State.ACTIVE)
                 yield job
 
     def _holder(self, queue: str, payload: bytes, options: SendOptions) -> str | None:
-        """Return the job that has this send's id or own id, or whose throttle drops it."""
+        """Return the id of an existing job that makes this send a duplicate: by id, by own id or by a throttle."""
         own = None if options.own_id is None else self._own_ids.get(keys(queue).own_id(options.own_id))
         if holder := self._if_known(options.id):
             return holder
         if holder := self._if_known(own) or self._throttled_by(queue, options):
-            names = [read_payload(self.mq, each)[0] for each in (payload, self._jobs[holder].payload)]
+            names = [read_payload(self.mq, data)[0] for data in (payload, self._jobs[holder].payload)]
             warn_of_sharer(names[0], names[1], options.for_server)
         return holder
 
@@ -359,7 +359,7 @@ class Eager(Trial):
         return job.id if job and (job.ending.state is not State.ABSENT or job.ending.result is not None) else None
 
     def _throttled_by(self, queue: str, options: SendOptions) -> str | None:
-        """Return the job whose throttle drops this send. With `replace` it is only delayed, and delays are skipped."""
+        """Return the job whose throttle drops this send. A `replace` throttle only delays, and delays are skipped."""
         key = options.key
         if not isinstance(key, Throttle) or key.replace:
             return None
@@ -398,15 +398,15 @@ class Eager(Trial):
     def _run(self, job: EagerJob, loop: LoopThread) -> None:
         again = True
         while again:
-            routed = loop.run(self._route(job, _awaited_for_a_thread))
+            routed = loop.run(self._route(job, _await_for_blocked_sender))
             if isinstance(routed, InThread):
                 routed = routed.run()
                 if is_awaitable(routed):
-                    routed = loop.run(_awaited_for_a_thread(routed))
+                    routed = loop.run(_await_for_blocked_sender(routed))
             again, callbacks = self._settle(job, routed)
-            for each in self._added(*callbacks):
-                self._run(each, loop)
-                self._raise_if_dead(each)
+            for callback in self._add_callbacks(*callbacks):
+                self._run(callback, loop)
+                self._raise_if_dead(callback)
 
     async def _arun(self, job: EagerJob) -> None:
         again = True
@@ -417,9 +417,9 @@ class Eager(Trial):
                 if is_awaitable(routed):
                     routed = await routed
             again, callbacks = self._settle(job, routed)
-            for each in self._added(*callbacks):
-                await asyncio.create_task(self._arun(each))
-                self._raise_if_dead(each)
+            for callback in self._add_callbacks(*callbacks):
+                await asyncio.create_task(self._arun(callback))
+                self._raise_if_dead(callback)
 
     async def _route(self, job: EagerJob, awaited: Callable[[Awaitable[object]], Awaitable[object]]) -> object:
         routed = self._dispatcher.route(job.queue, job.claimed())
@@ -456,22 +456,22 @@ class Eager(Trial):
                 return True, []
             case Bury(error, at_death):
                 job.ending = JobStatus(State.DEAD, error=error, failures=job.failures)
-                return False, [at_death or self._owed(job)]
+                return False, [at_death or self._on_dead_callback(job)]
             case _:
                 job.ending = _SNOOZED
                 return False, []
 
-    def _owed(self, job: EagerJob) -> Callback | None:
+    def _on_dead_callback(self, job: EagerJob) -> Callback | None:
         """Return the `on_dead` callback of a job that has died outside a run."""
         owed = OwedCallback(b"", job.id, job.claims, job.failures, 0, wall_clock_ms(), job.ending.error, job.payload)
         return self._dispatcher.callback_factory.for_owed(job.queue, owed)
 
-    def _added(self, *callbacks: Callback | None) -> Iterator[EagerJob]:
-        for each in callbacks:
-            if isinstance(each, AppCallback):
-                queue, payload, options = each.job.queue, payload_of(each.payload), each.job.options
+    def _add_callbacks(self, *callbacks: Callback | None) -> Iterator[EagerJob]:
+        for callback in callbacks:
+            if isinstance(callback, AppCallback):
+                queue, payload, options = callback.job.queue, payload_of(callback.payload), callback.job.options
                 if not self._holder(queue, payload, options):
-                    yield self._add(queue, payload, options, each.id)
+                    yield self._add(queue, payload, options, callback.id)
 
     def _admitted(self, *ended: EagerJob) -> Admitted:
         for job in ended:
@@ -479,8 +479,8 @@ class Eager(Trial):
         return Admitted(Admission.ADMITTED, ended[0].id)
 
     def _raise_if_dead(self, job: EagerJob) -> None:
-        while killer := job.killer():
-            job = killer
+        while failed_child := job.killer():
+            job = failed_child
         raised = self._raised.pop(job.id, None)
         if self._raise_errors and job.ending.state is State.DEAD:
             name = read_payload(self.mq, job.payload)[0]
@@ -542,8 +542,8 @@ def _no_server(what: str) -> EagerError:
     )
 
 
-async def _awaited_for_a_thread(work: Awaitable[object]) -> object:
-    """Await a job whose sender blocks meanwhile. Of what Django has given the sender's thread, it can use nothing."""
+async def _await_for_blocked_sender(work: Awaitable[object]) -> object:
+    """Await an async job while its sender's thread is blocked. The job cannot use that thread's Django state."""
     if not django_connections.is_set_up():
         return await work
     django_scope.set_script_prefix()

@@ -34,7 +34,7 @@ _SHOWN: Final = 5
 
 
 class _DjangoTask(Protocol):
-    """A task of `django.tasks`, whose job is named by this path."""
+    """A task of `django.tasks`. Its `module_path` is its job's name."""
 
     @property
     def module_path(self) -> str: ...
@@ -112,7 +112,10 @@ def _enqueued(mq: App, seen: JobView, lane_names: Mapping[str, str]) -> Enqueued
 
 
 def _due_ms(seen: JobView) -> int | None:
-    """For a waiting parent with a time, it is as if its children had ended when it was sent."""
+    """Return the job's due time, if any.
+
+    For a waiting parent with a delay, assume that its children ended when it was sent.
+    """
     if seen.state is not State.AWAITING_CHILDREN:
         return seen.at_ms if seen.state is State.SCHEDULED else None
     at, delay = seen.options.get("at"), seen.options.get("in")
@@ -141,7 +144,7 @@ def read_payload(mq: App, payload: bytes) -> tuple[str, tuple[Any, ...], dict[st
 def _differ(expected: object, actual: object) -> bool:
     try:
         return bool(expected != actual)
-    except ValueError:  # arrays compare number by number
+    except ValueError:  # numpy arrays compare element by element
         return why_changed_by_json(expected, actual) is not None
 
 
@@ -197,7 +200,7 @@ class ExpectedJob:
             self._lane = call.options.lane
 
     def _expect_options(self, options: SendOptions, defaults: SendOptions) -> None:
-        """Expect the options that the test has given, but not the decorator's, which a send may override."""
+        """Expect the options that the test has given, but not the decorator's defaults, which a send may override."""
         self._id, own = options.id, sent_options.by_name(defaults)
         self._options = {name: value for name, value in sent_options.by_name(options).items() if value != own.get(name)}
         if options.meta is not None and options.meta is not defaults.meta:
@@ -224,7 +227,7 @@ class ExpectedJob:
         """Describe how `job` differs from the expected one. An empty list means it matches."""
         if job.name != self.name:
             return [f"it is {job.name or 'no job of an app'}"]
-        found = self._other_arguments(job)
+        found = self._argument_differences(job)
         if self._id not in (None, job.id):
             found.append(f"its id is {job.id}, not {self._id}")
         if self._queue is not None and job.queue != self._queue:
@@ -237,9 +240,9 @@ class ExpectedJob:
             for name, value in self._meta.items()
             if job.meta.get(name, ...) != value
         ]
-        return found + self._other_time(job)
+        return found + self._time_differences(job)
 
-    def _other_arguments(self, job: Enqueued) -> list[str]:
+    def _argument_differences(self, job: Enqueued) -> list[str]:
         if self._named is None:
             return []
         actual = self._by_name(job.name, job.args, job.kwargs)
@@ -248,7 +251,7 @@ class ExpectedJob:
         ]
         return [f"{name} is {_shown(actual, name)}, not {_shown(self._named, name)}" for name in names]
 
-    def _other_time(self, job: Enqueued) -> list[str]:
+    def _time_differences(self, job: Enqueued) -> list[str]:
         due_ms = self._at_ms
         if self._delay_ms is not None:
             due_ms = unix_ms(job.id) + self._delay_ms

@@ -31,7 +31,7 @@ CONCURRENCY: Final = 10
 
 
 class MethodsForTests(App):
-    """The test methods of `EchoMQ`. The others work only inside `testing()` or `eager()`."""
+    """The test methods of `EchoMQ`. All but `testing()` and `eager()` work only inside one of those two blocks."""
 
     @overload
     def testing(self, url: str | Throwaway | None = None) -> ServerTrial: ...

@@ -18,7 +18,7 @@ from echomq.identity.errors import InvalidInputError
 
 
 class Trial(ABC):
-    """An app under test: `with mq.testing():`, or `async with`. Its own server is restored on exit.
+    """An app under test: `with mq.testing():`, or `async with`. The app's own server is restored on exit.
 
     The helpers are on the app itself: `mq.drain()`, `mq.clock`, `mq.enqueued()` and `mq.assert_enqueued(...)`.
     """

@@ -12,26 +12,26 @@ from echomq.app.payload.encoding import decode
 from echomq.identity.id_format import unix_ms
 from echomq.protocol.views.job_view import JobView
 
-_COMPARED: Final = [each for keyword, each in BY_KEYWORD.items() if keyword not in ("queue", "lane", "meta", "id")]
+_COMPARED: Final = [option for keyword, option in BY_KEYWORD.items() if keyword not in ("queue", "lane", "meta", "id")]
 
 
 def by_name(options: SendOptions) -> dict[str, Any]:
     """Return the options that are set, under the names that `options(...)` takes."""
     found = {
-        each.keyword: timedelta(milliseconds=value) if each.is_span else value
-        for each in _COMPARED
-        if (value := getattr(options, each.name)) is not None
+        option.keyword: timedelta(milliseconds=value) if option.is_span else value
+        for option in _COMPARED
+        if (value := getattr(options, option.name)) is not None
     }
     return found if options.dedup is None else found | {"dedup": options.key}
 
 
 def of_stored_job(job: JobView, sent: SendOptions | None) -> dict[str, Any]:
-    """Return the options of a job on the server. `sent` has them if this process sent it, and with a key."""
+    """Return the options of a job on the server. `sent` is the original options, if this process sent it with a key."""
     try:
         envelope = decode(job.payload)
     except EnvelopeError:
         return {}
-    stored = {each.name: getattr(job if each.place is Place.ROW else envelope, each.name) for each in _COMPARED}
+    stored = {option.name: getattr(job if option.place is Place.ROW else envelope, option.name) for option in _COMPARED}
     stored["priority"] = job.priority or None
     if sent is not None:
         stored |= {
@@ -49,7 +49,10 @@ def of_stored_job(job: JobView, sent: SendOptions | None) -> dict[str, Any]:
 
 
 def differences(expected: Mapping[str, Any], actual: Mapping[str, Any], within: timedelta) -> list[str]:
-    """Describe the expected options that a job lacks. `expires` is stored as an instant, so it may be `within`."""
+    """Describe how a job's options differ from those expected.
+
+    `expires` is stored as a timestamp, so it may differ by up to `within`.
+    """
     found: list[str] = []
     actual = {"priority": 0, **actual}
     for name, wanted in expected.items():

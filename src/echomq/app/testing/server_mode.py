@@ -28,7 +28,7 @@ from echomq.protocol.verbs.for_tests import delete_queues
 
 _TEST_PREFIX: Final = re.compile(r"test-[0-9a-f]{12}:")
 _entered: Final = ContextVar["tuple[ServerTrial, ...]"]("echomq tests", default=())
-"""The blocks entered in this thread or task, which belong to one test."""
+"""The `mq.testing()` blocks entered in this thread or task. They all belong to one test."""
 
 
 def _new_test_prefix() -> str:
@@ -49,9 +49,9 @@ class ServerTrial(Trial):
             raise InvalidInputError(f"testing takes the URL of a server, or a Throwaway, not {where!r:.200}")
         self._where = where = (os.environ.get(ENV_TEST_URL) or None) if where is None else where
         self._clock = Clock(self)
-        self._asked_for = where or repr(mq.backend.connections), mq.backend.connections.fence
+        self._requested_server = where or repr(mq.backend.connections), mq.backend.connections.fence
         self._together: list[ServerTrial] = []
-        """The open blocks of this test, one for each app."""
+        """The open `mq.testing()` blocks of this test, one for each app."""
         self._stack = ExitStack()
         self._connections: Connections | None = None
         self._pid = os.getpid()
@@ -78,9 +78,9 @@ class ServerTrial(Trial):
         """Return the test's queues: the app's own, and any others it has sent to."""
         existing: tuple[str, ...] = yield from queues()
         own = (
-            each
-            for each in existing
-            if (each.startswith(self._test_prefix) if self._test_prefix else not _TEST_PREFIX.match(each))
+            queue
+            for queue in existing
+            if (queue.startswith(self._test_prefix) if self._test_prefix else not _TEST_PREFIX.match(queue))
         )
         return tuple(dict.fromkeys([*self.mq.queues, *own]))
 
@@ -103,7 +103,7 @@ class ServerTrial(Trial):
     async def drain(self, how: DrainOptions) -> Drained:
         """See `EchoMQ.drain`."""
         load_imports(self.mq)
-        known = {name for each in self._together for name in each.mq.names} | remotes_of(self.mq).keys()
+        known = {name for trial in self._together for name in trial.mq.names} | remotes_of(self.mq).keys()
         return await run_all(self.mq, self.queues, how, known - self.mq.names.keys())
 
     def __enter__(self) -> Self:
@@ -115,13 +115,17 @@ class ServerTrial(Trial):
         return await super().__aenter__()
 
     def _note_entry(self) -> None:
-        _entered.set((*(each for each in _entered.get() if each in each._together), self))  # noqa: SLF001  (the same class)
+        _entered.set((*(trial for trial in _entered.get() if trial in trial._together), self))  # noqa: SLF001  (the same class)
 
     def _join(self) -> ServerTrial | None:
-        """Share the server and the clock of another app's block around this one, and return that block."""
+        """If another app's enclosing block uses the same server, share its server and clock, and return that block."""
         for other in reversed(_entered.get()):
-            together, asked_for, where = other._together, other._asked_for, other._where  # noqa: SLF001  (the same class)
-            if other in together and asked_for == self._asked_for and all(each.mq is not self.mq for each in together):
+            together, asked_for, where = other._together, other._requested_server, other._where  # noqa: SLF001  (the same class)
+            if (
+                other in together
+                and asked_for == self._requested_server
+                and all(trial.mq is not self.mq for trial in together)
+            ):
                 self._together, self._where, self._clock = together, where, other.clock
                 return other
         return None
@@ -181,6 +185,6 @@ class ServerTrial(Trial):
         from echomq.wire import connect
 
         if self._together:
-            return  # another app still uses them
+            return  # another app still uses the queues
         with connect(self.url, fence=self.mq.backend.connections.fence) as conn:
             conn.run(delete_queues(self._test_prefix))

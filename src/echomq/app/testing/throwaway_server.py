@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     from echomq.wire.embedded import EmbeddedSource
 
 ENV_TEST_URL: Final = "ECHOMQ_TEST_URL"
-"""The server for `mq.testing()` and the pytest fixtures, where each test gets its own queues. Default: a temporary one.
+"""The variable that names the server for `mq.testing()` and the pytest fixtures. Each test gets its own queues there.
 
-Tests never use `ECHOMQ_URL`.
+By default, tests use a temporary server. They never use `ECHOMQ_URL`.
 """
 
 _STOP_S: Final = 10.0
