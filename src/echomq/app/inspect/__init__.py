@@ -1,1 +1,1 @@
-"""What `mq.inspect`, the handles and the terminal read and do. Nothing here does I/O."""
+"""The queries and actions behind `mq.inspect`, the handles and the CLI. Nothing here does I/O."""

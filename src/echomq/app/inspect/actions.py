@@ -1,4 +1,4 @@
-"""Retry, cancel, remove, promote or send again: one, or all that a search finds."""
+"""Retry, cancel, remove, promote or resend a single job, or all jobs that match a search."""
 
 from __future__ import annotations
 
@@ -26,19 +26,19 @@ from echomq.protocol.views.relatives import Place
 
 _log: Final = logging.getLogger("echomq")
 
-_COPIES: Final = 100
-"""So many jobs are sent again at once. Each is read whole."""
+_RESEND_BATCH_SIZE: Final = 100
+"""How many jobs are resent concurrently. This is limited because each job is read in full."""
 
 Action: TypeAlias = Literal["retry", "promote", "cancel", "remove", "resend"]
 
-_APPLIES: Final = {
+_ALLOWED_PLACES: Final = {
     "retry": ({"dead"}, "only dead jobs can be retried"),
     "promote": ({"scheduled", "failing"}, "only scheduled jobs wait for a time"),
     "cancel": (set(PLACES) - {"dead", "completed"}, "they have ended already, and can be retried or removed"),
     "remove": (set(PLACES) - {"active", "completed"}, "cancel them first"),
     "resend": ({"completed"}, "only completed jobs are sent again, so name the state completed"),
 }
-"""The places that each action applies to, and why not to the others."""
+"""For each action, the places that it applies to, and the error text for any other place."""
 
 
 class FoundJob(NamedTuple):
@@ -54,10 +54,10 @@ class Targets(NamedTuple):
 
     jobs: list[FoundJob]
     skipped: int = 0
-    """How many more jobs have the search's text only in the name of their wait."""
+    """The number of other jobs that were skipped because the search text matches only the name of their wait."""
 
     def skipped_note(self, wait_filter: str) -> str:
-        """Explain `skipped`, if there are any. `wait_filter` is what the user knows `waits_for` as."""
+        """Return a note about the skipped jobs, if any. `wait_filter` is the user-facing name of `waits_for`."""
         if not self.skipped:
             return ""
         return (
@@ -67,23 +67,23 @@ class Targets(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """On how many of the chosen jobs an action has worked."""
+    """The result of an action. `done` is the number of chosen jobs on which it succeeded."""
 
     done: int
     along: int = 0
-    """The other jobs of their flows that a retry has taken along."""
+    """The number of other jobs in the same flows that were retried along with the chosen jobs."""
     cancelled: int = 0
-    """Those of both kinds that a retry has brought back from being cancelled."""
+    """How many of the retried jobs, chosen or not, had been cancelled."""
 
     @property
     def besides(self) -> str:
-        """What to add to a sentence about `done`."""
+        """The text about `along` and `cancelled` to append to a sentence about `done`."""
         along = f", and {self.along:,} more of the same flows" if self.along else ""
         return along + (f"; {self.cancelled:,} had been cancelled" if self.cancelled else "")
 
 
 def check_not_blank(what: str, value: str | None) -> None:
-    """Refuse a filter of a change that is given but says nothing, as from an unset variable: it would match all."""
+    """Reject a blank filter for a bulk action, such as one from an unset variable, because it would match every job."""
     if value is not None and not value.strip():
         raise InvalidInputError(f"nothing was changed: the filter {what!r} is empty; give it a value, or leave it out")
 
@@ -92,9 +92,9 @@ def targets(
     queues: Sequence[str], query: Query, action: Action, most: int = sys.maxsize, progress: Progress | None = None
 ) -> Plan[Targets]:
     """List the matching jobs that an action applies to, so that their number is known before anything changes."""
-    for what, value in (("error", query.error), ("text", query.text), *(("name", name) for name in query.names)):
-        check_not_blank(what, value)
-    allowed, why_not = _APPLIES[action]
+    for filter_name, value in (("error", query.error), ("text", query.text), *(("name", name) for name in query.names)):
+        check_not_blank(filter_name, value)
+    allowed, why_not = _ALLOWED_PLACES[action]
     places = tuple(place for place in query.places if place in allowed)
     if not places and query.places != ("completed",):
         state = query.places[0].replace("failing", "retrying")
@@ -119,23 +119,25 @@ def targets(
 
 
 def remarks(action: Action, chosen: Sequence[FoundJob], scope: Scope) -> Plan[list[str]]:
-    """Say what an action would do besides the obvious, in sentences for the question before it."""
+    """Describe an action's side effects, as sentences to show before the confirmation prompt."""
     if action == "promote":
-        count = sum((yield from together(one(sleeps_or_receives(each.queue, each.id)) for each in chosen)))
+        count = sum((yield from together(one(sleeps_or_receives(job.queue, job.id)) for job in chosen)))
         return [f"For {counted(count, 'job')}, this ends a sleep or times out a wait for a signal."] if count else []
     if action == "resend":
-        can = yield from _in_batches(can_send_again(each.queue, each.id) for each in chosen)
+        can_resend = yield from _in_batches(can_send_again(job.queue, job.id) for job in chosen)
         why = "because children gave the arguments, or these are gone"
-        return [] if all(can) else [f"{counted(can.count(False), 'job')} cannot be sent again, {why}."]
+        return [] if all(can_resend) else [f"{counted(can_resend.count(False), 'job')} cannot be sent again, {why}."]
     if action != "retry":
         return []
-    found = yield from revival([(each.queue, each.id) for each in chosen], scope)
-    said = [f"That takes along {counted(len(found.along), 'more dead job')} of the same flows."] if found.along else []
+    found = yield from revival([(job.queue, job.id) for job in chosen], scope)
+    sentences = (
+        [f"That takes along {counted(len(found.along), 'more dead job')} of the same flows."] if found.along else []
+    )
     if count := len(found.cancelled):
-        said.append(f"This brings back {counted(count, 'cancelled job')}.")
+        sentences.append(f"This brings back {counted(count, 'cancelled job')}.")
     if count := len(found.refused):
-        said.append(f"{counted(count, 'job')} cannot run again, because a child is deleted.")
-    return said
+        sentences.append(f"{counted(count, 'job')} cannot run again, because a child is deleted.")
+    return sentences
 
 
 def apply(
@@ -146,24 +148,27 @@ def apply(
     *,
     functions: Mapping[str, Any] | None = None,
 ) -> Plan[Outcome]:
-    """Act on the jobs. Others may have got there first. `functions` are the app's jobs, for `send_again`."""
+    """Apply the action to the jobs, some of which another client may have changed since they were found.
+
+    `functions` are the app's job functions, which `send_again` needs.
+    """
     if action in ("resend", "retry"):
         chosen = sorted(chosen)  # oldest first, for ordered lanes
     if action == "resend":
-        sent = yield from _in_batches(_resend(each, functions or {}, alone=len(chosen) == 1) for each in chosen)
+        sent = yield from _in_batches(_resend(job, functions or {}, alone=len(chosen) == 1) for job in chosen)
         return Outcome(sum(sent))
     if action == "retry":
-        return (yield from _retry([(each.queue, each.id) for each in chosen], scope))
-    done = sum((yield from together(_apply(action, each, reason) for each in chosen)))
+        return (yield from _retry([(job.queue, job.id) for job in chosen], scope))
+    done = sum((yield from together(_apply(action, job, reason) for job in chosen)))
     if action == "remove":
-        yield from together(map(deliver_outbox, {each.queue for each in chosen}))
+        yield from together(map(deliver_outbox, {job.queue for job in chosen}))
     return Outcome(done)
 
 
 def _in_batches(plans: Iterator[Plan[bool]]) -> Plan[list[bool]]:
     results: list[bool] = []
-    while some := list(islice(plans, _COPIES)):
-        results += yield from together(some)
+    while batch := list(islice(plans, _RESEND_BATCH_SIZE)):
+        results += yield from together(batch)
     return results
 
 
@@ -172,7 +177,7 @@ def _apply(action: Action, job: FoundJob, reason: str) -> Plan[bool]:
         return (yield from promote(job.queue, job.id))
     if action == "cancel":
         return (yield admin.cancel_job(job.queue, job.id, reason=reason)) is not Cancellation.GONE
-    if job.state is State.DEAD:  # spare it if somebody has retried it since
+    if job.state is State.DEAD:  # delete it only if it is still dead, as it may have been retried since
         return bool((yield admin.purge_dead(job.queue, [job.id])))
     return (yield from _remove(job.queue, job.id))
 
@@ -184,9 +189,9 @@ def retry(queue: str, job_id: str, scope: Scope) -> Plan[bool]:
 
 def _retry(chosen: Sequence[Place], scope: Scope) -> Plan[Outcome]:
     found, done = (yield from revival(chosen, scope)), set[Place]()
-    # The server refuses those that lack a child, and its error says which.
+    # The server refuses to retry a job whose child was deleted, and its error names that child.
     for level in (list(dict.fromkeys(found.refused.values())), *found.levels):
-        worked = yield from together(_reprocess(each, alone=len(chosen) == 1) for each in level)
+        worked = yield from together(_reprocess(job, alone=len(chosen) == 1) for job in level)
         done.update(compress(level, worked))
     return Outcome(len(done.intersection(chosen)), len(done & found.along), len(done & found.cancelled))
 
@@ -213,7 +218,7 @@ def _resend(job: FoundJob, functions: Mapping[str, Any], *, alone: bool) -> Plan
 
 
 def remove(queue: str, job_id: str) -> Plan[bool]:
-    """Delete a job, and tell its parent. Return False if it is running or gone."""
+    """Delete a job, and notify its parent. Return False if the job is running or gone."""
     if removed := (yield from _remove(queue, job_id)):
         yield from deliver_outbox(queue)
     return removed
@@ -227,7 +232,7 @@ def _remove(queue: str, job_id: str) -> Plan[bool]:
 
 
 def promote(queue: str, job_id: str) -> Plan[bool]:
-    """Make a job due now. Return False unless it is scheduled, or its ordered lane waits for it."""
+    """Make a job due now. Return True only if the job was scheduled, or its ordered lane was waiting for it."""
     try:
         return (yield jobs.reschedule(queue, job_id, delay_ms=0)) is not Rescheduling.GONE
     except StateError:

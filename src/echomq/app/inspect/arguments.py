@@ -1,4 +1,4 @@
-"""A job's arguments, meta and result as text. Pages show this text and searches look at it, so they agree."""
+"""Formats a job's arguments, meta and result as text. Pages and searches use the same text, so they agree."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from echomq.protocol.views.job_details import Field
 Mask: TypeAlias = Callable[[str, Any], object]
 
 _HIDDEN: Final = "(hidden)"
-_RECORD: Final = frozenset(("id", "name", "queue", "args", "kwargs"))
+_RECORD_FIELDS: Final = frozenset(("id", "name", "queue", "args", "kwargs"))
 """Fields that the argument of every callback has."""
 
 _NO_CODECS: Final = Codecs(None)
@@ -30,17 +30,17 @@ _as_json: Final = json.JSONEncoder(ensure_ascii=False, default=str).encode
 
 @dataclass(frozen=True, slots=True)
 class ValueWriter:
-    """Writes a job's values as one reader may see them."""
+    """Formats a job's values for display, applying the viewer's mask and codecs."""
 
     jobs: Mapping[str, Any] = field(default_factory=dict[str, Any])
-    """The app's job functions by name. They name the arguments that were sent by position."""
+    """The app's job functions by name, used to find the names of positional arguments."""
     mask: Mask | None = None
     codecs: Codecs | None = None
-    """Without these, what a codec has encoded stays closed."""
+    """The codecs for decoding values. Without them, encoded values are not shown."""
     _positions: dict[tuple[str, int], list[str]] = field(default_factory=dict[tuple[str, int], list[str]])
 
     def arguments(self, payload: Field) -> list[str]:
-        """Return each argument as `name=value`, or one remark on why they are not shown."""
+        """Return each argument as `name=value`, or a single note that explains why the arguments are not shown."""
         if not payload.whole:
             return [f"({payload.size:,} bytes)"]
         try:
@@ -53,7 +53,7 @@ class ValueWriter:
         return [f"(encoded by {call.codec}{', which cannot decode it' * tried})"]
 
     def opened(self, call: Envelope) -> Envelope:
-        """Return a call with its arguments decoded and no codec, or unchanged if they stay closed."""
+        """Return the envelope with its arguments decoded and no codec, or unchanged if it cannot be decoded."""
         if call.codec is None or self.codecs is None or (codec := self.codecs.get(call.codec)) is None:
             return call
         try:
@@ -69,17 +69,17 @@ class ValueWriter:
         placeholders: Sequence[tuple[int | str, str]] = (),
     ) -> list[str]:
         """Return each argument as `name=value`, or as its value alone if its name is unknown."""
-        names, stands_for = self.positional_names(job, len(args))[: len(args)], dict(placeholders)
+        names, placeholder_text = self.positional_names(job, len(args))[: len(args)], dict(placeholders)
         unnamed = range(len(names), len(args))
-        # A mask goes by name, so it cannot judge a value whose name is unknown.
+        # A mask works by argument name, so a value whose name is unknown has to be hidden.
         return [
-            *(f"{name}={stands_for.get(at) or self.value(name, args[at])}" for at, name in enumerate(names)),
-            *(stands_for.get(at) or (_HIDDEN if self.mask else _written(args[at])) for at in unnamed),
-            *(f"{name}={stands_for.get(name) or self.value(name, value)}" for name, value in kwargs.items()),
+            *(f"{name}={placeholder_text.get(at) or self.value(name, args[at])}" for at, name in enumerate(names)),
+            *(placeholder_text.get(at) or (_HIDDEN if self.mask else _format_value(args[at])) for at in unnamed),
+            *(f"{name}={placeholder_text.get(name) or self.value(name, value)}" for name, value in kwargs.items()),
         ]
 
     def result(self, stored: Field, name: str = "result") -> str:
-        """Return a result, or a value that is stored like one. The mask sees it under `name`."""
+        """Format a result, or a value that is stored like a result. The mask is called with `name`."""
         if not stored.whole:
             return f"({stored.size:,} bytes)"
         if stored.value.startswith(CODED) and self.codecs is None:
@@ -88,25 +88,25 @@ class ValueWriter:
         return "" if value is None else self.value(name, value)
 
     def value(self, name: str, value: object) -> str:
-        """Write a value as the mask wants it shown."""
+        """Format a value, after passing it through the mask if there is one."""
         try:
-            return _written(self._through_mask(name, deepcopy(value)) if self.mask else value)
+            return _format_value(self._apply_mask(name, deepcopy(value)) if self.mask else value)
         except Exception as error:  # noqa: BLE001  (a mask may raise anything, and its message may quote the secret)
             return f"(hidden: the mask raised {type(error).__name__})"
 
-    def _through_mask(self, name: str, value: object) -> object:
+    def _apply_mask(self, name: str, value: object) -> object:
         assert self.mask is not None
         self._mask_records(value)
         return self.mask(name, value)
 
     def _mask_records(self, value: object) -> None:
-        """Mask each `Success` and `Failure` in a value as on the page of the job that it describes, in place."""
+        """Mask, in place, each `Success` and `Failure` record in a value, as the page of the record's job would."""
         if isinstance(value, list):
-            for each in cast("list[object]", value):
-                self._mask_records(each)
+            for item in cast("list[object]", value):
+                self._mask_records(item)
         elif isinstance(value, dict):
             fields = cast("dict[str, Any]", value)
-            if fields.get("type") in ("success", "failure") and fields.keys() >= _RECORD:
+            if fields.get("type") in ("success", "failure") and fields.keys() >= _RECORD_FIELDS:
                 self._mask_record(fields)
             else:
                 self._mask_records(list(fields.values()))
@@ -114,25 +114,25 @@ class ValueWriter:
     def _mask_record(self, record: dict[str, Any]) -> None:
         if args := record["args"]:
             names = self.positional_names(record["name"], len(args))
-            known = [self._through_mask(name, value) for name, value in zip(names, args, strict=False)]
+            known = [self._apply_mask(name, value) for name, value in zip(names, args, strict=False)]
             record["args"] = known + [_HIDDEN] * (len(args) - len(known))
         for part in ("kwargs", "meta"):
             if record.get(part):
-                record[part] = {name: self._through_mask(name, value) for name, value in record[part].items()}
+                record[part] = {name: self._apply_mask(name, value) for name, value in record[part].items()}
         if record.get("result") is not None:
-            record["result"] = self._through_mask("result", record["result"])
+            record["result"] = self._apply_mask("result", record["result"])
 
     def positional_names(self, name: str, count: int) -> list[str]:
-        """Return the names that a job gives to `count` arguments sent by position: none if the app lacks it."""
+        """Return the parameter names for a job's `count` positional arguments, or [] if the app lacks the job."""
         if not count or (job := self.jobs.get(name)) is None:
             return []
         if (name, count) not in self._positions:
             names: list[str] = []
-            for each in signature_of(job.function).parameters.values():
-                if each.kind is each.VAR_POSITIONAL:
-                    names += [each.name] * count
-                elif each.kind < each.VAR_POSITIONAL and each.name not in job.arguments.needs:
-                    names.append(each.name)
+            for parameter in signature_of(job.function).parameters.values():
+                if parameter.kind is parameter.VAR_POSITIONAL:
+                    names += [parameter.name] * count
+                elif parameter.kind < parameter.VAR_POSITIONAL and parameter.name not in job.arguments.needs:
+                    names.append(parameter.name)
             self._positions[name, count] = names
         return self._positions[name, count]
 
@@ -142,7 +142,7 @@ def functions_of(mq: object) -> Mapping[str, Any]:
     return getattr(mq, "names", {})
 
 
-def _written(value: object) -> str:
+def _format_value(value: object) -> str:
     try:
         return f'"{value}"' if isinstance(value, str) else _as_json(value)
     except RecursionError:

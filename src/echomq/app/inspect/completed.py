@@ -1,4 +1,4 @@
-"""The list of completed jobs: those of several queues in one order, and what to say if there are none."""
+"""Lists the completed jobs of several queues in one merged order, and has the hint to show if none are kept."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from echomq.protocol.views.job_view import Cut, JobView
 from echomq.protocol.views.job_walk import START, Batch, Mark
 
 BYTES_A_JOB: Final = 430
-"""What `keep_info` adds to the result of a job with a few small arguments, as `bench/completed.py` measures it."""
+"""The bytes that `keep_info` adds to the result of a job with a few small arguments (see `bench/completed.py`)."""
 
 HOW_TO_KEEP: Final = "EchoMQ(keep_info=True, result_ttl=timedelta(days=7))"
 NONE_KEPT: Final = (
@@ -32,7 +32,7 @@ def any_kept(queues: Sequence[str]) -> Plan[bool]:
 
 
 class CompletedWalk:
-    """Merges the queues' completed jobs by when they ended. A mark is such a time and an id, so it suits all queues."""
+    """Merges the queues' completed jobs by end time. A `Mark` is an end time and an id, so it works for all queues."""
 
     def __init__(self, queues: Sequence[str], after: Mark, times: TimeRange, cut: Cut, *, newest_first: bool) -> None:
         first, last = (times.until, times.since) if newest_first else (times.since, times.until)
@@ -41,14 +41,14 @@ class CompletedWalk:
         self._last_ms = last.ms if last else None
         self._cut = cut
         self._skips_unreadable = len(queues) > 1
-        # No id is below the empty one, so this mark stands before all jobs of its millisecond.
+        # The empty id sorts before every other id, so this mark comes before all jobs of its millisecond.
         start = (str(first.ms + newest_first), b"") if first and after == START else after
         self._to_read = dict.fromkeys(queues, start)
         self._read: dict[str, tuple[deque[tuple[Mark, JobView]], Mark | None]] = {}
         self._heads: list[tuple[float, tuple[int, ...], str]] = []
 
     def read(self, count: int) -> Plan[Batch]:
-        """Return up to `count` jobs. There are fewer whenever a queue has to be read again."""
+        """Return up to `count` jobs. Stops early when a queue's buffered jobs run out and it has to be read again."""
         yield from self._fill(count)
         jobs: list[tuple[Mark, JobView]] = []
         while self._heads and not self._to_read and len(jobs) < count:
@@ -58,7 +58,7 @@ class CompletedWalk:
                 return Batch(jobs, None)
             jobs.append((mark, job))
             self.mark = mark
-            self._line_up(queue)
+            self._push_head(queue)
         return Batch(jobs, self.mark if self._heads or self._to_read else None)
 
     def _fill(self, count: int) -> Plan[None]:
@@ -71,11 +71,11 @@ class CompletedWalk:
         for queue, batch in zip(marks, batches, strict=True):
             if not isinstance(batch, ServerError):
                 self._read[queue] = deque(batch.jobs), batch.next
-                self._line_up(queue)
+                self._push_head(queue)
             elif not self._skips_unreadable:
                 raise batch
 
-    def _line_up(self, queue: str) -> None:
+    def _push_head(self, queue: str) -> None:
         jobs, more = self._read[queue]
         if jobs:
             score, job_id = jobs[0][0]

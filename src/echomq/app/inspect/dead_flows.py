@@ -1,7 +1,7 @@
-"""Find the dead jobs that must run again with a retried one, or its flow would stay stuck.
+"""Find the dead jobs that must be retried along with a given job, so that its flow does not stay stuck.
 
-A job takes along the children that have failed it, and the parents that die with it unless they were cancelled. Each of
-those does the same.
+Retrying a job also retries the children whose failure killed it, and the parents that die with it, unless they were
+cancelled. The same rule applies recursively to each of those jobs.
 """
 
 from __future__ import annotations
@@ -18,19 +18,19 @@ from echomq.protocol.views.relatives import Place, Relatives, failed_children, r
 
 @dataclass(frozen=True, slots=True)
 class Revival:
-    """What retrying some jobs comes to."""
+    """The full effect of retrying some jobs, including the other jobs in their flows."""
 
     levels: list[list[Place]]
-    """The jobs to retry, one level after the other."""
+    """The jobs to retry, in groups that must be retried in this order."""
     along: set[Place]
-    """Those of them that were not asked for."""
+    """The jobs in `levels` that were not requested, but must be retried too."""
     cancelled: set[Place]
     refused: dict[Place, Place]
-    """Jobs that were asked for but can never run, each with the job at or below it whose child is deleted."""
+    """Maps each requested job that can never run to the job (itself or a descendant) whose child was deleted."""
 
 
 def revival(chosen: Collection[Place], scope: Scope) -> Plan[Revival]:
-    """Read the flows of the chosen jobs. Nothing is changed."""
+    """Read the flows of the chosen jobs, and work out what a retry would do. Nothing is changed."""
     flows = _Flows(scope)
     yield from flows.read(chosen)
     jobs, asked = flows.jobs, set(chosen)
@@ -38,9 +38,9 @@ def revival(chosen: Collection[Place], scope: Scope) -> Plan[Revival]:
     yield from flows.explore(dead)
     hopeless = flows.hopeless()
     reached = {place for place in dead if place not in hopeless}
-    edge = set(reached)
-    while edge := {near for place in edge for near in flows.near(place) if near not in hopeless} - reached:
-        reached |= edge
+    frontier = set(reached)
+    while frontier := {near for place in frontier for near in flows.near(place) if near not in hopeless} - reached:
+        reached |= frontier
     along = {place for place in reached - asked if jobs[place].dead}
     order = flows.in_order([*(place for place in chosen if place not in hopeless), *sorted(reached - asked)])
     levels = [[place for place in level if place in asked or place in along] for level in order]
@@ -62,63 +62,74 @@ class _Flows:
         for queue, job_id in dict.fromkeys(places):
             if (queue, job_id) not in self.jobs:
                 by_queue[queue].append(job_id)
-        for found in (yield from together(relatives(*each) for each in by_queue.items())):
+        for found in (yield from together(relatives(*queue_and_ids) for queue_and_ids in by_queue.items())):
             self.jobs |= found
 
     def near(self, place: Place) -> list[Place]:
-        """Return the jobs that a job takes along."""
-        above = [each for each in self.jobs[place].parents if each in self.jobs and not self.jobs[each].cancelled]
+        """Return the parents and children that must be retried along with a job."""
+        above = [
+            parent for parent in self.jobs[place].parents if parent in self.jobs and not self.jobs[parent].cancelled
+        ]
         return above + self._children.get(place, [])
 
     def explore(self, start: Collection[Place]) -> Plan[None]:
-        """Read all that these jobs take along, a generation at a time."""
-        seen, edge = set(start), set(start)
-        while edge := {place for place in edge if not self.jobs[place].lacks_a_child}:
-            above = (each for place in edge for each in self.jobs[place].parents)
-            yield from self.read(each for each in above if each[0].startswith(self._scope[0]))
-            yield from self._read_children([place for place in edge if self.jobs[place].has_failed_children])
-            edge = {near for place in edge for near in self.near(place)} - seen
-            seen |= edge
+        """Read all jobs that must be retried along with the `start` jobs, one generation at a time."""
+        seen, frontier = set(start), set(start)
+        while frontier := {place for place in frontier if not self.jobs[place].lacks_a_child}:
+            above = (parent for place in frontier for parent in self.jobs[place].parents)
+            yield from self.read(parent for parent in above if parent[0].startswith(self._scope[0]))
+            yield from self._read_children([place for place in frontier if self.jobs[place].has_failed_children])
+            frontier = {near for place in frontier for near in self.near(place)} - seen
+            seen |= frontier
 
     def _read_children(self, parents: Sequence[Place]) -> Plan[None]:
-        """A parent does not record its children's queues. Most are in its own, or in the same as a sibling."""
-        ids = dict(zip(parents, (yield from together(failed_children(*each) for each in parents)), strict=True))
+        """Find and read the failed children of these parents.
+
+        A parent does not record its children's queues. Most children are in the parent's queue or in a sibling's.
+        """
+        ids = dict(zip(parents, (yield from together(failed_children(*parent) for parent in parents)), strict=True))
         yield from self.read((queue, child) for (queue, _), children in ids.items() for child in children)
-        queue_of = {child: queue for (queue, _), some in ids.items() for child in some if (queue, child) in self.jobs}
+        queue_of = {
+            child: queue for (queue, _), children in ids.items() for child in children if (queue, child) in self.jobs
+        }
         missing = {child for children in ids.values() for child in children} - queue_of.keys()
         while missing:
             if self._queues is None:
                 self._queues = [*self._scope[1], *(yield from others_listed(*self._scope))]
             for queue in (yield from queues_with(child := missing.pop(), self._queues)):
-                yield from self.read((queue, each) for each in (child, *missing))
-                queue_of |= {each: queue for each in (child, *missing) if (queue, each) in self.jobs}
+                yield from self.read((queue, job_id) for job_id in (child, *missing))
+                queue_of |= {job_id: queue for job_id in (child, *missing) if (queue, job_id) in self.jobs}
                 missing -= queue_of.keys()
         for parent, children in ids.items():
             self._children[parent] = [(queue_of[child], child) for child in children if child in queue_of]
 
     def in_order(self, places: Iterable[Place]) -> list[list[Place]]:
-        """Put a flow's parent before its children, so that it waits again before one of them can die again.
+        """Order the jobs for retrying: parents first, so that a parent is waiting again before a child can die again.
 
-        A job that gathers comes after its children instead: it runs at once, and dies if it finds one of them dead.
+        A job that gathers comes after its children instead, because it runs at once and dies if a child is dead.
         """
-        left, jobs = dict.fromkeys(places), self.jobs
+        remaining, jobs = dict.fromkeys(places), self.jobs
         first: list[list[Place]] = []
         last: list[list[Place]] = []
-        while left:
-            tops = [place for place in left if place not in jobs or left.keys().isdisjoint(jobs[place].parents)]
-            level = tops or list(left)  # only damaged data has a circle
+        while remaining:
+            tops = [
+                place for place in remaining if place not in jobs or remaining.keys().isdisjoint(jobs[place].parents)
+            ]
+            level = tops or list(remaining)  # only corrupt data has a cycle
             gather = {place for place in level if place in jobs and jobs[place].gathers}
             first.append([place for place in level if place not in gather])
             last.insert(0, sorted(gather))
             for place in level:
-                del left[place]
+                del remaining[place]
         return first + last
 
     def hopeless(self) -> dict[Place, Place]:
-        """Return the jobs that would wait forever, each with the one that lacks a child."""
+        """Map each job that would wait forever to the job (itself or a descendant) whose child was deleted."""
         found = {place: place for place, job in self.jobs.items() if job.lacks_a_child}
-        edge = dict(found)
-        while edge := {up: why for each, why in edge.items() for up in self.jobs[each].parents if up not in found}:
-            edge = {place: why for place, why in edge.items() if place in self.jobs}
-            found |= edge
+        frontier = dict(found)
+        while frontier := {
+            parent: why for child, why in frontier.items() for parent in self.jobs[child].parents if parent not in found
+        }:
+            frontier = {place: why for place, why in frontier.items() if place in self.jobs}
+            found |= frontier
         return found

@@ -1,4 +1,4 @@
-"""What a stored error says: its types and messages without the code, and its cause without ids and numbers."""
+"""Parses a stored error: its types and messages without the traceback, and its cause without ids and numbers."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from echomq.protocol.errors import cause_first, failed_children
 from echomq.protocol.views.job_view import LONG
 
 _ANY: Final = "*"
-"""Stands where the messages of one cause differ."""
+"""The wildcard for the parts in which error messages with the same cause differ."""
 
 _CODE: Final = re.compile(
     r'^([ |]*)File ".*", line \d.*(?:\n\1  .*)*'
@@ -21,10 +21,10 @@ _CODE: Final = re.compile(
     r"|^ *\+-[-+ \d.]*$",
     re.MULTILINE,
 )
-"""A call with its source lines, and the words that Python puts between exceptions."""
+"""Matches a traceback frame with its source lines, and the text that Python prints between exceptions."""
 
 _CHILDREN: Final = re.compile(r"(?:(?:discarded: )?child (?:JOB\w{11}|\*) failed: )+")
-"""What `tell_parent.lua` puts before a child's error, once for each generation, or else a job that gathers."""
+"""Matches the prefix that `tell_parent.lua`, or a job that gathers, adds to a child's error, once per generation."""
 _TYPE: Final = re.compile(r"[^\W\d][\w.<>]*(?:: |$)|")
 _NUMBERED: Final = r"(?=[^\W\d]*\d)\w+"
 _VARIABLE: Final = re.compile(
@@ -40,12 +40,12 @@ def messages(error: str) -> str:
 
 
 def headline(error: str | None) -> str:
-    """Return the line that a list shows of an error."""
+    """Return the one-line summary of an error that job lists show."""
     return first_line(cause_first(error or ""))
 
 
 def says(error: str, text: str, *, match_case: bool) -> bool:
-    """Whether an error's `messages` have a text, or the text is the whole line of a group of failures that it fits."""
+    """Whether `text` occurs in the error's `messages`, or is a failure group's wildcard line that the error matches."""
     fold = str if match_case else str.casefold
     if fold(text) in fold(messages(error)):
         return True
@@ -53,12 +53,12 @@ def says(error: str, text: str, *, match_case: bool) -> bool:
         return False
     wanted, parts = _parts(text), _parts(line_of(error))
     return len(wanted) == len(parts) and all(
-        each == _ANY or fold(each) == fold(part) for each, part in zip(wanted, parts, strict=True)
+        wanted_part == _ANY or fold(wanted_part) == fold(part) for wanted_part, part in zip(wanted, parts, strict=True)
     )
 
 
 def line_of(error: str | None) -> str:
-    """Return the line by which an error is grouped, however much of the error was read."""
+    """Return the line by which an error is grouped. It is the same whether the error was read in full or truncated."""
     return first_line((error or "").encode()[:LONG].decode("utf-8", "replace"))
 
 
@@ -68,15 +68,17 @@ def pattern_of(line: str) -> str:
 
 
 def cause_of(line: str) -> str:
-    """Return the pattern of a first line, or for a parent that of the child that killed it."""
+    """Return the pattern of an error's first line. For a parent that a child killed, return the child's pattern."""
     return pattern_of(line[found.end() :] if (found := _CHILDREN.match(line)) else line)
 
 
 def common_line(lines: Collection[str]) -> str:
-    """Return one line for distinct lines of the same pattern: it keeps the ids and numbers that all of them have."""
+    """Merge distinct lines with the same pattern into one, with a star for each id or number in which they differ."""
     if len(lines) == 1 and len(failed_children(line := next(iter(lines)))) <= 1:
         return line
-    return "".join(each[0] if len(set(each)) == 1 else _ANY for each in zip(*map(_parts, lines), strict=True))
+    return "".join(
+        variants[0] if len(set(variants)) == 1 else _ANY for variants in zip(*map(_parts, lines), strict=True)
+    )
 
 
 def _parts(line: str) -> list[str]:

@@ -42,7 +42,7 @@ class FailureInfo:
     example: str
     """The id of the newest of them."""
     at_least: bool
-    """Whether there may be more, because not all of the queue's jobs were looked at."""
+    """Whether there may be more jobs, because not all of the queue's jobs were scanned."""
     first_failure: datetime | None = None
     """Like `first_death`, but it also counts the failed attempts of retrying jobs."""
     last_failure: datetime | None = None
@@ -52,7 +52,7 @@ class FailureInfo:
 def failures(
     queues: Sequence[str], times: TimeRange, scan: int = SCAN, error: str | None = None
 ) -> Plan[tuple[list[FailureInfo], list[str]]]:
-    """Return the groups, largest first, and the queues that have more than `scan` jobs to look at.
+    """Return the groups, largest first, and the queues that have more than `scan` jobs to examine.
 
     A job that is being retried has not ended, so it counts if it was sent before the end of `times`.
     """
@@ -73,17 +73,17 @@ def failures(
         searches = [Search([queue], dead if place == "dead" else others[place]) for place in places if places[place]]
         jobs: dict[str, JobView] = {}
         for search in searches:
-            jobs |= {job.id: job for job in (yield from search.take(scan=scan)) if _counts(job)}
+            jobs |= {job.id: job for job in (yield from search.take(scan=scan)) if _counts_as_failure(job)}
         if more := any(search.next for search in searches):
             unfinished.append(queue)
         groups: dict[tuple[str | None, str], list[JobView]] = {}
         for job in jobs.values():
             groups.setdefault(group_key(job), []).append(job)
         alive = [job.id for job in jobs.values() if job.state is not State.DEAD]
-        tries = yield from together(or_refusal(one(job_details.failed_attempts(queue, each))) for each in alive)
+        tries = yield from together(or_refusal(one(job_details.failed_attempts(queue, job_id))) for job_id in alive)
         failed_ms = {
-            each: [run.failed_ms for run in runs]
-            for each, runs in zip(alive, tries, strict=True)
+            job_id: [run.failed_ms for run in runs]
+            for job_id, runs in zip(alive, tries, strict=True)
             if not isinstance(runs, ServerError)
         }
         found += [_summary(group, failed_ms, at_least=more or overflows) for group in groups.values()]
@@ -91,13 +91,13 @@ def failures(
 
 
 def _rank(group: FailureInfo) -> tuple[int, str, bool]:
-    """Among groups of one size, parents come right after the children that killed them."""
+    """Sort by size, descending. Among groups of equal size, parents come right after the children that killed them."""
     cause = cause_of(group.error)
     return -group.count, cause, cause != pattern_of(group.error)
 
 
 def group_key(job: JobView) -> tuple[str | None, str]:
-    """Return what the jobs of a group have in common."""
+    """Return the key by which failed jobs are grouped: the job's name and its error's pattern."""
     return job_name(job), pattern_of(line_of(job.last_error))
 
 
@@ -106,14 +106,14 @@ def key_of(group: FailureInfo) -> tuple[str | None, str]:
     return group.name, pattern_of(group.error)
 
 
-def _counts(job: JobView) -> bool:
+def _counts_as_failure(job: JobView) -> bool:
     return not is_cancellation(job.last_error) if job.state is State.DEAD else job.failures > 0
 
 
 def _summary(jobs: list[JobView], failed_ms: dict[str, list[int]], *, at_least: bool) -> FailureInfo:
     dead = [job for job in jobs if job.state is State.DEAD]
     times = [job.died_ms for job in dead if job.died_ms]
-    every = times + [ms for job in jobs for ms in failed_ms.get(job.id, ())]
+    failure_times = times + [ms for job in jobs for ms in failed_ms.get(job.id, ())]
     return FailureInfo(
         queue=jobs[0].queue,
         name=job_name(jobs[0]),
@@ -125,6 +125,6 @@ def _summary(jobs: list[JobView], failed_ms: dict[str, list[int]], *, at_least: 
         last_death=instant(max(times, default=None)),
         example=max(job.id for job in jobs),
         at_least=at_least,
-        first_failure=instant(min(every, default=None)),
-        last_failure=instant(max(every, default=None)),
+        first_failure=instant(min(failure_times, default=None)),
+        last_failure=instant(max(failure_times, default=None)),
     )

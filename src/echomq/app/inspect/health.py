@@ -1,4 +1,4 @@
-"""What is wrong with a queue. It is healthy if its due work starts; pauses, limits and busy workers are no problem."""
+"""A queue's health problems. A queue is healthy if its due jobs start; pauses, limits and busy workers don't count."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ LATE_MS: Final = 60_000
 """How long a scheduled job or a schedule may be overdue."""
 
 LAPSED_MS: Final = 5_000
-"""How long a lease may stay lapsed. A live worker recovers the job after one second."""
+"""How long a lease may stay expired. A live worker recovers the job after one second."""
 
 
 class QueueProblem(StrEnum):
@@ -41,15 +41,15 @@ class QueueProblem(StrEnum):
 def problems(
     each: QueueOverview, *, late_ms: int = LATE_MS, unknown_names: bool = False, not_loaded: bool = False
 ) -> tuple[QueueProblem, ...]:
-    """Judge a queue. `unknown_names` and `not_loaded` are what a look at its next jobs has found."""
-    runs = not each.seen.paused
+    """Return a queue's problems. `unknown_names` and `not_loaded` are the results of checking its next jobs."""
+    is_running = not each.seen.paused
     found = {
         QueueProblem.NO_WORKER: each.unserved,
-        QueueProblem.WORKERS_STUCK: runs and each.seen.workers_stuck,
-        QueueProblem.UNKNOWN_NAME: runs and unknown_names,
-        QueueProblem.NOT_LOADED: runs and not_loaded,
-        QueueProblem.LATE: runs and each.late_ms > late_ms,
-        QueueProblem.LAPSED: runs and each.lapsed_ms > min(late_ms, LAPSED_MS),
+        QueueProblem.WORKERS_STUCK: is_running and each.seen.workers_stuck,
+        QueueProblem.UNKNOWN_NAME: is_running and unknown_names,
+        QueueProblem.NOT_LOADED: is_running and not_loaded,
+        QueueProblem.LATE: is_running and each.late_ms > late_ms,
+        QueueProblem.LAPSED: is_running and each.lapsed_ms > min(late_ms, LAPSED_MS),
         QueueProblem.SERVER_FULL: each.server_full,
     }
     return tuple(problem for problem, applies in found.items() if applies)

@@ -67,7 +67,7 @@ class Recorded(NamedTuple):
 
 
 class Summary(NamedTuple):
-    """The runs of a queue: all of them over time, and each name's over the whole period."""
+    """The history of a queue's runs: the total over time, and each job name's sum for the whole period."""
 
     total: JobHistory
     by_name: dict[str, HistoryPoint]
@@ -81,15 +81,19 @@ def ring_of(option: str, period: str) -> Ring:
 
 
 def history(queues: Sequence[str], names: Sequence[str], ring: Ring, *, total: bool = False) -> Plan[list[JobHistory]]:
-    """Read the history of these names, or of all, if they have had a run. With `total`, their sum in each queue."""
+    """Read the history of each given job name (default: all) that has had a run. With `total`, sum them per queue."""
     found = yield from recorded(queues, names)
     if total:
-        return [each.total for each in (yield from summaries(found, ring))]
-    return (yield from of_readable([_of_name(each, name, ring) for each in found for name in each.names]))
+        return [summary.total for summary in (yield from summaries(found, ring))]
+    return (
+        yield from of_readable(
+            [_history_of_name(queue_names, name, ring) for queue_names in found for name in queue_names.names]
+        )
+    )
 
 
 def recorded(queues: Sequence[str], wanted: Sequence[str] = ()) -> Plan[list[Recorded]]:
-    """List the names that have a history: all, or those among `wanted`."""
+    """List the job names that have a history, limited to `wanted` if that is given."""
 
     def of_queue(queue: str) -> Plan[list[Recorded]]:
         names = tuple(name for name in (yield from stored.names(queue)) if not wanted or name in wanted)
@@ -100,7 +104,7 @@ def recorded(queues: Sequence[str], wanted: Sequence[str] = ()) -> Plan[list[Rec
 
 def summaries(found: Sequence[Recorded], ring: Ring) -> Plan[list[Summary]]:
     """Add up the history of each queue that has had a run in the period."""
-    return of_readable([_summary(each, ring) for each in found])
+    return of_readable([_summary(queue_names, ring) for queue_names in found])
 
 
 def _summary(found: Recorded, ring: Ring) -> Plan[list[Summary]]:
@@ -113,23 +117,23 @@ def _summary(found: Recorded, ring: Ring) -> Plan[list[Summary]]:
             by_name[name] = HistoryPoint(**_fields(whole, min(periods), found.now_ms))
         parts = [*([sums] if sums else []), *(periods for _, periods, _ in read)]
         sums = {at: stored.combined([part[at] for part in parts]) for at in (parts[0] if parts else ())}
-    return [Summary(_over_time(found, _ALL, sums, ring), by_name)] if sums else []
+    return [Summary(_build_history(found, _ALL, sums, ring), by_name)] if sums else []
 
 
-def _of_name(found: Recorded, name: str, ring: Ring) -> Plan[list[JobHistory]]:
-    return [_over_time(found, name, periods, ring) for _, periods, _ in (yield from _periods(found, name, ring))]
+def _history_of_name(found: Recorded, name: str, ring: Ring) -> Plan[list[JobHistory]]:
+    return [_build_history(found, name, periods, ring) for _, periods, _ in (yield from _periods(found, name, ring))]
 
 
 def _periods(found: Recorded, name: str, ring: Ring) -> Plan[list[tuple[str, dict[int, Totals], Totals]]]:
-    """Return a name with its totals by period and their sum, unless it has had no run."""
+    """Return [(name, totals by period, their sum)], or an empty list if the name has had no run."""
     periods: dict[int, Totals] = yield stored.read(found.queue, name, ring, found.now_ms)
     whole = stored.combined(periods.values())
     return [(name, periods, whole)] if any(whole) else []
 
 
-def _over_time(found: Recorded, name: str, periods: Mapping[int, Totals], ring: Ring) -> JobHistory:
+def _build_history(found: Recorded, name: str, periods: Mapping[int, Totals], ring: Ring) -> JobHistory:
     now_ms, whole = found.now_ms, stored.combined(periods.values())
-    points = (HistoryPoint(**_fields(each, at, min(at + ring.period_ms, now_ms))) for at, each in periods.items())
+    points = (HistoryPoint(**_fields(totals, at, min(at + ring.period_ms, now_ms))) for at, totals in periods.items())
     return JobHistory(**_fields(whole, min(periods), now_ms), queue=found.queue, name=name, points=tuple(points))
 
 
@@ -140,7 +144,7 @@ def _fields(totals: Totals, start_ms: int, end_ms: int) -> dict[str, Any]:
         "completed": totals.completed,
         "failed": totals.failed,
         "dead": totals.dead,
-        "rate": totals.completed / max(1.0, (end_ms - start_ms) / 1_000),  # workers report a second at a time
+        "rate": totals.completed / max(1.0, (end_ms - start_ms) / 1_000),  # workers report in whole seconds
         "mean_wait": timedelta(milliseconds=totals.wait_ms / totals.waits) if totals.waits else None,
         "max_wait": timedelta(milliseconds=totals.max_wait_ms) if totals.waits else None,
         "mean_run": timedelta(microseconds=totals.run_us / totals.runs) if totals.runs else None,

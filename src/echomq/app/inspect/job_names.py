@@ -1,4 +1,4 @@
-"""Find the names of jobs of which only the ids are known, as in the error of a flow's parent."""
+"""Look up job names by id, such as for the child ids in the error of a flow's parent."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from echomq.protocol.views import job_view
 
 
 def names_of(ids: Collection[str], queue: str, scope: Scope | None) -> Plan[dict[str, str | None]]:
-    """Look for jobs in the queue where they are likely to be, and with a `scope` in the others too."""
+    """Return job names by id. Search `queue` first and then, if a `scope` is given, the other queues."""
     names: dict[str, str | None] = {}
-    with suppress(ServerError, InvalidInputError):  # a name is not worth an error
-        for (job,) in (yield from together(one(job_view.jobs(queue, [each])) for each in ids)):
+    with suppress(ServerError, InvalidInputError):  # the names are optional, so a failed lookup is ignored
+        for (job,) in (yield from together(one(job_view.jobs(queue, [job_id])) for job_id in ids)):
             if job.state is not State.ABSENT:
                 names[job.id] = job_name(job)
             elif scope and (other := (yield from queue_of(job.id, *scope))):

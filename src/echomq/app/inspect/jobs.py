@@ -58,14 +58,14 @@ class AttemptInfo:
 
 @dataclass(frozen=True, slots=True)
 class StepInfo:
-    """Something that a job that resumes has recorded."""
+    """A step, cursor or wait that a job that resumes has recorded."""
 
     name: str
     """The name that the job gave it."""
     kind: str
     """`"step"`, `"cursor"`, `"sleep"`, `"signal"` or `"gather"`."""
     at: datetime | None
-    """When a step or a sleep ended, a cursor was last saved, a signal came or timed out, or a gather began."""
+    """When a step or a sleep ended, a cursor was last saved, a signal arrived or timed out, or a gather began."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,13 +88,13 @@ class JobInfo:
     kwargs: dict[str, Any] | None = field(default=None, repr=False)
     """The keyword arguments, like `args`."""
     meta: dict[str, Any] | None = field(default=None, repr=False)
-    """The `meta` that it was sent with. Listings omit it if the job is over 4 kB."""
+    """The `meta` that the job was sent with. Listings omit it if the job is over 4 kB."""
     lane: str | None = None
-    """The lane's name, or its id if it has none."""
+    """The lane's name, or its id if it has no name."""
     enqueued: datetime | None = None
-    """When it was sent."""
+    """When the job was sent."""
     due: datetime | None = None
-    """When a scheduled job may start, or a pending one that its ordered lane waits for."""
+    """When the job may start, if it is scheduled, or is pending in an ordered lane that waits for it."""
     started: datetime | None = None
     """When its latest attempt started. This and `worker` appear within 0.35 seconds of the start."""
     finished: datetime | None = None
@@ -106,9 +106,9 @@ class JobInfo:
     error: str | None = None
     """Its last error, with the traceback."""
     why: str | None = None
-    """Why it waits, in words."""
+    """Why the job is waiting, in words."""
     attempts: int | None = None
-    """Its runs: how often a worker has claimed it, also after a wait. For what `max_attempts` counts, see `attempt`."""
+    """How often a worker has claimed the job, including after waits. For what `max_attempts` counts, see `attempt`."""
     failures: int | None = None
     """How often it has failed."""
     stalled: int | None = None
@@ -122,15 +122,15 @@ class JobInfo:
     priority: int | None = None
     """Its priority, from -100 to 100."""
     steps: tuple[StepInfo, ...] | None = field(default=None, repr=False)
-    """What a job that resumes has recorded, oldest first. None in listings."""
+    """The steps, cursors and waits that a job that resumes has recorded, oldest first. None in listings."""
     placeholders: tuple[tuple[int | str, str], ...] = field(default=(), repr=False)
     """The arguments that its children's results fill, such as `(0, "results()")`. They are None in `args`."""
     attempt: int | None = None
-    """The number of its latest attempt, as `max_attempts` counts them, or 0. Waits, snoozes and stalls use up none."""
+    """The number of its latest attempt, as `max_attempts` counts them, or 0. Waits, snoozes and stalls don't count."""
     waits_for: str | None = None
-    """The wait that a job that resumes is in, such as `"signal:paid"`, `"sleep:trial"` or `"gather:pack"`."""
+    """The current wait of a job that resumes, such as `"signal:paid"`, `"sleep:trial"` or `"gather:pack"`."""
     cause: str | None = None
-    """Its `error` in one line, led by the step or the job of its flow that failed. Listings omit the step."""
+    """Its `error` in one line, prefixed with the step or the job of its flow that failed. Listings omit the step."""
     timeline: tuple[SpanInfo, ...] | None = field(default=None, repr=False)
     """Its waits, runs and steps in order, as far as they are recorded. None in listings and in eager mode."""
     slot: datetime | None = None
@@ -138,15 +138,15 @@ class JobInfo:
 
 
 @dataclass(slots=True)
-class _Surroundings:
-    """What describing a job takes besides its row."""
+class _JobContext:
+    """The data, besides a job's row, that is needed to describe the job."""
 
     seen: QueueView | None = None
     lanes: dict[str, LaneView] = field(default_factory=dict)
     workers: list[WorkerInfo] = field(default_factory=list)
     server_full: bool = False
     child_names: dict[str, str | None] = field(default_factory=dict)
-    """The names of the jobs that have failed these, by id."""
+    """The names of the children that caused the described jobs to fail, by id."""
 
 
 def running(queues: Sequence[str]) -> Plan[list[JobInfo]]:
@@ -161,9 +161,9 @@ def described(found: Sequence[JobView]) -> Plan[list[JobInfo]]:
     by_queue: dict[str, list[JobView]] = {}
     for job in found:
         by_queue.setdefault(job.queue, []).append(job)
-    read = yield from together(_surroundings(queue, jobs) for queue, jobs in by_queue.items())
-    around = dict(zip(by_queue, read, strict=True))
-    return [_info(job, around[job.queue]) for job in found]
+    read = yield from together(_read_context(queue, jobs) for queue, jobs in by_queue.items())
+    contexts = dict(zip(by_queue, read, strict=True))
+    return [_info(job, contexts[job.queue]) for job in found]
 
 
 def job_info(
@@ -173,7 +173,7 @@ def job_info(
     codecs: Codecs | None = None,
     scope: Scope = EVERY_QUEUE,
 ) -> Plan[JobInfo]:
-    """Read everything about one job. With `codecs`, also arguments that one of them has encoded."""
+    """Read everything about one job. With `codecs`, also decode the arguments that a codec has encoded."""
     seen: JobDetails = yield details(queue, job_id, logs=1, children=1, whole=True)
     info = with_arguments((yield from info_of_details(seen, scope)), seen.job.payload, codecs)
     return with_result(info, seen.result.value, decode_result) if info.state is State.COMPLETED else info
@@ -192,7 +192,7 @@ def with_arguments(info: JobInfo, payload: bytes, codecs: Codecs | None) -> JobI
 
 
 def with_result(info: JobInfo, stored: bytes, decode_result: Callable[[bytes], object]) -> JobInfo:
-    """Describe a job as completed, with its result or why that cannot be read."""
+    """Describe a job as completed, with its result, or with the error if the result cannot be decoded."""
     info = replace(info, state=State.COMPLETED)
     try:
         return replace(info, result=decode_result(stored))
@@ -207,19 +207,19 @@ def info_of_details(
     job = seen.job
     if not seen.row:
         return JobInfo(job.id, job.queue, job.state)
-    info = _info(job, (yield from _surroundings(job.queue, [job], scope)))
+    info = _info(job, (yield from _read_context(job.queue, [job], scope)))
     entries = (yield from recorded(seen)) if entries is None else entries
     failed = tuple(map(_attempt_info, seen.attempts))
-    # A job that was cancelled or has expired since has another error than its last attempt.
+    # If the job has been cancelled or has expired since its last attempt, its error is not that attempt's error.
     if failed and failed[-1].step and (job.last_error or "").lstrip().startswith(first_line(failed[-1].error)):
         info = replace(info, cause=f"failed in step {failed[-1].step}: {info.cause}")
-    steps = tuple(StepInfo(each.name, each.kind, instant(each.at_ms)) for each in entries)
+    steps = tuple(StepInfo(entry.name, entry.kind, instant(entry.at_ms)) for entry in entries)
     return replace(info, failed_attempts=failed, steps=steps, timeline=timeline(seen, entries))
 
 
 def info_of_row(job: JobView) -> JobInfo:
-    """Describe a job as far as its row does: without `why`, and without the name of its lane."""
-    return _info(job, _Surroundings())
+    """Describe a job from its row alone: without `why`, and without the name of its lane."""
+    return _info(job, _JobContext())
 
 
 def _attempt_info(run: FailedAttempt) -> AttemptInfo:
@@ -227,29 +227,29 @@ def _attempt_info(run: FailedAttempt) -> AttemptInfo:
     return AttemptInfo(*times, run.worker, run.error, run.error_class, step)
 
 
-def _surroundings(queue: str, jobs: Sequence[JobView], scope: Scope | None = None) -> Plan[_Surroundings]:
-    """Without a `scope`, a child that has failed one of the jobs is looked for only in their queue."""
-    around = _Surroundings()
+def _read_context(queue: str, jobs: Sequence[JobView], scope: Scope | None = None) -> Plan[_JobContext]:
+    """Read the data needed to describe these jobs. Without a `scope`, failed children are sought only in `queue`."""
+    context = _JobContext()
     lane_ids = sorted({job.lane_id for job in jobs if job.lane_id and minted_ms(job.lane_id) is not None})
     with suppress(ServerError):  # a job can be described even if another key of its queue is damaged
-        around.lanes = {lane.id: lane for lane in (yield from lane_view.lanes(queue, lane_ids))}
+        context.lanes = {lane.id: lane for lane in (yield from lane_view.lanes(queue, lane_ids))}
         children = {child for job in jobs for child in failed_children(job.last_error)[-1:]}
-        around.child_names = yield from names_of(children, queue, scope)
+        context.child_names = yield from names_of(children, queue, scope)
         if any(job.state not in (State.DEAD, State.COMPLETED) for job in jobs):
             seen: QueueView = yield queue_view.queue(queue)
-            around.seen = seen
-            around.workers = yield from workers_of(queue, seen.now_ms)
-            around.server_full = yield from is_full(keys(queue).base)
-    return around
+            context.seen = seen
+            context.workers = yield from workers_of(queue, seen.now_ms)
+            context.server_full = yield from is_full(keys(queue).base)
+    return context
 
 
-def _info(job: JobView, around: _Surroundings) -> JobInfo:
-    lane, seen = around.lanes.get(job.lane_id or ""), around.seen
+def _info(job: JobView, context: _JobContext) -> JobInfo:
+    lane, seen = context.lanes.get(job.lane_id or ""), context.seen
     read = envelope_of(job.payload)
     envelope = read if isinstance(read, Envelope) else None
     call = envelope if envelope is not None and envelope.codec is None else None
-    child_name = next(map(around.child_names.get, failed_children(job.last_error)[-1:]), None)
-    holders = (worker.name for worker in around.workers if job.state is State.ACTIVE and job.id in worker.ids)
+    child_name = next(map(context.child_names.get, failed_children(job.last_error)[-1:]), None)
+    holders = (worker.name for worker in context.workers if job.state is State.ACTIVE and job.id in worker.ids)
     return JobInfo(
         id=job.id,
         queue=job.queue,
@@ -266,7 +266,7 @@ def _info(job: JobView, around: _Surroundings) -> JobInfo:
         worker=job.worker or next(holders, None),
         progress=job.progress,
         error=job.last_error,
-        why=None if seen is None else why_job(job, seen, lane, around.workers, server_full=around.server_full),
+        why=None if seen is None else why_job(job, seen, lane, context.workers, server_full=context.server_full),
         attempts=job.attempts,
         failures=job.failures,
         stalled=job.stalled,

@@ -31,7 +31,7 @@ class LaneInfo:
     depth: int
     """The number of its pending jobs."""
     claimable: int
-    """How many of those its pause and limits allow to start now."""
+    """How many of its pending jobs may start now, given its pause and limits."""
     active: int
     """The number of its active jobs."""
     oldest: str | None
@@ -49,7 +49,7 @@ class LaneInfo:
     rate: str | None = None
     """The rate in force, as `Lane.rate` takes it."""
     opens: datetime | None = None
-    """When its rate, pause or order lets the next job start. None if none holds it back, or the pause has no end."""
+    """When its rate, pause or order lets the next job start. None if they don't hold it, or the pause has no end."""
     limit_from: SetBy | None = None
     """Where the limit comes from: `"code"` for a job's `lane_limit`, or `"operator"` for `Lane.limit` or a command.
 
@@ -70,11 +70,11 @@ def id_of_lane(lane: str) -> str:
 
 
 def lanes(queue: str, ids: Sequence[str] | None = None) -> Plan[list[LaneInfo]]:
-    """Read some lanes of a queue, or all. The longest comes first."""
+    """Read the given lanes of a queue, or all of them. The lane with the most pending jobs comes first."""
     found = yield from lane_view.lanes(queue, (yield from lane_view.lane_ids(queue)) if ids is None else ids)
     now_ms: int = (yield discovery.clock(queue)) if found else 0
-    found.sort(key=lambda each: (-each.depth, -each.active, each.name or each.id))
-    return [_info(queue, each, now_ms) for each in found]
+    found.sort(key=lambda lane: (-lane.depth, -lane.active, lane.name or lane.id))
+    return [_info(queue, lane, now_ms) for lane in found]
 
 
 def _info(queue: str, lane: LaneView, now_ms: int) -> LaneInfo:

@@ -28,7 +28,7 @@ MANY_LANES: Final = 1_000
 """A queue with more lanes than this may be summarized from a sample."""
 
 _OLDEST_LANES: Final = 10
-"""In how many lanes of each kind, those with the oldest ids, due times are read."""
+"""Due times are read for this many lanes of each kind: the lanes with the oldest job ids."""
 
 
 def job_name(job: JobView) -> str | None:
@@ -45,7 +45,7 @@ def envelope_of(payload: bytes) -> Envelope | str:
 
 
 class HoldReason(Enum):
-    """What keeps jobs from being claimed."""
+    """A reason why jobs cannot be claimed."""
 
     PAUSED = "paused"
     CEILING = "ceiling"
@@ -71,12 +71,12 @@ def room(seen: QueueView) -> dict[HoldReason, int]:
 
 
 def queue_holds(seen: QueueView) -> list[HoldReason]:
-    """Return all that keeps a whole queue from starting a job now."""
+    """Return all the reasons that keep a whole queue from starting a job now."""
     return [why for why, claims in room(seen).items() if not claims]
 
 
 def lane_hold(lane: LaneView) -> HoldReason | None:
-    """Return what keeps a lane from starting a job now."""
+    """Return the reason that keeps a lane from starting a job now, if any."""
     if lane.paused:
         return HoldReason.LANE_PAUSED
     if lane.waits_for is not None:
@@ -89,20 +89,20 @@ def lane_hold(lane: LaneView) -> HoldReason | None:
 
 @dataclass(frozen=True, slots=True)
 class Backlog:
-    """Pending jobs that are held back for one reason, or for none. `lanes` is 0 unless they are all in lanes."""
+    """A group of pending jobs with the same hold reason (None if not held). `lanes` is 0 unless all are in lanes."""
 
     why: HoldReason | None
     jobs: int
     oldest: str | None
     due_ms: int | None
-    """The earliest time at which one of them was due."""
+    """The earliest due time of these jobs."""
     lanes: int = 0
     servable: int = 0
-    """How many of them their lanes' limits allow to start."""
+    """How many of these jobs may start under their lanes' limits."""
     names: tuple[str, ...] = ()
-    """Some of the lanes, those with the oldest jobs first."""
+    """The names of some of the lanes, those with the oldest jobs first."""
     opens_ms: int | None = None
-    """When the first of the lanes opens, if they rest."""
+    """When the first of the lanes reopens, if they are closed until a known time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,17 +115,17 @@ class QueueOverview:
     estimated: bool
     failing: FailingJobs
     server_full: bool = False
-    """Whether its server is too full to take a job. `overview` leaves that to its caller."""
+    """Whether the queue's server is too full to accept a job. `overview` does not set this; its caller does."""
     trouble: str | None = None
     blocked_schedules: tuple[BlockedSchedule, ...] = ()
 
     @property
     def pending_in_lanes(self) -> int:
-        return sum(each.jobs for each in self.in_lanes)
+        return sum(backlog.jobs for backlog in self.in_lanes)
 
     @property
     def lanes_waiting(self) -> int:
-        return sum(each.lanes for each in self.in_lanes)
+        return sum(backlog.lanes for backlog in self.in_lanes)
 
     @property
     def pending(self) -> int:
@@ -134,8 +134,8 @@ class QueueOverview:
 
     @property
     def servable(self) -> int:
-        """How many jobs could be claimed now, ignoring the queue's pause, concurrency ceiling and rate limit."""
-        return self.seen.pending + sum(each.servable for each in self.in_lanes)
+        """How many jobs could be claimed now, ignoring the queue's pause, concurrency limit and rate limit."""
+        return self.seen.pending + sum(backlog.servable for backlog in self.in_lanes)
 
     @property
     def claimable(self) -> int:
@@ -144,35 +144,35 @@ class QueueOverview:
 
     @property
     def demand(self) -> int:
-        """How much work needs a worker now. Only workers make due jobs pending, so those count too."""
+        """How much work needs a worker now. Due scheduled jobs count too, because only workers make them pending."""
         seen = self.seen
         may_start = min([self.servable + seen.due, *room(seen).values()])
         return may_start + seen.active + seen.outbox + seen.unfinished_sends
 
     @property
     def blocked_lanes(self) -> list[Backlog]:
-        """The ordered lanes in which jobs wait for the retry of the first one."""
+        """The ordered lanes in which jobs are waiting for the lane's first job to be retried."""
         return [hold for hold in self.in_lanes if hold.why is HoldReason.LANE_RETRY and hold.jobs > hold.lanes]
 
     @property
     def behind_retries(self) -> int:
-        """How many jobs wait in those lanes, without the failed ones."""
+        """How many jobs wait in `blocked_lanes`, not counting the failed jobs themselves."""
         return sum(hold.jobs - hold.lanes for hold in self.blocked_lanes)
 
     @property
     def _open(self) -> Backlog:
-        """The jobs that no lane holds back, with what the queue does to them."""
+        """The jobs that no lane holds back, with the queue's own hold reason, if any."""
         seen, head = self.seen, self.seen.oldest_pending
         flat = Backlog(None, seen.pending, head, seen.oldest_due_ms or minted_ms(head or ""))
-        parts = [each for each in (flat, *self.in_lanes) if each.jobs and not each.why]
-        first = min(parts, key=lambda each: (each.due_ms or 0, each.oldest or ""), default=flat)
+        parts = [backlog for backlog in (flat, *self.in_lanes) if backlog.jobs and not backlog.why]
+        first = min(parts, key=lambda backlog: (backlog.due_ms or 0, backlog.oldest or ""), default=flat)
         why = next(iter(queue_holds(seen)), None)
-        return Backlog(why, sum(each.jobs for each in parts), first.oldest, first.due_ms)
+        return Backlog(why, sum(backlog.jobs for backlog in parts), first.oldest, first.due_ms)
 
     @property
     def holds(self) -> list[Backlog]:
-        """The jobs that a pause or a limit that is reached holds back, by reason, the whole queue's first."""
-        return [each for each in (self._open, *self.in_lanes) if each.why and each.jobs]
+        """The jobs held back by a pause or a reached limit, by reason. A hold on the whole queue comes first."""
+        return [backlog for backlog in (self._open, *self.in_lanes) if backlog.why and backlog.jobs]
 
     @property
     def oldest(self) -> str | None:
@@ -185,12 +185,12 @@ class QueueOverview:
         return self.age_ms(self._open) if self.claimable else None
 
     def age_ms(self, backlog: Backlog) -> int | None:
-        """Return how long its oldest job has been due by the server's clock. None for an invalid id."""
+        """Return how long a backlog's oldest job has been due, by the server's clock. None if its id is invalid."""
         return None if backlog.due_ms is None else max(0, self.seen.now_ms - backlog.due_ms)
 
     @property
     def next_run_ms(self) -> int | None:
-        """When the next scheduled job or schedule is due, which may be in the past. A wait without a limit is never."""
+        """When the next scheduled job or schedule is due, possibly in the past. Waits without a timeout are ignored."""
         heads = (self.seen.schedule_head_ms, self.seen.repeat_head_ms, self.seen.cron_head_ms)
         return min((ms for ms in heads if ms is not None and instant(max(ms, 0))), default=None)
 
@@ -198,7 +198,8 @@ class QueueOverview:
     def late_ms(self) -> int:
         """How long a scheduled job or a schedule has been overdue, or 0.
 
-        A job scheduled for a time before its creation counts as due from its creation. Schedules rest during a pause.
+        A job scheduled for a time before its creation counts as due from its creation. Schedules are ignored while the
+        queue is paused.
         """
         seen = self.seen
         heads = [head for head in (seen.repeat_head_ms, seen.cron_head_ms) if head is not None and not seen.paused]
@@ -208,13 +209,13 @@ class QueueOverview:
 
     @property
     def lapsed_ms(self) -> int:
-        """How long ago the oldest unrecovered lease lapsed, or 0."""
+        """How long ago the oldest unrecovered lease expired, or 0."""
         head = self.seen.active_head_ms
         return 0 if head is None else max(0, self.seen.now_ms - head)
 
     @property
     def dead_warning(self) -> str | None:
-        """If dead jobs pile up, a sentence with their number and the command that bounds them."""
+        """If dead jobs pile up, a sentence with their number and the command that limits how many are kept."""
         return queue_view.dead_warning(self.queue, self.seen.dead) if self.seen.dead_pile_up else None
 
     @property
@@ -229,7 +230,7 @@ class QueueOverview:
 
 
 def _all_lanes(queue: str) -> Plan[list[LaneSample]]:
-    """Read all lanes with pending jobs, as samples that stand only for themselves."""
+    """Read all lanes with pending jobs, as one complete sample for each hold reason."""
     found = yield from lane_view.depths(queue, (yield from lane_view.lane_ids(queue, waiting=True)))
     kinds = (tuple(lane for lane in found if lane_hold(lane) is why) for why in (None, *HoldReason))
     return [LaneSample(lanes, len(lanes)) for lanes in kinds if lanes]
@@ -253,7 +254,7 @@ def _backlog(queue: str, sample: LaneSample) -> Plan[Backlog]:
 
 
 def _total(counts: list[int], lanes: int) -> int:
-    """Extend the sampled counts to all lanes. The largest counts only for itself: one tenant may dwarf the rest."""
+    """Extrapolate sampled counts to all lanes. The largest is not extrapolated, as one tenant may dwarf the rest."""
     usual = sorted(counts)[:-1] or counts
     return sum(counts) + (lanes - len(counts)) * sum(usual) // len(usual)
 
@@ -270,7 +271,7 @@ def overview(queue: str, *, seen: QueueView | None = None, sample: int | None = 
         samples = yield from lane_view.samples(queue, sample)
     elif found.lane_entries:
         samples = yield from _all_lanes(queue)
-    in_lanes = yield from together(_backlog(queue, each) for each in samples)
+    in_lanes = yield from together(_backlog(queue, lane_sample) for lane_sample in samples)
     failing = yield from failing_jobs.summary(queue, found.failing_entries)
     blocked = (yield blocked_schedules.read(queue)) if found.blocked_entries and not found.paused else ()
     result = QueueOverview(queue, found, tuple(in_lanes), estimated, failing, blocked_schedules=blocked)

@@ -1,4 +1,4 @@
-"""Which queues exist, and which of them has a job."""
+"""Lists the queues that exist, and finds the queue that contains a given job."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from echomq.protocol.composition import one, or_refusal, together
 from echomq.protocol.errors import InvalidInputError, ServerError
 
 Scope: TypeAlias = tuple[str, Sequence[str]]
-"""The prefix of the queues that may be touched, and those of them that the index may lack: see `Client.scope`."""
+"""The prefix of an app's queues, and the queues known to the app, which the index may lack. See `Client.scope`."""
 
 EVERY_QUEUE: Final[Scope] = ("", ())
 
@@ -22,7 +22,7 @@ _FEW: Final = 10
 def all_queues(prefix: str = "", own: Sequence[str] = (), *, scan_all: bool = False) -> Plan[tuple[str, ...]]:
     """Return the sorted names of the queues that exist, including those that this user may not read.
 
-    `own` are checked even if the index lacks them, as it does a test's.
+    The `own` queues are checked even if they are not in the index, as a test's queues are not.
     """
     indexed = yield from queue_index.candidates(scan_all=scan_all)
     listed = dict.fromkeys(own, "") | {queue: key for queue, key in indexed.items() if queue.startswith(prefix)}
@@ -34,13 +34,13 @@ def all_queues(prefix: str = "", own: Sequence[str] = (), *, scan_all: bool = Fa
 
 
 def some_listed(prefix: str, enough: int) -> Plan[tuple[str, ...]]:
-    """Return `enough` or more names from the index, if it has so many. Their queues may be gone."""
+    """Return at least `enough` queue names from the index, if it has that many. The queues may no longer exist."""
     listed = yield from or_refusal(queue_index.entries(prefix, enough))
     return () if isinstance(listed, ServerError) else tuple(sorted(listed))
 
 
 def first_few(own: Sequence[str], listed: Sequence[str]) -> Plan[tuple[str, ...]]:
-    """Return a few of an app's own queues and a few others, all of which exist, where listing all takes too long."""
+    """Return a few existing queues from `own` and a few from `listed`, for when listing all queues takes too long."""
     names = sorted({*own[:_FEW], *listed[:_FEW]})
     answers = yield from together(or_refusal(one(discovery.exists(name))) for name in names)
     return tuple(name for name, exists in zip(names, answers, strict=True) if exists)
@@ -53,7 +53,7 @@ def queues_with(job_id: str, queues: Sequence[str]) -> Plan[list[str]]:
 
 
 def others_listed(prefix: str, own: Sequence[str]) -> Plan[list[str]]:
-    """Return the queues that have an app's prefix but are not its own. Some may be gone."""
+    """Return the indexed queues that have this prefix but are not in `own`. Some may no longer exist."""
     with suppress(ServerError):  # a user who may not list queues
         listed = yield from queue_index.candidates()
         return sorted({queue for queue in listed if queue.startswith(prefix)}.difference(own))
@@ -61,7 +61,7 @@ def others_listed(prefix: str, own: Sequence[str]) -> Plan[list[str]]:
 
 
 def queue_of(job_id: str, prefix: str, own: Sequence[str]) -> Plan[str | None]:
-    """Find a job's queue among an app's own, in one round trip, or else among all that have its prefix."""
+    """Find a job's queue. Check the `own` queues first, in one round trip, and then all others with the prefix."""
     found = yield from queues_with(job_id, own)
     if not found:
         found = yield from queues_with(job_id, (yield from others_listed(prefix, own)))

@@ -21,10 +21,10 @@ from echomq.protocol.keys import keys
 from echomq.protocol.views import job_view, job_walk, queue_view
 
 _SAMPLE: Final = 250
-"""How many lanes of each kind one reading samples, shared among the queues that have very many."""
+"""How many lanes of each kind to sample per read, divided among the queues that have very many lanes."""
 _SMALLEST_SAMPLE: Final = 25
 _NEXT_JOBS: Final = 10
-"""So many pending and scheduled jobs are checked for a name that no worker knows. So is the oldest in a lane."""
+"""How many pending and scheduled jobs to check for a name that no worker knows. The oldest in a lane is checked too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ class QueueInfo:
     dead: int = 0
     """The dead jobs that are kept."""
     failing: int = 0
-    """The retrying jobs: those that have failed, and have not completed, died or begun a wait since."""
+    """The retrying jobs: those that have failed, and have not completed, died or started a wait since."""
     completed: int = 0
     """How many jobs have ever completed."""
     failed: int = 0
@@ -74,17 +74,17 @@ class QueueInfo:
     keep_dead_for: timedelta | None = None
     """How long dead jobs are kept."""
     why: str | None = None
-    """Why its jobs wait, in words; None if none does."""
+    """Why the queue's jobs are waiting, in words. None if no job is waiting."""
     dead_warning: str | None = None
-    """If dead jobs pile up, a sentence with the command that bounds them."""
+    """If dead jobs pile up, a sentence with the command that limits how many are kept."""
     error: str | None = None
-    """Why the queue cannot be read. Its numbers then mean nothing."""
+    """Why the queue cannot be read. If this is set, the counts are meaningless."""
     problems: tuple[QueueProblem, ...] = ()
-    """What keeps its work from starting until somebody acts. Empty if it is healthy."""
+    """The problems that keep its jobs from starting until somebody acts. Empty if the queue is healthy."""
     awaiting_children: int = 0
     """The parents of flows that wait for a child."""
     completed_kept: int = 0
-    """The completed jobs that can be listed. `completed` counts all that ever were."""
+    """The completed jobs that can be listed. `completed` counts all jobs that have ever completed."""
     keep_completed: int | None = None
     """How many completed jobs with `keep_info` are kept."""
     held_age: timedelta | None = None
@@ -92,7 +92,7 @@ class QueueInfo:
     failing_at_least: bool = False
     """Whether more than `failing` jobs may be retrying, because a queue tracks only 200."""
     trouble: str | None = None
-    """How many jobs fail, in words, if ten or more are retrying, `behind_retries`, or died in the last five minutes."""
+    """A failure summary in words, if ten or more jobs are retrying, `behind_retries`, or died in the last 5 minutes."""
     behind_retries: int = 0
     """The jobs in ordered lanes that wait for the retry of an earlier job."""
     blocked_schedules: tuple[str, ...] = ()
@@ -114,12 +114,14 @@ def overviews(
     answers = [*zip(queues, views, strict=True), *zip(readable, read, strict=True)]
     broken = [(queue, str(answer)) for queue, answer in answers if isinstance(answer, ServerError)]
     full = yield from on_full_servers(list(readable))
-    found = [replace(each, server_full=each.queue in full) for each in read if not isinstance(each, ServerError)]
+    found = [
+        replace(summary, server_full=summary.queue in full) for summary in read if not isinstance(summary, ServerError)
+    ]
     return found, broken
 
 
 def counts(each: QueueOverview) -> dict[str, int]:
-    """Return a queue's numbers that can be added up. Workers cannot, because one may serve several queues."""
+    """Return the counts that can be summed across queues. Workers are left out, as one may serve several queues."""
     seen = each.seen
     return {
         "pending": each.pending,
@@ -137,7 +139,7 @@ def counts(each: QueueOverview) -> dict[str, int]:
 
 def totals(found: Sequence[QueueOverview]) -> Counter[str]:
     """Add up the `counts` of queues."""
-    return sum((Counter(counts(each)) for each in found), Counter[str]())
+    return sum((Counter(counts(summary)) for summary in found), Counter[str]())
 
 
 def queue_infos(queues: Sequence[str]) -> Plan[list[QueueInfo]]:
@@ -146,17 +148,17 @@ def queue_infos(queues: Sequence[str]) -> Plan[list[QueueInfo]]:
     infos = yield from together(map(explained, found))
     unreadable = (QueueProblem.UNREADABLE,)
     infos += [QueueInfo(name, why="the queue cannot be read", error=why, problems=unreadable) for name, why in broken]
-    return sorted(infos, key=lambda each: each.name)
+    return sorted(infos, key=lambda info: info.name)
 
 
 def queue_info(queue: str) -> Plan[QueueInfo]:
     """Read one queue."""
-    each = yield from overview(queue, sample=_SAMPLE)
-    return (yield from explained(replace(each, server_full=(yield from is_full(keys(queue).base)))))
+    summary = yield from overview(queue, sample=_SAMPLE)
+    return (yield from explained(replace(summary, server_full=(yield from is_full(keys(queue).base)))))
 
 
 def explained(each: QueueOverview) -> Plan[QueueInfo]:
-    """Add to an overview why its jobs wait."""
+    """Build a `QueueInfo` from an overview, adding why the queue's jobs are waiting."""
     seen, limits = each.seen, each.seen.settings
     workers: list[WorkerInfo] = []
     names: list[str | None] = []

@@ -1,4 +1,4 @@
-"""What a row of a list says of a job. It gives the due time once, so these words leave it out, unlike `why.py`."""
+"""Status text for a job's row in a list. The row already shows the due time, so unlike `why.py` this omits it."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ class _Info(Protocol):
 
 
 def state_word(job: JobView | _Info) -> str:
-    """Return a job's state, or `retrying` for one that waits for a time at which it begins another attempt."""
+    """Return a job's state, or `retrying` if the job is waiting for the time of its next attempt."""
     has_time = job.state is State.SCHEDULED or (job.due_ms if isinstance(job, JobView) else job.due) is not None
     is_retrying = has_time and 0 < (job.attempt or 0) <= (job.failures or 0)
     return "retrying" if is_retrying else job.state.value
 
 
 def wait_words(entry: str) -> str:
-    """Say what a job waits for, given an entry such as `signal:paid`."""
+    """Describe what a job waits for, given a memo entry such as `signal:paid`."""
     kind, _, name = entry.partition(":")
     if kind == "sleep":
         return f"it sleeps ({name})"
@@ -42,7 +42,7 @@ def hours_wait_words(hours: str) -> str:
 
 
 def short_why(job: JobView, why: str | None) -> str:
-    """Return `why` without the due time, which is in the first reason of a job that is not due yet."""
+    """Return `why` without the due time. For a job that is not due yet, the due time is in the first reason."""
     is_ahead = job.state in (State.SCHEDULED, State.PENDING) and (job.at_ms or 0) > job.now_ms
     if not is_ahead or (job.behind and not job.waits):
         return why or ""

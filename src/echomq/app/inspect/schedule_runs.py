@@ -1,4 +1,4 @@
-"""What has become of a schedule's last runs."""
+"""The outcomes of a schedule's most recent runs."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from echomq.protocol.views.queue_view import minted_ms
 
 
 def last_runs(queue: str, ids: Iterable[str | None]) -> Plan[list[JobInfo]]:
-    """Describe the runs with these ids, without their results. Of one that has left nothing, the id tells the time."""
-    return together(_run(queue, each) for each in ids if each and each.startswith("JOB") and minted_ms(each))
+    """Describe the runs with these ids, without their results. If a run's record is gone, take its time from its id."""
+    return together(_run(queue, job_id) for job_id in ids if job_id and job_id.startswith("JOB") and minted_ms(job_id))
 
 
 def _run(queue: str, job_id: str) -> Plan[JobInfo]:
@@ -27,7 +27,7 @@ def _run(queue: str, job_id: str) -> Plan[JobInfo]:
 
 
 def died_or_retrying(queue: str, job_id: str) -> Plan[tuple[bool, bool]]:
-    """Return whether a run is dead, and whether it is retrying. One that cannot be read is neither."""
+    """Return whether a run is dead, and whether it is retrying. Both are False if the run cannot be read."""
     found = yield from or_refusal(one(job_view.jobs(queue, [job_id], job_view.Cut(20, 0))))
     if isinstance(found, ServerError):
         return False, False

@@ -30,41 +30,44 @@ from echomq.protocol.views.job_view import SHORT, WHOLE, WHOLE_ERROR, Cut, JobVi
 from echomq.protocol.views.job_walk import START, Batch, Mark
 
 PLACES: Final = ("active", "pending", "lane", "scheduled", "dead", "awaiting_children", "failing", "completed")
-"""Where a search can look, in its order. `lane` has the pending jobs that are in lanes. Marks store the index."""
+"""The places to search, in order. `lane` holds the pending jobs that are in lanes. Cursors store an index into this."""
 
-_UNLESS_NAMED: Final = PLACES[: PLACES.index("awaiting_children")]
+_DEFAULT_PLACES: Final = PLACES[: PLACES.index("awaiting_children")]
 _COMPLETED: Final = PLACES.index("completed")
 
 Progress: TypeAlias = Callable[[int], None]
-"""Is told after each step how many jobs a search has looked at."""
+"""A callback that is called after each step with the number of jobs examined so far."""
 
 SCAN: Final = 10_000
-"""How many jobs are looked at before a search reports back."""
+"""How many jobs a search examines before it returns to its caller."""
 
 _STEP: Final = 25
 """How many jobs one call reads: under a millisecond of the server's time, or a few if Lua then frees its garbage."""
-_QUEUES: Final = 100
-"""How many queues are asked at once where they have jobs."""
+_QUEUES_AT_ONCE: Final = 100
+"""How many queues are checked concurrently for places that have jobs."""
 _MIN_COST: Final = 10
-"""A call counts as at least so many jobs, so that a search through empty places reports back as well."""
+"""Each call counts as at least this many jobs, so that a search through empty places also returns periodically."""
 
 
 def places_of(states: Collection[str]) -> tuple[str, ...]:
-    """Return where jobs of these states are. No state means neither completed jobs nor parents that wait."""
-    states = ["failing" if each == "retrying" else each for each in states]
+    """Return the places that hold jobs in these states.
+
+    With no states, return the default places, which leave out completed jobs and waiting parents.
+    """
+    states = ["failing" if state == "retrying" else state for state in states]
     for state in states:
         if state == "failed":
             raise InvalidInputError("there is no state 'failed': write 'dead', or 'retrying' for jobs that run again")
         if state not in PLACES:
-            names = [each.replace("failing", "retrying") for each in PLACES]
+            names = [place.replace("failing", "retrying") for place in PLACES]
             raise InvalidInputError(f"there is no state {state!r:.200}; nearest: {nearest(str(state), names)}")
-    named = tuple(each for each in PLACES if each in states or (each == "lane" and "pending" in states))
-    return named or _UNLESS_NAMED
+    named = tuple(place for place in PLACES if place in states or (place == "lane" and "pending" in states))
+    return named or _DEFAULT_PLACES
 
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """What to look for. A job must match everything that is given."""
+    """The criteria of a search. A job must match all that are given."""
 
     places: tuple[str, ...]
     names: tuple[str, ...] = ()
@@ -72,14 +75,14 @@ class Query:
     text: str | None = None
     lane_id: str | None = None
     times: TimeRange = ANY_TIME
-    """When a job ended, or if it has not, when it was sent."""
+    """The range for a job's end time or, if it has not ended, its send time."""
     match_case: bool = False
-    """Only of `error`."""
+    """Applies only to `error`."""
     reverse: bool = False
     oldest_first: bool = False
     """The order of completed jobs, which `reverse` does not affect."""
     writer: ValueWriter = field(default_factory=ValueWriter, compare=False)
-    """`text` is looked for in values as this writes them."""
+    """Formats a job's values. `text` is searched for in the formatted values."""
     whole: bool = False
     """Whether to read long values in full even if they are not searched."""
     waits_for: str | None = None
@@ -87,12 +90,12 @@ class Query:
 
     @property
     def filters(self) -> bool:
-        """Whether it looks at what a job contains, and not only at where it is."""
+        """Whether the query filters on a job's contents, and not only on its place."""
         return bool(self.names or self.times or self.waits_for) or (self.error, self.text, self.lane_id) != (None,) * 3
 
     @property
     def cut(self) -> Cut:
-        """What is searched is read in full."""
+        """How much of each job to read. The fields that are searched are read in full."""
         return WHOLE if self.whole or self.text is not None else SHORT if self.error is None else WHOLE_ERROR
 
     def matches(self, job: JobView) -> bool:
@@ -116,9 +119,10 @@ class Query:
 
 
 class Search:
-    """A search under way: queue by queue, and place by place in each. The completed jobs of all queues come last.
+    """A search in progress: queue by queue, and place by place within each. All queues' completed jobs come last.
 
-    It meets each job that stays where it is exactly once. Of several queues, it skips what cannot be read.
+    A job that does not move during the search is visited exactly once. When searching several queues, anything
+    unreadable is skipped.
     """
 
     def __init__(
@@ -129,7 +133,7 @@ class Search:
         self._skips_unreadable = len(queues) > 1
         self._queue, self._place, self._lane_id, self._mark = ("", 0, "", START) if after is None else _parse(after)
         self._all_queues = queues
-        self._completed_to_come = "completed" in query.places and bool(queues)
+        self._has_completed_left = "completed" in query.places and bool(queues)
         self._completed: CompletedWalk | None = None
         began_completed = self._place == _COMPLETED
         self._queues: deque[str] = deque(
@@ -142,17 +146,17 @@ class Search:
 
     @property
     def next(self) -> str | None:
-        """What a new search takes as `after` to go on from here; None at the end."""
+        """The cursor to pass to a new search as `after` to continue from here; None at the end."""
         position = (self._queue, self._place, self._lane_id, self._mark)
         return (
             urlsafe_b64encode(msgspec.msgpack.encode(position)).decode()
-            if self._queues or self._completed_to_come
+            if self._queues or self._has_completed_left
             else None
         )
 
     def take(self, most: int = sys.maxsize, scan: int = sys.maxsize) -> Plan[list[JobView]]:
-        """Return the next matches: up to `most`, among up to `scan` jobs."""
-        # By id, because a job that moves meanwhile may be met again.
+        """Return up to `most` further matches, examining at most `scan` jobs."""
+        # Keyed by id, because a job that moves during the search may be visited again.
         found: dict[tuple[str, str], JobView] = {}
         if not self._times_are_fixed:
             now_ms: int = yield discovery.clock(next(iter(self._all_queues), ""))
@@ -172,7 +176,7 @@ class Search:
                     return list(found.values())
                 self._mark = mark
                 self.looked_at += 1
-                # An entry of the completed is made just before its job completes, and removed some time after expiry.
+                # A job is added to the completed list just before it completes, and removed some time after it expires.
                 if (self._place != _COMPLETED or job.state is State.COMPLETED) and self._query.matches(job):
                     found.setdefault((job.queue, job.id), job)
             self._move_to(batch.next)
@@ -181,10 +185,10 @@ class Search:
         return list(found.values())
 
     def _move_to(self, mark: Mark | None) -> None:
-        """Go on at a mark; without one, at the next lane or place."""
+        """Continue at `mark` or, if that is None, at the next lane or place."""
         self._mark = mark or START
         if self._place == _COMPLETED:
-            self._completed_to_come = mark is not None
+            self._has_completed_left = mark is not None
         elif mark is None and self._lane_ids:
             self._lane_id = self._lane_ids.popleft()
         elif mark is None:
@@ -198,8 +202,10 @@ class Search:
             if self._queue != self._queues[0]:
                 self._queue, self._place, self._lane_id, self._mark = self._queues[0], 0, "", START
             if self._queue not in self._occupied:
-                some = list(islice(self._queues, _QUEUES))
-                self._occupied = dict(zip(some, (yield from together(map(self._occupied_in, some))), strict=True))
+                next_queues = list(islice(self._queues, _QUEUES_AT_ONCE))
+                self._occupied = dict(
+                    zip(next_queues, (yield from together(map(self._occupied_in, next_queues))), strict=True)
+                )
             if not 0 <= self._place < _COMPLETED:
                 self._queues.popleft()
             elif PLACES[self._place] in self._occupied[self._queue]:
@@ -208,10 +214,13 @@ class Search:
                 self._move_to(None)
         if self._place != _COMPLETED:
             self._place, self._mark = _COMPLETED, START
-        return self._completed_to_come
+        return self._has_completed_left
 
     def _occupied_in(self, queue: str) -> Plan[list[str]]:
-        """Return the places worth reading. If the server refuses to say, reading them will show why."""
+        """Return the places of a queue that may have jobs.
+
+        If the server refuses the check, the remaining places are kept, so that reading them reports the error.
+        """
         places = [place for place in self._query.places if place != "pending" or self._query.lane_id is None]
         if self._query.waits_for:  # only scheduled jobs are in a wait
             places = [place for place in places if place == "scheduled"]
@@ -238,8 +247,8 @@ class Search:
         )
 
     def _enter_lanes(self, ids: Iterable[str]) -> None:
-        """Take the lanes in the order of their ids, because their turns change with every claim."""
-        self._lane_ids = deque(sorted(each for each in ids if each > self._lane_id))
+        """Start on these lanes in id order, because their turn order changes with every claim."""
+        self._lane_ids = deque(sorted(lane_id for lane_id in ids if lane_id > self._lane_id))
         if self._lane_ids and not self._lane_id:
             self._lane_id = self._lane_ids.popleft()
 

@@ -22,13 +22,13 @@ from echomq.protocol.views.queue_view import text_or_none
 COPIED: Final = frozenset(
     ("v", "job", "args", "kwargs", "unset", "codec", "body", "max_attempts", "timeout_ms", "result_ttl_ms", "meta")
 ) | {"on_success", "on_failure", "send_on_dead", "on_dead", "callbacks", "lane_ordered", "during"}
-"""The call, and the envelope's options that `client/send_options.py` marks for a copy."""
-_SPENT: Final = ("in", "at", "expires_in")
-"""A copy is due at once."""
+"""The envelope fields to copy: the call, and the options that `client/send_options.py` marks with `Use.COPY`."""
+_TIMING_OPTIONS: Final = ("in", "at", "expires_in")
+"""The timing options that are not copied, because a copy is due at once."""
 
 
 def why_not(seen: JobDetails) -> str | None:
-    """Say what keeps a job from being sent again, if anything."""
+    """Return the reason why a job cannot be sent again, or None if it can."""
     job = seen.job
     if job.state is State.ABSENT:
         return "it is gone"
@@ -47,9 +47,9 @@ def can_send_again(queue: str, job_id: str) -> Plan[bool]:
 
 
 def send_again(queue: str, job_id: str, jobs: Mapping[str, Any]) -> Plan[str]:
-    """Return the new job's id, or raise `StateError`. The app's `jobs` know the limits of today's code.
+    """Return the new job's id, or raise `StateError`. The app's `jobs` supply the lane limits of the current code.
 
-    The stored arguments are passed on as they are, so this needs no codec, and shows them to nobody.
+    The stored arguments are passed on unchanged, so this needs no codec and never exposes them.
     """
     seen: JobDetails = yield details(queue, job_id, logs=1, children=1, whole=True)
     if why := why_not(seen):
@@ -58,11 +58,12 @@ def send_again(queue: str, job_id: str, jobs: Mapping[str, Any]) -> Plan[str]:
     assert isinstance(call, Envelope)
     stored = msgspec.json.decode(job.payload, type=dict[str, msgspec.Raw])
     payload = msgspec.json.encode({name: value for name, value in stored.items() if name in COPIED})
-    options = {name: value for name, value in job.options.items() if name not in _SPENT}
+    options = {name: value for name, value in job.options.items() if name not in _TIMING_OPTIONS}
     if job.lane_id:
-        # Always read, so that a lane's copies that are sent side by side stay in step, and so in order.
-        present = yield from lane_rule_of(job)
-        rule = jobs[call.job].defaults.sends.lane_rule if call.job in jobs else present
+        # Read the rule even if it is not needed. Copies that are sent concurrently to one lane then make the same
+        # number of round trips, and so stay in order.
+        current_rule = yield from lane_rule_of(job)
+        rule = jobs[call.job].defaults.sends.lane_rule if call.job in jobs else current_rule
         options |= {"lane": job.lane_name or "", "lane_rule": rule or ""}
     copy = mint()
     yield admission.admit_with(queue, copy, payload, options)
@@ -70,7 +71,10 @@ def send_again(queue: str, job_id: str, jobs: Mapping[str, Any]) -> Plan[str]:
 
 
 def lane_rule_of(job: JobView) -> Plan[str | None]:
-    """Return the limits for a copy of a job whose code is not known: its lane's present ones, or those it ran under."""
+    """Return the lane limits for a copy of a job whose code is unknown.
+
+    These are the lane's current limits, or else the limits that the job ran under.
+    """
     names = (keys(job.queue).lanes_rules,)
-    present = yield Call("lane rule", names, (job.lane_id or "",), text_or_none, command="HGET", subject=job.queue)
-    return present or job.options.get("lane_rule")
+    current_rule = yield Call("lane rule", names, (job.lane_id or "",), text_or_none, command="HGET", subject=job.queue)
+    return current_rule or job.options.get("lane_rule")

@@ -1,4 +1,4 @@
-"""Whether a server is too full to take a job. A server that hides `INFO memory` counts as having room."""
+"""Checks whether a server is too full to accept a job. A server that hides `INFO memory` counts as not full."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ from echomq.protocol.keys import keys, slot_of
 from echomq.wire.server_warnings import parse_info
 
 _MARGIN_BYTES: Final = 1 << 20
-"""A server that refuses jobs hovers just below `maxmemory`, because it frees each refused job again."""
+"""How far below `maxmemory` still counts as full. A full server stays just below it, as it frees each refused job."""
 _MARGIN_SHARE: Final = 0.05
-"""The margin of a small server."""
+"""The margin as a fraction of `maxmemory`, used when that is less than `_MARGIN_BYTES`."""
 
 
 def is_full(home: str) -> Plan[bool]:
-    """Ask the server that has the key `home`."""
+    """Return whether the server that holds the key `home` is full."""
     answer = yield from or_refusal(one(Call("survey memory", (), ("memory",), parse_info, command="INFO", home=home)))
     return not isinstance(answer, ServerError) and says_full(answer)
 
 
 def any_is_full() -> Plan[bool]:
-    """Ask the server, or every primary of a cluster."""
+    """Return whether the server, or any primary of a cluster, is full."""
     return any((yield from together(map(is_full, (yield from primaries())))))
 
 
@@ -36,10 +36,15 @@ def on_full_servers(queues: Sequence[str]) -> Plan[set[str]]:
     ranges = (yield from _slot_ranges(homes[queues[0]])) if len(queues) > 1 else []
     by_server: dict[object, list[str]] = {}
     for queue, home in homes.items():
-        server = next((each.primary for each in ranges if slot_of(home) in each.slots), None)
+        server = next((slot_range.primary for slot_range in ranges if slot_of(home) in slot_range.slots), None)
         by_server.setdefault(server, []).append(queue)
-    answers = yield from together(is_full(homes[some[0]]) for some in by_server.values())
-    return {queue for some, full in zip(by_server.values(), answers, strict=True) if full for queue in some}
+    answers = yield from together(is_full(homes[server_queues[0]]) for server_queues in by_server.values())
+    return {
+        queue
+        for server_queues, full in zip(by_server.values(), answers, strict=True)
+        if full
+        for queue in server_queues
+    }
 
 
 def _slot_ranges(home: str) -> Plan[list[SlotRange]]:
@@ -50,11 +55,11 @@ def _slot_ranges(home: str) -> Plan[list[SlotRange]]:
 
 
 def says_full(info: Mapping[str, str]) -> bool:
-    """Judge a server by its `INFO`."""
-    most, used, uncounted = (
+    """Return whether a server's `INFO` shows that it is full."""
+    max_bytes, used, uncounted = (
         int(text) if (text := info.get(name, "")).isdecimal() else 0
         for name in ("maxmemory", "used_memory", "mem_not_counted_for_evict")
     )
-    # A server that evicts has just done so, and is over its limit only if nothing is left to evict.
-    margin = min(_MARGIN_BYTES, most * _MARGIN_SHARE) if info.get("maxmemory_policy") == "noeviction" else 0
-    return most > 0 and used - uncounted > most - margin
+    # A server with an eviction policy has just evicted keys, so it exceeds its limit only if none are left to evict.
+    margin = min(_MARGIN_BYTES, max_bytes * _MARGIN_SHARE) if info.get("maxmemory_policy") == "noeviction" else 0
+    return max_bytes > 0 and used - uncounted > max_bytes - margin

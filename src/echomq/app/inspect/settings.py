@@ -1,4 +1,4 @@
-"""Change a queue's settings, and tell beforehand how many dead jobs that would cost."""
+"""Change a queue's settings, and count beforehand how many dead jobs the change would delete."""
 
 from __future__ import annotations
 
@@ -32,20 +32,20 @@ def change_settings(queue: str, changes: Mapping[str, int | None]) -> Plan[None]
 def dead_to_delete(queue: str, seen: QueueView, new: QueueSettings, scan: int = sys.maxsize) -> Plan[int]:
     """Count the dead jobs beyond new limits, as `trim_dead.lua` will find them; 0 if the limits are unchanged.
 
-    It reads the age of about `scan` jobs, and counts the others as too old.
+    It reads the age of about `scan` jobs, and assumes that the remaining jobs are too old.
     """
-    most, age_ms = new.keep_dead, new.keep_dead_for_ms
-    if (most, age_ms) == (seen.settings.keep_dead, seen.settings.keep_dead_for_ms):
+    max_dead, age_ms = new.keep_dead, new.keep_dead_for_ms
+    if (max_dead, age_ms) == (seen.settings.keep_dead, seen.settings.keep_dead_for_ms):
         return 0
-    over = 0 if most is None else max(seen.dead - most, 0)
+    over = 0 if max_dead is None else max(seen.dead - max_dead, 0)
     if age_ms is None:
         return over
-    looked_at = to_delete = 0
+    scanned = to_delete = 0
     after: job_walk.Mark | None = job_walk.START
-    while after and looked_at < scan:
+    while after and scanned < scan:
         batch = yield from job_walk.read(queue, "dead", after, count=100, cut=Cut(20, 0))
         for _, job in batch.jobs:
-            looked_at += 1
-            to_delete += looked_at <= over or (job.died_ms is not None and job.died_ms <= job.now_ms - age_ms)
+            scanned += 1
+            to_delete += scanned <= over or (job.died_ms is not None and job.died_ms <= job.now_ms - age_ms)
         after = batch.next
-    return to_delete + (max(seen.dead - looked_at, 0) if after else 0)
+    return to_delete + (max(seen.dead - scanned, 0) if after else 0)

@@ -1,7 +1,7 @@
 """Send a signal whose value a person has typed as JSON, from the terminal or the dashboard.
 
-A job can't be given a second value, and one of the wrong type fails all its attempts. So whoever sends a value that
-can't be checked is told first. In Python, signals are sent by `Job.signal`.
+A job can't be given a second value, and a value of the wrong type fails all its attempts. So if a value can't be
+checked, the user is warned first. In Python, signals are sent with `Job.signal`.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from echomq.protocol.views.job_view import JobView
 
 
 class NotTakenError(EchoMQError):
-    """The job has this signal already, has gone on without it, or is gone."""
+    """The job already has this signal, has continued without it, or is gone."""
 
     def __init__(self, job_id: str, name: str, why: str) -> None:
         super().__init__(f"job {job_id} does not take the signal {name!r}: {why}")
@@ -40,7 +40,7 @@ class NotTakenError(EchoMQError):
 
 @dataclass(frozen=True, slots=True)
 class Sending:
-    """A signal, and a job that can take it."""
+    """A signal that is ready to be sent, and the job that can accept it."""
 
     job: JobView
     name: str
@@ -52,12 +52,12 @@ class Sending:
 
     @property
     def type_words(self) -> str:
-        """The signal's type for people: `int`, or `Payment (an object with cents, card)`."""
+        """A human-readable name of the signal's type: `int`, or `Payment (an object with cents, card)`."""
         kind: object = self.kind
         name = kind.__name__ if isinstance(kind, type) else str(kind)
         with suppress(Exception):  # an annotation may be unusable
             fields = getattr(msgspec.inspect.type_info(kind), "fields", ())
-            name += f" (an object with {', '.join(each.encode_name for each in fields)})" if fields else ""
+            name += f" (an object with {', '.join(field.encode_name for field in fields)})" if fields else ""
         return name
 
     @property
@@ -72,7 +72,7 @@ class Sending:
 
     @property
     def not_awaited(self) -> str | None:
-        """The remark for a job that does not wait for this signal now, perhaps because its name is misspelt."""
+        """A note for when the job is not currently waiting for this signal, perhaps because the name is misspelt."""
         if self.job.waits == f"signal:{self.name}":
             return None
         now = wait_words(self.job.waits) if self.job.waits else f"it is {self.job.state.value.replace('_', ' ')}"
@@ -95,7 +95,7 @@ class Sending:
         return MemoValue(f"signal {self.name!r}", self.kind, self.codecs, self.max_bytes).stored(value)[0]
 
     def send(self, value: bytes) -> Plan[None]:
-        """Send an `encoded` value. Raises `NotTakenError`, or `StateError` if the job has no room for it."""
+        """Send an `encoded` value. Raises `NotTakenError`, or `StateError` if the job's memo would get too large."""
         queue, job_id, name = self.job.queue, self.job.id, self.name
         if not (yield memo.signal(queue, job_id, name, value, max_bytes=MAX_MEMO_PAYLOADS * self.max_bytes)):
             yield from _receiver(queue, job_id, name)
@@ -103,7 +103,7 @@ class Sending:
 
 
 def sending(queue: str, job_id: str, name: str, codecs: Codecs, max_bytes: int) -> Plan[Sending]:
-    """Prepare a signal. Raises `NotTakenError`, or `InvalidInputError` if the value would lack the job's codec."""
+    """Prepare a signal. Raises `NotTakenError`, or `InvalidInputError` if the job uses a codec and none is given."""
     new_name("the name of a signal", name, MAX_STEP_NAME)
     signal = defined_signal(name)
     job = yield from _receiver(queue, job_id, name)

@@ -1,4 +1,4 @@
-"""Whether a job has a text in what the pages show of it."""
+"""Text search in a job's values, as the dashboard's pages display them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from echomq.protocol.views.job_view import JobView
 
 _ARGUMENT: Final = re.compile(r"([^\W\d]\w*)=(.+)", re.DOTALL)
 _TRACE: Final = "otel"
-"""The entry of `meta` in which `echomq.opentelemetry` passes on random ids."""
+"""The key in `meta` under which `echomq.opentelemetry` propagates its random trace ids. It is not searched."""
 
 
 def names_an_argument(text: str) -> bool:
@@ -28,7 +28,7 @@ def names_an_argument(text: str) -> bool:
 
 
 def has_text(job: JobView, text: str, writer: ValueWriter, *, with_wait: bool = True) -> bool:
-    """Look for a text, ignoring case. `name=value` must have the whole name and value; quotes may be left out."""
+    """Search a job for a text, ignoring case. `name=value` must match a whole name and value; quotes are optional."""
     return bool(_finder(text)("\n".join(_shown(job, writer, with_wait)).casefold()))
 
 
@@ -44,7 +44,7 @@ def _finder(text: str) -> Callable[[str], object]:
 
 
 def _shown(job: JobView, writer: ValueWriter, with_wait: bool) -> Iterator[str]:
-    """Yield the job's texts after the mask, so that a search tells no more than a page."""
+    """Yield the job's searchable texts with the mask applied, so that a search reveals no more than a page does."""
     yield from (job.id, job.own_id or "", job.last_error or "")
     if with_wait and job.waits:
         yield from (job.waits, job.waits.replace(":", " ", 1))
@@ -61,4 +61,4 @@ def _shown(job: JobView, writer: ValueWriter, with_wait: bool) -> Iterator[str]:
         yield from writer.named(call.job, (), {name: value for name, value in call.meta.items() if name != _TRACE})
     if not writer.mask:
         # As `echomq jobs --payload` shows them.
-        yield from (msgspec.json.encode(each).decode() for each in (call.args, call.kwargs) if each)
+        yield from (msgspec.json.encode(arguments).decode() for arguments in (call.args, call.kwargs) if arguments)

@@ -1,4 +1,4 @@
-"""`since` and `until` of a search, from Python's values or as people type them."""
+"""Parses the `since` and `until` of a search, from Python values or from text that a user typed."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _END_OF_DAY: Final = time(23, 59, 59, 999_000)
 
 
 class Bound(NamedTuple):
-    """An instant in Unix ms, or so many ms `ago` by the server's clock."""
+    """An instant in Unix ms or, if `ago` is set, a number of ms before now by the server's clock."""
 
     ms: int
     ago: bool = False
@@ -47,7 +47,7 @@ class TimeRange:
         return TimeRange(*(end and Bound(end.at(now_ms)) for end in (self.since, self.until)))
 
     def has(self, ms: int | None, now_ms: int) -> bool:
-        """Whether an instant is in the range. An unknown one is only in a range that is open at both ends."""
+        """Whether an instant is in the range. None (unknown) matches only a range that is open at both ends."""
         if ms is None:
             return not self
         return (not self.since or self.since.at(now_ms) <= ms) and (not self.until or ms <= self.until.at(now_ms))
@@ -58,37 +58,40 @@ LAST_HOUR: Final = TimeRange(Bound(3_600_000, ago=True))
 
 
 def time_range(since: datetime | Seconds | None, until: datetime | Seconds | None) -> TimeRange:
-    """Read aware datetimes, or spans before now."""
-    return _in_order(TimeRange(_bound("since", since), _bound("until", until)), datetime.now().astimezone())
+    """Build a range from timezone-aware datetimes, or from durations before now."""
+    return _check_order(TimeRange(_bound("since", since), _bound("until", until)), datetime.now().astimezone())
 
 
 def typed_range(since: str | None, until: str | None, now: datetime, prefix: str = "") -> TimeRange:
-    """Read spans before now (`12h`), or the latest such times in the zone of `now`. A day alone is all of that day."""
+    """Parse a range. Each end is a duration before now (`12h`), or a time or day in the time zone of `now`.
+
+    An ambiguous time means its most recent occurrence. A day without a time covers that whole day.
+    """
     ends = (
         None if since is None else typed_bound(f"{prefix}since", since, now),
         None if until is None else typed_bound(f"{prefix}until", until, now, _END_OF_DAY),
     )
     if ends[0] and ends[0].at(now_ms := instant_ms("now", now)) > now_ms:
         raise InvalidInputError(f"{prefix}since {since!r:.100} is still to come: a search goes by times in the past")
-    return _in_order(TimeRange(*ends), now)
+    return _check_order(TimeRange(*ends), now)
 
 
 def typed_bound(what: str, text: str, now: datetime, day_at: time = time.min) -> Bound:
-    """Read one end of a range, as `typed_range` describes. A day alone is that day at `day_at`."""
+    """Parse one end of a range, as `typed_range` describes. A day without a time means that day at `day_at`."""
     if is_span(span := text.strip().removesuffix(" ago")):
         return Bound(parse_duration(what, span), ago=True)
     return Bound(instant_ms(what, parse_instant(what, text, now, day_at=day_at, past=True)))
 
 
-def _bound(what: str, given: datetime | Seconds | None) -> Bound | None:
+def _bound(name: str, given: datetime | Seconds | None) -> Bound | None:
     if given is None:
         return None
     if isinstance(given, date | str):
-        return Bound(instant_ms(what, given))
-    return Bound(MAX_MS if given == math.inf else span_ms(what, given), ago=True)
+        return Bound(instant_ms(name, given))
+    return Bound(MAX_MS if given == math.inf else span_ms(name, given), ago=True)
 
 
-def _in_order(times: TimeRange, now: datetime) -> TimeRange:
+def _check_order(times: TimeRange, now: datetime) -> TimeRange:
     now_ms = instant_ms("now", now)
     if times.since and times.until and times.since.at(now_ms) > times.until.at(now_ms):
         raise InvalidInputError(f"no time is {times}: since must be the earlier of the two")

@@ -1,8 +1,8 @@
-"""A job's timeline: its runs, the waits between them, and what it has recorded in each.
+"""A job's timeline: its runs, the waits between them, and the steps that it recorded in each run.
 
-Nothing is stored for this but times. The runs come from the failed attempts, the row's `started` and, if the job
-resumes, its `runs`. What lies between two runs is a wait until the job was due, and then its time in the queue.
-Whatever is not known is left out. `timeline_axis.py` says where to draw it all.
+Only timestamps are stored for this. The runs are derived from the failed attempts, the row's `started` and, if the job
+resumes, its `runs`. The gap between two runs is a wait until the job was due, followed by its time in the queue.
+Unknown parts are left out. `timeline_axis.py` computes where to draw the spans.
 """
 
 from __future__ import annotations
@@ -26,10 +26,13 @@ from echomq.protocol.views.memo_view import Recorded, run_times
 from echomq.protocol.views.queue_view import number
 
 RECORDED: Final = ("step", "cursor", "sleep", "signal", "gather")
-"""The kinds whose names the job has chosen."""
+"""The span kinds that come from the job's memo, and whose names the job chose."""
 
 _SAME_START_MS: Final = 5_000
-"""A run's start is reported twice, with its first step and with its end, and either report may arrive late."""
+"""Two start times this close belong to one run.
+
+A run's start is reported twice, with its first step and with its end, and either report may arrive late.
+"""
 _WORDS: Final = {
     "scheduled": "scheduled",
     "children": "waits for its children",
@@ -47,15 +50,15 @@ class SpanInfo:
     name: str
     """The name of a step or a wait. For the other kinds, words such as "attempt 2"."""
     start: datetime | None
-    """When it began. None if that is not known, and for a moment, such as the arrival of an early signal."""
+    """When the span began. None if that is unknown, or for an instant, such as the arrival of an early signal."""
     end: datetime
-    """When it ended, or the present if it is `ongoing`."""
+    """When the span ended, or the current time if it is `ongoing`."""
     ongoing: bool = False
-    """Whether the job is still in it."""
+    """Whether the span is still in progress."""
     error: str | None = None
-    """The first line of the error that it has failed with."""
+    """The first line of the error, if the span ended in a failure."""
     remark: str = ""
-    """What else there is to say, such as "timed out", or a run's worker."""
+    """Extra detail, such as "timed out", or a run's worker."""
 
 
 @dataclass(slots=True)
@@ -63,7 +66,7 @@ class _Run:
     start: int | None
     end: int = 0
     then: str = "scheduled"
-    """The kind of the wait after it. `memo` stands for a sleep, a signal or a gather."""
+    """The kind of wait that follows the run. `memo` means a sleep, a signal or a gather."""
     name: str = "run"
     worker: str | None = None
     failure: FailedAttempt | None = None
@@ -76,7 +79,7 @@ class _Run:
 
 
 def timeline(seen: JobDetails, entries: Sequence[Recorded]) -> tuple[SpanInfo, ...]:
-    """Return a job's spans in order. A run is followed by its steps. `entries` are those of its memo."""
+    """Return a job's spans in order. Each run is followed by its steps. `entries` are the job's memo entries."""
     runs, waits = _runs(seen, entries), _Waits(seen, entries)
     spans: list[SpanInfo] = []
     for before, run in zip([None, *runs], runs, strict=False):
@@ -112,9 +115,9 @@ def _runs(seen: JobDetails, entries: Sequence[Recorded]) -> list[_Run]:
             runs[-1].end, runs[-1].then = at_ms, "memo"
 
     def ended(start: int | None, end: int, worker: str | None) -> _Run:
-        """Return the run that has ended then. It is new, unless it has used its memo."""
-        known = [each for each in runs if each.first_ms <= end]
-        run = max(reversed(known), key=lambda each: each.first_ms, default=None)
+        """Return the run that ended at `end`. A run that used the memo is already in `runs`; any other is added."""
+        known = [candidate for candidate in runs if candidate.first_ms <= end]
+        run = max(reversed(known), key=lambda candidate: candidate.first_ms, default=None)
         if run is None or run.end or (start or 0) > run.first_ms + _SAME_START_MS:
             runs.append(run := _Run(start))
         run.end, run.worker = end, worker
@@ -126,17 +129,17 @@ def _runs(seen: JobDetails, entries: Sequence[Recorded]) -> list[_Run]:
         run.then = "queued" if is_stall(failure.error, failure.error_class) else "backoff"
     if job.state in (State.ACTIVE, State.COMPLETED):
         ended(job.started_ms, job.finished_ms or job.now_ms, job.worker)
-    runs.sort(key=lambda each: (each.first_ms, each.end or inf))
-    times = [0, *(each.at_ms or 0 for each in entries if each.kind != "signal")]
-    for run, limit in zip(runs, [*(each.first_ms for each in runs[1:]), inf], strict=False):
-        # Of a run that was snoozed or handed back, only its last record tells how long it went on.
+    runs.sort(key=lambda run: (run.first_ms, run.end or inf))
+    times = [0, *(entry.at_ms or 0 for entry in entries if entry.kind != "signal")]
+    for run, limit in zip(runs, [*(later_run.first_ms for later_run in runs[1:]), inf], strict=False):
+        # If a run was snoozed or handed back, its end is unknown, so use the time of its last memo entry.
         run.end = run.end or max(run.first_ms, times[bisect_left(times, limit) - 1])
     return runs
 
 
 def _names_of_attempts(seen: JobDetails) -> Iterator[tuple[str, int]]:
     """Number the failed attempts as `max_attempts` does. Stalls don't count, nor do those from before a `retry()`."""
-    counts = [not is_stall(each.error, each.error_class) for each in seen.attempts]
+    counts = [not is_stall(failure.error, failure.error_class) for failure in seen.attempts]
     missing = seen.job.failures - sum(counts)
     for at, is_counted in enumerate(counts):
         attempt = sum(counts[: at + 1]) + (missing if at else min(missing, 0))
@@ -145,30 +148,33 @@ def _names_of_attempts(seen: JobDetails) -> Iterator[tuple[str, int]]:
 
 
 class _Waits:
-    """Finds what a job did between its runs. `unused` are the entries of its memo that no wait has stood for."""
+    """Builds the spans between a job's runs. `unused` holds the memo entries that no wait span has used yet."""
 
     def __init__(self, seen: JobDetails, entries: Sequence[Recorded]) -> None:
-        self._seen, self._entries = seen, [each for each in entries if each.at_ms]
-        self._times = [each.at_ms or 0 for each in self._entries]
+        self._seen, self._entries = seen, [entry for entry in entries if entry.at_ms]
+        self._times = [entry.at_ms or 0 for entry in self._entries]
         self.unused = dict.fromkeys(self._entries)
         self._run_times = run_times(seen)
         self._due_ms = number(seen.row["due_ms"].value) if "due_ms" in seen.row else None
 
     def between(self, before: _Run | None, after: _Run | None) -> list[SpanInfo]:
-        """Return the spans between two runs. None stands for the job's beginning, and for its death or the present."""
+        """Return the spans between two runs.
+
+        If `before` is None, start at the job's creation. If `after` is None, end at its death or at the current time.
+        """
         job = self._seen.job
         is_dead = job.state is State.DEAD
         end = after.first_ms if after else (is_dead and job.died_ms) or job.now_ms
         start = min(before.end if before else job.created_ms or end, end)
         kind = before.then if before else "children" if self._is_parent else "scheduled"
         if not after and is_dead and kind != "memo" and before and (self._due_ms or 0) <= start:
-            return []  # it died of that run
+            return []  # that run killed the job
         is_due = bool(after) or not (job.state is State.AWAITING_CHILDREN or (job.at_ms or self._due_ms or 0) > end)
         due = self._due(start, end, is_first=kind == "scheduled" and not before) if is_due else None
         if kind == "scheduled" and before and is_due and due is None:
             kind = "queued"  # a snooze would have set a time, so the run was handed back
         elif kind == "memo" and self._has_run(start, due or end):
-            kind = "scheduled"  # a worker before 0.4 has run it since, and has noted no times
+            kind = "scheduled"  # a worker older than 0.4, which records no run times, has run it since
         spans = self._wait(kind, before, after, start, due or end, has_due=due is not None)
         if due is not None and (due < end or not after):
             spans.append(_span("queued", _WORDS["queued"], due, end))
@@ -183,7 +189,7 @@ class _Waits:
     def _due(self, start: int, end: int, *, is_first: bool) -> int | None:
         """Return when the job became due between these times, if that is known."""
         known = [self._due_ms, *(at_ms for letter, at_ms in self._run_times if letter == "D")]
-        if found := [each for each in known if each and start <= each <= end]:
+        if found := [due_ms for due_ms in known if due_ms and start <= due_ms <= end]:
             return found[0]
         if not is_first:
             return None
@@ -192,8 +198,8 @@ class _Waits:
         return due if due <= end and not self._has_run(due, end) else None
 
     def _has_run(self, start: int, end: int) -> bool:
-        """Whether there were runs between these times, of which only what they have recorded is left."""
-        return any(each.kind != "signal" for each in self._recorded(start + 1, end - 1))
+        """Whether memo entries show that the job ran between these times, in runs that are not otherwise recorded."""
+        return any(entry.kind != "signal" for entry in self._recorded(start + 1, end - 1))
 
     def _recorded(self, first_ms: int, last_ms: float) -> list[Recorded]:
         return self._entries[bisect_left(self._times, first_ms) : bisect_right(self._times, last_ms)]
@@ -203,10 +209,13 @@ class _Waits:
     ) -> list[SpanInfo]:
         """Return the span in which the job was not due, if there is one to show."""
         if not after and (field := self._seen.row.get("waits")):
-            its_kind, _, name = field.text.partition(":")
-            entry = next((each for each in self._entries if (each.kind, each.name) == (its_kind, name)), None)
+            wait_kind, _, name = field.text.partition(":")
+            entry = next(
+                (candidate for candidate in self._entries if (candidate.kind, candidate.name) == (wait_kind, name)),
+                None,
+            )
             remark = self._use(entry) if entry and not entry.is_timeout else ""
-            return [_span(its_kind, name, start if kind == "memo" else None, end, remark=remark)]
+            return [_span(wait_kind, name, start if kind == "memo" else None, end, remark=remark)]
         if kind == "memo" and before and (entry := self._waited_for(before, start, end)):
             return [_span(entry.kind, entry.name, start, end, remark=self._use(entry))]
         if after and after.left_out:
@@ -217,16 +226,20 @@ class _Waits:
         return [_span(kind, _WORDS[kind], start, end)]
 
     def _waited_for(self, run: _Run, start: int, due: int) -> Recorded | None:
-        """A signal makes the job due as it arrives. The next run records a sleep or a timeout, but not a gather."""
+        """Return the memo entry that the job waited for after `run`, if it can be found.
+
+        A signal makes the job due when it arrives. A sleep or a timeout is recorded by the next run, whereas a gather
+        is recorded before the wait.
+        """
         next_wait = next((at_ms for letter, at_ms in self._run_times if letter == "W" and at_ms > start), inf)
-        for each in filter(self.unused.__contains__, self._recorded(run.first_ms, next_wait)):
-            at_ms = each.at_ms or 0
-            if each.kind == "sleep" or each.is_timeout:
+        for entry in filter(self.unused.__contains__, self._recorded(run.first_ms, next_wait)):
+            at_ms = entry.at_ms or 0
+            if entry.kind == "sleep" or entry.is_timeout:
                 if due <= at_ms:
-                    return each
-            elif each.kind == "signal" and (at_ms == due or at_ms <= due == start):
-                return each
-        gathers = [each for each in self._recorded(0, start) if each.kind == "gather"]
+                    return entry
+            elif entry.kind == "signal" and (at_ms == due or at_ms <= due == start):
+                return entry
+        gathers = [entry for entry in self._recorded(0, start) if entry.kind == "gather"]
         return gathers[-1] if gathers else None
 
     def _use(self, entry: Recorded) -> str:
@@ -239,12 +252,12 @@ def _with_entries(spans: list[SpanInfo], entries: Iterable[Recorded]) -> tuple[S
     placed = list(enumerate(spans))
     starts = [span.start or span.end for span in spans]
     runs = [place for place, span in placed if span.kind == "run"]
-    for each in entries:
-        end = each.at_ms or 0
-        start = None if each.took_ms is None else end - each.took_ms
-        span = _span(each.kind, each.name, start, end, remark="" if each.is_users else each.remark)
+    for entry in entries:
+        end = entry.at_ms or 0
+        start = None if entry.took_ms is None else end - entry.took_ms
+        span = _span(entry.kind, entry.name, start, end, remark="" if entry.is_users else entry.remark)
         place, run = bisect_right(starts, span.end) - 1, bisect_left(runs, span.end, key=lambda at: spans[at].end)
-        if each.kind != "signal" and run < len(runs) and runs[run] <= place:
+        if entry.kind != "signal" and run < len(runs) and runs[run] <= place:
             place = runs[run]
         placed.append((place, span))
-    return tuple(span for _, span in sorted(placed, key=lambda each: each[0]))
+    return tuple(span for _, span in sorted(placed, key=lambda pair: pair[0]))

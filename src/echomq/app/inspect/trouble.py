@@ -1,4 +1,4 @@
-"""When failures are more than a queue's usual few. For what keeps its jobs from starting, see `health`.
+"""Detects when a queue has unusually many failures. For problems that keep jobs from starting, see `health`.
 
 A queue is in trouble when ten or more of its jobs are retrying, wait behind a retry in an ordered lane, or have died in
 the last five minutes. Cancelled jobs do not count.
@@ -19,16 +19,16 @@ from echomq.protocol.views.queue_view import QueueView
 MANY: Final = 10
 _RECENT_MINUTES: Final = 5
 _BRIEF: Final = Cut(values=20, error=4_000)
-"""Enough for the time of a death, and to find its cause at the end of a long chain of jobs."""
+"""Reads enough of a job to get its time of death, and to find the cause at the end of a long chain of child errors."""
 
 
 def count_text(count: int, *, at_least: bool) -> str:
-    """Write a count that may be too low as `200+`."""
+    """Format a count, as `200+` if it is only a lower bound."""
     return f"{count:,}{'+' if at_least and count else ''}"
 
 
 def trouble_in(queue: str, seen: QueueView, failing: FailingJobs, behind_retries: int) -> Plan[str | None]:
-    """Say how many jobs fail, if the queue is in trouble."""
+    """Return a summary of the failing jobs if the queue is in trouble, or else None."""
     died, at_least, others = 0, False, failing.jobs + behind_retries
     if seen.dead and others + seen.dead >= MANY:
         died, at_least = yield from _recent_deaths(queue, seen)
@@ -43,13 +43,13 @@ def trouble_in(queue: str, seen: QueueView, failing: FailingJobs, behind_retries
 
 
 def _recent_deaths(queue: str, seen: QueueView) -> Plan[tuple[int, bool]]:
-    """Return how many jobs have just died, and whether there may be more."""
+    """Return how many jobs died recently, and whether there may be more."""
     since_ms, listed = seen.now_ms - _RECENT_MINUTES * 60_000, 0
     with suppress(ServerError):  # the list is only a hint
         listed = min((yield failing_jobs.died_after(queue, since_ms)), seen.dead)
     if listed >= MANY:
         return listed, listed == failing_jobs.MOST_DEATHS
-    # Workers before 0.5 list no deaths, so the newest dead jobs are read too.
+    # Workers older than 0.5 don't add to the list of deaths, so the newest dead jobs are read too.
     newest = yield from job_walk.read(queue, "dead", count=MANY, reverse=True, cut=_BRIEF)
     deaths = (job for _, job in newest.jobs if not stems_from_cancellation(job.last_error))
     died = sum((job.dead_since_ms or 0) > since_ms for job in deaths)

@@ -1,4 +1,4 @@
-"""The results of inspection as JSON."""
+"""Converts inspection results to JSON."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from echomq.identity.times import as_ms
 def as_json(info: Any, without: Collection[str] = ()) -> dict[str, object]:
     """Return a result's fields as JSON. Times and spans become milliseconds, and their names get `_ms`."""
     return {
-        each.name + ("_ms" if str(each.type).startswith(("datetime", "timedelta")) else ""): _plain(
-            getattr(info, each.name)
+        field.name + ("_ms" if str(field.type).startswith(("datetime", "timedelta")) else ""): _plain(
+            getattr(info, field.name)
         )
-        for each in fields(info)
-        if each.name not in without
+        for field in fields(info)
+        if field.name not in without
     }
 
 
@@ -28,5 +28,5 @@ def _plain(value: object) -> object:
     if isinstance(value, Enum):
         return value.value
     if isinstance(value, tuple):
-        return [_plain(each) for each in cast("tuple[object, ...]", value)]
+        return [_plain(item) for item in cast("tuple[object, ...]", value)]
     return as_json(value) if is_dataclass(value) else value

@@ -31,11 +31,14 @@ class WaitInfo:
     count: int
     """The number of jobs."""
     at_least: bool
-    """Whether there may be more, because not all of the queue's scheduled jobs were looked at."""
+    """Whether there may be more jobs, because not all of the queue's scheduled jobs were scanned."""
 
 
 def checked_wait(what: str, given: str | Signal[Any] | None) -> str | None:
-    """Return the filter `waits_for` of a `Query`. Raises `InvalidInputError` unless it is a kind or an entry."""
+    """Validate and return the `waits_for` filter of a `Query`: a kind of wait, or `kind:name`.
+
+    Raises `InvalidInputError` for anything else.
+    """
     if given is None:
         return None
     if isinstance(given, Signal):
@@ -53,7 +56,7 @@ def waits(queues: Sequence[str], scan: int = SCAN) -> Plan[tuple[list[WaitInfo],
     unfinished: list[str] = []
     answers = yield from together(or_refusal(one(job_walk.may_have_jobs(queue, "scheduled"))) for queue in queues)
     for queue in (queue for queue, answer in zip(queues, answers, strict=True) if answer):
-        # Those that are due last come first, or the retries of an outage would use up the scan.
+        # Scan the jobs that are due last first. Otherwise the retries after an outage would use up the scan limit.
         search = Search([queue], Query(("scheduled",), reverse=True))
         jobs = yield from or_refusal(search.take(scan=scan))
         if isinstance(jobs, ServerError):
@@ -64,13 +67,13 @@ def waits(queues: Sequence[str], scan: int = SCAN) -> Plan[tuple[list[WaitInfo],
             unfinished.append(queue)
         counts = Counter((job_name(job), job.waits) for job in jobs if job.waits)
         found += (WaitInfo(queue, name, entry, count, more) for (name, entry), count in counts.items())
-    return sorted(found, key=lambda each: (-each.count, each.waits_for)), unfinished
+    return sorted(found, key=lambda group: (-group.count, group.waits_for)), unfinished
 
 
 def by_kind(groups: Iterable[WaitInfo]) -> dict[str, Counter[str]]:
     """Count the jobs by the kind of their wait, and then by its name. A kind without jobs is left out."""
     kinds: dict[str, Counter[str]] = {}
-    for each in groups:
-        kind, _, name = each.waits_for.partition(":")
-        kinds.setdefault(kind, Counter())[name] += each.count
+    for group in groups:
+        kind, _, name = group.waits_for.partition(":")
+        kinds.setdefault(kind, Counter())[name] += group.count
     return {kind: kinds[kind] for kind in KINDS if kind in kinds}

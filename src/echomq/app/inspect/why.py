@@ -1,4 +1,4 @@
-"""Say in words why a job, a lane or a queue waits. Several reasons are joined by semicolons."""
+"""Explain in words why a job, a lane or a queue is waiting. Several reasons are joined by semicolons."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _LANE_STATES: Final[dict[HoldReason | None, tuple[str, str]]] = {
 def why_job(
     job: JobView, seen: QueueView, lane: LaneView | None, workers: Sequence[WorkerInfo], *, server_full: bool
 ) -> str | None:
-    """Return why a job is not running, or None if it is, or has ended."""
+    """Return why a job is not running, or None if it is running or has ended."""
     if job.state is State.AWAITING_CHILDREN:
         delay_ms = number(job.options.get("in", "").encode())
         then = f", and it starts {format_duration(delay_ms)} after the last" if delay_ms else ""
@@ -48,17 +48,17 @@ def why_job(
         return None
     elif first := _own_reason(job, seen):
         reasons.append(first)
-    reasons += _stopped(seen, [job_name(job)], workers)
+    reasons += _lasting_reasons(seen, [job_name(job)], workers)
     outlasts = lane is not None and (lane.paused or lane.waits_for == job.id or (lane.opens_ms or 0) > (job.at_ms or 0))
     if lane is not None and (outlasts or not ahead) and (held := why_lane(lane, job.id)):
         reasons.append(held)
     if not ahead:
-        reasons += _limited(seen)
-    return _joined(reasons or [_busy(workers) or "it is waiting for its turn"], server_full=server_full)
+        reasons += _limit_reasons(seen)
+    return _joined(reasons or [_busy_reason(workers) or "it is waiting for its turn"], server_full=server_full)
 
 
 def _own_reason(job: JobView, seen: QueueView) -> str | None:
-    """Say what a job waits for by itself. `short_why` relies on its due time being in this reason."""
+    """Return the job's own reason for waiting, if any. `short_why` relies on the due time being in this reason."""
     if job.waits:
         return _wait(job, job.waits)
     if job.at_ms is None or job.at_ms <= seen.now_ms:
@@ -76,7 +76,7 @@ def _wait(job: JobView, entry: str) -> str:
 
 
 def why_lane(lane: LaneView, job_id: str | None = None) -> str | None:
-    """Return what the lane itself does to hold its jobs back, or one of them."""
+    """Return why the lane is holding back its jobs, or the job `job_id`. Return None if it is not."""
     name = lane.name or lane.id
     if (why := lane_hold(lane)) is HoldReason.LANE_LIMIT:
         return f"lane {name} is full, at its limit of {lane.limit or 0:,}"
@@ -94,53 +94,59 @@ def why_lane(lane: LaneView, job_id: str | None = None) -> str | None:
 
 
 def why_queue(each: QueueOverview, names: Sequence[str | None], workers: Sequence[WorkerInfo]) -> str | None:
-    """Return why a queue's jobs wait, or could not start; else None. `names` are those of its next jobs."""
+    """Return why a queue's jobs are waiting or could not start, or None. `names` are the names of its next jobs."""
     seen = each.seen
     if not (each.pending or each.waits or seen.scheduled or seen.paused or seen.workers_stuck):
         return SERVER_FULL if each.server_full else None
-    reasons = list(_stopped(seen, names, workers))
+    reasons = list(_lasting_reasons(seen, names, workers))
     if each.lapsed_ms:
         reasons.append("a worker has stopped renewing its leases")
     if each.pending:
-        reasons += _limited(seen)
+        reasons += _limit_reasons(seen)
     reasons += (_held_lanes(hold) for hold in each.in_lanes if hold.why)
     if not each.pending and seen.schedule_head_ms is not None and seen.schedule_head_ms > seen.now_ms:
         if instant(seen.schedule_head_ms):
             reasons.append(f"the next job is not due {_before(seen.schedule_head_ms, seen)}")
         else:
             reasons.append("its scheduled jobs wait without a time limit")
-    return _joined(reasons or [_busy(workers) or "jobs are waiting for their turn"], server_full=each.server_full)
+    return _joined(
+        reasons or [_busy_reason(workers) or "jobs are waiting for their turn"], server_full=each.server_full
+    )
 
 
 def without_utc(why: str | None) -> str | None:
-    """Return reasons without their exact times, for a page in the reader's zone. How far off a time is stays."""
+    """Remove the UTC timestamps from reasons, for a page that shows local times. Relative times are kept."""
     return why and _EXACT_TIME.sub(lambda found: " for" if found[1] else "", why)
 
 
 def unknown_names(names: Iterable[str | None], workers: Sequence[WorkerInfo]) -> list[str]:
-    """Return the job names that no live worker knows, as far as the workers say."""
+    """Return the job names that no live worker knows. Return [] unless every live worker reports its job names."""
     known = [worker.jobs for worker in workers if worker.alive]
     if not known or None in known:
         return []
-    theirs = {name for jobs in known for name in jobs or ()}
-    return [name for name in dict.fromkeys(names) if name and name not in theirs and not _is_path_of(name, theirs)]
+    known_names = {name for jobs in known for name in jobs or ()}
+    return [
+        name
+        for name in dict.fromkeys(names)
+        if name and name not in known_names and not _is_alias_of_known(name, known_names)
+    ]
 
 
 def load_problem(names: Iterable[str | None], workers: Sequence[WorkerInfo]) -> str | None:
-    """Return the cause if, for one of these jobs, the job processes of all live workers have not loaded."""
+    """Return the load error if one of these jobs cannot run because no live worker could load its job process."""
     live = [worker for worker in workers if worker.alive]
     is_blocked = live and any(all(name in worker.cannot_run for worker in live) for name in names)
     return live[0].load_problem if is_blocked else None
 
 
-def _is_path_of(name: str, known: Iterable[str]) -> bool:
-    """Whether it may be a known job whose file was imported from another folder. Workers do not list those names."""
-    pairs = ((name, each) if len(name) < len(each) else (each, name) for each in known)
+def _is_alias_of_known(name: str, known: Iterable[str]) -> bool:
+    """Whether `name` may be a known job whose module was imported under another path. Workers don't list such names."""
+    pairs = ((name, other) if len(name) < len(other) else (other, name) for other in known)
     return any("." in short and long.endswith(f".{short}") for short, long in pairs)
 
 
 def rate_text(limits: QueueSettings) -> str:
-    """Write a rate as `100 in 1m`."""
+    """Format a rate as `100 in 1m`."""
     return f"{limits.rate:,} in {format_duration(limits.rate_period_ms)}" if limits.rate else "none"
 
 
@@ -149,15 +155,15 @@ def _joined(reasons: list[str], *, server_full: bool) -> str:
 
 
 def _held_lanes(hold: Backlog) -> str:
-    (of_one, of_many), names = _LANE_STATES[hold.why], hold.names[:3]
+    (singular, plural), names = _LANE_STATES[hold.why], hold.names[:3]
     listed = ", ".join(cut(name, 60) for name in names)
     if hold.lanes == 1:
-        return f"lane {listed} {of_one}{'' if hold.opens_ms is None else f' until {utc_text(hold.opens_ms)}'}"
-    return f"{hold.lanes:,} lanes {of_many} ({listed}{', ...' if hold.lanes > len(names) else ''})"
+        return f"lane {listed} {singular}{'' if hold.opens_ms is None else f' until {utc_text(hold.opens_ms)}'}"
+    return f"{hold.lanes:,} lanes {plural} ({listed}{', ...' if hold.lanes > len(names) else ''})"
 
 
-def _stopped(seen: QueueView, names: Sequence[str | None], workers: Sequence[WorkerInfo]) -> Iterator[str]:
-    """Yield the reasons that last until somebody acts."""
+def _lasting_reasons(seen: QueueView, names: Sequence[str | None], workers: Sequence[WorkerInfo]) -> Iterator[str]:
+    """Yield the reasons for waiting that persist until an operator acts."""
     if seen.paused:
         yield "the queue is paused"
     if not seen.workers_alive:
@@ -170,7 +176,7 @@ def _stopped(seen: QueueView, names: Sequence[str | None], workers: Sequence[Wor
         yield problem
 
 
-def _limited(seen: QueueView) -> Iterator[str]:
+def _limit_reasons(seen: QueueView) -> Iterator[str]:
     limits, holds = seen.settings, queue_holds(seen)
     if HoldReason.CEILING in holds:
         yield f"the queue is at its ceiling of {limits.ceiling:,}"
@@ -178,11 +184,13 @@ def _limited(seen: QueueView) -> Iterator[str]:
         yield f"the rate of {rate_text(limits)} is spent for {format_duration(seen.rate_whole_in_ms)} more"
 
 
-def _busy(workers: Sequence[WorkerInfo]) -> str | None:
-    full = [0 < (each.concurrency or 0) <= (each.in_hand or 0) + each.timed_out for each in workers if each.alive]
+def _busy_reason(workers: Sequence[WorkerInfo]) -> str | None:
+    full = [
+        0 < (worker.concurrency or 0) <= (worker.in_hand or 0) + worker.timed_out for worker in workers if worker.alive
+    ]
     return "all workers are busy" if full and all(full) else None
 
 
 def _before(at_ms: int, seen: QueueView) -> str:
-    left = format_duration(at_ms - seen.now_ms)
-    return f"before {utc_text(at_ms)}, in {left}" if instant(at_ms) else f"for {left}"
+    remaining = format_duration(at_ms - seen.now_ms)
+    return f"before {utc_text(at_ms)}, in {remaining}" if instant(at_ms) else f"for {remaining}"

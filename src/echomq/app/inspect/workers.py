@@ -42,9 +42,9 @@ class WorkerInfo:
     ids: tuple[str, ...]
     """The ids of up to 20 of its active jobs in each queue."""
     jobs: tuple[str, ...] | None = field(repr=False)
-    """The job names that it knows."""
+    """The names of the jobs that the worker can run."""
     version: str | None
-    """Its version of EchoMQ. Every release before 0.4 says 0.1.0."""
+    """Its version of EchoMQ. Every release before 0.4 reports 0.1.0."""
     started: datetime | None
     """When it started, in UTC."""
     uptime: timedelta | None
@@ -56,11 +56,11 @@ class WorkerInfo:
     timed_out: int = 0
     """How many of its slots are held by functions that keep running in threads after their timeout."""
     stuck: bool = False
-    """Whether those hold every slot, so that it starts no job."""
+    """Whether timed-out threads hold every slot, so that the worker cannot start any job."""
     load_problem: str | None = None
     """Why one of its job processes is not ready, such as the error of a worker-scoped dependency."""
     cannot_run: tuple[str, ...] = field(default=(), repr=False)
-    """The names of the jobs that it cannot start for that reason."""
+    """The names of the jobs that it cannot start because of `load_problem`."""
 
 
 def workers(queues: Sequence[str]) -> Plan[list[WorkerInfo]]:
@@ -69,11 +69,14 @@ def workers(queues: Sequence[str]) -> Plan[list[WorkerInfo]]:
     records: dict[str, list[tuple[str, LiveWorker]]] = {}
     for queue, seen in (yield from of_readable([_heartbeats(queue) for queue in queues])):
         records.setdefault(seen.name, []).append((queue, seen))
-    return sorted((_merged(each, now_ms) for each in records.values()), key=lambda each: (each.silent, each.name))
+    return sorted(
+        (_merged(heartbeats, now_ms) for heartbeats in records.values()),
+        key=lambda heartbeats: (heartbeats.silent, heartbeats.name),
+    )
 
 
 def workers_of(queue: str, now_ms: int) -> Plan[list[WorkerInfo]]:
-    """Return the workers of one queue, with the load that they have in it."""
+    """Return the workers of one queue, counting only their active jobs in that queue."""
     return [_merged([record], now_ms) for record in (yield from _heartbeats(queue))]
 
 
@@ -91,8 +94,8 @@ def _merged(records: list[tuple[str, LiveWorker]], now_ms: int) -> WorkerInfo:
     latest = min((seen for _, seen in records), key=lambda seen: seen.silent_ms)
     info = _info(latest.info)
     infos = [_info(seen.info) for _, seen in records]
-    in_hand = [count for one in infos if (count := _field(one, "in_hand", int)) is not None]
-    slots = [count for one in infos if (count := _field(one, "concurrency", int)) is not None]
+    in_hand = [count for fields in infos if (count := _field(fields, "in_hand", int)) is not None]
+    slots = [count for fields in infos if (count := _field(fields, "concurrency", int)) is not None]
     active, started_ms = sum(in_hand) if in_hand else None, _field(info, "started_ms", int)
     lease_ms = _field(info, "lease_ms", int) or LEASE_MS
     return WorkerInfo(
@@ -101,16 +104,16 @@ def _merged(records: list[tuple[str, LiveWorker]], now_ms: int) -> WorkerInfo:
         pid=_field(info, "pid", int),
         queues=tuple(sorted({queue for queue, _ in records} | set(_texts(info, "queues")))),
         in_hand=active,
-        concurrency=max(slots, default=None),  # its queues share them, though some may use only a part
+        concurrency=max(slots, default=None),  # its queues share the slots, though some may use only a part
         lease=span(lease_ms),
-        ids=tuple(each for one in infos for each in _texts(one, "ids")),
+        ids=tuple(job_id for fields in infos for job_id in _texts(fields, "ids")),
         jobs=tuple(_texts(info, "jobs")) if isinstance(info.get("jobs"), list) else None,
         version=_field(info, "version", str) or None,
         started=instant(started_ms),
         uptime=None if started_ms is None else span(now_ms - started_ms),
         silent=max(0, latest.silent_ms) * MS,
         alive=latest.silent_ms <= (min(LIVE_MS, max(lease_ms, QUIET_MS)) if active else LIVE_MS),
-        timed_out=max(_field(one, "timed_out", int) or 0 for one in infos),
+        timed_out=max(_field(fields, "timed_out", int) or 0 for fields in infos),
         stuck=info.get("stuck") is True,
         load_problem=_field(info, "load_problem", str),
         cannot_run=tuple(_texts(info, "cannot_run")),
@@ -132,4 +135,4 @@ def _field(info: dict[str, object], name: str, kind: type[T]) -> T | None:
 
 
 def _texts(info: dict[str, object], name: str) -> list[str]:
-    return [each for each in cast("list[object]", _field(info, name, list) or []) if isinstance(each, str)]
+    return [item for item in cast("list[object]", _field(info, name, list) or []) if isinstance(item, str)]
