@@ -28,7 +28,7 @@ class CancelToken:
         self.granted_ms = 0
         """Extra time granted on top of the job's timeout."""
         self.on_grant: Callable[[int], None] | None = None
-        """Called with each grant, in the thread that gives it."""
+        """Called with the extra milliseconds on each `grant`, in the thread that calls `grant`."""
 
     def grant(self, more_ms: int) -> None:
         """Give the job more time."""
@@ -66,10 +66,10 @@ class RunToken(CancelToken):
         self.awaited: asyncio.Task[Any] | None = None
         """The task of a coroutine that a plain function has returned, while the function's thread waits for it."""
         self.interrupted = False
-        """The worker has cancelled that task, or the job's own."""
+        """Whether the worker has cancelled the `awaited` task or the job's own task."""
 
     def interrupt_awaited(self) -> bool:
-        """Cancel the `awaited` task, and return whether there is one. Call this on its loop."""
+        """Cancel the `awaited` task, and return whether there is such a task. Call this on the task's event loop."""
         if self.awaited is None:
             return False
         self.interrupted = True

@@ -1,4 +1,4 @@
-"""Opens connections for the runtime. Each loop has its own, so that none waits behind another."""
+"""Opens connections for the runtime. Each loop has its own connection, so that loops don't delay each other."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An exception as text of a bounded length, for a job's row and for the log."""
+"""Formats an exception as text of bounded length, for a job's row and for the log."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ LINE: Final = 200
 
 _MAX_MESSAGE: Final = 2 * 1024
 
-_DETAIL: Final = ((30, _MAX_MESSAGE), (10, 1_024), (3, 512), (1, 256))
-"""The calls of each exception and the bytes of each message to keep, tried in turn until the text fits."""
-_CALL: Final = re.compile(r'([ |]+)File ".*", line ')
+_DETAIL_LEVELS: Final = ((30, _MAX_MESSAGE), (10, 1_024), (3, 512), (1, 256))
+"""(frames per exception, bytes per message) limits, tried in order until the traceback fits."""
+_FRAME_LINE: Final = re.compile(r'([ |]+)File ".*", line ')
 _HEADING: Final = "(most recent call last):\n"
 _CUT: Final = "\n... the middle is left out ...\n"
 
@@ -55,15 +55,18 @@ def class_path(error: BaseException) -> str:
 
 
 def with_traceback(head: str, error: BaseException) -> str:
-    """Return `head`, and below it the error's calls, causes, notes and sub-exceptions."""
+    """Return `head`, followed by the error's stack frames, causes, notes and sub-exceptions."""
     head = shortened(head, _MAX_MESSAGE)
-    room = MAX_TEXT - len(_encoded(head)) - len("\n")
-    return f"{head}\n{_read(lambda: _fitted(_pieces(error), room), 'traceback')}".rstrip()
+    max_bytes = MAX_TEXT - len(_encoded(head)) - len("\n")
+    return f"{head}\n{_read(lambda: _fit_traceback(_traceback_pieces(error), max_bytes), 'traceback')}".rstrip()
 
 
-def _pieces(error: BaseException) -> list[str]:
-    """Return what Python prints, a call or a message at a time. Of a lone exception, only the calls."""
-    # A user's class may raise anything; its calls can still be read.
+def _traceback_pieces(error: BaseException) -> list[str]:
+    """Return the traceback as Python prints it, one frame or message per item.
+
+    For an exception without causes, notes or sub-exceptions, return only the frames.
+    """
+    # A user's exception class may raise anything here, but its frames can still be read.
     with suppress(BaseException):
         whole = traceback.TracebackException(type(error), error, traceback_of(error), lookup_lines=False, compact=True)
         if whole.__cause__ or whole.__context__ or whole.exceptions or getattr(error, "__notes__", None):
@@ -73,25 +76,25 @@ def _pieces(error: BaseException) -> list[str]:
     return traceback.format_tb(traceback_of(error))
 
 
-def _fitted(pieces: list[str], room: int) -> str:
-    """Fit a traceback into `room` bytes. Outer calls go first, so that each exception is at least named."""
+def _fit_traceback(pieces: list[str], max_bytes: int) -> str:
+    """Fit a traceback into `max_bytes`. Outer frames are dropped first, so that every exception is still named."""
     pieces = [without_passwords(_plain(piece)) for piece in pieces]
     data = b""
-    for calls, limit in _DETAIL:
-        data = _encoded("".join(_abridged(pieces, calls, limit)))
-        if len(data) <= room:
+    for frames, limit in _DETAIL_LEVELS:
+        data = _encoded("".join(_abridged(pieces, frames, limit)))
+        if len(data) <= max_bytes:
             return data.decode()
-    half = (room - len(_CUT)) // 2
+    half = (max_bytes - len(_CUT)) // 2
     return data[:half].decode("utf-8", "ignore") + _CUT + data[-half:].decode("utf-8", "ignore")
 
 
-def _abridged(pieces: list[str], calls: int, limit: int) -> Iterator[str]:
-    """Keep each exception's innermost `calls`, and `limit` bytes of each piece."""
-    for indent, run in groupby(pieces, lambda piece: (call := _CALL.match(piece)) and call[1]):
+def _abridged(pieces: list[str], frames: int, limit: int) -> Iterator[str]:
+    """Keep each exception's innermost `frames` frames, and `limit` bytes of each piece."""
+    for indent, run in groupby(pieces, lambda piece: (call := _FRAME_LINE.match(piece)) and call[1]):
         kept = list(run)
-        if indent is not None and len(kept) > calls:
-            yield f"{indent}... outer calls left out: {len(kept) - calls:,}\n"
-            kept = kept[-calls:]
+        if indent is not None and len(kept) > frames:
+            yield f"{indent}... outer calls left out: {len(kept) - frames:,}\n"
+            kept = kept[-frames:]
         yield from (shortened(piece.removesuffix("\n"), limit) + "\n" for piece in kept)
 
 
@@ -120,8 +123,8 @@ def _name(error: BaseException) -> str:
     return _plain(_QUALNAME.__get__(type(error)))
 
 
-def _read(what: Callable[[], str], part: str) -> str:
+def _read(get_text: Callable[[], str], part: str) -> str:
     try:
-        return what()
+        return get_text()
     except BaseException as second:  # noqa: BLE001  (a user's class may raise anything; the job's own error counts)
         return f"<its {part} raised {_name(second)}>"

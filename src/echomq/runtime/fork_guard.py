@@ -65,20 +65,20 @@ def _after_fork_in_child() -> None:
 
 
 def _replace_epoll(loop: asyncio.AbstractEventLoop) -> None:
-    """Give a forked uvloop its own silent epoll, because it polls once more before it exits.
+    """Give a forked uvloop a separate epoll that reports no events, because it polls once more before it exits.
 
-    On the shared epoll it would consume the worker's wake-up, and no thread could reach the worker's loop again.
+    On the shared epoll the child would consume the worker's wake-up, and no thread could wake the worker's loop again.
     """
-    number_of: Callable[[], int] | None = getattr(loop, "_get_backend_id", None)
-    if not hasattr(select, "epoll") or number_of is None:
+    get_epoll_fd: Callable[[], int] | None = getattr(loop, "_get_backend_id", None)
+    if not hasattr(select, "epoll") or get_epoll_fd is None:
         return
-    number = number_of()
+    epoll_fd = get_epoll_fd()
     with suppress(OSError), select.epoll() as own:
-        for line in Path(f"/proc/self/fdinfo/{number}").read_text().splitlines():
+        for line in Path(f"/proc/self/fdinfo/{epoll_fd}").read_text().splitlines():
             if line.startswith("tfd:"):
                 with suppress(OSError):  # the child has closed this socket
-                    own.register(int(line.split()[1]), 0)  # libuv expects it to be registered
-        os.dup2(own.fileno(), number, inheritable=False)
+                    own.register(int(line.split()[1]), 0)  # libuv expects the descriptor to be registered
+        os.dup2(own.fileno(), epoll_fd, inheritable=False)
 
 
 if hasattr(os, "register_at_fork"):

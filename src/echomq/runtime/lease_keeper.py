@@ -1,10 +1,10 @@
 """Extends the leases of active jobs every half lease, from a separate thread.
 
 The same call renews the jobs' lease markers and picks up cancel requests. Jobs that are still active shortly after
-their claim get their first marker then, in one batch.
+their claim get their first marker at that point, in one batch.
 
-A handler that blocks the event loop therefore costs no job its lease. Only if the loop is blocked for longer than
-`stuck_ms` are the leases given up, so that a hung worker does not keep its jobs forever.
+So a handler that blocks the event loop doesn't make any job lose its lease. Renewals stop only if the loop is blocked
+for longer than `stuck_ms`, so that a hung worker does not keep its jobs forever.
 """
 
 from __future__ import annotations
@@ -27,15 +27,15 @@ from echomq.wire import Connector
 from echomq.wire.connector_options import DEFAULT
 
 MARK_S: Final = 0.25
-"""The time from a claim to the first check for unmarked jobs, and between such checks."""
+"""The time from a claim to the first check for jobs without a lease marker, and between such checks."""
 
 YOUNG_S: Final = 0.1
-"""Younger jobs wait for the next check. Most finish before it and never need a marker."""
+"""A job younger than this gets no lease marker until the next check. Most jobs finish by then and never need one."""
 
-_RETRY_MS: Final = 250
-"""The longest pause after a failure. After an outage, other workers wait only briefly for a renewal."""
+_MAX_RETRY_MS: Final = 250
+"""The longest pause after a failed renewal. It is short, because other workers wait only briefly after an outage."""
 
-_LEAST_NODE_WAIT_S: Final = 0.25
+_MIN_NODE_WAIT_S: Final = 0.25
 _IDLE_S: Final = 3_600.0
 
 
@@ -54,7 +54,7 @@ class LeaseKeeper:
         self._connections = dial
         self._due: dict[ActiveJobs, float] = {}
         self._markers_due: dict[ActiveJobs, float] = {}
-        """When to check for unmarked jobs, for each consumer that may have some."""
+        """When to check for jobs without a lease marker, for each consumer that may have such jobs."""
         self._changed = threading.Condition()
         self._stopping = False
         self._thread: threading.Thread | None = None
@@ -89,22 +89,22 @@ class LeaseKeeper:
             self._markers_due.pop(active_jobs, None)
 
     def groups(self) -> list[ActiveJobs]:
-        """Return the active jobs of all its consumers. Safe in any thread."""
+        """Return the active jobs of every consumer that uses this keeper. Safe in any thread."""
         with self._changed:
             return list(self._due)
 
     def taken(self, active_jobs: ActiveJobs, now: float) -> None:
-        """Plan a marker check for jobs claimed at `now` (monotonic seconds)."""
+        """Schedule a lease marker check for jobs claimed at `now` (monotonic seconds)."""
         if active_jobs not in self._markers_due:
             with self._changed:
                 self._markers_due[active_jobs] = now + MARK_S
-                if len(self._markers_due) == 1:  # otherwise the thread is about to wake for an earlier one
+                if len(self._markers_due) == 1:  # otherwise the thread will already wake for an earlier check
                     self._changed.notify()
 
     def beat(self, now: float | None = None) -> None:
         """Extend the leases that are due at `now` (monotonic seconds), or all if it is None, in one round trip.
 
-        Also set the markers that are due.
+        Also set the lease markers that are due.
         """
         with self._changed:
             # For each consumer, the latest claim time to include; None includes all of its jobs.
@@ -166,15 +166,18 @@ class LeaseKeeper:
             raise failure
 
     def _node_wait_s(self, wanted: Iterable[ActiveJobs]) -> float:
-        """Return how long a primary that is away may hold up the renewals of the others."""
-        return min(max(min(each.lease_ms for each in wanted) / 8_000, _LEAST_NODE_WAIT_S), self._connections.timeout)
+        """Return how long a primary that is down may delay the renewals on the other primaries."""
+        return min(
+            max(min(active_jobs.lease_ms for active_jobs in wanted) / 8_000, _MIN_NODE_WAIT_S),
+            self._connections.timeout,
+        )
 
     def _connect(self) -> None:
         self._connector = self._connections.connect(self.name)
         try:
             known = self._connector.execute("COMMAND", "INFO", "HPEXPIRE")
         except ServerError:
-            known = None  # not allowed to ask
+            known = None  # the user is not allowed to run COMMAND INFO
         self._has_field_ttl = isinstance(known, list) and any(known)
 
     def _disconnect(self) -> None:
@@ -208,14 +211,14 @@ class LeaseKeeper:
                 # Retry sooner than the other loops do: only half of the lease is left.
                 shortest = min((active_jobs.lease_ms for active_jobs in list(self._due)), default=1_000)
                 pause_ms = delay_ms(Exponential(max(shortest // 16, 1), max(shortest // 2, 1)), failures)
-                pause_ms = min(pause_ms, _RETRY_MS)
+                pause_ms = min(pause_ms, _MAX_RETRY_MS)
                 if failures.bit_count() == 1:  # the 1st, 2nd, 4th, 8th, ...
                     log_failed_beat(self.name, error, failures, pause_ms)
         self._disconnect()
 
 
 def _next_renewal(active_jobs: ActiveJobs, now: float) -> float:
-    """Return a time within half a lease. Idle queues get the same one, so that the thread wakes once for all."""
+    """Return the next renewal time, within half a lease. Idle queues share a time, so the thread wakes only once."""
     half_s = active_jobs.lease_ms / 2_000
     return now + half_s - (0.0 if active_jobs.active else now % half_s)
 

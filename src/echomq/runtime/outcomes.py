@@ -36,7 +36,7 @@ class Done(Record, Outcome, frozen=True):
 
 
 class Forwarded(Done, frozen=True):
-    """The job is a callback that was only sent on to its own queue, so it spends no rate here."""
+    """The job is a callback that was only forwarded to its own queue, so it doesn't use this queue's rate limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ class Retry(Outcome):
     """The fields of a `FailedStep`."""
 
     def __post_init__(self) -> None:
-        _text("Retry", self.error)
+        _check_error_text("Retry", self.error)
         if self.delay_ms is not None:
             span("Retry delay_ms", self.delay_ms)
         if self.max_attempts is not None:
@@ -91,20 +91,21 @@ class Waiting(Later):
 
 @dataclass(frozen=True, slots=True)
 class OutsideHours(Later):
-    """The job has not run, and waits for its `hours`, given in words. They open at `at_ms`, in about `delay_ms`.
+    """The job has not run, and waits for its allowed hours, which begin at `at_ms`, in about `delay_ms`.
 
-    Jobs that wait for the same instant keep their order, which equal delays would not ensure.
+    `hours` describes them in words. Jobs that wait for the same instant keep their order, which equal delays would not
+    ensure.
     """
 
     hours: str = ""
     at_ms: int = 0
     has_started: bool = False
-    """They closed between two calls of a halved batch. Otherwise the job spends no rate."""
+    """Whether the hours ended between two calls of a split batch. If not, the job doesn't use up the rate limit."""
 
 
 @dataclass(frozen=True, slots=True)
 class NotForwarded(Later):
-    """The job is a callback that its own queue does not take now. It spends no rate here."""
+    """The job is a callback that its own queue doesn't accept right now. It doesn't use this queue's rate limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,12 +121,15 @@ class Bury(Outcome):
     _step: tuple[str, int, int] | None = field(default=None, compare=False, repr=False)
 
     def __post_init__(self) -> None:
-        _text("Bury", self.error)
+        _check_error_text("Bury", self.error)
 
 
 @dataclass(frozen=True, slots=True)
 class Mismatched(Bury):
-    """A job process cannot call the function with these arguments. Its worker may yet leave the job to others."""
+    """A job process cannot call the function with these arguments.
+
+    Its worker may still leave the job to other workers.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,20 +139,20 @@ class Released(Outcome):
 
 @dataclass(frozen=True, slots=True)
 class Refunded(Released):
-    """The job is released before it has started, and spends no rate."""
+    """The job is released before it has started, and doesn't count against the rate limit."""
 
 
 @dataclass(frozen=True, slots=True)
 class Lapsed(Outcome):
-    """The job process has died: the lease ends now and counts as a lapse.
+    """The job process has died: the lease ends now, and the job counts as stalled.
 
-    As with any job, too many lapses make it a dead job (protocol §5). `error` goes into the job's log.
+    As with any job, too many stalls make it a dead job (protocol §5). `error` goes into the job's log.
     """
 
     error: str
 
     def __post_init__(self) -> None:
-        _text("Lapsed", self.error)
+        _check_error_text("Lapsed", self.error)
 
 
 DONE: Final = Done()
@@ -161,6 +165,6 @@ def is_last_attempt(earlier_failures: int, max_attempts: int | None) -> bool:
     return earlier_failures + 1 >= (max_attempts or 1)
 
 
-def _text(what: str, error: object) -> None:
+def _check_error_text(outcome_name: str, error: object) -> None:
     if not isinstance(error, str):
-        raise InvalidInputError(f"{what} error must be str, not {type(error).__name__}: {error!r}")
+        raise InvalidInputError(f"{outcome_name} error must be str, not {type(error).__name__}: {error!r}")

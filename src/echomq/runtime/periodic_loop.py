@@ -129,7 +129,8 @@ class Loop(ABC):
 def pause_after(name: str, error: Exception, failures: int, backoff: Exponential) -> int:
     """Log a failed beat, and return the pause before the next one in milliseconds.
 
-    In an outage the pause does not grow, so that work resumes as soon as the server is back; the log thins out instead.
+    In an outage the pause does not grow, so that work resumes as soon as the server is back. Instead, failures are
+    logged less and less often.
     """
     outage = is_outage(error)
     pause_ms = delay_ms(backoff, 1 if outage else failures)

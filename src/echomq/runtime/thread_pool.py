@@ -1,8 +1,8 @@
 """A thread pool for plain functions, with no future per call and with results delivered to the loop in batches.
 
 Waking a thread costs more than a short function, so threads are woken one at a time: a thread that takes a function
-while more are queued first wakes the next thread. Short functions thus run back to back in a few threads, and none
-waits behind one that blocks.
+while more are queued first wakes the next thread. Short functions thus run back to back in a few threads, and no
+function waits behind another that blocks.
 """
 
 from __future__ import annotations
@@ -41,15 +41,15 @@ class ThreadPool:
         self._loop = asyncio.get_running_loop()
         self._work: deque[tuple[Done[Any], object, Callable[[], object]]] = deque()
         self._wakes: SimpleQueue[bool] = SimpleQueue()
-        """What idle threads wait for: True to look for work, False to end."""
+        """The queue that idle threads wait on. True tells a thread to check for work, and False to exit."""
         self._waking = False
         self._results: deque[tuple[Done[Any], object, object, BaseException | None]] = deque()
         self._delivery_pending = False
         self._threads = 0
         self._shortage_logged = False
         self._busy = 0
-        self._most_busy = 0
-        """The most functions at one time since `end_idle_threads`."""
+        self._peak_busy = 0
+        """The peak number of functions running or queued since the last call of `end_idle_threads`."""
 
     def run(self, done: Done[T], tag: T, function: Callable[[], object]) -> None:
         """Run `function` in a thread, then `done(tag, value, error)` on the loop. Call this from the loop only.
@@ -60,8 +60,8 @@ class ThreadPool:
         if self._busy >= self._threads < self._size:
             self._grow()
         self._busy += 1
-        if self._busy > self._most_busy:
-            self._most_busy = self._busy
+        if self._busy > self._peak_busy:
+            self._peak_busy = self._busy
         self._work.append((done, tag, function))
         self._wake()
         if self._busy > self._threads:
@@ -89,11 +89,11 @@ class ThreadPool:
             self._shortage_logged = False
 
     def end_idle_threads(self) -> None:
-        """End as many threads as have not been needed since the last call. Call this from the loop only."""
-        while self._threads > self._most_busy:
+        """End the threads that have not been needed since the last call. Call this from the loop only."""
+        while self._threads > self._peak_busy:
             self._threads -= 1
             self._wakes.put(False)
-        self._most_busy = self._busy
+        self._peak_busy = self._busy
 
     def close(self) -> None:
         """Let the threads exit once their work is done."""
@@ -117,7 +117,7 @@ class ThreadPool:
             return False
         if self._work:
             self._wake()
-        # Results go together once all functions have started, unless some of them have to wait for a thread.
+        # Deliver results in one batch once all functions have started, unless some functions must wait for a thread.
         if (not self._work or self._busy > self._threads) and not self._request_delivery():
             return False
         forks = fork_guard.forks

@@ -6,7 +6,7 @@ from weakref import WeakKeyDictionary
 
 
 class TimedOutThreads:
-    """How many of a worker's `slots` such functions hold."""
+    """Counts how many of a worker's `slots` are occupied by functions that keep running after their timeout."""
 
     def __init__(self, slots: int) -> None:
         self.slots = slots
@@ -14,7 +14,7 @@ class TimedOutThreads:
 
     @property
     def hold_every_slot(self) -> bool:
-        """Whether the worker is stuck: it can start no job until one of them returns."""
+        """Whether the worker is stuck: it can start no job until a timed-out function returns."""
         return self.count >= self.slots
 
 
@@ -22,10 +22,10 @@ _shared = WeakKeyDictionary[object, TimedOutThreads]()
 
 
 def timed_out_threads(shared: object, slots: int) -> TimedOutThreads:
-    """Return the one count of all consumers that have the same `SharedConcurrency`."""
+    """Return the counter that is shared by all consumers with the same `SharedConcurrency`."""
     return _shared.setdefault(shared, TimedOutThreads(slots))
 
 
 def count_in(shared: object, count: TimedOutThreads) -> None:
-    """Have the consumers that will get this `SharedConcurrency` use a count that exists already."""
+    """Make the consumers that will use this `SharedConcurrency` share the existing counter `count`."""
     _shared[shared] = count

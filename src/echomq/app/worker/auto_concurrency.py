@@ -1,11 +1,13 @@
-"""The rule of `concurrency="auto"`, without I/O. `auto_slots.py` applies it to a worker.
+"""The algorithm behind `concurrency="auto"`, without I/O. `auto_slots.py` applies it to a worker.
 
-The worker measures how long each function *usually* takes, with its least number of slots. It then changes that number
-in *steps*: up while jobs wait and take about their usual time, and down when they take longer or fail more often.
+The worker measures how long each function *usually* takes while it runs with its minimum number of slots. It then
+changes the number of slots in *steps*: up while jobs are waiting and take about their usual time, and down when they
+take longer or fail more often.
 
-The rule compares times, not rates. A worker that shares a full database can raise its own rate by taking the share of
-other workers, so by rates they would all grow without end. So would workers that took each other's load for usual.
-Hence all workers measure the usual times at the same instants of the server's clock.
+The algorithm compares run times, not throughput. A worker that shares a saturated database can raise its own throughput
+by taking the share of other workers, so judging by throughput would make them all grow without limit. The same would
+happen if workers measured their usual times under each other's load. Hence all workers measure the usual times at the
+same instants of the server's clock.
 """
 
 from __future__ import annotations
@@ -18,27 +20,30 @@ from typing import Final
 _GROWTH: Final = 1.6
 _FULL_GROWTH_BELOW: Final = 1.12
 _TARGET_SLOWDOWN: Final = 1.3
-"""From this many times the usual time, slots are given up. A service is then fully used, and a few jobs wait for it."""
-_BUSY: Final = 0.85
-"""Of one core."""
+"""Slots are removed when jobs take more than this many times their usual time.
+
+At that point the service that the jobs use is saturated, and a few jobs are waiting for it.
+"""
+_BUSY_LOAD: Final = 0.85
+"""The CPU load, as a fraction of one core, at which no more slots are added."""
 _LOOP_DELAY_S: Final = 0.01
-"""What a fully busy event loop adds to a job's time."""
+"""The delay that a fully busy event loop adds to a job's run time."""
 
 _MIN_JOBS: Final = 30
 _MAX_ERROR: Final = 0.08
 _MIN_RUNS: Final = 20
-"""The usual time of a rare function comes from this many runs, with whatever number of slots."""
+"""The usual time of a rarely run function is averaged over this many runs, regardless of the number of slots."""
 _SHORTEST_S: Final = 0.001
-"""Added to every time, so that differences of microseconds don't count."""
+"""Added to every run time, so that differences of microseconds don't count."""
 
 _MIN_PERIOD_S: Final = 32
 _PERIOD_FACTOR: Final = 80
-"""The usual times are kept for at least this many times as long as it took to measure them."""
+"""The usual run times stay valid for at least this many times as long as it took to measure them."""
 _IDLE_S: Final = 10.0
 
-_FREE_FAILURES: Final = 6
+_TOLERATED_FAILURES: Final = 6
 _MAX_USUAL_FAILURES: Final = 0.2
-"""If this share of the jobs fails even with the least number of slots, that number doesn't grow."""
+"""If this share of the jobs fails even with the minimum number of slots, no slots are added."""
 _FAILURE_MEMORY: Final = 200
 _FIRST_HOLD_S: Final = 30.0
 _LONGEST_HOLD_S: Final = 600.0
@@ -56,13 +61,13 @@ class Reading:
     """The processor time that the process has used."""
     running: int
     median_age_s: float
-    """How long the running jobs have run so far."""
+    """The median time for which the running jobs have been running."""
     has_backlog: bool
 
 
 @dataclass(slots=True)
 class _UsualTime:
-    """The mean logarithm of a function's times. Unlike their plain mean, it is not ruled by a few very long runs."""
+    """The mean logarithm of a function's run times. Unlike the plain mean, a few very long runs don't dominate it."""
 
     runs: int = 0
     mean_log: float = 0.0
@@ -70,7 +75,7 @@ class _UsualTime:
 
 @dataclass(slots=True)
 class _Sample:
-    """The jobs that have completed since `start`. Each counts by the time that its function usually holds a slot."""
+    """Statistics of the jobs completed since `start`. Each job is weighted by its function's usual run time."""
 
     start: Reading
     is_settled: bool
@@ -78,37 +83,37 @@ class _Sample:
     jobs: int = 0
     weight: float = 0.0
     log_slowdown: float = 0.0
-    """The weighted sum of the logarithms of their times, relative to the usual times."""
+    """The weighted sum of log(run time / usual run time) over the jobs."""
     squares: float = 0.0
-    """The sum of the squares of its terms."""
+    """The sum of the squares of the terms of `log_slowdown`."""
     readings: int = 0
     with_backlog: int = 0
 
     @property
     def is_conclusive(self) -> bool:
-        """Whether the slowdown's standard error is small: by itself, or beside a large slowdown."""
+        """Whether the slowdown's standard error is small, either absolutely or relative to a large slowdown."""
         return self.jobs >= _MIN_JOBS and sqrt(self.squares) <= max(_MAX_ERROR * self.weight, self.log_slowdown / 4)
 
 
 class AutoConcurrency:
-    """Chooses `slots`, from `least` to `most`. Tell it of each job that ends, and `review` it often."""
+    """Chooses `slots` between `least` and `most`. Report every job that ends, and call `review` often."""
 
     def __init__(self, least: int, most: int, start: Reading) -> None:
         self.slots: int = least
         self._previous_slots = self._least = least
         self._most = most
         self._ceiling: int = most
-        """Below `most` after failures. It rises again once `_holds_until` has passed."""
+        """The current upper limit on slots. Failures lower it, and it rises again after `_holds_until`."""
         self._usual = defaultdict[object, _UsualTime](_UsualTime)
         self._usual_until: float | None = None
-        """When the usual times expire, on the server's clock. None while they are being measured."""
+        """When the usual run times expire, on the server's clock. None while they are being measured."""
         self._period_s = _MIN_PERIOD_S
         self._sample = _Sample(start, is_settled=False)
         self._changed_at = self._busy_at = start.now
         self._excess_failures = 0.0
         """How many more of the recent jobs have failed than is tolerated."""
         self._usual_failures, self._usual_ended = 1.0, 1
-        """A moving average of the share of failures. It begins with one, since a few successes prove little."""
+        """A moving average of the failure rate. It starts with one failure, since a few successes prove little."""
         self._holds_until, self._hold_s = -inf, _FIRST_HOLD_S
 
     def completed(self, function: object, took_s: float, now: float) -> None:
@@ -120,7 +125,8 @@ class AutoConcurrency:
         if self._usual_until is None or usual.runs < _MIN_RUNS:
             usual.runs += 1
             usual.mean_log += (log_time - usual.mean_log) / usual.runs
-        weight = min(exp(usual.mean_log), now - self._changed_at + _SHORTEST_S)  # or one long job would outweigh all
+        # capped, so that one long job doesn't outweigh all the others.
+        weight = min(exp(usual.mean_log), now - self._changed_at + _SHORTEST_S)
         log_slowdown = weight * (log_time - usual.mean_log)
         sample.jobs += 1
         sample.weight += weight
@@ -128,12 +134,15 @@ class AutoConcurrency:
         sample.squares += log_slowdown * log_slowdown
 
     def failed(self, took_s: float, now: float) -> bool:
-        """Return whether to `review` at once. Refusals are quick, so one slot too many could fail a whole backlog."""
+        """Record a failed job, and return whether to call `review` immediately.
+
+        An overloaded service refuses requests quickly, so one slot too many could fail a whole backlog.
+        """
         self._count(took_s, now, failed=True)
         return self._fails_too_often()
 
     def review(self, reading: Reading) -> None:
-        """Change `slots` if there is reason to."""
+        """Change `slots` if the measurements call for it."""
         sample = self._sample
         sample.readings += 1
         sample.with_backlog += reading.has_backlog
@@ -146,7 +155,7 @@ class AutoConcurrency:
             self._usual_until = None
             self._resize(self._least, reading)
         elif reading.now - sample.start.now <= 2 * reading.median_age_s:
-            pass  # the jobs that hold most slots have yet to end
+            pass  # the jobs that occupy most of the slots haven't ended yet
         elif not sample.is_settled:
             self._sample = _Sample(reading, is_settled=True)
         elif sample.is_conclusive:
@@ -154,7 +163,7 @@ class AutoConcurrency:
 
     def _count(self, took_s: float, now: float, *, failed: bool) -> None:
         if now - took_s < self._changed_at:
-            return  # it started under another number of slots
+            return  # the job started before the number of slots last changed
         if self.slots > self._least:
             self._excess_failures = max(self._excess_failures + failed - (2 * self._usual_failures + 0.03), 0.0)
         else:
@@ -162,27 +171,33 @@ class AutoConcurrency:
             self._usual_failures += (failed - self._usual_failures) / self._usual_ended
 
     def _fails_too_often(self) -> bool:
-        """The more jobs usually fail, the longer the runs of failures that chance alone brings."""
-        return self._excess_failures > _FREE_FAILURES + 100 * self._usual_failures
+        """Whether failures exceed a threshold that grows with the usual failure rate, to allow for chance streaks."""
+        return self._excess_failures > _TOLERATED_FAILURES + 100 * self._usual_failures
 
     def _back_off(self, reading: Reading) -> None:
-        """Return to the previous number of slots, and hold that as a ceiling: the longer, the more often it happens."""
+        """Return to the previous number of slots and keep that as the upper limit, for longer each time it happens."""
         if reading.now >= self._holds_until:
             self._holds_until, self._hold_s = reading.now + self._hold_s, min(2 * self._hold_s, _LONGEST_HOLD_S)
         self._resize(min(self._previous_slots, self.slots * 9 // 10), reading)
         self._ceiling = self.slots
 
     def _must_measure_again(self, reading: Reading) -> bool:
-        """A worker that keeps up with its jobs is left alone, since fewer slots would make them late."""
+        """Whether to return to the minimum number of slots and measure the usual run times again.
+
+        A worker that keeps up with its jobs doesn't, since fewer slots would make them late.
+        """
         if self._usual_until is None:
             return False
         if reading.server_s >= self._usual_until:
-            self._usual_until = self._next_instant(reading)
+            self._usual_until = self._next_period_start(reading)
             return self._sample.with_backlog > self._sample.readings / 2
         return reading.now - self._busy_at >= _IDLE_S
 
-    def _next_instant(self, reading: Reading) -> float:
-        """Periods are powers of two, so workers with different periods still share instants."""
+    def _next_period_start(self, reading: Reading) -> float:
+        """Return the server time at which the next measurement period starts.
+
+        Periods are powers of two, so the measurements of workers with different periods still coincide.
+        """
         return (reading.server_s // self._period_s + 1) * self._period_s
 
     def _end_step(self, reading: Reading) -> None:
@@ -190,7 +205,7 @@ class AutoConcurrency:
         span_s = reading.now - sample.start.now
         if self._usual_until is None:
             self._period_s = 2 ** ceil(log2(max(_PERIOD_FACTOR * sample.weight / self._least, _MIN_PERIOD_S)))
-            self._usual_until = self._next_instant(reading)
+            self._usual_until = self._next_period_start(reading)
             sample.log_slowdown = 0.0
         if reading.now >= self._holds_until:
             self._ceiling = min(ceil(self._ceiling * 1.1), self._most)
@@ -199,7 +214,7 @@ class AutoConcurrency:
         slowdown = exp(sample.log_slowdown / sample.weight) - load * _LOOP_DELAY_S * sample.jobs / sample.weight
         factor = _GROWTH if slowdown < _FULL_GROWTH_BELOW else max(_TARGET_SLOWDOWN / slowdown, 0.5)
         has_backlog = sample.with_backlog >= 0.8 * sample.readings
-        if not (has_backlog and load < _BUSY and self._usual_failures < _MAX_USUAL_FAILURES):
+        if not (has_backlog and load < _BUSY_LOAD and self._usual_failures < _MAX_USUAL_FAILURES):
             factor = min(factor, 1.0)
         self._resize(round(self.slots * factor), reading)
 

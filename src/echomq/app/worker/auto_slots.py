@@ -1,6 +1,6 @@
 """Applies `concurrency="auto"` to a worker: measures it, changes its slots and ends its idle threads.
 
-For the rule, see `auto_concurrency.py`.
+For the algorithm, see `auto_concurrency.py`.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ log: Final = logging.getLogger("echomq.worker")
 
 _SUCCESSES: Final = (Done, Waiting)
 _FAILURES: Final = (Retry, Bury, Later, Lapsed)
-"""A snooze is among them, because it is the usual answer to a 429."""
+"""The outcomes that count as failures. A snooze is included, because it is the usual response to an HTTP 429."""
 
 _REVIEW_S: Final = 0.01
-"""How often the number of slots is reviewed while jobs end."""
+"""The interval between reviews of the number of slots, as long as jobs keep ending."""
 _TICK_S: Final = 1.0
 _TICKS_TO_END_THREADS: Final = 10
 
 
 class AutoSlots:
-    """Varies the slots of `consumers`, from those of `shared` up to `most`. Create it before they start."""
+    """Varies the number of slots of `consumers` between `shared.slots` and `most`. Create it before they start."""
 
     def __init__(
         self, consumers: Sequence[Consumer], shared: SharedConcurrency, threads: ThreadPool, most: int
@@ -51,7 +51,7 @@ class AutoSlots:
 
     @asynccontextmanager
     async def running(self) -> AsyncGenerator[None, None]:
-        """Review the slots and end idle threads in the background, also while no job ends."""
+        """Review the number of slots and end idle threads in the background, even while no job ends."""
         task = asyncio.ensure_future(self._tick())
         try:
             yield
@@ -69,7 +69,7 @@ class AutoSlots:
     def _on_job_ended(self, active: ActiveJob) -> None:
         run, outcome, now = active.run, type(active.outcome), monotonic()
         if not isinstance(run, Run) or active.reason is not None:
-            return  # it has not run, or was cancelled
+            return  # the job never ran, or was cancelled
         if outcome in _SUCCESSES:
             self._rule.completed(run.job.name, now - active.claimed_at, now)
         elif outcome in _FAILURES and self._rule.failed(now - active.claimed_at, now):

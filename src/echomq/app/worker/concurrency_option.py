@@ -11,13 +11,13 @@ from echomq.protocol.validation import integer
 CONCURRENCY: Final = 10
 MAX_CONCURRENCY: Final = 100_000
 AUTO_MAX: Final = 200
-"""The maximum of a plain `auto`."""
+"""The maximum number of slots for `auto` without `:N`."""
 
 _AUTO: Final = re.compile(r"auto(?::([0-9]{1,20}))?")
 
 
 def slot_range(concurrency: int | str, pool: int | None = None) -> tuple[int, int]:
-    """Return the least and the most slots. With `auto`, the least are enough for a `pool` of job processes."""
+    """Return the minimum and maximum number of slots. With `auto`, the minimum covers `pool` job processes."""
     if not isinstance(concurrency, str):
         slots = integer("concurrency", concurrency, least=1, most=MAX_CONCURRENCY)
         return slots, slots

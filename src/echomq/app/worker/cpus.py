@@ -12,7 +12,7 @@ from typing import Final
 
 _OWN: Final = Path("/proc/self")
 _QUOTA_FILES: Final = {"cgroup2": ("cpu.max",), "cgroup": ("cpu.cfs_quota_us", "cpu.cfs_period_us")}
-"""By file system: what holds the quota and its period. Without a quota, the first word is `max` or -1."""
+"""The files that hold the CPU quota and its period, by file system type. `max` or -1 means no quota."""
 
 
 def usable_cpus() -> int:
@@ -30,7 +30,7 @@ def usable_cpus() -> int:
 
 
 def _own_cgroups() -> Iterator[tuple[Path, tuple[str, ...]]]:
-    """Yield the folders of this process's cgroup and of those above it, each with the names of its quota's files."""
+    """Yield the directories of this process's cgroup and its ancestors, each with the names of its quota files."""
     paths: dict[str, PurePosixPath] = {}
     for line in _lines("cgroup"):
         _, controllers, path = line.split(":", 2)
@@ -40,10 +40,10 @@ def _own_cgroups() -> Iterator[tuple[Path, tuple[str, ...]]]:
         mount, _, system = line.partition(" - ")
         if (kind := system.partition(" ")[0]) in paths:
             root, point = map(_unescaped, mount.split(" ")[3:5])
-            # A container often has only its own part of the tree mounted, and may not see its path in there.
+            # A container often mounts only its own subtree of the cgroups, which may not contain the listed path.
             inside = paths[kind].relative_to(root) if paths[kind].is_relative_to(root) else PurePosixPath()
-            for each in (inside, *inside.parents):
-                yield Path(point, each), _QUOTA_FILES[kind]
+            for cgroup in (inside, *inside.parents):
+                yield Path(point, cgroup), _QUOTA_FILES[kind]
 
 
 def _lines(name: str) -> list[str]:

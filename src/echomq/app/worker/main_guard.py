@@ -1,6 +1,7 @@
 """Detects a module that starts a worker when it is imported, as every child process of that worker would do again.
 
-The parent recognises the plain case from the source, before any line runs twice. The child recognises all others.
+The parent process detects the simple case from the source code, before any line runs twice. The child process detects
+all other cases.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from echomq.identity.errors import InvalidInputError
 
 
 def missing_guard(where: str) -> InvalidInputError:
-    """Build the error for the line `where`."""
+    """Build the error for a missing `__main__` guard at the source location `where`."""
     return InvalidInputError(
         f"{where} starts a worker whenever it is imported, and the worker's child processes import it: "
         'put that line, and any that send jobs, under `if __name__ == "__main__":`'
@@ -35,7 +36,7 @@ def line_imported_by_child() -> str | None:
 
 
 def unguarded_line(address: Address) -> str | None:
-    """Return the line that led here, if loading `address` would surely run it again."""
+    """Return the module-level line that led to this call, if loading `address` is certain to run it again."""
     imported = (address.target.partition(":")[0], *address.modules)
     frames = _stack()
     for frame in frames:
@@ -44,7 +45,7 @@ def unguarded_line(address: Address) -> str | None:
         name, file = frame.f_globals.get("__name__"), frame.f_code.co_filename
         if (script_module(sys.modules.get("__main__")) if name == "__main__" else name) not in imported:
             continue
-        if _is_unconditional(file, [each.f_lineno for each in frames if each.f_code.co_filename == file]):
+        if _is_unconditional(file, [caller.f_lineno for caller in frames if caller.f_code.co_filename == file]):
             return _where(frame)
     return None
 

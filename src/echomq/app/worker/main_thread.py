@@ -1,8 +1,8 @@
 """Shares a job process's main thread between its event loop and its plain functions.
 
-Only the main thread can set signal handlers, so all of an app's code runs there that can: plain functions, the startup
-and shutdown hooks, and a coroutine that runs alone. While the main thread is not running the loop, a second thread is,
-for async hooks and the lifespan's tasks. A plain function sees no event loop, and can start its own.
+Only the main thread can set signal handlers, so as much of an app's code as possible runs there: plain functions, the
+startup and shutdown hooks, and a coroutine that runs alone. While the main thread is not running the loop, a second
+thread runs it, for async hooks and the lifespan's tasks. A plain function sees no event loop, and can start its own.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ T = TypeVar("T")
 
 
 class MainThread:
-    """Moves `loop` between the thread that calls these methods and a second one."""
+    """Moves `loop` between the thread that calls these methods and a second thread."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
         self._lent: tuple[threading.Thread, asyncio.Future[None]] | None = None
-        """The second thread, and the future until which it runs the loop."""
+        """The second thread, and the future that tells it to stop running the loop."""
 
     def lend_loop(self) -> None:
-        """Leave the loop to a second thread until the next `run`."""
+        """Run the loop in a second thread until the next call of `run`."""
         if self._lent is None:
             until: asyncio.Future[None] = self.loop.create_future()
-            thread = threading.Thread(target=self._stand_in, args=(until,), name="echomq loop", daemon=True)
+            thread = threading.Thread(target=self._run_lent_loop, args=(until,), name="echomq loop", daemon=True)
             thread.start()
             self._lent = thread, until
 
@@ -50,21 +50,24 @@ class MainThread:
         result: T = task.result()
         return result
 
-    def _stand_in(self, until: asyncio.Future[None]) -> None:
+    def _run_lent_loop(self, until: asyncio.Future[None]) -> None:
         while not until.done():
             with suppress(RuntimeError):  # a hook has stopped the loop
                 run_until(self.loop, until)
 
 
 class CallsInMainThread(SideThreads):
-    """Lets tasks on the lent loop have plain functions called in the main thread, as the jobs of a batch do."""
+    """Lets tasks on the loop call plain functions in the main thread, while a second thread runs the loop.
+
+    The jobs of a batch use this.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(loop)
         self._calls = SimpleQueue[tuple[Future[Any], Callable[[], object]] | None]()
 
     def serve(self, work: Coroutine[Any, Any, T], around: Callable[[Callable[[], object]], object]) -> T:
-        """In the main thread, run `work` on the loop. Until it is done, make each call through `around`."""
+        """Submit `work` to the loop. Until it is done, run its calls in the main thread, wrapped in `around`."""
         running = asyncio.run_coroutine_threadsafe(work, self.loop)
         running.add_done_callback(lambda _: self._calls.put(None))
         while (call := self._calls.get()) is not None:

@@ -1,4 +1,4 @@
-"""A worker's process, from start to exit: whether it is the worker's own, its event loop, and how it ends."""
+"""Helpers for a worker's process: whether the worker owns it, running its event loop, and exiting."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from echomq.runtime import fork_guard
 log: Final = logging.getLogger("echomq.worker")
 
 MARGIN_S: Final = 10.0
-"""A process that is to end, and that something waits for, gets this much more than the grace period."""
+"""How much longer than the grace period to wait for a stopping process to exit."""
 
 
 # Inside another program
@@ -50,13 +50,13 @@ def check_can_run_loop() -> None:
 
 
 def is_main_program() -> bool:
-    """Return whether this is the main thread, and no interactive prompt waits for it."""
+    """Return whether this is the main thread of a non-interactive program."""
     return threading.current_thread() is threading.main_thread() and not (hasattr(sys, "ps1") or sys.flags.interactive)
 
 
 @contextmanager
 def keeping_signal_handlers() -> Generator[None, None, None]:
-    """Put the program's own handlers back afterwards."""
+    """Restore the program's own stop signal handlers when the block ends."""
     before = {number: signal.getsignal(number) for number in system.STOP_SIGNALS}
     try:
         yield
@@ -74,7 +74,8 @@ def leave_pid_1(*, app_loaded: bool = True) -> None:
     """As PID 1, fork and return in the child, unless the app has already started threads or processes.
 
     Orphaned processes become children of PID 1 and stay zombies until it waits for them. The worker cannot do that
-    itself: waiting for any child would take exit codes away from its jobs. So the parent only reaps and forwards.
+    itself: waiting for any child would take exit codes away from its jobs. So the parent only reaps children and
+    forwards signals.
     """
     if os.getpid() != 1 or (app_loaded and not _is_safe_to_fork()):
         return
@@ -108,7 +109,7 @@ def _is_safe_to_fork() -> bool:
 
 
 def _reap_until_exit(worker: int, awaited: tuple[signal.Signals, ...]) -> NoReturn:
-    """Wait for the `awaited` signals, and forward all but SIGCHLD."""
+    """Reap children and forward the `awaited` signals (except SIGCHLD) to `worker`, then exit with its code."""
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if it were ignored, there would be no exit codes
     while True:
         pid, status = os.waitpid(-1, os.WNOHANG)
@@ -146,7 +147,7 @@ def run_until(
 ) -> None:
     """Run `loop` until `end` is done, even if a job's task exits or a job's signal handler raises.
 
-    asyncio stops the whole loop for those, but `SystemExit` and `KeyboardInterrupt` should fail only the job that
+    asyncio stops the whole loop in these cases, but `SystemExit` and `KeyboardInterrupt` should fail only the job that
     awaits the task. Until `started()` is true, they end the process as usual.
     """
     forks = fork_guard.forks
@@ -167,7 +168,10 @@ def run_until(
 
 
 def _is_from_signal_handler(error: Exception) -> bool:
-    """The loop catches the errors of its callbacks, so only a signal handler gets foreign code into the traceback."""
+    """Whether the traceback includes code from outside EchoMQ and the event loop.
+
+    The loop catches the errors of its callbacks, so such code can only be a signal handler.
+    """
     packages = {frame.f_globals.get("__name__", "").partition(".")[0] for frame, _ in walk_tb(error.__traceback__)}
     return not packages <= {"echomq", "asyncio", "selectors", "uvloop"}
 
@@ -180,7 +184,7 @@ def _loop_factory() -> Callable[[], asyncio.AbstractEventLoop] | None:
     return uvloop.new_event_loop
 
 
-# The end
+# Exiting
 
 
 def close_without_waiting(loop: asyncio.AbstractEventLoop) -> None:
@@ -201,16 +205,20 @@ def run_exit_functions() -> None:
 
 
 def limit_wait_for_threads() -> None:
-    """Prepare an exit at which threads that jobs have left behind delay the `atexit` functions only briefly."""
+    """Limit how long threads that jobs left running can delay the `atexit` functions when the process exits."""
 
-    def go_on() -> None:
-        names = [each.name for each in threading.enumerate() if not each.daemon and each is not threading.main_thread()]
+    def exit_despite_threads() -> None:
+        names = [
+            thread.name
+            for thread in threading.enumerate()
+            if not thread.daemon and thread is not threading.main_thread()
+        ]
         if names:
             log.warning("process %d ends without waiting for its threads %s", os.getpid(), ", ".join(names))
             run_exit_functions()
             end_process()
 
-    timer = call_after(CLEANUP_TIMEOUT_S, go_on)
+    timer = call_after(CLEANUP_TIMEOUT_S, exit_despite_threads)
 
     @atexit.register  # the last one runs first
     def stop_timer() -> None:  # pyright: ignore[reportUnusedFunction]
@@ -222,7 +230,10 @@ def limit_wait_for_threads() -> None:
 
 
 def _do_not_wait_for_children() -> None:
-    """The `atexit` function of `multiprocessing` waits for its processes, and no job is left to tell them to end."""
+    """Arrange to terminate non-daemon `multiprocessing` children at exit.
+
+    Otherwise the `atexit` function of `multiprocessing` would wait for them, with no job left to stop them.
+    """
 
     def terminate() -> None:
         for child in sys.modules["multiprocessing"].active_children():
@@ -231,13 +242,14 @@ def _do_not_wait_for_children() -> None:
                 child.terminate()
 
     if (util := sys.modules.get("multiprocessing.util")) is not None:
-        util.Finalize(None, terminate, exitpriority=0)  # just before that wait, so the app's functions come first
+        # Runs just before multiprocessing waits for its children, and so after the app's `atexit` functions.
+        util.Finalize(None, terminate, exitpriority=0)
 
 
 def end_process(code: int = 0, last: Callable[[], None] | None = None) -> NoReturn:
     """Flush the output, call `last`, and exit with `code` at once, without waiting for threads.
 
-    It does so even if the streams are closed, broken, full or locked.
+    The process exits even if the streams are closed, broken, full or locked.
     """
     try:
         flush_output()
@@ -248,7 +260,7 @@ def end_process(code: int = 0, last: Callable[[], None] | None = None) -> NoRetu
 
 
 def flush_output() -> None:
-    """Close the logs and flush the standard streams, for a limited time."""
+    """Close the logs and flush the standard streams, with a timeout."""
     call_briefly(_flush)
 
 
@@ -261,7 +273,7 @@ def call_briefly(function: Callable[[], None]) -> None:
 
 
 def call_after(seconds: float, function: Callable[[], None]) -> threading.Timer:
-    """Call a function in a thread, so that a blocked event loop cannot hold it up."""
+    """Call `function` after `seconds`, in a thread, so that a blocked event loop cannot delay it."""
     timer = threading.Timer(min(seconds, threading.TIMEOUT_MAX / 2), function)
     timer.daemon = True
     with suppress(RuntimeError):  # no thread can be started

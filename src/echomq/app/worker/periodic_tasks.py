@@ -1,4 +1,4 @@
-"""Runs what integrations do now and then in each worker, but not in its job processes."""
+"""Runs the periodic tasks of integrations in each worker, but not in its job processes."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ INTERVAL_S = 5.0
 
 @asynccontextmanager
 async def running(functions: Sequence[Callable[[], Any]], *, burst: bool) -> AsyncGenerator[None]:
-    """Call each function on entry and then every few seconds, a plain one in a thread. None of them may raise.
+    """Call each function on entry and then every few seconds. Plain functions run in threads. None may raise.
 
-    Entering waits for the first calls. Except in a burst it waits for one interval at most, so that a function which
-    hangs keeps no job from running.
+    Entering the block waits for the first calls. Except in a burst, it waits for at most one interval, so that a
+    function that hangs doesn't keep jobs from running.
     """
     if not functions:
         yield
@@ -34,17 +34,18 @@ async def running(functions: Sequence[Callable[[], Any]], *, burst: bool) -> Asy
                 await asyncio.wait_for(stopping.wait(), INTERVAL_S)
 
     called = [asyncio.Event() for _ in functions]
-    tasks = [asyncio.ensure_future(each) for each in map(repeat, functions, called)]
+    tasks = [asyncio.ensure_future(coroutine) for coroutine in map(repeat, functions, called)]
     try:
         with suppress(TimeoutError):
             async with asyncio.timeout(None if burst else INTERVAL_S):
-                for each in called:
-                    await each.wait()
+                for event in called:
+                    await event.wait()
         yield
     finally:
         stopping.set()
         try:
-            await asyncio.wait(tasks, timeout=CLEANUP_TIMEOUT_S)  # a shutdown hook may close what a call is using
+            # Wait for running calls, because a shutdown hook may close resources that they use.
+            await asyncio.wait(tasks, timeout=CLEANUP_TIMEOUT_S)
         finally:
             for task in tasks:
                 task.cancel()

@@ -1,4 +1,4 @@
-"""Warms a worker's pool before it claims, and reports the loads that fail in its heartbeats."""
+"""Warms a worker's process pool before the worker claims jobs, and reports load failures in its heartbeats."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _UNREGISTER_S: Final = 1.0
 
 
 class PoolLoading:
-    """The loads of the pool of a worker that serves `queues`."""
+    """Tracks the loading of the job processes of a worker that serves `queues`."""
 
     def __init__(self, mq: App, queues: Sequence[str], pool: ProcessPool) -> None:
         self._mq = mq
@@ -57,10 +57,10 @@ class PoolLoading:
         self._is_warming = False
 
     def report(self) -> dict[str, object]:
-        """Return the members that a heartbeat has while job processes have not loaded (protocol §2, workers)."""
+        """Return the extra heartbeat fields for when job processes have not loaded (protocol §2, workers)."""
         if not (errors := self._pool.errors()) and not self._is_warming:
             return {}
-        failed = {each for each in errors if not self._pool.has_loaded(each)}
+        failed = {needs for needs in errors if not self._pool.has_loaded(needs)}
         jobs = self._mq.jobs.values()
         names = [job.name for job in jobs if self._is_warming or (job.defaults.process and needs_of(job) in failed)]
         problem = ", and ".join(sorted(set(errors.values()))) or "the job processes are still loading"

@@ -1,7 +1,7 @@
-"""How a worker ends its process when it cannot leave that to Python, because a job or a hook may still be running.
+"""Ends a worker's process when a normal exit isn't possible, because a job or a hook may still be running.
 
-After the shutdown hooks, the `atexit` functions run. Only then are the jobs that still run handed back, and the process
-exits at once, so that none of them overlaps with its next run.
+After the shutdown hooks, the `atexit` functions run. Only then are the jobs that are still running handed back. The
+process exits immediately afterwards, so that no job overlaps with its next run.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from echomq.runtime.consumer.held_jobs import HeldJobs
 
 
 class ProcessEnd:
-    """Ends the process, or starts it anew if `restart()` says how. `atexit` functions get `limit_s` seconds."""
+    """Ends the process, or restarts it if `restart()` returns a `Restart`. `atexit` functions get `limit_s` seconds."""
 
     def __init__(
         self, lifespan: Lifespan, job_log: JobLog, limit_s: float, restart: Callable[[], Restart | None]
@@ -36,12 +36,12 @@ class ProcessEnd:
         self._limit_s = limit_s
         self._restart = restart
         self._held: HeldJobs | None = None
-        # Neither is ever released: a second thread that comes this way waits for the first to end the process.
+        # Neither lock is ever released, so a second thread blocks until the first has ended the process.
         self._in_order = threading.Lock()
         self._now = threading.Lock()
 
     def hold(self, held: HeldJobs, queue: str, active: ActiveJob, *, is_running: bool) -> bool:
-        """Keep a job in `held` until the end if any of it may still be running, and return whether it is kept."""
+        """Keep a job in `held` until the process exits if its code may still be running. Return whether it is kept."""
         if not (is_running or _is_an_executor_busy()):
             return False
         log.info("job %s may still be running, so it is handed back when this process ends", active.job.id)
@@ -50,20 +50,20 @@ class ProcessEnd:
         return True
 
     def in_order(self) -> NoReturn:
-        """Run the `atexit` functions, and end. Safe in any thread."""
+        """Run the `atexit` functions, then end the process. Safe in any thread."""
         self._in_order.acquire()
         call_after(self._limit_s, partial(self.now, f"atexit has had {self._limit_s:g} s"))
         own_process.run_exit_functions()
         self.now()
 
     def restart_despite_hooks(self) -> None:
-        """Go on with a restart that a shutdown hook holds up, perhaps for something that a stuck thread has."""
+        """Proceed with a restart that a shutdown hook is blocking, perhaps on a resource that a stuck thread holds."""
         if self._restart() is not None and not self._in_order.locked():
-            log.warning("the grace period is over: %s is cut short", self._unfinished())
+            log.warning("the grace period is over: %s is cut short", self._describe_unfinished())
             self.in_order()
 
     def now(self, why: str | None = None) -> NoReturn:
-        """Hand back the jobs that are held, and end. `why` is the reason for not waiting. Safe in any thread."""
+        """Hand back the held jobs and end the process. `why` is the reason for not waiting. Safe in any thread."""
         self._now.acquire()
         groups = [] if self._held is None else self._held.groups()
         held = [(group.queue, active) for group in groups for active in group.active]
@@ -71,7 +71,7 @@ class ProcessEnd:
         def write_log() -> None:
             if why is not None:
                 jobs = "and hands back the jobs that still run" if held else "with no active jobs"
-                log.warning("%s: it ends, %s; %s is cut short", why, jobs, self._unfinished())
+                log.warning("%s: it ends, %s; %s is cut short", why, jobs, self._describe_unfinished())
             for queue, active in held:
                 self._job_log.told(queue, active, None)
 
@@ -80,7 +80,7 @@ class ProcessEnd:
             restart()
         own_process.end_process(0, self._held.hand_back if self._held is not None and held else None)
 
-    def _unfinished(self) -> str:
+    def _describe_unfinished(self) -> str:
         for stack in _stacks():
             for called, caller in pairwise(stack):
                 if caller is own_process.run_exit_functions.__code__:
@@ -96,6 +96,6 @@ def _is_an_executor_busy() -> bool:
 
 
 def _stacks() -> list[list[CodeType]]:
-    """Return what each thread is running, innermost first."""
+    """Return the code objects on each thread's stack, innermost first."""
     frames = sys._current_frames().values()  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (it is documented)
-    return [[each.f_code for each, _ in walk_stack(frame)] for frame in frames]
+    return [[frame.f_code for frame, _ in walk_stack(top)] for top in frames]

@@ -1,6 +1,6 @@
-"""What `Worker.run` adds to `Worker.serve`: an event loop, stop signals, and the decision to end the process.
+"""The parts that `Worker.run` adds to `Worker.serve`: an event loop, stop signals, and deciding to end the process.
 
-`process_end.py` carries out that decision, and `own_process.py` has the calls to the interpreter and the system.
+`process_end.py` ends the process, and `own_process.py` has the calls to the interpreter and the operating system.
 """
 
 from __future__ import annotations
@@ -51,11 +51,11 @@ class ProcessOwner:
 
     @property
     def is_replaceable(self) -> bool:
-        """Whether a fresh process follows if the worker stops because it is worn."""
+        """Whether a new process will replace the worker if it stops at a recycling limit."""
         return self._worker.supervised or (self._restart is not None and not self._stopping.was_ever_requested)
 
     def run(self, restart: Restart | None = None) -> None:
-        """See `Worker.run`. `restart` replaces the process of a worker that is worn."""
+        """See `Worker.run`. `restart` replaces the process when the worker reaches a recycling limit."""
         own_process.check_can_run_loop()
         self.owns_process = self._is_dedicated() or own_process.is_main_program()
         self._restart, self._was_signalled, self._was_cut_short = restart, False, False
@@ -71,7 +71,7 @@ class ProcessOwner:
 
     def _run_loop(self) -> None:
         stopping, host = self._stopping, self._host
-        # No `with` block, because leaving one waits for every thread.
+        # No `with` block, because exiting it would wait for every thread.
         runner = own_process.new_runner()
         try:
             own_process.run_to_completion(runner, self._serve_with_signals(), lambda: stopping.takes_requests)
@@ -114,7 +114,7 @@ class ProcessOwner:
     # Called by the worker while it serves
 
     def note_cut_short(self) -> None:
-        """The worker has given up its start, or a job after the grace period. Part of that may still be running."""
+        """Record that the worker abandoned its startup or an overdue job, either of which may still be running."""
         self._was_cut_short = True
 
     def hold(self, held: HeldJobs, queue: str, active: ActiveJob, is_running: bool) -> bool:
@@ -124,7 +124,10 @@ class ProcessOwner:
         return self._may_end_process() and self._end.hold(held, queue, active, is_running=is_running)
 
     def hurry(self) -> None:
-        """Leave shutdown hooks and `atexit` functions only a moment. Safe in any thread."""
+        """End the process after a short delay, even if shutdown hooks or `atexit` functions are still running.
+
+        Safe in any thread.
+        """
 
         def end() -> None:
             if self._may_end_process():
@@ -139,7 +142,10 @@ class ProcessOwner:
             call_after(max(self._stopping.grace_ms / 1_000, CLEANUP_TIMEOUT_S), self._end.restart_despite_hooks)
 
     def on_tasks_cancelled(self) -> None:
-        """Exit without handing jobs back, if only a job can have cancelled the worker's tasks."""
+        """Exit without handing jobs back, unless the worker is stopping or doesn't own the process.
+
+        In a worker that owns its process and isn't stopping, only a job can have cancelled the worker's tasks.
+        """
         if self.owns_process and not self._is_stopping():
             log.error("a job has cancelled the worker's own tasks, or stopped its loop: it ends, and its leases lapse")
             own_process.end_process(1)

@@ -1,4 +1,4 @@
-"""A worker's part in finding queues that their senders did not put into the index of queues (protocol §2)."""
+"""A worker's background scan for queues that their senders did not add to the queue index (protocol §2)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from echomq.runtime.connection_factory import ConnectionFactory
 log: Final = logging.getLogger("echomq.worker")
 
 INTERVAL_MS = 10_000
-"""How often the scan goes a little further, however many workers there are."""
+"""The interval between steps of the scan, regardless of the number of workers."""
 
 
 @asynccontextmanager
@@ -31,7 +31,7 @@ async def scanning_for_queues(factory: ConnectionFactory) -> AsyncGenerator[None
 
 async def _keep_scanning(factory: ConnectionFactory) -> None:
     while True:
-        await asyncio.sleep(INTERVAL_MS / 1_000)  # not at the start, nor right after a failure
+        await asyncio.sleep(INTERVAL_MS / 1_000)  # don't scan at startup, or right after a failure
         try:
             async with await factory.aconnect("queue-scan") as conn:
                 while True:

@@ -30,7 +30,7 @@ def weights_of(mq: App, wanted: Queues | None, order: Order) -> dict[str, int]:
     if order not in ("shares", "strict"):
         raise InvalidInputError(f"order must be 'shares' or 'strict', not {order!r:.200}")
     known = mq.queues
-    if not mq.jobs and not (IMPORTERS and known):  # or it imports them as they come
+    if not mq.jobs and not (IMPORTERS and known):  # an importer may load jobs on demand
         raise InvalidInputError(
             "this EchoMQ has no jobs yet: decorate a function with @mq.job, and name its module in "
             "EchoMQ(imports=[...]) or with --import"
@@ -63,11 +63,15 @@ def weights_of(mq: App, wanted: Queues | None, order: Order) -> dict[str, int]:
 
 
 def _check_former_queue(mq: App, queue: str, wanted: Iterable[object]) -> None:
-    """Let a worker drain a queue that the app has left, beside one of its own, unless that looks like a misspelling."""
+    """Raise for a queue that the app doesn't use, unless the worker may be draining a former queue.
+
+    That is allowed, with a warning, if the worker also serves one of the app's queues and the name doesn't look like a
+    misspelling.
+    """
     prefix = mq.scope()[0]
-    own = [each.removeprefix(prefix) for each in mq.queues]
-    is_beside = any(isinstance(each, str) and mq.queue_name(each) in mq.queues for each in wanted)
-    if not is_beside or get_close_matches(queue.removeprefix(prefix)[:MAX_CHARS], own, cutoff=0.7):
+    own = [name.removeprefix(prefix) for name in mq.queues]
+    serves_known_queue = any(isinstance(name, str) and mq.queue_name(name) in mq.queues for name in wanted)
+    if not serves_known_queue or get_close_matches(queue.removeprefix(prefix)[:MAX_CHARS], own, cutoff=0.7):
         raise InvalidInputError(
             f"no job is in queue {queue!r}; there are jobs in {nearest(queue, mq.queues)}; to serve it all the same, "
             "name it in EchoMQ(queues=[...])"
@@ -76,18 +80,19 @@ def _check_former_queue(mq: App, queue: str, wanted: Iterable[object]) -> None:
 
 
 def process_queues(mq: App) -> set[str]:
-    """Return the queues that have jobs, all of them with `process=True`."""
+    """Return the queues that have jobs and in which every job has `process=True`."""
     jobs = mq.jobs.values()
     return {job.queue for job in jobs} - {job.queue for job in jobs if not job.defaults.process}
 
 
 def batch_rooms(mq: App, queues: Iterable[str]) -> dict[str, int]:
-    """Return those of `queues` that have batch functions, and how many jobs of each a worker holds."""
-    rooms = Counter[str]()
+    """Return how many jobs a worker may hold at once, for each queue in `queues` that has batch functions."""
+    capacities = Counter[str]()
     for job in mq.jobs.values():
         if (batching := job.defaults.batching) is not None:
-            rooms[job.queue] += batching.size * (batching.calls + 1)  # those of its calls, and the next batch
-    return {queue: min(rooms[queue], MAX_CONCURRENCY) for queue in queues if queue in rooms}
+            # The jobs of the running calls, plus the next batch.
+            capacities[job.queue] += batching.size * (batching.calls + 1)
+    return {queue: min(capacities[queue], MAX_CONCURRENCY) for queue in queues if queue in capacities}
 
 
 def default_lane_weight(mq: App, queue: str) -> int:
@@ -97,7 +102,7 @@ def default_lane_weight(mq: App, queue: str) -> int:
 
 
 def reserved_slots(concurrency: int, queues: int) -> ReservedSlots | None:
-    """Return what keeps slots free of long jobs, or None if there are none to keep."""
+    """Return the `ReservedSlots` that keep some slots free of long jobs, or None if no slot can be reserved."""
     if queues <= 1:
         return None
     if concurrency == 1:

@@ -39,7 +39,8 @@ def check_max_rss(max_rss: int) -> None:
 async def limit_reached(budget: SharedConcurrency, max_rss: int | None, stuck: Callable[[], bool]) -> str:
     """Wait until the worker has claimed `max_jobs`, exceeds `max_rss` bytes or is `stuck`, and return the reason.
 
-    It must be stuck at two looks in a row, because a function that watches `cancelled` needs a moment to return.
+    `stuck()` must be true at two consecutive checks, because a function that polls `cancelled` needs a moment to
+    return.
     """
     was_stuck = False
     spent = asyncio.ensure_future(budget.spent.reach(1))
@@ -57,10 +58,10 @@ async def limit_reached(budget: SharedConcurrency, max_rss: int | None, stuck: C
 
 
 class Restart:
-    """Starts `echomq worker` anew in its own process, which is the only way to be rid of threads that never return.
+    """Restarts `echomq worker` with `exec`, which is the only way to get rid of threads that never return.
 
-    The process keeps its id, parent and standard streams, so whatever watches or signals it notices nothing. Create
-    this before the app is imported, which may change the environment and the working directory.
+    The process keeps its id, parent and standard streams, so programs that monitor or signal it notice nothing. Create
+    this before the app is imported, because the import may change the environment and the working directory.
     """
 
     def __init__(self) -> None:
@@ -77,7 +78,7 @@ class Restart:
             _exit_on_signals()
         signal.setitimer(signal.ITIMER_REAL, 0)  # a job's alarm would outlive its handler
         flush_output()
-        # A signal waits until the new program can end with code 0.
+        # Block stop signals until the new program can handle them by exiting with code 0.
         signal.pthread_sigmask(signal.SIG_BLOCK, system.STOP_SIGNALS)
         try:
             if self._folder is not None:
@@ -89,7 +90,7 @@ class Restart:
 
 
 def _exit_on_signals() -> None:
-    """No job is active, so a request to stop is met at once. A signal that `nohup` has turned off stays off."""
+    """Make stop signals exit immediately, since no job is active. A signal that `nohup` ignores stays ignored."""
 
     def handler(*_: object) -> None:
         end_process()

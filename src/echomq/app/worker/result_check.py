@@ -1,4 +1,4 @@
-"""Tells at a worker's start which jobs will complete without their results."""
+"""Warns at worker startup about jobs whose results can never be stored."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ log: Final = logging.getLogger("echomq.worker")
 
 
 def warn_if_never_kept(job: JobFunction[..., Any]) -> None:
-    """Log a warning if the job is to keep its results, and no value of its return type can be stored."""
+    """Log a warning if the job is configured to keep results, but no value of its return type can be stored."""
     if not job.defaults.result_ttl_ms:
         return
     try:

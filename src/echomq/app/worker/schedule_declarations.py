@@ -1,6 +1,6 @@
 """The schedules that an app declares, and the stored schedule that each of them continues.
 
-For which live workers declare a schedule, see `schedule_declarers.py`.
+To find out which live workers declare a schedule, see `schedule_declarers.py`.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def job_in(stored: StoredSchedule) -> str:
 
 
 class Declaration:
-    """One of a job's declared schedules. Its arguments and calendars are read once, so that it stays one version."""
+    """One of a job's declared schedules. Its arguments and calendars are read only once, so it never changes."""
 
     def __init__(self, job: JobFunction[..., Any], schedule: DeclaredSchedule, packages: Collection[str]) -> None:
         mq, formerly = job.mq, schedule.formerly
@@ -47,7 +47,7 @@ class Declaration:
         self._aliases = aliases_of(job)
         aliases = self._aliases if self.place.name == job.name else ()
         self.alias_places = [SchedulePlace(self.place.queue, alias) for alias in aliases]
-        """Where it was under the job's former names, if it has the job's name."""
+        """The schedule's queue and name under each former name of the job. Empty unless it is named after the job."""
         self._schedule = schedule
         self.labels = {
             "app": mq.default_queue,
@@ -71,17 +71,17 @@ class Declaration:
         return self._prepared[1]
 
     def is_named_with(self, stored: StoredSchedule) -> bool:
-        """Whether one of the two names the other in `formerly`."""
+        """Whether either this declaration or `stored` names the other in `formerly`."""
         is_successor = stored.json("formerly", SchedulePlace) == self.place and not self.is_separate
         return is_successor or stored.place == self.formerly
 
     def succeeds(self, stored: StoredSchedule) -> bool:
-        """Whether `formerly` or `aliases` says that this continues `stored`."""
+        """Whether this declaration continues `stored`, according to its `formerly` or the job's `aliases`."""
         is_renamed = job_in(stored) in self._aliases and self.has_job_of(stored)
         return is_renamed or stored.place == self.formerly
 
     def precedes(self, stored: StoredSchedule) -> bool:
-        """Whether the code that declared `stored` says that it continues this."""
+        """Whether `stored` continues this declaration, according to the code that declared `stored`."""
         is_renamed = job_in(stored) != self.job.name and self.job.name in stored.text("aliases").split("\n")
         return stored.json("formerly", SchedulePlace) == self.place or (is_renamed and self.has_job_of(stored))
 
@@ -98,7 +98,10 @@ class Declaration:
         return (theirs, stored.text("lane")) == (self._arguments_in(self.definition.template), self.definition.lane)
 
     def fit(self, stored: StoredSchedule) -> tuple[bool, ...] | None:
-        """Return what this has in common with `stored`, the weightiest first, or None if it cannot continue it."""
+        """Return flags for how well `stored` matches this declaration, most significant first.
+
+        Return None if this declaration cannot continue `stored`.
+        """
         if self.is_separate or (definition := stored.record.definition) is None:
             return None
         is_named = self.is_named_with(stored)
@@ -113,13 +116,13 @@ class Declaration:
         return is_named, has_queue and (has_name or is_equal), has_name, is_equal, has_call, not stored.rests
 
     def _has_app_of(self, stored: StoredSchedule) -> bool:
-        """Whether `stored` is this app's. The same code with another prefix or default queue is another app."""
+        """Whether `stored` belongs to this app. The same code with another prefix or default queue is another app."""
         mq, queue = self.job.mq, stored.place.queue
         if queue == self.place.queue:
             return True
         if app := stored.text("app"):
             return app == mq.default_queue
-        prefix, known = mq.scope()  # an older version stored it
+        prefix, known = mq.scope()  # an older EchoMQ stored the schedule, without the `app` field
         return queue in known or (self.place.queue != mq.default_queue and ":" not in queue.removeprefix(prefix))
 
     def _arguments_in(self, template: bytes) -> object:
@@ -130,18 +133,21 @@ class Declaration:
             bound = self.job.arguments.bind_received(envelope.args, envelope.kwargs)
             bound.apply_defaults()
             return bound.arguments
-        return object()  # they don't fit the job, and so equal nothing
+        return object()  # the arguments don't fit the job, so return a value that equals nothing
 
 
 def predecessors(new: Sequence[Declaration], old: Collection[StoredSchedule]) -> dict[SchedulePlace, StoredSchedule]:
-    """Return the stored schedule that each new one continues. The best fits go first; of equal ones none is taken."""
+    """Return the stored schedule that each new declaration continues.
+
+    The best matches are assigned first. A declaration that matches several schedules equally well continues none.
+    """
     fits: list[tuple[tuple[bool, ...], SchedulePlace, StoredSchedule]]
-    fits = [(fit, each.place, stored) for each in new for stored in old if (fit := each.fit(stored))]
+    fits = [(fit, decl.place, stored) for decl in new for stored in old if (fit := decl.fit(stored))]
     found: dict[SchedulePlace, StoredSchedule] = {}
     while fits:
-        best, place, stored = max(fits, key=lambda each: each[0])
-        tied = [each for each in fits if each[0] == best]
-        if sum(each[1] == place for each in tied) <= sum(each[2] is stored for each in tied):
+        best, place, stored = max(fits, key=lambda match: match[0])
+        tied = [match for match in fits if match[0] == best]
+        if sum(match[1] == place for match in tied) <= sum(match[2] is stored for match in tied):
             found[place] = stored
-        fits = [each for each in fits if each[1] != place and each[2] is not found.get(place)]
+        fits = [match for match in fits if match[1] != place and match[2] is not found.get(place)]
     return found

@@ -1,6 +1,6 @@
-"""Tells from the heartbeats which live workers declare a schedule, and with what code.
+"""Uses the heartbeats to find which live workers declare a schedule, and with which version of the code.
 
-For what this worker's own code declares, see `schedule_declarations.py`.
+For the schedules that this worker's own code declares, see `schedule_declarations.py`.
 """
 
 from __future__ import annotations
@@ -23,36 +23,43 @@ from echomq.protocol.views.queue_view import LIVE_MS
 
 
 class Declarer(msgspec.Struct, frozen=True):
-    """What a heartbeat says of its queue's schedules, by name. Older workers don't say, and so may declare any."""
+    """A worker and the schedules that it declares in a queue, as reported in its heartbeat.
+
+    Older workers don't report their schedules, so they are assumed to declare all of them.
+    """
 
     host: str
     pid: int
     schedules: dict[str, str] | None = None
-    """The `source_digest` of each."""
+    """The `source_digest` of each schedule's package, by schedule name."""
     schedule_versions: dict[str, str] = {}
-    """The `version_of` each."""
+    """The `version_of` each schedule's definition, by schedule name."""
 
 
 def live_workers(queue: str, *, starting: bool = False) -> Plan[list[Declarer]]:
-    """Return a queue's live workers. One that was killed counts for 30 seconds, unless it was on this host.
+    """Return a queue's live workers. A killed worker counts as live for 30 seconds, unless it ran on this host.
 
-    Containers can share a host's name without seeing its processes, so only a start goes by the process alone.
+    Containers can share a host name without seeing each other's processes. So unless `starting` is set, a missing
+    process counts only if the worker has also been silent for a while.
     """
     found: list[Declarer] = []
     here = socket.gethostname()
     for seen in (yield workers.seen(queue)):
         with suppress(ValueError, RecursionError, msgspec.DecodeError):  # any client may have written it
-            each = msgspec.json.decode(seen.info, type=Declarer)
-            is_here = each.host == here and (starting or seen.silent_ms > LIVE_MS / 2)
-            if seen.silent_ms <= 2 * LIVE_MS and (not is_here or process_exists(each.pid)):
-                found.append(each)
+            worker = msgspec.json.decode(seen.info, type=Declarer)
+            is_here = worker.host == here and (starting or seen.silent_ms > LIVE_MS / 2)
+            if seen.silent_ms <= 2 * LIVE_MS and (not is_here or process_exists(worker.pid)):
+                found.append(worker)
     return found
 
 
 def declarers_of(place: SchedulePlace, *, starting: bool = False) -> Plan[list[Declarer]]:
-    """Return the live workers that declare a schedule. Read its record first: a worker beats before it registers."""
+    """Return the live workers that declare a schedule.
+
+    Read the schedule's record before calling this, because a worker sends its heartbeat before it registers schedules.
+    """
     found = yield from live_workers(place.queue, starting=starting)
-    return [each for each in found if each.schedules is None or place.name in each.schedules]
+    return [worker for worker in found if worker.schedules is None or place.name in worker.schedules]
 
 
 def version_of(definition: ScheduleDefinition | None) -> str:

@@ -3,14 +3,14 @@
 In a rolling deploy, old workers declare a schedule in one *place* (a queue and a name) and new workers in another. Only
 one of the two may run, and a rollback must work. So both are stored, and the records have these fields (protocol §9):
 
-* `linked`: the places that the schedule has come from or gone to.
+* `linked`: the places that the schedule has moved from or to.
 * `rota`: linked schedules with the same value are versions of one schedule, and only one of them runs. With different
   values they are separate schedules, and both run.
-* `resting`: set on a version that does not run. It takes over, with the next run and the history, once no live worker
-  declares the one that runs.
+* `resting`: set on an inactive version, which is said to *rest*. It takes over, with the next run and the history, once
+  no live worker declares the active version.
 
 No worker keeps state for a handover. Each step follows from the records and the heartbeats, so any worker can take the
-next one or correct a wrong one. `schedule_sync.py` calls this for each declared schedule.
+next step or correct a wrong one. `schedule_sync.py` runs a `Handover` for each declared schedule.
 """
 
 from __future__ import annotations
@@ -49,11 +49,14 @@ from echomq.protocol.verbs.cron import NEVER
 log: Final = logging.getLogger("echomq.worker")
 
 _LONGEST_DEPLOY_MS: Final = 900_000
-"""The longest that a rolling deploy is assumed to take. After it, both schedules count as separate."""
+"""The longest that a rolling deploy is assumed to take. After that, the two schedules are treated as separate."""
 _WAIT_EXPIRES_MS: Final = 60_000
-"""If no worker has confirmed a wait for this long, the deploy was probably rolled back, and the wait starts again."""
-_MOST_LINKED: Final = 32
-_TIMES: Final = (
+"""If no worker has refreshed a schedule's `waiting` field for this long, its wait to take over starts again.
+
+The deploy was probably rolled back in the meantime.
+"""
+_MAX_LINKED: Final = 32
+_TIMING_FIELDS: Final = (
     "every_ms",
     "line",
     "tz",
@@ -68,7 +71,7 @@ _TIMES: Final = (
     "overlap",
     "max_runs",
 )
-_HISTORY: Final = (
+_HISTORY_FIELDS: Final = (
     "runs",
     "skipped",
     "last_slot_ms",
@@ -90,7 +93,7 @@ _HISTORY: Final = (
 
 
 def link_to_old(decl: Declaration, own: StoredSchedule | None, old: StoredSchedule) -> Call[bool]:
-    """Link a declared schedule to `old` as its next version. If it is not stored yet, create it as resting."""
+    """Link a declared schedule to `old` as its next version. If it is not stored yet, create it inactive."""
     links = linked([old.place], own) | {"rota": old.text("rota")}
     if own is not None:
         return update(own, links)
@@ -105,9 +108,10 @@ def _new_rota() -> dict[str, str]:
 
 
 class Handover:
-    """Takes the next step for the declaration `decl`, whose stored record is `own`.
+    """Takes the next handover step for the declaration `decl`, whose stored record is `own`.
 
-    `declared` has all the places that this worker's code declares. `starting` is true for the worker's first check.
+    `declared` holds the queue and name of every schedule that this worker's code declares. `starting` is true for the
+    worker's first check.
     """
 
     def __init__(
@@ -117,11 +121,11 @@ class Handover:
         self._versions: list[StoredSchedule] = []
         """The linked schedules that are other versions of this one."""
         self._running: list[StoredSchedule] = []
-        """Those of them that run and that a live worker declares. This schedule has to wait for them."""
+        """The other versions that are active and that a live worker declares. This schedule must wait for them."""
         self.took_over_from: SchedulePlace | None = None
 
     def step(self) -> Plan[bool]:
-        """Decide whether the schedule rests or runs, and store that. Return True if the caller must read it again."""
+        """Decide whether the schedule is active, and store that. Return True if the caller must read it again."""
         own = self._own
         if (yield from convert(own, ())):
             return True
@@ -134,7 +138,8 @@ class Handover:
             if (yield from convert(other, ())) or (yield from self._reconcile(other)):
                 return True
         if not own.rests:
-            if self._running:  # two versions run: an older EchoMQ registered the other, or both began at once
+            # Two versions are active: an older EchoMQ registered the other, or both started at the same time.
+            if self._running:
                 yield update(own, own.rest.fields(own.owner), NEVER)
             return bool(self._running)
         if self._running and not (yield from self._wait_is_over()):
@@ -143,7 +148,7 @@ class Handover:
         return True
 
     def _reconcile(self, other: StoredSchedule) -> Plan[bool]:
-        """Decide whether `other` is a version of this schedule or a separate one, and stop it if nobody declares it.
+        """Decide whether `other` is a version of this schedule or separate, and stop it if no worker declares it.
 
         Return True if that needed a write.
         """
@@ -161,29 +166,31 @@ class Handover:
             return False
         if declarers:
             self._running += [other] * is_version
-        elif (yield self._rest(other)):
+        elif (yield self._deactivate(other)):
             log.info("the schedule %s rests, since no live worker declares it", other.place)
         return not declarers
 
     def _read_linked(self) -> Plan[list[StoredSchedule]]:
-        """Read the linked schedules that run. If this one rests, read all, and those linked with them."""
+        """Read the active linked schedules. If this schedule is inactive, read all linked schedules, transitively."""
         decl, own = self._decl, self._own
         stated = filter(None, [decl.formerly, *decl.alias_places])
         places = list(dict.fromkeys([own.place, *stated, *own.links, *replaced_by(own)]))
         found: list[StoredSchedule] = []
-        for place in islice(places, 1, _MOST_LINKED):
+        for place in islice(places, 1, _MAX_LINKED):
             other: StoredSchedule | None = None
-            with suppress(*(() if own.rests else (ServerError, WireError))):  # if it runs, it can do without
+            # An active schedule can ignore a link that is unreadable.
+            with suppress(*(() if own.rests else (ServerError, WireError))):
                 other = yield read(place)
             if other is None or other.record.definition is None or (other.rests and not own.rests):
                 continue
-            if not other.owner and place == decl.formerly:  # made by `register()`; it needs an owner to rest
+            # `register()` created it, and it needs an owner before it can be deactivated.
+            if not other.owner and place == decl.formerly:
                 adopted = replace(other.record.definition, owner=decl.owner)
                 yield from register(ScheduleStore(place.queue), place.name, adopted, Timing(adopted))
                 other = yield read(place)
             if not (other and other.owner):
                 continue
-            # An unrelated schedule may have been stored in that place since the link was made.
+            # An unrelated schedule may have been stored under that queue and name since the link was made.
             if decl.has_job_of(other) or decl.is_named_with(other) or not set(places).isdisjoint(other.links):
                 found.append(other)
                 places += [link for link in other.links if own.rests and link not in places]
@@ -199,13 +206,16 @@ class Handover:
         if decl.is_separate or other.place in self._declared or not decl.has_job_of(self._own):
             return True
         # If the same code declares both, this is no deploy: the workers differ in settings, such as a tenant's queue.
-        same_code = any((e.schedules or {}).get(other.place.name) == source_digest(decl.owner) for e in declarers)
+        same_code = any(
+            (worker.schedules or {}).get(other.place.name) == source_digest(decl.owner) for worker in declarers
+        )
         return same_code and not decl.succeeds(other) and not decl.precedes(other)
 
     def _wait_is_over(self) -> Plan[bool]:
-        """Another version still runs. Record that this one waits, and return whether it has waited long enough.
+        """Record that this schedule is waiting for another active version, and return whether the wait is over.
 
-        If the running version names this one as its predecessor, this is the old code, and the wait has no limit.
+        If the active version names this schedule as its predecessor, this worker has the old code, and the wait has no
+        limit.
         """
         decl, now_ms, running = self._decl, self._own.now_ms, self._running
         has_limit = not any(decl.precedes(other) and not decl.succeeds(other) for other in running)
@@ -223,50 +233,58 @@ class Handover:
             log.warning("the schedule %s waits while %s", decl.place, why)
         return False
 
-    def _rest(self, other: StoredSchedule) -> Call[bool]:
-        """Make a linked schedule rest.
+    def _deactivate(self, other: StoredSchedule) -> Call[bool]:
+        """Deactivate a linked schedule.
 
-        If it rests already, still change its stamp. A worker that is about to start it then fails its write, so two
-        versions never start at once.
+        If it is already inactive, still change its stamp. The write of a worker that is about to activate it then
+        fails, so two versions never start at once.
         """
         fields = {"fence": other.record.stamp} if other.rests else other.rest.fields(other.owner)
         return update(other, linked([self._own.place], other) | fields, NEVER)
 
     def _take_over(self) -> Plan[None]:
-        """Start this schedule from where the version that ran last has got to.
+        """Activate this schedule, continuing from the state of the version that ran last.
 
-        The other versions are made to rest first. If one is still declared after the whole wait, and this one does not
-        name it as its predecessor, it keeps running as a separate schedule.
+        The other versions are deactivated first. If a version is still declared after the whole wait, and this schedule
+        does not name it as its predecessor, that version keeps running as a separate schedule.
         """
         decl, own, versions = self._decl, self._own, self._versions
-        beside = [other for other in self._running if not decl.succeeds(other)]
-        last = max([own, *versions], key=lambda e: (e.record.history.last_slot_ms or 0, e.rest.since_ms))
+        separate = [other for other in self._running if not decl.succeeds(other)]
+        last = max(
+            [own, *versions], key=lambda version: (version.record.history.last_slot_ms or 0, version.rest.since_ms)
+        )
         is_renamed = last.place in decl.alias_places and last.place.name == job_in(last) and not last.rests
         is_renamed = is_renamed and not own.record.history.paused
         for other in versions:
-            call = update(other, linked([own.place], other)) if other in beside else self._rest(other)
+            call = update(other, linked([own.place], other)) if other in separate else self._deactivate(other)
             if not (is_renamed and other is last) and not (yield call):
                 return
         if is_renamed:
             is_done = yield rename(last, own)
         else:
             fields = linked([other.place for other in versions], own) | (yield from left_behind(last, own.place.queue))
-            is_done = yield self._copy(last, fields | (_new_rota() if beside else {}))
+            is_done = yield self._copy(last, fields | (_new_rota() if separate else {}))
         self.took_over_from = last.place if is_done else None
         if is_done and last is not own:
             hint = "" if decl.succeeds(last) else ", which inherits its next run and count"
             log.info("the schedule %s goes on as %s%s", last.place, own.place, hint)
         elif is_done:
             log.info("the schedule %s no longer rests", own.place)
-        if is_done and beside:
-            log.warning("the schedule %s has waited 15 minutes, and now runs beside %s", own.place, beside[0].place)
+        if is_done and separate:
+            log.warning("the schedule %s has waited 15 minutes, and now runs beside %s", own.place, separate[0].place)
 
     def _copy(self, last: StoredSchedule, more: Fields) -> Call[bool]:
-        """Write the times and history of `last`, with this code's arguments. Registering then changes the times."""
+        """Copy the timing and history of `last` to this schedule, with the arguments that this code declares.
+
+        The declared timing is applied afterwards, when the schedule is registered.
+        """
         decl, own, rest, history = self._decl, self._own, last.rest, last.record.history
-        times = replace(decl.definition, **{name: getattr(last.record.definition, name) for name in _TIMES})
+        times = replace(decl.definition, **{name: getattr(last.record.definition, name) for name in _TIMING_FIELDS})
         fields = dict.fromkeys([*REPLACED, "waiting", "fence"], "")
-        fields |= {name: last.text(name) for name in _HISTORY} | {"slot_ms": rest.slot_ms, "waits_for": rest.waits_for}
+        fields |= {name: last.text(name) for name in _HISTORY_FIELDS} | {
+            "slot_ms": rest.slot_ms,
+            "waits_for": rest.waits_for,
+        }
         limit = decl.definition.max_runs
         is_used_up = last is not own and limit is not None and history.runs >= limit
         # The old version has used up `max_runs`. Count from zero, unless the limit and the arguments are the same.
@@ -274,9 +292,9 @@ class Handover:
             fields["runs"] = ""
         is_paused = history.paused or (own.record.history.paused and not own.rest.paused)
         due_ms = rest.next_ms
-        if rest.waits_for:  # the job that it waited for may have ended while it rested
+        if rest.waits_for:  # the awaited job may have ended while the schedule was inactive
             due_ms = own.now_ms
-        elif rest.paused:  # it may have been resumed since
+        elif rest.paused:  # the schedule may have been resumed since it was deactivated
             due_ms = int(rest.slot_ms) if rest.slot_ms.isdecimal() else history.ended_ms
         fields |= {"paused": "1" if is_paused else ""}
         score = NEVER if is_paused or due_ms is None else due_ms

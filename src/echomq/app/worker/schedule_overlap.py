@@ -1,6 +1,7 @@
-"""Lets `overlap` and `after_end` see an occurrence that a moved schedule left in its old queue (protocol §9).
+"""Makes `overlap` and `after_end` account for a run that a moved schedule left in its old queue (protocol §9).
 
-A script cannot look into another queue. So the record names the job, and workers confirm it until it has ended.
+A script cannot read another queue. So the schedule's record names the job, and workers regularly confirm that the job
+is unfinished until it ends.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ _UNFINISHED: Final = (State.PENDING, State.SCHEDULED, State.ACTIVE, State.AWAITI
 
 
 def left_behind(stored: StoredSchedule, queue: str) -> Plan[dict[str, str]]:
-    """Return the fields that name a schedule's unfinished occurrence, for its successor in `queue`."""
+    """Return the fields that identify a schedule's unfinished run, to store in its successor in `queue`."""
     if queue == stored.place.queue:
         return {}
     fields = {"former_id": "", "other_ids": "", "last_id": ""}
@@ -30,7 +31,7 @@ def left_behind(stored: StoredSchedule, queue: str) -> Plan[dict[str, str]]:
 
 
 def check_left_behind(stored: StoredSchedule) -> Plan[None]:
-    """Confirm the occurrence that a schedule left behind, or release the schedule if that has ended."""
+    """Confirm that a schedule's run in its old queue is still unfinished, or unblock the schedule if it has ended."""
     queue, job_id = stored.text("left_queue"), stored.text("left_id")
     if not job_id:
         return
@@ -49,15 +50,18 @@ def _confirmed(stored: StoredSchedule) -> dict[str, str]:
 
 
 def _may_run(queue: str, job_id: str) -> Plan[bool]:
-    """Whether a job runs or has yet to. One that waits in a queue without workers would hold its schedule forever."""
+    """Whether a job is running or will run.
+
+    A job that waits in a queue without workers doesn't count, because it would block its schedule forever.
+    """
     from echomq.protocol.views import job_details  # here, so that workers start faster
 
     try:
         call = job_details.details(queue, job_id, logs=1, children=1)
-    except InvalidInputError:  # there was no such occurrence
+    except InvalidInputError:  # not a valid job id, so there was no such run
         return False
-    seen: job_details.JobDetails = yield call
-    job = seen.job
+    details: job_details.JobDetails = yield call
+    job = details.job
     if job.state is State.ACTIVE and (job.at_ms or 0) > job.now_ms:
         return True
     return job.state in _UNFINISHED and bool((yield from live_workers(queue)))

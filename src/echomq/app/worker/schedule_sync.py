@@ -1,7 +1,7 @@
 """Compares the schedules on the server with those declared in code, and corrects the difference.
 
-A starting worker writes its own version. A running one does so only if the schedule was lost, or if no live worker
-declares the stored version, so that two versions never overwrite each other in turn.
+A starting worker writes its own version of each schedule. A running worker does so only if the schedule was lost, or if
+no live worker declares the stored version, so that two versions never keep overwriting each other.
 
 `schedule_watch.py` decides when this runs, and `schedule_handover.py` deals with a schedule whose queue or name has
 changed. Schedules are fired elsewhere, in `runtime/maintenance/schedule_runner.py`.
@@ -34,7 +34,7 @@ from echomq.runtime.maintenance.heartbeat import DeclaringWorker
 log: Final = logging.getLogger("echomq.worker")
 
 _TRIES: Final = 50
-_MOST_NAMED: Final = 20
+_MAX_NAMES_LOGGED: Final = 20
 _Continued = Mapping[SchedulePlace, StoredSchedule]
 
 
@@ -42,68 +42,75 @@ class Finding(Enum):
     """The state of a declared schedule after a check."""
 
     SETTLED = auto()
-    """It is stored as declared."""
+    """The schedule is stored as declared."""
     PENDING = auto()
-    """It waits for other workers to stop, or for a run in its old queue to end."""
+    """The schedule is waiting for other workers to stop, or for a run in its old queue to end."""
     CANCELLED = auto()
-    """Somebody has cancelled it, or an older EchoMQ has moved it. Only a search can tell which."""
+    """The schedule was cancelled, or an older EchoMQ moved it. Only a search of the queues can tell which."""
     LOST = auto()
-    """It is not stored. Before it is created, a search must look for an older version to continue."""
+    """The schedule is not stored. Before it is created, a search must look for an older version to continue."""
 
 
 @dataclass(slots=True)
 class SyncReport:
-    """What has been done so far, by queue and name."""
+    """The changes made to schedules so far, by queue and name."""
 
     registered: dict[tuple[str, str], Registered] = field(default_factory=dict[tuple[str, str], Registered])
     removed: tuple[SchedulePlace, ...] = ()
     moved: tuple[tuple[SchedulePlace, SchedulePlace], ...] = ()
-    """The old and new place of each schedule that was handed over."""
+    """The old and the new (queue, name) of each schedule that was handed over."""
 
     @property
     def changed(self) -> int:
         """The number of schedules that were created or updated."""
-        return sum(each.verdict is not Registration.UNCHANGED for each in self.registered.values())
+        return sum(result.verdict is not Registration.UNCHANGED for result in self.registered.values())
 
 
 class ScheduleSync:
-    """Keeps the declared schedules of a worker's queues in line with its code. Safe beside any number of others.
+    """Keeps the declared schedules of a worker's queues in sync with its code. Many workers can do so at once.
 
-    `prune` also removes the schedules in these queues that the app used to declare, once no live worker does.
+    `prune` also removes the schedules in these queues that the app no longer declares, once no live worker declares
+    them.
     """
 
     def __init__(self, mq: App, queues: Iterable[str], *, prune: bool = False) -> None:
         self.mq, self.queues, self.prunes = mq, tuple(queues), prune
         self._packages = {owner_of(job) for job in mq.jobs.values()}
         jobs = mq.jobs.values() if mq.fires_schedules else ()
-        declared = (Declaration(job, each, self._packages) for job in jobs for each in job.defaults.schedules)
-        self.declared = {each.place: each for each in declared}
+        declared = (Declaration(job, schedule, self._packages) for job in jobs for schedule in job.defaults.schedules)
+        self.declared = {decl.place: decl for decl in declared}
         self.served = [place for place in self.declared if place.queue in self.queues]
         self.unstarted = set(self.served)
         """The schedules that this worker has not yet brought up to date since it started."""
         self.findings: dict[SchedulePlace, Finding] = {}
         """The result of each schedule's latest check, in the order of those checks."""
         self.leftovers: list[SchedulePlace] | None = None
-        """What the code no longer declares, but a live worker does. None until the first search has ended."""
+        """The stored schedules that this code no longer declares, but that a live worker still does.
+
+        None until the first search has ended.
+        """
         self.created: set[SchedulePlace] = set()
-        """Schedules just created. Other code may have created its version at the same time, so search again."""
+        """Schedules just created. Other code may have created its own version at the same time, so search again."""
         self.report = SyncReport()
 
     def identity(self) -> DeclaringWorker:
-        """Return a worker's identity, whose heartbeats say what it declares."""
+        """Return the worker's identity, whose heartbeats list the schedules that it declares."""
         sources: dict[str, dict[str, str]] = {}
         versions: dict[str, dict[str, str]] = {}
         for queue, name in self.served:
-            each = self.declared[SchedulePlace(queue, name)]
-            sources.setdefault(queue, {})[name] = source_digest(each.owner)
-            versions.setdefault(queue, {})[name] = version_of(each.definition)
+            decl = self.declared[SchedulePlace(queue, name)]
+            sources.setdefault(queue, {})[name] = source_digest(decl.owner)
+            versions.setdefault(queue, {})[name] = version_of(decl.definition)
         return DeclaringWorker(self.queues, jobs=self.mq.names, schedules=sources, versions=versions)
 
     def search(self, queues: Sequence[str], *, is_complete: bool = True) -> Plan[None]:
-        """Read the declared schedules of `queues`, and check all of ours. Repeat it if that has `created` any."""
+        """Read the declared schedules stored in `queues`, then check every schedule that this worker serves.
+
+        Call it again if `created` is not empty afterwards.
+        """
         stored = yield from self._read(queues)
-        undeclared = {place: each for place, each in stored.items() if place not in self.declared}
-        new = [each for place, each in self.declared.items() if place not in stored or place in self.created]
+        undeclared = {place: schedule for place, schedule in stored.items() if place not in self.declared}
+        new = [decl for place, decl in self.declared.items() if place not in stored or place in self.created]
         continued = predecessors(new, undeclared.values())
         if is_complete:
             self.created = set()
@@ -111,15 +118,17 @@ class ScheduleSync:
         for place in self.served:
             try:
                 yield from self.check(place, continued)
-            except (ServerError, WireError) as error:  # the other queues may be in order
+            except (ServerError, WireError) as error:  # continue, because the other queues may be working
                 failure = error
         if failure:
             raise failure
         if self.leftovers is None and is_complete:
-            # An old version is no leftover while its successor, in any queue, has yet to take over from it.
-            successors = [each for place, each in stored.items() if place in self.declared and each.rests]
-            kept = {old.place for old in continued.values()}.union(*(each.links for each in successors))
-            self.leftovers = [place for place, each in undeclared.items() if place not in kept and self._may_own(each)]
+            # An old version is not a leftover until its successor, in any queue, has taken over from it.
+            successors = [schedule for place, schedule in stored.items() if place in self.declared and schedule.rests]
+            kept = {old.place for old in continued.values()}.union(*(successor.links for successor in successors))
+            self.leftovers = [
+                place for place, schedule in undeclared.items() if place not in kept and self._may_own(schedule)
+            ]
             yield from self.clear_up(len(self.leftovers), starting=True)
 
     def _read(self, queues: Sequence[str]) -> Plan[dict[SchedulePlace, StoredSchedule]]:
@@ -128,8 +137,8 @@ class ScheduleSync:
             stored, is_stale, served = {}, False, set(self.served)
             for queue in dict.fromkeys(queues):
                 stored |= yield from declared_in(queue)
-            for each in stored.values():
-                is_stale |= yield from convert(each, served)
+            for schedule in stored.values():
+                is_stale |= yield from convert(schedule, served)
             if not is_stale:
                 break
             moves = filter(None, map(move_of, stored.values()))
@@ -139,7 +148,8 @@ class ScheduleSync:
     def check(self, place: SchedulePlace, continued: _Continued | None = None) -> Plan[None]:
         """Bring one declared schedule up to date, and note the result in `findings`.
 
-        A missing schedule is created only during a search, which passes `continued`: the old version of each new one.
+        A missing schedule is created only during a search. The search passes `continued`, which maps each new schedule
+        to its old version.
         """
         decl, starting = self.declared[place], place in self.unstarted
         old, source, finding = (continued or {}).get(place), None, None
@@ -180,7 +190,7 @@ class ScheduleSync:
         return Finding.SETTLED
 
     def _update(self, decl: Declaration, own: StoredSchedule, source: SchedulePlace | None) -> Plan[Finding | None]:
-        """Register a stored schedule at the start, after it took over from `source`, or if its version is stale."""
+        """Register a stored schedule again: at startup, after it took over from `source`, or if it is stale."""
         place, record, starting = decl.place, own.record, decl.place in self.unstarted
         must_register, has_inherited = starting or source is not None, source not in (None, place)
         is_ours = record.definition == decl.definition
@@ -202,14 +212,17 @@ class ScheduleSync:
         return Finding.PENDING if own.text("left_id") else Finding.SETTLED
 
     def _register(self, decl: Declaration, seen: ScheduleRecord | None, *, with_pause: bool) -> Plan[bool]:
-        """Register a schedule. Return False instead if it has been created, cancelled, changed or stopped since."""
+        """Register a schedule.
+
+        Return False instead if it was created, cancelled, changed or stopped after `seen` was read.
+        """
         timing = decl.timing if with_pause else replace(decl.timing, paused=None)
         store = ScheduleStore(decl.place.queue, self.mq.ahead_ms)
         plan, answer = register(store, decl.place.name, decl.definition, timing), None
         try:
             while True:
                 answer = yield plan.send(answer)
-                # It writes only if the record is still as it was read, so checking each reading is enough.
+                # `register` writes only if the record is unchanged since it read it, so checking each read is enough.
                 if isinstance(answer, ScheduleRecords) and _compared_fields(answer.entry) != _compared_fields(seen):
                     return False
         except StopIteration as stop:
@@ -225,18 +238,18 @@ class ScheduleSync:
         return True
 
     def _may_own(self, stored: StoredSchedule) -> bool:
-        """Whether this app may have declared it."""
+        """Whether this app may have declared `stored`."""
         is_ours = stored.owner in self._packages and stored.text("app") == self.mq.default_queue
         return is_ours or stored.place.queue in self.queues
 
     def clear_up(self, most: int, *, starting: bool = False) -> Plan[None]:
-        """Delete up to `most` of the `leftovers`, or warn of them. Skip those that a live worker still declares."""
+        """Delete up to `most` of the `leftovers`, or warn about them. Skip any that a live worker still declares."""
         leftovers, forgotten = self.leftovers or [], list[SchedulePlace]()
         for place in leftovers[:most]:
             stored: StoredSchedule | None = yield read(place)
             is_served, stays = place.queue in self.queues, False
             if stored and stored.owner:
-                # The second case is an app from which the schedule's whole package was removed.
+                # The second condition covers a schedule whose whole package was removed from the app.
                 is_ours = stored.owner in self._packages or self._packages <= set(stored.text("packages").split("\n"))
                 has_successor = any(self.findings.get(link) is Finding.PENDING for link in stored.links)
                 if has_successor or (yield from declarers_of(place, starting=starting)):
@@ -249,7 +262,7 @@ class ScheduleSync:
             leftovers.remove(place)
             leftovers += [place] * stays
         if forgotten:
-            named, more = ", ".join(map(str, forgotten[:_MOST_NAMED])), len(forgotten) - _MOST_NAMED
+            named, more = ", ".join(map(str, forgotten[:_MAX_NAMES_LOGGED])), len(forgotten) - _MAX_NAMES_LOGGED
             log.warning(
                 "schedules that the code no longer declares still run: %s; end one with `%s`, or all of the app's in a "
                 "worker's queues by starting it with --prune-schedules",
@@ -275,9 +288,11 @@ def _mark_declared(decl: Declaration, *, overwrite: bool) -> Plan[None]:
 
 
 def _is_declared(stored: StoredSchedule) -> Plan[bool]:
-    """Whether a live worker declares the stored version. An older worker does not say which, so it counts too."""
+    """Whether a live worker declares the stored version. Older workers don't report versions, so they count too."""
     name, version = stored.place.name, version_of(stored.record.definition)
-    return any(each.schedule_versions.get(name, version) == version for each in (yield from declarers_of(stored.place)))
+    return any(
+        worker.schedule_versions.get(name, version) == version for worker in (yield from declarers_of(stored.place))
+    )
 
 
 def _compared_fields(record: ScheduleRecord | None) -> object:

@@ -29,17 +29,19 @@ log: Final = logging.getLogger("echomq.worker")
 _WATCH_S: Final = 2.0
 _AFTER_OUTAGE_S: Final = HEARTBEAT_S
 """The pause after an outage or a loss of data, when live workers look dead until their next heartbeat."""
-_PRIMARY_S: Final = 2.0
-_PRIMARY_AGAIN_S: Final = 0.5
-"""How long to wait for a cluster's primary. Once one has not answered, wait less for the next: the waits add up."""
-_AT_ONCE: Final = 500
+_PRIMARY_TIMEOUT_S: Final = 2.0
+_SHORT_PRIMARY_TIMEOUT_S: Final = 0.5
+"""The shorter timeout for a cluster's primaries after one of them has timed out, because the waits add up."""
+_MAX_CONCURRENT_PLANS: Final = 500
 _PER_ROUND: Final = 20
-"""How many schedules a round checks in turn. It checks five times as many of those that are pending."""
+"""How many schedules each round checks, in rotation. It also checks up to five times as many pending schedules."""
 
 
 @asynccontextmanager
 async def syncing(sync: ScheduleSync, beats: Sequence[Call[int]] = ()) -> AsyncGenerator[None]:
-    """Sync on entry, and keep in sync inside the block. Only a failure to connect is raised; the rest is tried again.
+    """Sync the schedules on entry, and keep them in sync inside the block.
+
+    Only a failure to connect is raised. Other failures are retried.
 
     `beats` are the worker's heartbeats. They are sent first, or a worker that starts at the same time could conclude
     that nobody declares these schedules.
@@ -61,7 +63,7 @@ async def syncing(sync: ScheduleSync, beats: Sequence[Call[int]] = ()) -> AsyncG
 
 
 class ScheduleWatch:
-    """Decides what to check when, and owns the connection for it."""
+    """Decides which schedules to check and when, and owns the connection for the checks."""
 
     def __init__(self, sync: ScheduleSync) -> None:
         self._sync, self._turns = sync, cycle(sync.served)
@@ -69,7 +71,7 @@ class ScheduleWatch:
         self._rounds_with_cancelled = 0
         self._logged: set[type[BaseException]] = set()
         self._silent: set[int] = set()
-        """The hash slots that have not answered in this round."""
+        """The hash slots whose primary has timed out in this round."""
         self._was_incomplete = False
 
     async def connect(self) -> None:
@@ -81,10 +83,10 @@ class ScheduleWatch:
             await conn.close()
 
     async def _call(self, call: Call[T]) -> T:
-        """Run a call. On a cluster, give up soon on a silent primary, so that it holds up only its own queues."""
+        """Run a call. On a cluster use a short timeout, so that an unresponsive primary delays only its own queues."""
         assert self._conn is not None
         if call.slot not in self._silent:
-            seconds = _PRIMARY_AGAIN_S if self._silent else _PRIMARY_S
+            seconds = _SHORT_PRIMARY_TIMEOUT_S if self._silent else _PRIMARY_TIMEOUT_S
             with suppress(TimeoutError):
                 async with asyncio.timeout(seconds if self._conn.is_cluster else None):
                     return await self._conn.run(call)
@@ -92,20 +94,20 @@ class ScheduleWatch:
         raise WireError(f"{call.verb} {call.subject}: its primary does not answer")
 
     async def run_each(self, plans: Iterable[Plan[T]]) -> list[T | BaseException]:
-        """Run plans side by side. Return their results, or the errors of the server or the connection."""
+        """Run plans concurrently. Return each plan's result, or its server or connection error."""
         results, waiting = list[T | BaseException](), iter(plans)
-        while some := [run_plan(plan, self._call) for plan in islice(waiting, _AT_ONCE)]:
-            results += await asyncio.gather(*some, return_exceptions=True)
-        for each in results:
-            if isinstance(each, BaseException) and not isinstance(each, (ServerError, WireError)):
-                raise each
+        while chunk := [run_plan(plan, self._call) for plan in islice(waiting, _MAX_CONCURRENT_PLANS)]:
+            results += await asyncio.gather(*chunk, return_exceptions=True)
+        for result in results:
+            if isinstance(result, BaseException) and not isinstance(result, (ServerError, WireError)):
+                raise result
         return results
 
     async def keep_in_sync(self) -> None:
         sync, went_well = self._sync, True
         try:
             while sync.served or sync.leftovers != []:
-                # Poll, because no message says that a worker has gone or that older code has registered a schedule.
+                # Poll, because there is no notification when a worker exits or older code registers a schedule.
                 await asyncio.sleep(_WATCH_S if went_well else _AFTER_OUTAGE_S)
                 self._silent.clear()
                 went_well = await self.round()
@@ -114,11 +116,12 @@ class ScheduleWatch:
         await self.close()
 
     async def round(self) -> bool:
-        """Check some schedules, or search if one is missing. Return False after an outage, or if one was lost."""
+        """Check some schedules, or search if a schedule is missing. Return False after an outage or a lost schedule."""
         sync, errors = self._sync, list[BaseException]()
         findings = set(sync.findings.values())
         self._rounds_with_cancelled = self._rounds_with_cancelled + 1 if Finding.CANCELLED in findings else 0
-        # A schedule that looks cancelled is rarely one that an older EchoMQ moved. So search in rounds 1, 2, 4, 8...
+        # A schedule that looks cancelled may, rarely, have been moved by an older EchoMQ. So search only in rounds 1,
+        # 2, 4, 8...
         searches = Finding.LOST in findings or self._rounds_with_cancelled.bit_count() == 1
         try:
             await self.connect()
@@ -136,16 +139,16 @@ class ScheduleWatch:
             if type(error) not in self._logged and (sync.unstarted or isinstance(error, ServerError)):
                 self._logged.add(type(error))
                 log.error("the declared schedules were not brought up to date: %s; it keeps trying", error)
-        return Finding.LOST not in sync.findings.values() and not any(isinstance(each, WireError) for each in errors)
+        return Finding.LOST not in sync.findings.values() and not any(isinstance(error, WireError) for error in errors)
 
     async def _search(self) -> None:
         sync, is_first = self._sync, self._sync.leftovers is None
         for may_scan in (is_first, False):
             # A primary that does not answer may hold a new schedule's old version. Try twice, then go on without it.
-            may_go_on = self._was_incomplete and self._conn is not None and self._conn.is_cluster
-            queues, failure = await self._queues_to_search(may_scan=may_scan and not may_go_on)
+            may_skip_failed = self._was_incomplete and self._conn is not None and self._conn.is_cluster
+            queues, failure = await self._queues_to_search(may_scan=may_scan and not may_skip_failed)
             self._was_incomplete = failure is not None
-            if not failure or may_go_on:
+            if not failure or may_skip_failed:
                 await run_plan(sync.search(queues, is_complete=not failure), self._call)
             if failure:
                 raise failure
@@ -155,13 +158,14 @@ class ScheduleWatch:
             log.info("%s declared, %d new or changed", counted(len(sync.served), "schedule"), sync.report.changed)
 
     async def _queues_to_search(self, *, may_scan: bool) -> tuple[list[str], WireError | None]:
-        """Return the readable queues with schedules, and why some may be missing.
+        """Return the readable queues that have schedules, and the error that made the list incomplete, if any.
 
-        Those of other workers count if a schedule may have moved from there.
+        Queues that this worker doesn't serve are included if a schedule may have moved from there.
         """
         sync, (prefix, known) = self._sync, self._sync.mq.scope()
         queues = dict.fromkeys((*sync.queues, *(known if sync.declared else ())))
-        # Only a scan finds the queues of older versions, which is worth it for a schedule that is new here.
+        # Only a scan finds queues that older versions created. Scan only if one of this worker's schedules isn't stored
+        # yet.
         may_scan = may_scan and sync.mq.backend.test is None
         scans = may_scan and None in await self.run_each(one(read(place)) for place in sync.served)
         lists = await self.run_each(
@@ -169,7 +173,7 @@ class ScheduleWatch:
         )
         for listed in lists:
             if not isinstance(listed, BaseException):  # a user may not be allowed to list queues
-                queues |= dict.fromkeys(each for each in listed if each.startswith(prefix))
+                queues |= dict.fromkeys(queue for queue in listed if queue.startswith(prefix))
         answers = await self.run_each(one(may_have_declared(queue)) for queue in queues)
-        failure = next((each for each in (*lists, *answers) if isinstance(each, WireError)), None)
+        failure = next((result for result in (*lists, *answers) if isinstance(result, WireError)), None)
         return [queue for queue, answer in zip(queues, answers, strict=True) if answer is True], failure

@@ -1,4 +1,4 @@
-"""Lets a starting worker wait for a server that is not there yet, is loading or busy, or is still a replica."""
+"""Lets a starting worker wait for a server that is not up yet, is loading or busy, or is still a replica."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _REMIND_S: Final = 30.0
 
 
 class ServerWait:
-    """Repeats the steps of a worker's start until the server takes them. Unless `patient`, each is tried once."""
+    """Retries a worker's startup steps until the server is available. Unless `patient`, each step is tried once."""
 
     def __init__(self, connections: ConnectionFactory, *, patient: bool) -> None:
         self._connections = connections
@@ -34,7 +34,7 @@ class ServerWait:
         failures = 0
         while True:
             try:
-                await (step() if failures or not self._patient else _noting_delay(step))
+                await (step() if failures or not self._patient else _run_and_log_if_slow(step))
             except EchoMQError as error:
                 if not (self._patient and is_outage(error)):
                     raise
@@ -47,18 +47,18 @@ class ServerWait:
             await asyncio.sleep(delay_ms(_BACKOFF, failures) / 1_000)  # back off
 
     async def start_hooks(self, start: Callable[[], Awaitable[object]]) -> None:
-        """Run the startup hooks. If they fail while the server is away, run them once more when it is there.
+        """Run the startup hooks. If they fail while the server is down, run them once more when it is up.
 
         The first try does not wait, because a hook may be what makes the server reachable.
         """
         try:
             await start()
         except StartupError as error:
-            if not (self._patient and await self._was_away(error)):
+            if not (self._patient and await self._wait_if_outage(error)):
                 raise
             await start()
 
-    async def _was_away(self, error: StartupError) -> bool:
+    async def _wait_if_outage(self, error: StartupError) -> bool:
         try:
             await self._connect()
         except EchoMQError as refusal:
@@ -73,8 +73,11 @@ class ServerWait:
         await (await self._connections.aconnect("start")).close()
 
 
-async def _noting_delay(step: Callable[[], Awaitable[object]]) -> None:
-    """Run `step`, and say so if it is slow: a connector tries a loading or busy server for a while before it fails."""
+async def _run_and_log_if_slow(step: Callable[[], Awaitable[object]]) -> None:
+    """Run `step`, and log a message if it is slow.
+
+    A connector retries a loading or busy server for a while before it fails.
+    """
     note = asyncio.get_running_loop().call_later(_SLOW_S, log.info, "waiting for the server, which is not ready yet")
     try:
         await step()

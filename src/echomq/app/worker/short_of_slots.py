@@ -1,4 +1,4 @@
-"""Says, once, that a worker could run more jobs at a time: they wait for its slots while its processor has time."""
+"""Warns once that a worker's concurrency is too low: jobs are waiting for slots while its CPU is mostly idle."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from echomq.runtime.consumer.consumer import Consumer
 log: Final = logging.getLogger("echomq.worker")
 
 Consumers: TypeAlias = dict[str, Consumer]
-"""By queue."""
+"""Consumers by queue name."""
 
 PATIENCE_S = 60.0
-_LOOKS: Final = 12
-"""How often in that time the slots must be found busy."""
+_CHECKS: Final = 12
+"""How many checks, spread over `PATIENCE_S`, must all find the slots busy."""
 _MOSTLY_IDLE: Final = 0.4
-_MAX_TIMES: Final = 5
-"""The number to try is at most this many times the concurrency, since a database must bear it too."""
+_MAX_FACTOR: Final = 5
+"""The suggested concurrency is at most this many times the current one, since a database must handle the load too."""
 _MAX_QUEUES_ASKED: Final = 5
 
 
@@ -43,16 +43,16 @@ async def watching_slots(full: Callable[[], Consumers], concurrency: int) -> Asy
 
 async def _watch(full: Callable[[], Consumers], concurrency: int) -> None:
     while True:
-        await asyncio.sleep(PATIENCE_S / _LOOKS)
+        await asyncio.sleep(PATIENCE_S / _CHECKS)
         if not full():
             continue
-        began, worked = monotonic(), _processor_s()
+        started_at, cpu_at_start = monotonic(), _processor_s()
         if not (consumers := await _stay_full(full)):
             continue
-        load = (_processor_s() - worked) / (monotonic() - began)
-        if load < _MOSTLY_IDLE and (queue := await _queue_that_waits(consumers)) is not None:
-            times = min(int(2 * _MOSTLY_IDLE / max(load, 0.01)), _MAX_TIMES)
-            auto = "auto" if concurrency * times <= AUTO_MAX else f"auto:{concurrency * times}"
+        load = (_processor_s() - cpu_at_start) / (monotonic() - started_at)
+        if load < _MOSTLY_IDLE and (queue := await _queue_with_backlog(consumers)) is not None:
+            factor = min(int(2 * _MOSTLY_IDLE / max(load, 0.01)), _MAX_FACTOR)
+            auto = "auto" if concurrency * factor <= AUTO_MAX else f"auto:{concurrency * factor}"
             log.warning(
                 "jobs of %s have waited for over %g s while this worker's slots were all busy and it used %.0f%% of a "
                 "processor: use --concurrency %s, or try --concurrency %d instead of %d, if what the jobs wait for can "
@@ -61,36 +61,39 @@ async def _watch(full: Callable[[], Consumers], concurrency: int) -> None:
                 PATIENCE_S,
                 load * 100,
                 auto,
-                concurrency * times,
+                concurrency * factor,
                 concurrency,
             )
             return
 
 
 async def _stay_full(full: Callable[[], Consumers]) -> Consumers:
-    """Return the full consumers after `PATIENCE_S`, or none as soon as a look finds none."""
+    """Return the consumers without a free slot after `PATIENCE_S`, or an empty dict as soon as a check finds none."""
     consumers: Consumers = {}
-    for _ in range(_LOOKS):
-        await asyncio.sleep(PATIENCE_S / _LOOKS)
+    for _ in range(_CHECKS):
+        await asyncio.sleep(PATIENCE_S / _CHECKS)
         if not (consumers := full()):
             break
     return consumers
 
 
-async def _queue_that_waits(consumers: Consumers) -> str | None:
-    """Ask the server, because a consumer without a free slot doesn't know whether jobs are left."""
+async def _queue_with_backlog(consumers: Consumers) -> str | None:
+    """Return a queue whose oldest job has waited for at least `PATIENCE_S`, or None.
+
+    This asks the server, because a consumer without a free slot doesn't know whether jobs are waiting.
+    """
     from echomq.app.inspect.overview import overview  # here, so that workers start faster
 
     for queue, consumer in islice(consumers.items(), _MAX_QUEUES_ASKED):
         with suppress(EchoMQError):
-            seen = await (await consumer.conn()).run(overview(queue, sample=10))
-            if (seen.oldest_age_ms or 0) >= PATIENCE_S * 1_000:
+            summary = await (await consumer.conn()).run(overview(queue, sample=10))
+            if (summary.oldest_age_ms or 0) >= PATIENCE_S * 1_000:
                 return queue
     return None
 
 
 def _processor_s() -> float:
-    """Return how long this process and the programs that it ran have had a processor, or on Linux waited for one."""
+    """Return the CPU time of this process and its finished children, plus on Linux its time waiting for a CPU."""
     waited_ns = 0
     for path in Path("/proc/self/task").glob("*/schedstat"):
         with suppress(OSError):  # the thread has ended

@@ -32,13 +32,16 @@ _DUPLICATE_S: Final = 0.5
 
 
 class RecentSignals:
-    """Recognizes duplicates. A wrapper such as `uv run` forwards a signal that its whole process group has received."""
+    """Detects duplicate signals.
+
+    A wrapper such as `uv run` forwards a signal that its whole process group has already received.
+    """
 
     def __init__(self) -> None:
         self._received_at: dict[int, float] = {}
 
     def is_duplicate(self, number: int) -> bool:
-        """Record a signal, and return whether it only repeats a recent one."""
+        """Record a signal, and return whether it is a duplicate of a recent signal."""
         now = time.monotonic()
         if number in self._received_at and now - self._received_at[number] < _DUPLICATE_S:
             return True
@@ -46,7 +49,7 @@ class RecentSignals:
         return False
 
     def ignore_duplicates_at_exit(self) -> None:
-        """Keep a duplicate from interrupting the `atexit` functions, after the worker's handlers are gone."""
+        """Keep a duplicate signal from interrupting the `atexit` functions after the worker's handlers are removed."""
 
         def handler(previous: Any, number: int, _: object) -> None:
             if not self.is_duplicate(number):
@@ -61,8 +64,8 @@ class StopSignals:
     """A worker's signal handlers: each signal calls `stop`. Enter it on the running loop.
 
     It does nothing outside the main thread. A supervised worker ignores repeated signals, because its supervisor
-    decides when to stop at once. `may_exit()` says whether the process can exit without abandoning a job, and
-    `end(why)` makes it.
+    decides when to stop at once. `may_exit()` returns whether the process can exit without abandoning a job, and
+    `end(why)` ends the process.
 
     Without a supervisor, `on_first()` is called from a thread at the first signal, even if the loop is blocked. That
     thread records the signals in `arrivals`.
@@ -82,7 +85,10 @@ class StopSignals:
     ) -> None:
         self._arrivals = arrivals
         self._handled = RecentSignals()
-        """On Windows, and after a job has replaced the wakeup fd, signals reach the loop without passing the thread."""
+        """The signals that the loop has handled.
+
+        On Windows, and after a job has replaced the wakeup fd, signals bypass the thread that filters duplicates.
+        """
         self._stop = stop
         self._on_first = on_first
         self._is_stopping = is_stopping
@@ -119,14 +125,17 @@ class StopSignals:
         self._mark(number)
 
     def _mark(self, number: signal.Signals) -> None:
-        """Wrap the loop's own handler. Another `add_signal_handler` unwraps it, and leaves no other trace."""
-        of_loop: Any = signal.getsignal(number)
-        self._marked = self._marked or partial(of_loop)
+        """Wrap the loop's handler in a marker, to detect a later `add_signal_handler`, which removes the marker."""
+        loop_handler: Any = signal.getsignal(number)
+        self._marked = self._marked or partial(loop_handler)
         system.replace_signal_handler(number, self._marked)
 
     def _keep_handlers(self, numbers: Collection[signal.Signals]) -> None:
-        """Put back handlers that a job has removed. One set with `signal.signal` still wakes the loop, so it stays."""
-        fork_guard.end_if_forked(self._forks)  # a forked uvloop runs its due timers first
+        """Reinstall handlers that a job has removed.
+
+        A handler that a job set with `signal.signal` is left in place, because the signal still wakes the loop.
+        """
+        fork_guard.end_if_forked(self._forks)  # this timer can fire in a forked child, under uvloop
         loop = asyncio.get_running_loop()
         for number in numbers:
             handler = signal.getsignal(number)
@@ -153,7 +162,8 @@ class StopSignals:
     def _on_signal(self, number: signal.Signals) -> None:
         if self._second_signal is not None:
             self._second_signal.acknowledge()
-            # A loop that was blocked handles separate requests together. The thread knows when they arrived.
+            # A loop that was blocked handles separate signals back to back, so they look like duplicates. The signal
+            # thread saw when they really arrived, so use its count.
             if self._handled.is_duplicate(number) and self._second_signal.requests < 2:
                 return
         if not self._is_stopping():
@@ -167,13 +177,13 @@ class StopSignals:
 def watch_signals_after_loop(
     on_first: Callable[[], object], end: Callable[[str], None], arrivals: RecentSignals
 ) -> None:
-    """Go on hearing signals, for good, once the loop of `StopSignals` has stopped. It must not be closed."""
+    """Keep handling stop signals after the loop of `StopSignals` has stopped. That loop must not be closed."""
     if numbers := _signals_to_handle():
         SecondSignal(numbers, lambda: True, end, on_first, arrivals)
 
 
 def ignore_stop_signals() -> None:
-    """Leave it to the parent process to say when this one ends."""
+    """Ignore stop signals, so that the parent process decides when this process ends."""
 
     def ignore(*_: object) -> None:
         """Used instead of SIG_IGN, which subprocesses would inherit."""
@@ -183,7 +193,7 @@ def ignore_stop_signals() -> None:
 
 
 def _on_stray_alarm(*_: object) -> None:
-    """Let the event loop log the warning. The signal may have interrupted a write, and streams are not reentrant."""
+    """Log a warning via the event loop, since the signal may have interrupted a write and streams aren't reentrant."""
     with suppress(RuntimeError):  # the loop has stopped
         asyncio.get_running_loop().call_soon_threadsafe(
             log.warning, "SIGALRM is ignored: a job has set an alarm without a handler (use process=True for alarms)"
@@ -213,7 +223,9 @@ def _signals_to_handle() -> tuple[signal.Signals, ...]:
         return ()
     # If SIGHUP is ignored, as under `nohup`, it stays ignored.
     return tuple(
-        each for each in system.STOP_SIGNALS if each != system.HANGUP or signal.getsignal(each) is not signal.SIG_IGN
+        number
+        for number in system.STOP_SIGNALS
+        if number != system.HANGUP or signal.getsignal(number) is not signal.SIG_IGN
     )
 
 
@@ -256,9 +268,9 @@ class SecondSignal:
         self._send(_ACKNOWLEDGED)
 
     def close(self) -> None:
-        now = signal.set_wakeup_fd(self._loop_fd)
-        if now != self._writer.fileno():
-            signal.set_wakeup_fd(now)  # other code has replaced ours, so keep theirs
+        current_fd = signal.set_wakeup_fd(self._loop_fd)
+        if current_fd != self._writer.fileno():
+            signal.set_wakeup_fd(current_fd)  # other code has replaced our wakeup fd, so put its fd back
         self._send(_CLOSED)
 
     def _send(self, byte: int) -> None:
@@ -266,29 +278,29 @@ class SecondSignal:
             self._writer.send(bytes((byte,)))
 
     def _watch(self) -> None:
-        again = False
+        is_repeat = False
         with self._reader, self._writer:
-            while (byte := self._next(None)) != _CLOSED:
+            while (byte := self._next_byte(None)) != _CLOSED:
                 if byte not in self._numbers:
                     continue
-                if not again:
+                if not is_repeat:
                     self._on_first()
                 elif not self._wait_for_loop() and self._may_exit():
                     self._end(f"{signal.Signals(byte).name} again, while something blocks the event loop")
-                again = True
+                is_repeat = True
 
     def _wait_for_loop(self) -> bool:
         """Return whether the loop acknowledges the signal, or finishes, in time."""
         ends_at = time.monotonic() + CLEANUP_TIMEOUT_S
         while (left_s := ends_at - time.monotonic()) > 0:
             with suppress(TimeoutError):
-                if (byte := self._next(left_s)) == _CLOSED:
+                if (byte := self._next_byte(left_s)) == _CLOSED:
                     self._send(_CLOSED)
                 if byte in (_ACKNOWLEDGED, _CLOSED):
                     return True
         return False
 
-    def _next(self, timeout_s: float | None) -> int:
+    def _next_byte(self, timeout_s: float | None) -> int:
         self._reader.settimeout(timeout_s)
         byte = self._reader.recv(1)
         while byte[0] in self._numbers and self._arrivals.is_duplicate(byte[0]):
@@ -302,7 +314,7 @@ class SecondSignal:
 
 # Forks
 
-_NOT_IN_FORKS: Final = (*system.STOP_SIGNALS, system.ALARM) if system.ALARM else ()
+_RESET_IN_FORKS: Final = (*system.STOP_SIGNALS, system.ALARM) if system.ALARM else ()
 
 _workers: Final[list[tuple[bool, dict[signal.Signals, object]]]] = []
 """For each worker in this process: whether it owns the process, and the handlers it started with."""
@@ -312,12 +324,15 @@ _masks: Final[dict[int, Iterable[int]]] = {}
 
 @contextmanager
 def default_signals_in_forks(*, owns_process: bool) -> Generator[None, None, None]:
-    """Keep the current handlers from forked children. In someone else's process, only from those that jobs fork.
+    """Reset the current signal handlers to the defaults in forked children.
+
+    Unless `owns_process`, this applies only to children that jobs fork.
 
     With the worker's handlers a child would ignore `terminate()`, and pass the signal on to the worker through the
-    loop's wakeup descriptor. Signals are blocked during the fork, so that an early one waits for the default handlers.
+    loop's wakeup descriptor. Signals are blocked during the fork, so that an early signal is delivered only after the
+    default handlers are in place.
     """
-    handlers: dict[signal.Signals, object] = {number: signal.getsignal(number) for number in _NOT_IN_FORKS}
+    handlers: dict[signal.Signals, object] = {number: signal.getsignal(number) for number in _RESET_IN_FORKS}
     _workers.append((owns_process, handlers))
     try:
         yield
@@ -327,7 +342,7 @@ def default_signals_in_forks(*, owns_process: bool) -> Generator[None, None, Non
 
 def _before_fork() -> None:
     if any(owns_process or current.get(None) is not None for owns_process, _ in _workers):
-        _masks[threading.get_ident()] = signal.pthread_sigmask(signal.SIG_BLOCK, _NOT_IN_FORKS)
+        _masks[threading.get_ident()] = signal.pthread_sigmask(signal.SIG_BLOCK, _RESET_IN_FORKS)
 
 
 def _unblock() -> None:

@@ -1,4 +1,4 @@
-"""How a worker stops: it stops claiming, gives its jobs the grace period, and hands back those that are left.
+"""How a worker stops: it stops claiming, gives its jobs the grace period, and hands back the unfinished jobs.
 
 For what happens to its process afterwards, see `process_owner.py`.
 """
@@ -18,7 +18,7 @@ _FOREVER_MS: Final = 10 * 365 * 86_400_000
 
 
 class Stopping:
-    """Takes a worker's stop requests, and stops its consumers.
+    """Receives a worker's stop requests, and stops its consumers.
 
     `hurry` is called, in any thread, when the worker is to stop at once and has no active jobs.
     """
@@ -29,7 +29,7 @@ class Stopping:
         self.requested = asyncio.Event()
         self.at_once = asyncio.Event()
         self.was_ever_requested = False
-        """Unlike `requested`, this is set even while the loop is blocked."""
+        """Whether a stop was ever requested. Unlike `requested`, this is set even while the loop is blocked."""
         self.may_exit = True
         """True while no consumer is claiming or has active jobs."""
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -40,23 +40,23 @@ class Stopping:
 
     @property
     def takes_requests(self) -> bool:
-        """Whether the worker has begun to serve. Earlier requests are ignored."""
+        """Whether the worker has started serving. Stop requests before that are ignored."""
         return self._loop is not None
 
     # While the worker starts
 
     def reset(self) -> None:
-        """Take requests from now on, for a worker that serves on the running loop."""
+        """Start accepting stop requests, for a worker that serves on the running loop."""
         self.requested, self.at_once = asyncio.Event(), asyncio.Event()
         self._loop = asyncio.get_running_loop()
 
     def using(self, notice: StopNotice) -> closing[StopNotice]:
-        """Tell the server of a request through `notice`, until the returned block ends."""
+        """Return a context manager within which stop requests are reported to the server through `notice`."""
         self._notice = notice
         return closing(notice)
 
     def manage(self, consumers: Sequence[Consumer], host: Host) -> None:
-        """Take charge of stopping consumers that are about to start."""
+        """Register the consumers to stop on request. Call it just before they start."""
         self._consumers, self._host, self.may_exit = consumers, host, False
 
     # Requests, from any thread
@@ -87,13 +87,13 @@ class Stopping:
         return True
 
     def note_request(self) -> None:
-        """Make sure that being killed from now on does not count against the active jobs."""
+        """Record a stop request and notify the server, so that a later kill doesn't count against the active jobs."""
         self.was_ever_requested = True
         if self._notice is not None:
             self._notice.start()
 
     def limit_grace(self, grace_s: float) -> None:
-        """Shorten the grace period, before a request."""
+        """Shorten the grace period. Call it before requesting a stop."""
         self.grace_ms = int(min(self.grace_ms, grace_s * 1_000))
 
     # On the loop
@@ -108,14 +108,17 @@ class Stopping:
                 self._hurry()
 
     def stop_claiming(self) -> None:
-        """Tell the consumers now: `shut_down`, which starts the grace period, is several turns of the loop away."""
+        """Stop the consumers from claiming now. `shut_down` starts the grace period several loop iterations later."""
         for consumer in self._consumers:
             begin_stop(consumer, _FOREVER_MS)
         self._stop_tasks = self._stop_consumers(_FOREVER_MS)
 
     async def shut_down(self, *, is_worn: bool) -> None:
-        """Stop the consumers and the job processes. A worn worker waits for its jobs until a stop is requested."""
-        # Not 0, which in a second stop leaves cancelled jobs no time to clean up.
+        """Stop the consumers and the job processes.
+
+        A worker at a recycling limit (`is_worn`) waits for its jobs indefinitely, until a stop is requested.
+        """
+        # At least 1 ms, because a second `stop` with a grace of 0 gives cancelled jobs no time to clean up.
         grace_ms = _FOREVER_MS if is_worn and not self.requested.is_set() else max(self.grace_ms, 1)
         stop_tasks = self._stop_consumers(grace_ms)
         shortening = asyncio.ensure_future(self._shorten_grace(is_worn=is_worn))

@@ -47,16 +47,19 @@ _RESTART_BACKOFF: Final = Exponential(base=500, cap=30_000)
 _STEADY_S: Final = 60.0
 """A worker that lives this long resets the restart backoff."""
 _OVERDUE_S: Final = 5.0
-"""A worker that has outlasted its grace period and the margin is told to end at once, and killed this much later."""
+"""The time between telling an overdue worker to end at once and killing it.
+
+A worker is overdue when it has outlasted its grace period plus `MARGIN_S`.
+"""
 _SLOW_START_S: Final = 20.0
 """A worker that is not serving after this long is reported, and again whenever the time has doubled."""
 _LAST_MESSAGE_S: Final = 1.0
 _RELOAD_S: Final = 2.0
 """The grace period for running jobs when the code has changed."""
 _MAX_GRACE_S: Final = threading.TIMEOUT_MAX / 2
-"""Stands for `math.inf`, which a thread cannot wait for."""
+"""Used instead of `math.inf`, which is not a valid timeout for a thread."""
 _MAX_RETIRING: Final = 10
-"""The most replaced workers of one place that may be finishing their jobs."""
+"""The maximum number of replaced workers, per worker number, that may still be finishing their jobs."""
 _OPTION_NAMES: Final = ("processes", "reload", *WorkerOptionsDict.__annotations__)
 
 
@@ -90,16 +93,18 @@ class Supervisor:
         if reload and options.get("burst"):
             raise InvalidInputError("a burst ends when nothing is left and `reload` never ends: leave one of them out")
         count = usable_cpus() if processes is None else processes
-        self._places = [_WorkerPlace(n) for n in range(1, integer("processes", count, least=1, most=MAX_PROCESSES) + 1)]
-        self._retiring: list[_WorkerPlace] = []
-        """The places of workers that already have a successor."""
+        self._places = [
+            _SupervisedWorker(n) for n in range(1, integer("processes", count, least=1, most=MAX_PROCESSES) + 1)
+        ]
+        self._retiring: list[_SupervisedWorker] = []
+        """The workers that have already been replaced, and are still finishing their jobs."""
         self._options = options
         self._grace_s = min(nonnegative_ms("grace", options.get("grace", GRACE)) / 1_000, _MAX_GRACE_S)
         self._events: SimpleQueue[Callable[[], None]] = SimpleQueue()
         self._stopping = False
         self._served = False
-        self._refusal: EchoMQError | None = None
-        self._to_replace: deque[_WorkerPlace] = deque()
+        self._startup_error: EchoMQError | None = None
+        self._to_replace: deque[_SupervisedWorker] = deque()
         self._killed: set[_Child] = set()
 
     def run(self) -> None:
@@ -120,15 +125,15 @@ class Supervisor:
             with supervisor_signals(stop=self.stop, replace=lambda: self._events.put(self._replace_all)):
                 self._launch(self._places[0])
                 while any(place.child is not None or not place.done for place in self._all_places()):
-                    self._next()
+                    self._handle_next_event()
         finally:
             if watcher is not None:
                 watcher()
             for place in self._all_places():
                 if place.child is not None:
                     place.child.process.kill()
-        if self._refusal is not None:
-            raise self._refusal
+        if self._startup_error is not None:
+            raise self._startup_error
         if self._killed:
             killed = counted(len(self._killed), "worker was", "workers were")
             raise EchoMQError(f"{killed} killed for not ending within the grace period")
@@ -141,12 +146,12 @@ class Supervisor:
         """Return the process ids of the current workers."""
         return [child.process.pid for place in self._all_places() if (child := place.child) is not None]
 
-    def _all_places(self) -> list[_WorkerPlace]:
+    def _all_places(self) -> list[_SupervisedWorker]:
         return self._places + self._retiring
 
     # Worker events
 
-    def _next(self) -> None:
+    def _handle_next_event(self) -> None:
         """Handle the timers that are due, or else wait for one event."""
         now = time.monotonic()
         due = [place for place in self._all_places() if place.due_at is not None and place.due_at <= now]
@@ -159,7 +164,7 @@ class Supervisor:
         with suppress(Empty):
             self._events.get(timeout=min([*waits, system.SIGNAL_POLL_S]))()
 
-    def _on_due(self, place: _WorkerPlace) -> None:
+    def _on_due(self, place: _SupervisedWorker) -> None:
         child = place.child
         if child is None:
             self._launch(place)
@@ -168,8 +173,8 @@ class Supervisor:
         elif not child.served:
             self._warn_of_slow_start(place, child)
 
-    def _warn_of_slow_start(self, place: _WorkerPlace, child: _Child) -> None:
-        """It is not killed, because a model may take minutes to load."""
+    def _warn_of_slow_start(self, place: _SupervisedWorker, child: _Child) -> None:
+        """Warn that a worker is slow to start. It is not killed, because a model may take minutes to load."""
         took_s = time.monotonic() - child.began
         place.due_at = child.began + 2 * took_s
         log.warning(
@@ -180,17 +185,17 @@ class Supervisor:
             took_s,
         )
 
-    def _force_end(self, place: _WorkerPlace, child: _Child) -> None:
+    def _force_end(self, place: _SupervisedWorker, child: _Child) -> None:
         self._killed.add(child)
         if child.stopping_at_once:
             log.error("worker %d (process %d) does not end: it is killed", place.number, child.process.pid)
             child.process.kill()
         else:
-            # Unlike a kill, this lets it hand back the jobs that it holds, and say what it was waiting for.
+            # Unlike a kill, this lets the worker hand back its jobs and log what it was waiting for.
             log.error("worker %d (process %d) does not end: it is told to end at once", place.number, child.process.pid)
             self._send_stop_now(place, _OVERDUE_S)
 
-    def _launch(self, place: _WorkerPlace) -> None:
+    def _launch(self, place: _SupervisedWorker) -> None:
         label = f"echomq worker {self._address.target} {place.number}/{len(self._places)}"
         main = partial(run_supervised, self._address, self._options, number=place.number - 1, is_first=not self._served)
         try:
@@ -213,7 +218,7 @@ class Supervisor:
                 message = child.link.receive()
                 self._events.put(partial(self._on_message, child, *message))
 
-    def _wait_for_exit(self, place: _WorkerPlace, child: _Child, reader: threading.Thread) -> None:
+    def _wait_for_exit(self, place: _SupervisedWorker, child: _Child, reader: threading.Thread) -> None:
         code = child.process.wait()
         reader.join(_LAST_MESSAGE_S)
         self._events.put(partial(self._on_exit, place, child, code))
@@ -235,22 +240,22 @@ class Supervisor:
                 child.refusal = more
 
     def _start_successors(self) -> None:
-        """Replace the workers that have reached a limit, while they finish their jobs."""
-        # Each of them runs at least one job, so without a bound long jobs would pile up processes.
-        most = min(slot_range(self._options.get("concurrency", CONCURRENCY))[0], _MAX_RETIRING)
+        """Start replacements for the workers that have reached a recycling limit and are finishing their jobs."""
+        # Each retiring worker runs at least one job, so without a bound long jobs would pile up processes.
+        max_retiring = min(slot_range(self._options.get("concurrency", CONCURRENCY))[0], _MAX_RETIRING)
         for index, place in enumerate(self._places):
             child = place.child
-            retiring = sum(each.number == place.number for each in self._retiring)
-            if child is not None and child.recycled_after and not child.stopping and retiring < most:
+            retiring = sum(other.number == place.number for other in self._retiring)
+            if child is not None and child.recycled_after and not child.stopping and retiring < max_retiring:
                 self._retiring.append(place)
-                self._places[index] = _WorkerPlace(place.number)
+                self._places[index] = _SupervisedWorker(place.number)
                 self._launch(self._places[index])
 
-    def _on_retired(self, place: _WorkerPlace) -> None:
+    def _on_retired(self, place: _SupervisedWorker) -> None:
         self._retiring.remove(place)
         if self._stopping:
             return
-        # Its last jobs may have sent others after its successor's burst found nothing.
+        # The retired worker's last jobs may have enqueued more jobs after its successor's burst found the queues empty.
         successor = self._places[place.number - 1]
         if successor.done:
             successor.done = False
@@ -259,7 +264,7 @@ class Supervisor:
             successor.child.may_miss_jobs = successor.child.served
         self._start_successors()
 
-    def _on_exit(self, place: _WorkerPlace, child: _Child, code: int) -> None:
+    def _on_exit(self, place: _SupervisedWorker, child: _Child, code: int) -> None:
         child.link.close()
         place.child = place.due_at = None
         lived_s = time.monotonic() - child.began
@@ -276,7 +281,7 @@ class Supervisor:
             log.info("worker %d (process %d) %s, and is replaced", place.number, child.process.pid, how)
             self._launch(place)
         elif child.refusal is not None and not child.served:
-            self._on_refusal(place, *child.refusal)
+            self._on_startup_failure(place, *child.refusal)
         elif code == 0 and self._options.get("burst"):
             if child.may_miss_jobs:
                 self._launch(place)
@@ -287,18 +292,18 @@ class Supervisor:
                 place.failures = 0
             self._restart_later(place, how)
 
-    def _on_refusal(self, place: _WorkerPlace, text: str, code: int) -> None:
+    def _on_startup_failure(self, place: _SupervisedWorker, text: str, code: int) -> None:
         if self._reload:
             log.error("%s; waiting for a change", text)
         elif self._served:
             self._restart_later(place, f"cannot begin: {text}")
         else:
-            self._refusal = InvalidInputError(text) if code == 2 else EchoMQError(text)
+            self._startup_error = InvalidInputError(text) if code == 2 else EchoMQError(text)
             self._stopping = True
-            for each in self._places:
-                each.done = True
+            for other in self._places:
+                other.done = True
 
-    def _restart_later(self, place: _WorkerPlace, why: str) -> None:
+    def _restart_later(self, place: _SupervisedWorker, why: str) -> None:
         place.failures += 1
         wait_ms = delay_ms(_RESTART_BACKOFF, place.failures)
         times = f", {place.failures} times in a row" if place.failures > 1 else ""
@@ -323,13 +328,13 @@ class Supervisor:
             else:
                 self._send_stop(place, self._grace_s)
 
-    def _send_stop(self, place: _WorkerPlace, grace_s: float) -> None:
+    def _send_stop(self, place: _SupervisedWorker, grace_s: float) -> None:
         if (child := place.child) is not None:
             child.stopping = True
             place.due_at = time.monotonic() + grace_s + MARGIN_S
             child.link.send("stop", grace_s)
 
-    def _send_stop_now(self, place: _WorkerPlace, within_s: float) -> None:
+    def _send_stop_now(self, place: _SupervisedWorker, within_s: float) -> None:
         if (child := place.child) is not None:
             child.stopping = child.stopping_at_once = True
             place.due_at = time.monotonic() + within_s
@@ -356,11 +361,12 @@ class Supervisor:
             self._replace_next()
 
     def _replace_next(self) -> None:
-        """Replace the next worker, once all of them are serving."""
+        """Replace the next worker, once all workers are serving."""
         if all(place.child is not None and place.child.served and not place.child.stopping for place in self._places):
             while self._to_replace and not self._stopping:
                 place = self._to_replace.popleft()
-                if place in self._places:  # otherwise it has reached a limit and was replaced meanwhile
+                # Otherwise the worker has reached a recycling limit and was replaced meanwhile.
+                if place in self._places:
                     self._send_stop(place, self._grace_s)
                     return
 
@@ -372,14 +378,20 @@ class _Child:
         self.began = time.monotonic()
         self.served = self.stopping = self.stopping_at_once = False
         self.recycled_after: int | None = None
-        """How many jobs it had claimed when it reached a recycling limit."""
+        """How many jobs the worker had claimed when it reached a recycling limit."""
         self.may_miss_jobs = False
-        """Its predecessor ended while it served, so the end of its burst does not prove the queues empty."""
+        """Whether its predecessor exited while this worker was serving.
+
+        If so, the end of this worker's burst does not prove that the queues are empty.
+        """
         self.refusal: tuple[Any, ...] | None = None
 
 
-class _WorkerPlace:
-    """One worker's place, kept across restarts. `due_at` is the monotonic time to start, check, hurry or kill it."""
+class _SupervisedWorker:
+    """The state of one numbered worker, kept across restarts of its process.
+
+    `due_at` is the monotonic time of the next timed action: starting, checking, force-stopping or killing the process.
+    """
 
     def __init__(self, number: int) -> None:
         self.number = number

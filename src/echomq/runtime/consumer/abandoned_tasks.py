@@ -1,4 +1,4 @@
-"""Coroutines that keep running after their timeout or cancellation. Their jobs are settled without them."""
+"""Tracks coroutines that keep running after a timeout or cancellation, while their jobs are settled anyway."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _kept: Final[set[asyncio.Task[None]]] = set()
 
 
 def keep_alive(task: asyncio.Task[None]) -> None:
-    """Hold a task that may outlive its job and consumer, until it ends. Its loop refers to it only weakly."""
+    """Keep a reference to a task that may outlive its job and consumer, since the loop holds only a weak reference."""
     _kept.add(task)
     task.add_done_callback(_kept.discard)
 

@@ -1,7 +1,7 @@
-"""The limit of a queue of batch functions, which has room for its own jobs beside the worker's slots.
+"""The concurrency limit of a queue with batch functions, which is separate from the worker's slots.
 
-It takes none of those slots, but keeps to the worker's `max_jobs` and to a strict order. For the slots of one queue,
-see `slots.py`.
+Such a queue uses none of the worker's slots, but obeys its `max_jobs` and its strict queue order. For the slots of one
+queue, see `slots.py`.
 """
 
 from __future__ import annotations
@@ -19,8 +19,11 @@ class _Member(Sharer, Protocol):
     def has_backlog(self) -> bool: ...
 
 
-class _InLine:
-    """The queue as a worker's strict order sees it: it uses no slot, and holds back later queues while it has jobs."""
+class _StrictOrderProxy:
+    """Represents a batch queue in a worker's strict order.
+
+    It uses no slot, but blocks later queues while it has jobs.
+    """
 
     used = 0
 
@@ -35,7 +38,7 @@ class _InLine:
 
 
 class BatchSlots(SharedConcurrency):
-    """Lets one consumer have `room` jobs, unless the calls that `timed_out` counts have made the worker stuck."""
+    """Lets one consumer hold `room` jobs, or none while the timed-out calls in `timed_out` occupy every slot."""
 
     def __init__(
         self, worker: SharedConcurrency, room: int, timed_out: TimedOutThreads, *, strict: bool, lane_weight: int
@@ -45,27 +48,27 @@ class BatchSlots(SharedConcurrency):
         """How many jobs a lane without a weight gets per turn."""
         self.worker = worker
         self._timed_out = timed_out
-        self._in_line: Sharer
+        self._proxy: Sharer
         count_in(self, timed_out)
 
     def join(self, member: Sharer, weight: int = 1, long_jobs: LongJobs | None = None) -> None:  # noqa: ARG002
-        self._in_line = _InLine(cast("_Member", member), self._timed_out)
+        self._proxy = _StrictOrderProxy(cast("_Member", member), self._timed_out)
         if self._strict:
-            self.worker.join(self._in_line, weight)
+            self.worker.join(self._proxy, weight)
 
     def leave(self, member: Sharer) -> None:  # noqa: ARG002
-        self.worker.leave(self._in_line)
+        self.worker.leave(self._proxy)
 
     def room(self, member: Sharer) -> int:  # noqa: ARG002
-        if self._timed_out.hold_every_slot or (self._strict and not self.worker.room(self._in_line)):
+        if self._timed_out.hold_every_slot or (self._strict and not self.worker.room(self._proxy)):
             return 0
         return jobs_left(self.worker, self.slots)
 
     def asked(self, member: Sharer, jobs: int) -> None:  # noqa: ARG002
-        self.worker.asked(self._in_line, jobs)
+        self.worker.asked(self._proxy, jobs)
 
     def claim_returned(self, member: Sharer, asked: int, jobs: int) -> None:  # noqa: ARG002
-        self.worker.claim_returned(self._in_line, asked, jobs)
+        self.worker.claim_returned(self._proxy, asked, jobs)
 
     def changed(self, member: Sharer) -> None:  # noqa: ARG002
-        self.worker.changed(self._in_line)
+        self.worker.changed(self._proxy)

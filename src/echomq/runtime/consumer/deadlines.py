@@ -12,10 +12,11 @@ from contextvars import Context
 
 
 class Deadlines:
-    """Keeps a deadline for each key. Only for use on its loop.
+    """Keeps a deadline for each key. Not thread-safe: use it only on its event loop.
 
-    New deadlines share a timer, set for the earliest. Those that are left when it fires get a timer each, so that none
-    is looked at twice. No timer has a job's context, and nothing stays of a deadline that was dropped.
+    New deadlines share one timer, which is set for the earliest of them. The deadlines that remain when it fires each
+    get their own timer, so that no deadline is scanned twice. Timers don't capture a job's context, and a dropped
+    deadline leaves no references behind.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -39,7 +40,7 @@ class Deadlines:
             timer.cancel()
 
     def stop_timer(self) -> None:
-        """Stop the shared timer. The deadlines still hold."""
+        """Stop the shared timer, and give each of its remaining deadlines a separate timer."""
         if self._timer is not None:
             self._timer.cancel()
         new, self._new, self._timer, self._timer_at = self._new, {}, None, math.inf

@@ -1,4 +1,4 @@
-"""Runs handlers, coroutines in tasks and plain functions in threads, and turns what happens into an `Outcome`."""
+"""Runs handlers (coroutines in tasks, plain functions in threads) and turns each result or error into an `Outcome`."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class Router:
 
 
 Handler: TypeAlias = Router | Callable[[Claimed], object | Awaitable[object]]
-"""A coroutine function runs on the loop, a plain function in a thread, a `Router` says which."""
+"""A job handler. A coroutine function runs on the loop and a plain function in a thread. A `Router` decides per job."""
 
 
 def check_handler(handler: Handler) -> Handler:
@@ -75,7 +75,7 @@ def check_handler(handler: Handler) -> Handler:
 class Runner:
     """Runs one consumer's handler. `ended(active)` is called once for each started job.
 
-    A job process turns `abandons` off: the worker kills a process whose coroutine does not end.
+    A job process passes `abandons=False`, because the worker kills the process if its coroutine does not end.
     """
 
     def __init__(
@@ -98,13 +98,13 @@ class Runner:
         self.threaded: set[ActiveJob] = set()
         """Jobs whose function is in a thread, which nothing can interrupt."""
         self.deadlines = Deadlines(self._loop)
-        """The timeouts of its jobs."""
+        """The timeouts of the running jobs."""
         self.timed_out_jobs = set[ActiveJob]()
         """Jobs that timed out while their function keeps running."""
         self.timed_out_threads = TimedOutThreads(1)
-        """Counts them, together with those of the worker's other queues."""
-        self.freed: Callable[[], None] = _nothing
-        """Called when such a function has returned."""
+        """Counts the threads of timed-out jobs, across all of the worker's queues."""
+        self.freed: Callable[[], None] = _do_nothing
+        """Called when a timed-out function has finally returned."""
         self.shutting_down = False
         """Set at shutdown: a cancelled job is released, even if it raises something else."""
         self.start: Callable[[ActiveJob], None]
@@ -117,7 +117,7 @@ class Runner:
             self.start = self._start_task if is_async(handler) else self._start_thread
 
     def cancel(self, running: Iterable[ActiveJob], ended: Callable[[ActiveJob], None]) -> None:
-        """Cancel the jobs that run in tasks. Each is released when its task ends. From now on, `ended` is told."""
+        """Cancel the jobs that run in tasks. Each is released when its task ends, and reported to the new `ended`."""
         self.shutting_down, self._ended = True, ended
         for active in running:
             active.interrupt_awaited()
@@ -135,7 +135,7 @@ class Runner:
             self._cancel(active, active.task)
 
     def abandon(self, active: ActiveJob, outcome: Outcome, after: str) -> None:
-        """End a job whose coroutine is still running `after` its timeout or cancellation, and free its place."""
+        """End a job whose coroutine is still running `after` its timeout or cancellation, and free its slot."""
         if not self._abandons or active.task is None or active.outcome is not None:
             return
         log.error(
@@ -154,7 +154,7 @@ class Runner:
         active.interrupted = True
         task.cancel()
         # A task cancelled before its first step never reaches `_end` by itself.
-        task.add_done_callback(partial(self._ended_unstarted, active))
+        task.add_done_callback(partial(self._on_cancelled_task_done, active))
 
     def put_off(self, active: ActiveJob, error: Exception) -> None:
         """Delay a job that could not be started, without using up an attempt."""
@@ -168,7 +168,7 @@ class Runner:
             self._threads.close()
 
     def _start_task(self, active: ActiveJob) -> None:
-        self._into_task(active, None, True)
+        self._run_in_task(active, None, True)
 
     def _start_thread(self, active: ActiveJob) -> None:
         self._into_thread(active, partial(self._handler, active.job))
@@ -184,39 +184,39 @@ class Runner:
         if kind is InThread:
             self._into_thread(active, routed.run, routed)
         elif kind is CoroutineType or is_awaitable(routed):
-            self._into_task(active, routed, True)
+            self._run_in_task(active, routed, True)
         else:
             self._end(active, _outcome(routed))
 
-    def _into_task(self, active: ActiveJob, work: Awaitable[object] | None, begins: bool) -> None:
+    def _run_in_task(self, active: ActiveJob, work: Awaitable[object] | None, is_start: bool) -> None:
         if current_runner.get(None) is not self:
             current_runner.set(self)
-        task = self._create_task(self._await_handler(active, work, begins))
+        task = self._create_task(self._await_handler(active, work, is_start))
         if active.outcome is None:
             active.task, active.work = task, work
 
     def _into_thread(self, active: ActiveJob, function: Callable[[], object], limits: InThread | None = None) -> None:
-        began: list[float] = []
+        started_at: list[float] = []
 
         def call() -> object:
-            began.append(time.monotonic())
+            started_at.append(time.monotonic())
             current.set(active)
             if active.outcome is not None:
-                return RELEASED  # given up while it waited for a thread
+                return RELEASED  # the job was released while it waited for a thread
             active.raise_if_cancelled()
-            return function() if began[0] < active.lease_ends else not_begun(active)
+            return function() if started_at[0] < active.lease_ends else not_begun(active)
 
         try:
-            self._threads.run(self._returned, active, call)
+            self._threads.run(self._on_thread_returned, active, call)
         except ThreadShortageError as error:
             self.put_off(active, error)
         else:
             self.threaded.add(active)
             if limits is not None and limits.timeout_ms is not None:
-                check = partial(self._check_timeout, active, limits, began)
+                check = partial(self._check_timeout, active, limits, started_at)
                 self.deadlines.watch(active, self._loop.time() + limits.timeout_ms / 1_000, check)
 
-    def _check_timeout(self, active: ActiveJob, limits: InThread, began: list[float]) -> None:
+    def _check_timeout(self, active: ActiveJob, limits: InThread, started_at: list[float]) -> None:
         """Time out a function in a thread, or set the timer again if it has time left."""
         if (
             active not in self.threaded
@@ -227,10 +227,10 @@ class Runner:
             return
         limit_ms = limits.timeout_ms + active.granted_ms
         limit_s = limit_ms / 1_000
-        left_s = began[0] + limit_s - time.monotonic() if began else limit_s
+        left_s = started_at[0] + limit_s - time.monotonic() if started_at else limit_s
         if left_s > 0:
             self.deadlines.watch(
-                active, self._loop.time() + left_s, partial(self._check_timeout, active, limits, began)
+                active, self._loop.time() + left_s, partial(self._check_timeout, active, limits, started_at)
             )
             return
         current.set(active)  # `late` may call a user's retry policy
@@ -248,7 +248,7 @@ class Runner:
         if self.timed_out_threads.hold_every_slot:
             log.error("timed-out threads hold every slot: no job starts until one returns or the process is restarted")
 
-    def _returned(self, active: ActiveJob, value: object, error: BaseException | None) -> None:
+    def _on_thread_returned(self, active: ActiveJob, value: object, error: BaseException | None) -> None:
         self.threaded.discard(active)
         self.deadlines.drop(active)
         if active in self.timed_out_jobs:
@@ -264,12 +264,12 @@ class Runner:
         elif type(value) is Done:
             self._end(active, value)
         elif is_awaitable(value):
-            self._into_task(active, value, False)
+            self._run_in_task(active, value, False)
         else:
             self._end(active, _outcome(value))
 
-    async def _await_handler(self, active: ActiveJob, work: Awaitable[object] | None, begins: bool) -> None:
-        if begins and time.monotonic() >= active.lease_ends:
+    async def _await_handler(self, active: ActiveJob, work: Awaitable[object] | None, is_start: bool) -> None:
+        if is_start and time.monotonic() >= active.lease_ends:
             _close(work)
             self._end(active, not_begun(active))
             return
@@ -296,7 +296,7 @@ class Runner:
                 is_cut_off = self.shutting_down and isinstance(outcome, Retry) and _is_cancelled()
                 self._end(active, RELEASED if is_cut_off else outcome)
 
-    def _ended_unstarted(self, active: ActiveJob, _: asyncio.Task[None]) -> None:
+    def _on_cancelled_task_done(self, active: ActiveJob, _: asyncio.Task[None]) -> None:
         _close(active.work)
         self._end(active, RELEASED if self.shutting_down else _outcome_of_error(active, asyncio.CancelledError()))
 
@@ -324,7 +324,7 @@ def _task_factory(loop: asyncio.AbstractEventLoop) -> Callable[[Coroutine[Any, A
 
 
 def _close(work: object) -> None:
-    """Keep Python from warning of a coroutine that will not be awaited."""
+    """Close a coroutine that will not be awaited, so that Python doesn't warn about it."""
     if inspect.iscoroutine(work):
         work.close()
 
@@ -334,7 +334,7 @@ def _is_cancelled() -> bool:
     return task is not None and task.cancelling() > 0
 
 
-def _nothing() -> None:
+def _do_nothing() -> None:
     pass
 
 

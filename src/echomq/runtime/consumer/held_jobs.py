@@ -1,6 +1,7 @@
-"""Jobs that still run when their worker has stopped, and that only the end of its process will end.
+"""Jobs that are still running after their worker has stopped, and that can only be ended by exiting the process.
 
-They are handed back only then, or they would run in two places at once. Whatever they return or raise is ignored.
+They are handed back only at that exit, or they would run in two workers at once. Their results and exceptions are
+ignored.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _RENEW_S: Final = 1.0
 
 
 class HeldJobs:
-    """Keeps the leases of such jobs, from a thread that needs no event loop."""
+    """Renews the leases of jobs that outlive their worker, from a thread that needs no event loop."""
 
     def __init__(self, dial: ConnectionFactory, lease_ms: int) -> None:
         self._connections = dial
@@ -35,7 +36,7 @@ class HeldJobs:
     def add(self, queue: str, active: ActiveJob) -> None:
         """Take a job over from its consumer. Call this on the loop."""
         if not self._queues:
-            with suppress(RuntimeError):  # without a thread, the lease lasts as long as it does
+            with suppress(RuntimeError):  # if no thread can be started, the leases are not renewed
                 threading.Thread(target=self._renew, name="echomq held jobs", daemon=True).start()
         if queue not in self._queues:
             self._queues[queue] = ActiveJobs(queue, set(), self._lease_ms, stuck_ms=MAX_SPAN_MS)
@@ -47,7 +48,7 @@ class HeldJobs:
         return self._keeper.groups()
 
     def hand_back(self) -> None:
-        """Release them, without using up an attempt. The process must end right after this."""
+        """Release the held jobs without using up an attempt. The process must exit right after this."""
         held = [(group.queue, active.job) for group in self.groups() for active in group.active]
         try:
             with closing(self._connections.connect("handing back")) as conn:
@@ -62,7 +63,7 @@ class HeldJobs:
 
     def _renew(self) -> None:
         while True:
-            # A job arrives with at least half of its lease left.
+            # When a job is added, at least half of its lease is left.
             time.sleep(min(self._lease_ms / 4_000, _RENEW_S))
-            with suppress(EchoMQError, OSError):  # the server is away
+            with suppress(EchoMQError, OSError):  # the server is down
                 self._keeper.beat()

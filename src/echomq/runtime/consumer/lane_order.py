@@ -1,6 +1,6 @@
-"""Finds out whether a job's lane waits for it when it is to run again (protocol §6).
+"""Determines whether a job is in an ordered lane, which must wait while the job is retried or delayed (protocol §6).
 
-It reads the payload itself, because a consumer also delays jobs that no handler has seen.
+This module decodes the payload itself, because a consumer also delays jobs that no handler has seen.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """A smaller limit within a worker's concurrency, for the queues whose jobs all need one of its job processes.
 
-Such a queue claims only what both limits allow. While it waits for a process, it does not compete for the worker's
-slots, so the other queues get those that it cannot use. For the slots of one queue, see `slots.py`.
+Such a queue claims only as many jobs as both limits allow. While it waits for a process, it does not compete for the
+worker's slots, so other queues get the slots that it cannot use. For the slots of one queue, see `slots.py`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ class _WithThreads(Protocol):
 
 
 class _Candidate:
-    """A member as the worker's limit sees it: it wants a slot only while a process is free for it."""
+    """Represents a queue in the worker's concurrency limit. It wants a slot only while a job process is free for it."""
 
     def __init__(self, member: Sharer, has_process: Callable[[Sharer], bool]) -> None:
         self._member = member
@@ -35,14 +35,14 @@ class _Candidate:
 
 
 class PoolSlots(SharedConcurrency):
-    """Lets its members share `processes` of the slots of `worker`, by weight or in strict order."""
+    """Limits its member queues to `processes` of the slots of `worker`, shared by weight or in strict order."""
 
     def __init__(self, worker: SharedConcurrency, processes: int, *, strict: bool) -> None:
         super().__init__(processes, strict=strict)
         self.worker = worker
         self._candidates: dict[Sharer, _Candidate] = {}
         self._next: set[Sharer] = set()
-        """The members whose turn it is for the free processes."""
+        """The members that are next in line for the free job processes."""
 
     @property
     def claiming(self) -> bool:
@@ -50,7 +50,7 @@ class PoolSlots(SharedConcurrency):
 
     def join(self, member: Sharer, weight: int = 1, long_jobs: LongJobs | None = None) -> None:
         super().join(member, weight)
-        self._candidates[member] = _Candidate(member, lambda each: each in self._next)
+        self._candidates[member] = _Candidate(member, lambda sharer: sharer in self._next)
         self.worker.join(self._candidates[member], weight, long_jobs)
 
     def leave(self, member: Sharer) -> None:
@@ -76,13 +76,17 @@ class PoolSlots(SharedConcurrency):
         self._update(member)
         before, spare = self._next, self._spare()
         self._next = {share.member for share, _ in self._portions(spare)} if self._line and spare > 0 else set()
-        for each in ((before ^ self._next) | {member}) & self._candidates.keys():
-            self.worker.changed(self._candidates[each])
-        for each in self._next - {member}:
-            each.wake()
+        for other in ((before ^ self._next) | {member}) & self._candidates.keys():
+            self.worker.changed(self._candidates[other])
+        for other in self._next - {member}:
+            other.wake()
 
     def _read(self, share: Share) -> None:
-        """A plain job may be sent to such a queue too. Past its timeout, its thread holds only a slot of the worker."""
+        """Read a member's usage, not counting timed-out threads.
+
+        A job that runs in a thread may be sent to a process-only queue too. After its timeout, its thread occupies a
+        worker slot but no job process.
+        """
         super()._read(share)
         timed_out = len(cast("_WithThreads", share.member).timed_out_jobs)
         share.used -= timed_out

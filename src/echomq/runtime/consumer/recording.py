@@ -1,4 +1,4 @@
-"""Sends a consumer's records with its round trips. A record that fails is dropped, and never holds up a job."""
+"""Sends job history and run info with a consumer's round trips. A failed write is dropped, and never delays a job."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class Recorder(Protocol):
     """Decides what is recorded about the runs of one queue."""
 
     kept: Collection[object]
-    """If it is empty, completed jobs need no notes."""
+    """The jobs whose run info is kept. If this is empty, `notes` need not be called for completed jobs."""
 
     def notes(self, ended: list[ActiveJob]) -> list[Call[int]]:
         """Return the calls to send before these jobs are settled."""
@@ -29,7 +29,7 @@ class Recorder(Protocol):
         ...
 
     def settled(self, active: ActiveJob, verdict: object) -> None:
-        """Count any other end that the server has confirmed."""
+        """Count an outcome other than completion that the server has confirmed."""
         ...
 
     def has_counts(self) -> bool:
@@ -42,13 +42,13 @@ class Recorder(Protocol):
 
 
 class Recording:
-    """A recorder on a consumer's connection."""
+    """Sends a `Recorder`'s calls on a consumer's connection."""
 
     def __init__(self, queue: str, recorder: Recorder, submit: Callable[[Call[int]], asyncio.Future[int]]) -> None:
         self.recorder = recorder
         self._queue = queue
         self._submit = submit
-        self._under_way: set[asyncio.Future[int]] = set()
+        self._in_flight: set[asyncio.Future[int]] = set()
 
     def note(self, ended: list[ActiveJob]) -> None:
         self._send(self.recorder.notes(ended))
@@ -59,8 +59,8 @@ class Recording:
     async def finish(self) -> None:
         """Send the last counts, and wait briefly for the replies."""
         self.flush()
-        if self._under_way:
-            await asyncio.wait(self._under_way, timeout=SIGN_OFF_S)
+        if self._in_flight:
+            await asyncio.wait(self._in_flight, timeout=SIGN_OFF_S)
 
     def _send(self, calls: list[Call[int]]) -> None:
         for call in calls:
@@ -69,11 +69,11 @@ class Recording:
             except EchoMQError as error:
                 self._dropped(error)
             else:
-                self._under_way.add(reply)
+                self._in_flight.add(reply)
                 reply.add_done_callback(self._answered)
 
     def _answered(self, reply: asyncio.Future[int]) -> None:
-        self._under_way.discard(reply)
+        self._in_flight.discard(reply)
         if not reply.cancelled() and (error := reply.exception()) is not None:
             self._dropped(error)
 

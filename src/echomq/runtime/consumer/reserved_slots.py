@@ -1,8 +1,8 @@
 """Keeps one slot free of long jobs for each of a worker's queues, up to half of all slots.
 
-A job counts as long until runs of its name have been quick. A claim cannot choose by name, so a queue that has had no
-quick jobs claims only as many as may be long. Any other queue claims freely, and hands back long jobs that don't fit.
-For the slots that a claim reserves, see `slots.py`.
+A job counts as long until jobs with its name have run quickly. A claim cannot select jobs by name, so a queue that has
+had no quick jobs claims only as many jobs as it has capacity for long jobs. Any other queue claims freely, and hands
+back the long jobs that exceed that capacity. For the slots that a claim reserves, see `slots.py`.
 """
 
 from __future__ import annotations
@@ -15,10 +15,13 @@ from echomq.runtime.active_jobs import ActiveJob
 from echomq.runtime.outcomes import Done
 
 LONG_S: Final = 1.0
-"""A run that takes longer is long."""
+"""A run that takes longer than this counts as long."""
 
 QUICK_RUNS: Final = 10
-"""After a long run, a name needs this many quick ones to count as quick. So does a queue after handing jobs back."""
+"""How many quick runs a job name needs after a long run to count as quick again.
+
+A queue needs as many after it has handed long jobs back.
+"""
 
 
 class ReservedSlots:
@@ -32,15 +35,15 @@ class ReservedSlots:
         self._queues = queues
         self._head_of = head_of
         self._runs_needed: dict[bytes, int] = {}
-        """By name, the quick runs that are missing for it to count as quick. A new name needs one."""
+        """For each job name, how many more quick runs it needs to count as quick. A new name needs one."""
         self._last_quick: tuple[bytes, ...] = ()
-        """The name last found quick, if any. It saves decoding the payloads of a backlog."""
+        """The payload prefix of the job name last found to be quick, if any. It saves decoding a backlog's payloads."""
         self.held: dict[LongJobs, int] = {}
-        """For each queue that has any, its long jobs and those that its claims under way may bring."""
+        """The number of long jobs per queue, including any that claims in flight may return. Zeros are omitted."""
         self._total = 0
         self._is_full = False
         self.changed = False
-        """Set when the queues in `held` have run out of room, or have got some again."""
+        """Set when the queues in `held` run out of capacity for long jobs, or regain some."""
 
     def room(self, queue: LongJobs, promised: int = 0) -> int:
         """Return how many more long jobs `queue` may start, if other queues start `promised` first."""
@@ -49,7 +52,7 @@ class ReservedSlots:
         return max(self._slots - kept_free - self._total - promised, int(has_none))
 
     def resize(self, slots: int) -> None:
-        """The worker's number of slots has changed."""
+        """Update the worker's number of slots."""
         self._slots, self.changed = slots, True
         self._update_is_full()
 
@@ -66,7 +69,9 @@ class ReservedSlots:
             self._is_full, self.changed = is_full, True
 
     def long_among(self, jobs: Iterable[ActiveJob]) -> list[ActiveJob]:
-        return [each for each in jobs if not (each.job.payload.startswith(self._last_quick) or self._is_quick(each))]
+        return [
+            active for active in jobs if not (active.job.payload.startswith(self._last_quick) or self._is_quick(active))
+        ]
 
     def ran_long(self, active: ActiveJob) -> None:
         self._runs_needed[self._head_of(active.job.payload)] = QUICK_RUNS
@@ -87,7 +92,7 @@ class ReservedSlots:
 
 
 class LongJobs:
-    """The long ones among a queue's `active` jobs."""
+    """Tracks which of a queue's `active` jobs are long."""
 
     def __init__(self, reserved: ReservedSlots, active: Collection[ActiveJob]) -> None:
         self._reserved = reserved
@@ -112,7 +117,7 @@ class LongJobs:
         return jobs
 
     def claim_returned(self, set_aside: int) -> None:
-        """Record the end of a claim. `admit` follows if it brought jobs."""
+        """Record that a claim has returned. Call `admit` next if it returned any jobs."""
         self._granted = set_aside
         if set_aside:
             self._asked -= set_aside
@@ -132,24 +137,24 @@ class LongJobs:
         return surplus
 
     def review(self, finished: Collection[ActiveJob]) -> None:
-        """Learn from the jobs that have just finished, and a few times a second from those still running."""
+        """Classify the jobs that have just finished as long or quick, and a few times a second the running jobs too."""
         now = monotonic()
         if now >= self._review_at:
             self._review_at = now + LONG_S / 4
-            overrun = {each for each in self._active if now - each.claimed_at > LONG_S}
-            for each in overrun - self._overrun:
-                self._reserved.ran_long(each)
+            overrun = {active for active in self._active if now - active.claimed_at > LONG_S}
+            for active in overrun - self._overrun:
+                self._reserved.ran_long(active)
             self._overrun = overrun
             self._long.intersection_update(self._active)
-            self._long.update(each for each in overrun if each.outcome is None)
+            self._long.update(active for active in overrun if active.outcome is None)
         elif not self._long:
             return
-        for each in self._long.intersection(finished):
-            self._long.remove(each)
-            if now - each.claimed_at > LONG_S:
-                self._reserved.ran_long(each)
-            elif type(each.outcome) is Done:  # a quick failure says nothing about a whole run
-                self._quick_needed -= self._reserved.ran_quickly(each)
+        for active in self._long.intersection(finished):
+            self._long.remove(active)
+            if now - active.claimed_at > LONG_S:
+                self._reserved.ran_long(active)
+            elif type(active.outcome) is Done:  # a quick failure says nothing about a whole run
+                self._quick_needed -= self._reserved.ran_quickly(active)
         self._count()
 
     def _count(self) -> None:

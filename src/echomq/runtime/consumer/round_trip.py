@@ -44,23 +44,23 @@ class RoundTrip:
         self.batch = batch
         self.sent_at = sent_at
         self.left_at = monotonic()
-        """The same, but exact: uvloop's clock tells only milliseconds."""
+        """Like `sent_at`, but precise: uvloop's clock has only millisecond resolution."""
         self.wakes = wakes
-        """How many wakes had arrived when it was sent."""
+        """How many wakes had arrived when the round trip was sent."""
         self.beat = False
-        """It carries a beat's sweep."""
+        """Whether the round trip includes a beat's sweep for expired leases."""
         self.promotes_ms: int | None = None
-        """The due time for which it carries a promotion."""
+        """The due time that the round trip promotes jobs for, or None if it has no promotion."""
         self.asked = 0
-        """How many jobs it claims."""
+        """How many jobs the round trip's claim requests."""
         self.long_slots = 0
-        """How many slots for long jobs are set aside for them."""
+        """How many slots for long jobs are reserved for the claim."""
         self.joined = False
-        """The first call both completes and claims. `answers` puts its two replies first and last."""
+        """Whether the first call both completes and claims jobs. `answers` puts its two replies first and last."""
         self.reads_due_time = False
-        """It reads the next due time instead of claiming."""
+        """Whether the round trip reads the next due time instead of claiming."""
         self.is_back = False
-        """All replies have arrived."""
+        """Whether all replies have arrived."""
         self._answers: list[asyncio.Future[Any] | EchoMQError] = []
         self._timeout_s = timeout_s
 

@@ -44,11 +44,14 @@ from echomq.runtime.outcomes import (
 from echomq.runtime.periodic_loop import log
 from echomq.wire import AsyncConnector
 
-_FALLBACK_MS: Final = 1_000
+_FALLBACK_DELAY_MS: Final = 1_000
 _MAX_ERROR_RETRIES: Final = 4
-"""How often a settlement is sent again after an unknown `ERR`. With a worker's backoff, that takes 15 seconds."""
-_ELSEWHERE: Final = (Refusal.MOVED, Refusal.ASK)
-"""Errors from a node that does not own the queue. They say nothing about the job; settling waits for an operator."""
+"""How many times a settlement is resent after an unknown `ERR`. With a worker's backoff, that takes 15 seconds."""
+_WRONG_NODE: Final = (Refusal.MOVED, Refusal.ASK)
+"""Errors from a node that does not own the queue.
+
+They say nothing about the job, so the settlement is retried until an operator fixes the cause.
+"""
 
 
 @dataclass(slots=True)
@@ -86,9 +89,9 @@ class BatchReporter(JobReporter):
 
 
 class Settlements(Record, frozen=True):
-    """What one round trip settles: the jobs in `done` share a call, those in `single` have one each.
+    """The jobs that one round trip settles: those in `done` share a call, and those in `single` have a call each.
 
-    They are followed by `notes` calls that only write to job logs.
+    `notes` is the number of further calls, which only write to job logs.
     """
 
     done: list[ActiveJob]
@@ -97,7 +100,7 @@ class Settlements(Record, frozen=True):
 
     @property
     def may_open_lane(self) -> bool:
-        """Whether a job of a lane is completed. If the lane was at its limit, its next job can then be claimed."""
+        """Whether a job in a lane is being completed, which may let a lane at its limit release its next job."""
         return any(active.job.group and isinstance(active.outcome, Done) for active in self.done + self.single)
 
 
@@ -105,8 +108,8 @@ class Settler:
     """Tracks finished jobs until the server confirms them.
 
     `take` builds the calls and `answered` reads the replies. A settlement that got no reply is sent again, which is
-    safe because the server checks its token. A failure is the exception: its job may be pending again under the same
-    token, and would then be counted twice. So `check_unanswered` reads the row first.
+    safe because the server checks its token. The exception is a failed job: it may be pending again under the same
+    token, and its failure would then be counted twice. So `check_unanswered` reads the job's row first.
     """
 
     def __init__(
@@ -138,16 +141,16 @@ class Settler:
         self.has_unanswered = False
         """A settlement got no reply: call `check_unanswered` before the next `take`."""
         self.lapsed = False
-        """A lease was ended, and a sweep should count it."""
+        """Whether a lease was ended because a job's process died, so that a sweep should count the stall."""
         self.yielded = False
         """A job was delayed with `yield_time`."""
         self.handed_back = 0
-        """How many jobs `hand_back` was given."""
+        """The total number of jobs passed to `hand_back`."""
         self._handed_back_waiting = 0
         self._temporary_error: EchoMQError | None = None
 
     def hand_back(self, unstarted: list[ActiveJob], outcome: Released) -> None:
-        """Release jobs that have not started. They all go with the next round trip, whatever its limit."""
+        """Release jobs that have not started. All of them go in the next round trip, regardless of its size limit."""
         for active in unstarted:
             active.outcome = outcome
         self.waiting[:0] = unstarted
@@ -155,7 +158,7 @@ class Settler:
         self._handed_back_waiting += len(unstarted)
 
     def keep_results(self, least_ms: int) -> None:
-        """Store the waiting jobs' results, which keep their ids taken, for at least this long."""
+        """Keep the results of the jobs waiting to be settled for at least `least_ms`, so that their ids stay taken."""
         for active in self.waiting:
             if type(outcome := active.outcome) is Done and outcome.result_ttl_ms < least_ms:
                 active.outcome = Done(outcome.result, least_ms, outcome.then)
@@ -163,7 +166,7 @@ class Settler:
     def take(self, limit: int) -> tuple[Settlements, list[Call[Any]]]:
         """Build the calls that settle up to `limit` waiting jobs. Their replies must be passed to `answered`.
 
-        If the batch has `done` jobs, the first call is theirs.
+        If the batch has `done` jobs, the first call completes them.
         """
         limit, self._handed_back_waiting = limit + self._handed_back_waiting, 0
         taken, self.waiting = self.waiting[:limit], self.waiting[limit:]
@@ -247,12 +250,12 @@ class Settler:
             active for active in self.waiting if active.unanswered and isinstance(active.outcome, Retry | Bury)
         ]:
             try:
-                look = read_fields(self._queue, check_job(active.job.id), ("attempts", "failures", "state"))
-                self._confirm_if_counted(active, await conn.run(look))
+                read_counters = read_fields(self._queue, check_job(active.job.id), ("attempts", "failures", "state"))
+                self._confirm_if_counted(active, await conn.run(read_counters))
             except ServerError as error:
-                if error.passes or refusal_of(error) in _ELSEWHERE:
+                if error.passes or refusal_of(error) in _WRONG_NODE:
                     raise
-                # The row is unreadable, so just resend: the script is equally strict.
+                # The row is unreadable, so just resend the settlement: the script will reject such a row too.
                 log.warning("job %s of %s: cannot look at its row: %s", active.job.id, self._queue, one_line(error))
                 active.unanswered = False
         self.has_unanswered = False
@@ -327,8 +330,8 @@ class Settler:
         try:
             return min(delay_ms(self._retry_delay, failures), MAX_SPAN_MS)
         except BaseException:  # noqa: BLE001  (a user's function; its fault must not keep the job from being settled)
-            log.exception("queue %s: the retry policy failed; %d ms instead", self._queue, _FALLBACK_MS)
-            return _FALLBACK_MS
+            log.exception("queue %s: the retry policy failed; %d ms instead", self._queue, _FALLBACK_DELAY_MS)
+            return _FALLBACK_DELAY_MS
 
     def _completed(self, done: list[ActiveJob], answer: object) -> None:
         if isinstance(answer, EchoMQError):
@@ -401,7 +404,10 @@ class Settler:
         self._active.discard(active)
 
     def _detect_missed_cancel(self, active: ActiveJob) -> None:
-        """A job that should have run again but is dead was cancelled without this worker noticing (protocol §3)."""
+        """Mark a job as cancelled if the server says it is dead although it should have run again (protocol §3).
+
+        This happens when the worker missed the cancel request.
+        """
         outcome = active.outcome
         if isinstance(outcome, Later | Released) or (
             isinstance(outcome, Retry) and not self._is_last(active.job, outcome.max_attempts)
@@ -425,7 +431,7 @@ class Settler:
                 emit(Dead(queue, job.id, outcome.error))
 
     def _failed(self, active: ActiveJob, error: EchoMQError) -> None:
-        """Drop a settlement that was refused; queue any other for the next round trip."""
+        """Drop a settlement that the server refused. After any other error, queue it for the next round trip."""
         refusal = refusal_of(error) if isinstance(error, ServerError) else None
         active.settle_errors += refusal is Refusal.OTHER_ERROR
         if isinstance(error, ServerError) and (isinstance(error, UnexpectedReplyError) or refusal in FINAL):
@@ -434,7 +440,7 @@ class Settler:
         if active.settle_errors > _MAX_ERROR_RETRIES:
             self._give_up(active, error)
             return
-        # A proxy may fail after it has passed the call on.
+        # A proxy may return an error after it has forwarded the call.
         if refusal is Refusal.OTHER_ERROR or getattr(error, "sent", False):
             active.unanswered = self.has_unanswered = True
         self._temporary_error = error
@@ -442,15 +448,21 @@ class Settler:
 
     def _refused(self, active: ActiveJob, error: ServerError | None) -> None:
         self.counts.refused += 1
-        what = type(active.outcome).__name__.lower()
+        outcome_name = type(active.outcome).__name__.lower()
         if error is None and type(active.outcome) is Lapsed:
             log.warning("job %s of %s: its process died after its lease was lost", active.job.id, self._queue)
         elif error is None:
-            log.warning("job %s of %s: %s came late, its row is gone", active.job.id, self._queue, what)
+            log.warning("job %s of %s: %s came late, its row is gone", active.job.id, self._queue, outcome_name)
         elif active.unanswered and not isinstance(error, StaleTokenError):
-            log.info("job %s of %s: %s had been settled before: %s", active.job.id, self._queue, what, one_line(error))
+            log.info(
+                "job %s of %s: %s had been settled before: %s",
+                active.job.id,
+                self._queue,
+                outcome_name,
+                one_line(error),
+            )
         else:
-            log.warning("job %s of %s: %s came too late: %s", active.job.id, self._queue, what, one_line(error))
+            log.warning("job %s of %s: %s came too late: %s", active.job.id, self._queue, outcome_name, one_line(error))
         self._active.discard(active)
 
 

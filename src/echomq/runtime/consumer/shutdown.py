@@ -1,7 +1,7 @@
-"""Graceful shutdown: running jobs get a grace period, then are cancelled and released, those in threads last.
+"""Graceful shutdown: running jobs get a grace period, then are cancelled and released. Jobs in threads go last.
 
-The last settlements are tried for `SIGN_OFF_S` (jobs in threads in its second half), and then the leases are left to
-lapse. So even without a server, a shutdown ends at most `CANCEL_S + SIGN_OFF_S` after its grace period.
+The final settlements are tried for `SIGN_OFF_S` (for jobs in threads, during its second half), and then the leases are
+left to expire. So even without a server, a shutdown ends at most `CANCEL_S + SIGN_OFF_S` after its grace period.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ class ShutdownPhase(Enum):
 
 
 class Shutdown:
-    """Steps through the phases, without counting a failure or lowering a token.
+    """Steps through the phases of a shutdown. Releasing a job doesn't count as a failure or lower its claim token.
 
-    `ended` is told of each job that ends after the grace period. Times are seconds on the event loop's clock.
+    `ended` is called with each job that ends after the grace period. Times are seconds on the event loop's clock.
     """
 
     def __init__(
@@ -59,7 +59,10 @@ class Shutdown:
                 self.ends_at = now
 
     def step(self, now: float, *, under_way: bool, degraded: bool) -> None:
-        """Do what is due at `now`. `under_way`: a round trip is outstanding. `degraded`: the last one failed."""
+        """Advance to the phase that is due at `now`.
+
+        `under_way` means that a round trip is in flight, and `degraded` that the last round trip failed.
+        """
         self._end_if_settled(under_way)
         if self.phase is ShutdownPhase.GRACE and now >= self.ends_at:
             running = self._running()
@@ -79,7 +82,8 @@ class Shutdown:
         ):
             self._release(list(self._runner.threaded))
             self.phase, self.ends_at = ShutdownPhase.SIGN_OFF, self._over_at
-            self._end_if_settled(under_way)  # they may be held, and so need no settlement
+            # The worker may hold these jobs until it exits, and then they need no settlement.
+            self._end_if_settled(under_way)
         if self.phase is ShutdownPhase.SIGN_OFF and now >= self.ends_at:
             log.warning(
                 "queue %s: %s could not be settled; %s will lapse",
@@ -94,7 +98,7 @@ class Shutdown:
             self.phase = ShutdownPhase.OVER
 
     def _running(self) -> list[ActiveJob]:
-        """Return the unfinished jobs that can be interrupted, or are cleaning up after that."""
+        """Return the unfinished jobs that can be interrupted, or that are cleaning up after an interruption."""
         threaded = {active for active in self._runner.threaded if active.awaited is None and not active.interrupted}
         return [
             active for active in list(self._active_jobs.active) if active.outcome is None and active not in threaded

@@ -15,10 +15,11 @@ class _RoundTrip(Protocol):
 
 
 class SilenceWatch:
-    """Calls `on_silent` when the oldest of the round trips `under_way` is overdue. One timer serves many of them.
+    """Calls `on_silent` when the oldest round trip in `under_way` is overdue. One timer serves many round trips.
 
-    It must be unanswered at two checks in a row, because one check could follow a blocked event loop. And it must have
-    taken twice as long as the last one, or a primary that is always slow would always count as silent.
+    A round trip is overdue if it is unanswered at two consecutive checks, because a single check could follow a blocked
+    event loop. It must also have taken twice as long as the previous round trip, or a primary that is always slow would
+    always count as unresponsive.
     """
 
     def __init__(self, under_way: Sequence[_RoundTrip], on_silent: Callable[[], None]) -> None:
@@ -29,7 +30,7 @@ class SilenceWatch:
         self.last_took_s = 0.0
 
     def watch(self) -> None:
-        """Called when a round trip has been sent."""
+        """Start the periodic check unless it is running. Call this after sending a round trip."""
         if not self._is_checking:
             self._is_checking = True
             asyncio.get_running_loop().call_later(CHECK_S, self._check)

@@ -1,4 +1,4 @@
-"""Counts a consumer's slots: how many jobs it may claim, and which of those it has claimed may start.
+"""Counts a consumer's slots: how many jobs it may claim, and which of its claimed jobs may start.
 
 A slot is *used* by a running job or a timed-out function, or *reserved* for a job that is claimed or being claimed.
 Usually a claim reserves a slot for each job that it asks for. With an `allowance` it may ask for more, and those jobs
@@ -23,7 +23,7 @@ from echomq.runtime.consumer.shared_concurrency import SharedConcurrency
 
 
 class Slots:
-    """Up to `concurrency` slots, as far as the limit that is `shared` with other queues allows."""
+    """A queue's slots: up to `concurrency`, and no more than the limit `shared` with other queues allows."""
 
     def __init__(
         self,
@@ -46,18 +46,21 @@ class Slots:
         self.unstarted: list[ActiveJob] = []
         """Claimed jobs that have yet to start, in the order of their claims."""
         self.asked = 0
-        """How many jobs the claims under way ask for. `Fetcher` takes off those of each that has returned."""
+        """How many jobs the claims in flight request. `Fetcher` subtracts a claim's number when the claim returns."""
         self._reserved = 0
         self.allowance = 0
         """How many jobs may be claimed without a slot."""
         self.may_find_jobs = True
-        """The last claim was filled, or a wake has arrived since."""
+        """Whether the last claim got all the jobs that it requested, or a wake has arrived since."""
         self._is_suspended = False
         self.is_silent = False
 
     @property
     def used(self) -> int:
-        """The slots that are used or reserved. A finished job has none, so one round trip can settle and replace it."""
+        """The number of used or reserved slots.
+
+        A finished job has no slot, so one round trip can both settle it and claim its replacement.
+        """
         finished = len(self._settler.waiting) + self._settler.settling
         return len(self._active) - finished - len(self.unstarted) + len(self.timed_out_jobs) + self._reserved
 
@@ -79,7 +82,7 @@ class Slots:
 
     @property
     def needs_wake(self) -> bool:
-        """Whether the consumer is below its own limit and knows of nothing to claim."""
+        """Whether the consumer is below its own concurrency limit, but knows of no jobs to claim."""
         return not self.may_find_jobs and self.used < self.concurrency
 
     def free(self) -> int:
@@ -92,13 +95,13 @@ class Slots:
         return 0 if self.is_silent else self.free() + self.allowance - self.ahead
 
     def share_ahead(self) -> float:
-        """Return this queue's part of what a worker may claim ahead. It has none while its jobs may be long."""
+        """Return this queue's fraction of the worker's claim-ahead allowance. It is 0 while its jobs may be long."""
         if self.long_jobs is not None and self.long_jobs.limit() is not None:
             return 0.0
         return 1.0 if self.shared is None else self.shared.share_ahead(self)
 
     def changed(self) -> None:
-        """Tell the other queues that `used` or `wants` may have changed."""
+        """Notify the shared limit that `used` or `wants` may have changed."""
         if self.shared is not None:
             self.shared.changed(self)
 
@@ -108,7 +111,7 @@ class Slots:
         self.changed()
 
     def resize(self, concurrency: int) -> None:
-        """Change the number of slots. Jobs beyond a smaller number run to their end."""
+        """Change the number of slots. If the number shrinks, the running jobs still finish."""
         self.concurrency = concurrency
         self.changed()
         if self.may_find_jobs or self.unstarted:
@@ -129,18 +132,18 @@ class Slots:
         return 0 if self.long_jobs is None else self.long_jobs.ask(jobs)
 
     def claim_returned(self, asked: int, jobs: int, set_aside: int) -> None:
-        """Record that a claim has brought `jobs` jobs. Add them to `unstarted`, then call `free_spare`."""
+        """Record that a claim returned `jobs` jobs. The caller then adds them to `unstarted` and calls `free_spare`."""
         if self.shared is not None:
             self.shared.claim_returned(self, asked, jobs)
         if self.long_jobs is not None:
             self.long_jobs.claim_returned(set_aside)
 
     def free_spare(self) -> None:
-        """Free the reserved slots that no claim will fill. The claims under way to a silent primary don't count."""
+        """Free the reserved slots that no claim will fill, ignoring claims in flight to an unresponsive primary."""
         self._reserved = min(self._reserved, len(self.unstarted) + (0 if self.is_silent else self.asked))
         self.changed()
 
-    # Starts
+    # Starting jobs
 
     def take_startable(self) -> list[ActiveJob]:
         """Remove and return the unstarted jobs for which there is a slot."""

@@ -15,14 +15,15 @@ from echomq.runtime.connection_factory import ConnectionFactory
 from echomq.runtime.error_text import one_line
 from echomq.runtime.periodic_loop import log
 
-_AGAIN_S: Final = 0.25
-_PER_CALL: Final = 250
+_REPEAT_S: Final = 0.25
+_MAX_JOBS_PER_CALL: Final = 250
 
 
 class StopNotice:
     """Marks the jobs of `held()` as `stopping` (protocol §12.5).
 
-    It has its own thread and connection: a job may block the loop, and a silent server must not delay the shutdown.
+    It has its own thread and connection, because a job may block the loop, and an unresponsive server must not delay
+    the shutdown.
     """
 
     def __init__(self, dial: ConnectionFactory, held: Callable[[], Iterable[ActiveJobs]]) -> None:
@@ -33,7 +34,7 @@ class StopNotice:
         self._written: set[tuple[str, str, int]] = set()
 
     def start(self) -> None:
-        """Start writing, from any thread. Only the first call counts."""
+        """Start marking jobs in the background. Safe in any thread, and later calls do nothing."""
         if self._started.acquire(blocking=False):
             try:
                 threading.Thread(target=self._run, name="echomq stop notice", daemon=True).start()
@@ -44,7 +45,7 @@ class StopNotice:
         self._closed.set()
 
     def _run(self) -> None:
-        # Go on until the end: the server may be away, and a claim may still be under way.
+        # Repeat until closed, because the server may be down, and a claim may still be in flight.
         is_last = False
         while not is_last:
             is_last = self._closed.is_set()  # once more after `close`, for jobs that are held until the process ends
@@ -52,18 +53,21 @@ class StopNotice:
                 self._write()
             except (EchoMQError, OSError) as error:
                 log.debug("the server is not yet told that this worker is stopping: %s", one_line(error))
-            self._closed.wait(_AGAIN_S)
+            self._closed.wait(_REPEAT_S)
 
     def _write(self) -> None:
         batches: list[tuple[str, list[Claimed]]] = []
-        for each in self._held():
-            held = [active.job for active in list(each.active)]
-            jobs = [job for job in held if (each.queue, job.id, job.attempts) not in self._written]
-            batches += [(each.queue, jobs[first : first + _PER_CALL]) for first in range(0, len(jobs), _PER_CALL)]
+        for group in self._held():
+            held = [active.job for active in list(group.active)]
+            jobs = [job for job in held if (group.queue, job.id, job.attempts) not in self._written]
+            batches += [
+                (group.queue, jobs[first : first + _MAX_JOBS_PER_CALL])
+                for first in range(0, len(jobs), _MAX_JOBS_PER_CALL)
+            ]
         if not batches:
             return
         with closing(self._connections.connect("stopping")) as conn:
-            # Together, so that a primary that is away does not keep the notice from the others.
+            # Send the calls together, so that a primary that is down doesn't keep the notice from the other primaries.
             answers = conn.run_many(mark_lapse_cause(queue, jobs, "stopping") for queue, jobs in batches)
         for (queue, jobs), answer in zip(batches, answers, strict=True):
             if not isinstance(answer, EchoMQError):

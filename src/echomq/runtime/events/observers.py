@@ -1,4 +1,4 @@
-"""In-process observers, and the steps of jobs and workers that they receive.
+"""In-process observers, and the events (`Step`s) about jobs and workers that they receive.
 
 An observer is a callable that takes a `Step`. It is called on the consumer's event loop after the server has confirmed
 the step, and must not block. If it raises, that is logged once and the job is unaffected. Without observers the cost is
@@ -19,7 +19,7 @@ from echomq.runtime.periodic_loop import error_line, log
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """Something that has happened in a queue, and the base of all that observers get. It is not a step of a job."""
+    """The base class of the events that observers receive. It is unrelated to the steps of a job that resumes."""
 
     queue: str
 
@@ -70,7 +70,7 @@ class Retried(JobStep):
 
 @dataclass(frozen=True, slots=True)
 class Delayed(JobStep):
-    """The job has snoozed, begun a wait or been put off for its hours, which does not use up an attempt."""
+    """The job has snoozed, started a wait or been postponed until its hours. This does not use up an attempt."""
 
     delay_ms: int
 
@@ -141,7 +141,7 @@ class Telemetry:
         self.observers = (*self.observers, observer)
 
         def end() -> None:
-            self.observers = tuple(each for each in self.observers if each is not observer)
+            self.observers = tuple(other for other in self.observers if other is not observer)
 
         return end
 
@@ -151,7 +151,7 @@ class Telemetry:
             try:
                 observer(step)
             except Exception as error:  # noqa: BLE001  (an observer may raise anything; the jobs go on)
-                if not any(each is observer for each in self._faulty):
+                if not any(faulty is observer for faulty in self._faulty):
                     self._faulty.append(observer)
                     log.error(
                         "observer %s raised at %s; it stays registered, and further errors are not logged: %s",

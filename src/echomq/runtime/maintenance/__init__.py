@@ -1,1 +1,1 @@
-"""What a queue needs beside its jobs: schedules, outbox, retention, heartbeat, lapsed leases."""
+"""Background maintenance of a queue: schedules, parent notices, retention, heartbeats and expired leases."""

@@ -1,4 +1,4 @@
-"""Warns of schedules that keep skipping runs behind one unfinished job."""
+"""Warns about schedules that keep skipping runs because an earlier run is unfinished."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from echomq.wire import AsyncConnector
 
 _CHECK_S: Final = 1.0
 _REPEAT_S: Final = 3_600.0
-_MOST_AN_HOUR: Final = 20
+_MAX_WARNINGS_PER_HOUR: Final = 20
 
 
 class BlockedWarning:
-    """Names each blocked schedule of a queue at most once an hour."""
+    """Warns about each blocked schedule of a queue at most once an hour."""
 
     def __init__(self, queue: str) -> None:
         self._queue = queue
@@ -25,13 +25,13 @@ class BlockedWarning:
         self._warned_at: dict[str, float] = {}
 
     async def check(self, conn: AsyncConnector) -> None:
-        """Call this when a due schedule has sent no job."""
+        """Warn about blocked schedules. Call this when a due schedule has created no job."""
         if (now := monotonic()) < self._check_at:
             return
         self._check_at = now + _CHECK_S
         self._warned_at = {name: at for name, at in self._warned_at.items() if now - at < _REPEAT_S}
         with suppress(EchoMQError):  # the next skipped run checks again
             for schedule in await conn.run(blocked_schedules.read(self._queue)):
-                if schedule.name not in self._warned_at and len(self._warned_at) < _MOST_AN_HOUR:
+                if schedule.name not in self._warned_at and len(self._warned_at) < _MAX_WARNINGS_PER_HOUR:
                     self._warned_at[schedule.name] = now
                     log.warning("queue %s: %s", self._queue, schedule.text)

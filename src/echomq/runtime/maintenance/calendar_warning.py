@@ -1,4 +1,4 @@
-"""Warns before the days off that were read from a schedule's calendar run out."""
+"""Warns when a schedule nears the end of the period for which its calendar's days off were read."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from echomq.scheduling.exclusions import last_calendar_day
 
 _DAY_MS: Final = 86_400_000
 _NOTICE_MS: Final = 100 * _DAY_MS
-_MOST_A_DAY: Final = 20
+_MAX_WARNINGS_PER_DAY: Final = 20
 
 
 class CalendarWarning:
-    """Names each such schedule of a queue when it fires, at most once a day."""
+    """Warns when a schedule fires whose stored calendar will soon run out, at most once a day per schedule."""
 
     def __init__(self, queue: str) -> None:
         self._queue = queue
         self._day = 0
-        self._named: set[str] = set()
+        self._warned: set[str] = set()
 
     def check(self, name: str, definition: ScheduleDefinition, now_ms: int) -> None:
         last_day = last_calendar_day(definition.exclude)
@@ -29,9 +29,9 @@ class CalendarWarning:
         if last_day is None or utc_datetime(min(soon_ms, definition.end_ms or soon_ms)).date() <= last_day:
             return
         if self._day != now_ms // _DAY_MS:
-            self._day, self._named = now_ms // _DAY_MS, set()
-        if name not in self._named and len(self._named) < _MOST_A_DAY:
-            self._named.add(name)
+            self._day, self._warned = now_ms // _DAY_MS, set()
+        if name not in self._warned and len(self._warned) < _MAX_WARNINGS_PER_DAY:
+            self._warned.add(name)
             log.warning(
                 "queue %s: the calendar of schedule %r was read until %s, and later days off are not left out: %s",
                 self._queue,

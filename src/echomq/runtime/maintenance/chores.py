@@ -1,7 +1,7 @@
-"""A queue's routine maintenance: one table of chores, for consumer, metronome and pump.
+"""A queue's routine maintenance tasks (*chores*), in one table that `Consumer`, `Metronome` and `Pump` all use.
 
-Chores run one after another, and in the background if jobs could wait for them. There, one that fails is retried with
-backoff while the others go on.
+Chores run one after another, and in the background if they could otherwise delay jobs. A background chore that fails is
+retried with backoff while the other chores continue.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ OUTBOX_BEATS: Final = 2
 """Beats between routine outbox checks. This keeps an idle worker below three commands per second."""
 
 CALLBACK_BEATS: Final = 10
-"""Beats between routine checks for owed callbacks, and for flows whose sender died."""
+"""Beats between routine checks for callbacks that still have to be enqueued, and for flows whose sender died."""
 
 SIGN_OFF_S: Final = 2.0
-"""How long a loop that stops tries each of its last duties."""
+"""The timeout for each of the final steps that a loop performs when it stops."""
 
 
 class Chore(Enum):
@@ -52,15 +52,17 @@ class Chore(Enum):
 
 
 _DELIVERIES: Final = (Chore.REPORT_PARENT_DEATHS, Chore.DELIVER_OUTBOX, Chore.ADMIT_CALLBACKS)
-"""What follows a job's death, or a new notice in the outbox."""
+"""The chores to run after a job's death, or after a new parent notice in the outbox."""
 
-_MAKE_JOBS: Final = frozenset({Chore.REVIEW_SCHEDULES, Chore.DELIVER_OUTBOX, Chore.FINISH_FLOWS, Chore.ADMIT_CALLBACKS})
-"""What may make a job pending, so that a burst has to wait for it."""
+_JOB_PRODUCING_CHORES: Final = frozenset(
+    {Chore.REVIEW_SCHEDULES, Chore.DELIVER_OUTBOX, Chore.FINISH_FLOWS, Chore.ADMIT_CALLBACKS}
+)
+"""The chores that may make a job pending. A burst must wait for them before it ends."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Row:
-    """A chore is routine at every so many `beats` (0: at none), provided that it `is_needed` at that time."""
+class _ChoreSpec:
+    """A chore's table entry. The chore runs every `beats` beats (0: only on request), if `is_needed` at that time."""
 
     beats: int
     run: Callable[[AsyncConnector], Awaitable[object]]
@@ -68,10 +70,10 @@ class _Row:
 
 
 class Chores:
-    """The chores of the queue of `parent_deaths`. Those whose part is not given are left out.
+    """Runs the chores of the queue `parent_deaths.queue`. A chore is skipped if the argument that it needs is None.
 
-    `timer` knows when `schedules` are next due, and `on_moved` is called if their review changes that. `on_done` is
-    called when `is_busy` may have become false. Times are seconds on the event loop's clock.
+    `timer` knows when `schedules` are next due, and `on_moved` is called if a schedule review changes that time.
+    `on_done` is called when `is_busy` may have become false. Times are seconds on the event loop's clock.
     """
 
     def __init__(
@@ -89,22 +91,24 @@ class Chores:
         queue = self._queue = parent_deaths.queue
         self.outbox = ParentNotices(queue, parent_deaths=parent_deaths)
         self._retention = Retention(queue)
-        table = self._table = dict[Chore, _Row]()
+        table = self._table = dict[Chore, _ChoreSpec]()
         if schedules is not None:
             review = schedules.review
-            table[Chore.REVIEW_SCHEDULES] = _Row(1, partial(self._review, schedules, on_moved), lambda _: review.is_due)
+            table[Chore.REVIEW_SCHEDULES] = _ChoreSpec(
+                1, partial(self._review, schedules, on_moved), lambda _: review.is_due
+            )
         if schedules is not None and timer is not None:
             is_near = partial(_should_prepare, schedules, timer)
-            table[Chore.PREPARE_FIRES] = _Row(1, partial(self._prepare_fires, schedules, timer), is_near)
-        table[Chore.REPORT_PARENT_DEATHS] = _Row(0, parent_deaths.report)
-        table[Chore.DELIVER_OUTBOX] = _Row(OUTBOX_BEATS, self.outbox.deliver)
-        table[Chore.FINISH_FLOWS] = _Row(CALLBACK_BEATS, lambda conn: conn.run(finish_interrupted(queue)))
+            table[Chore.PREPARE_FIRES] = _ChoreSpec(1, partial(self._prepare_fires, schedules, timer), is_near)
+        table[Chore.REPORT_PARENT_DEATHS] = _ChoreSpec(0, parent_deaths.report)
+        table[Chore.DELIVER_OUTBOX] = _ChoreSpec(OUTBOX_BEATS, self.outbox.deliver)
+        table[Chore.FINISH_FLOWS] = _ChoreSpec(CALLBACK_BEATS, lambda conn: conn.run(finish_interrupted(queue)))
         if make_callback is not None:
-            table[Chore.ADMIT_CALLBACKS] = _Row(CALLBACK_BEATS, partial(admit_owed, queue, make_callback))
-        table[Chore.PURGE_DEAD] = _Row(RETAIN_BEATS, self._retention.apply)
-        table[Chore.WARN_OF_DEAD] = _Row(RETAIN_BEATS, self._retention.warn_of_pile)
+            table[Chore.ADMIT_CALLBACKS] = _ChoreSpec(CALLBACK_BEATS, partial(admit_owed, queue, make_callback))
+        table[Chore.PURGE_DEAD] = _ChoreSpec(RETAIN_BEATS, self._retention.apply)
+        table[Chore.WARN_OF_DEAD] = _ChoreSpec(RETAIN_BEATS, self._retention.warn_of_pile)
         if heartbeat is not None:
-            table[Chore.SEND_HEARTBEAT] = _Row(1, heartbeat.send, heartbeat.take_turn)
+            table[Chore.SEND_HEARTBEAT] = _ChoreSpec(1, heartbeat.send, heartbeat.take_turn)
         self._heartbeat = heartbeat
         self._backoff = pauses_after_failures(beat_ms)
         self._on_done = on_done
@@ -118,7 +122,7 @@ class Chores:
 
     @property
     def is_busy(self) -> bool:
-        """Whether this worker's deliveries are outstanding, or a routine check that may make jobs is untried."""
+        """Whether this worker has deliveries outstanding, or hasn't yet tried a planned chore that may produce jobs."""
         return self._has_deliveries or self._is_checking
 
     @property
@@ -127,13 +131,13 @@ class Chores:
         return bool(self._planned) or (self._heartbeat is not None and self._heartbeat.needs_correcting)
 
     def plan(self, *chores: Chore) -> None:
-        """Plan chores out of turn."""
+        """Plan chores to run now, outside their routine interval."""
         self._planned |= dict.fromkeys(chore for chore in chores if chore in self._table)
 
     def plan_if_needed(self, chore: Chore, now: float) -> None:
         if chore in self._table and self._table[chore].is_needed(now):
             self._planned[chore] = None
-            self._is_checking |= chore in _MAKE_JOBS
+            self._is_checking |= chore in _JOB_PRODUCING_CHORES
 
     def plan_deliveries(self) -> None:
         self._has_deliveries = True
@@ -153,13 +157,13 @@ class Chores:
                 self.plan_if_needed(chore, now)
 
     async def run(self, conn: AsyncConnector) -> None:
-        """Do what is planned. Raises the first error, and that chore stays planned."""
+        """Run the planned chores. Raises the first error, and the chore that failed stays planned."""
         while self._planned:
-            await self._do(next(iter(self._planned)), conn)
+            await self._run_chore(next(iter(self._planned)), conn)
 
     def start(self, conn: AsyncConnector, now: float) -> None:
-        """Do what is planned in the background."""
-        if self._planned and self._next(now) is not None and (self._task is None or self._task.done()):
+        """Run the planned chores in the background."""
+        if self._planned and self._next_chore(now) is not None and (self._task is None or self._task.done()):
             self._task = asyncio.create_task(self._run_in_background(conn), name=f"echomq {self._queue}:background")
 
     async def join(self) -> None:
@@ -179,7 +183,7 @@ class Chores:
                 await self.join()
                 self.plan(Chore.REPORT_PARENT_DEATHS)
                 for chore in filter(self._planned.__contains__, _DELIVERIES):
-                    await self._do(chore, conn)
+                    await self._run_chore(chore, conn)
                 if self._heartbeat is not None and self._beats:
                     await conn.run(self._heartbeat.unregister())
         except (EchoMQError, TimeoutError) as error:
@@ -197,7 +201,7 @@ class Chores:
         if await schedules.prepared.step(conn, timer.server_ms(asyncio.get_running_loop().time())):
             self.plan(Chore.PREPARE_FIRES)
 
-    async def _do(self, chore: Chore, conn: AsyncConnector) -> None:
+    async def _run_chore(self, chore: Chore, conn: AsyncConnector) -> None:
         del self._planned[chore]
         try:
             await self._table[chore].run(conn)
@@ -205,16 +209,16 @@ class Chores:
             self.plan(chore)
             raise
 
-    def _next(self, now: float) -> Chore | None:
+    def _next_chore(self, now: float) -> Chore | None:
         return next((chore for chore in self._planned if now >= self._retry_at.get(chore, 0.0)), None)
 
     async def _run_in_background(self, conn: AsyncConnector) -> None:
         loop = asyncio.get_running_loop()
-        while (chore := self._next(loop.time())) is not None:
+        while (chore := self._next_chore(loop.time())) is not None:
             try:
-                await self._do(chore, conn)
+                await self._run_chore(chore, conn)
                 self._failures.pop(chore, None)
-                if self.is_busy and _MAKE_JOBS.isdisjoint(self._planned):
+                if self.is_busy and _JOB_PRODUCING_CHORES.isdisjoint(self._planned):
                     self._has_deliveries = False
                     self._end_check()
             except Exception as error:  # noqa: BLE001  (it is logged, and the jobs go on)

@@ -1,4 +1,4 @@
-"""Purges dead jobs and trims the list of completed ones, as the queue's settings say, in short steps (protocol §7)."""
+"""Purges dead jobs and trims the list of completed jobs in short steps, per the queue's settings (protocol §7)."""
 
 from __future__ import annotations
 

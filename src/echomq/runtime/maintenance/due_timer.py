@@ -1,12 +1,12 @@
 """Wakes a parked consumer when the next scheduled job, schedule or resting lane is due by the server's clock.
 
-Only one of a queue's parked consumers is *on duty* and runs this timer, so that a due time does not wake them all.
+Only one of a queue's parked consumers *owns* this timer (`on_duty`), so that a due time does not wake them all.
 
-* A consumer goes on duty when it starts, gets a wake, parks after work, or finds overdue work at a beat.
-* It goes off duty when another consumer was first, and hands the duty on when it reaches its concurrency limit.
-* A job can ask it to yield to the others until its next beat, regardless of wakes.
+* A consumer takes ownership when it starts, gets a wake, parks after work, or finds overdue work at a beat.
+* It gives up ownership when another consumer promotes first, and hands it off when it reaches its concurrency limit.
+* A job can ask the consumer to leave due times to the other consumers until its next beat, regardless of wakes.
 
-The other consumers check only at their beats, so the death of the one on duty delays work by one beat, once.
+The other consumers check only at their beats, so if the timer's owner dies, work is delayed once, by one beat.
 """
 
 from __future__ import annotations
@@ -34,17 +34,17 @@ class DueTimer:
     def __init__(self) -> None:
         self.on_duty = True
         self.yields = False
-        """Due times are left to other consumers until the next beat."""
+        """Whether this consumer leaves due times to other consumers until its next beat."""
         self.next_ms: int | None = None
         """The earliest due time that a claim has reported, on the server's clock."""
         self.stuck_ms: int | None = None
-        """A due time that stays overdue, such as that of an unreadable record. Only beats retry it."""
+        """A due time that stays overdue, such as that of an unreadable record. It is retried only at beats."""
         self.claimed_ms = 0
         """The server's time at the last claim."""
         self._ahead_ms = -math.inf
-        self._learnt_at = 0.0
+        self._estimated_at = 0.0
         self._retried_ms: int | None = None
-        self._has_worked = self._has_offered_duty = self._has_passed_wake_on = False
+        self._has_worked = self._has_offered_timer = self._has_passed_wake_on = False
 
     # The clock and the next due time
 
@@ -56,23 +56,23 @@ class DueTimer:
             self.stuck_ms = None
 
     def is_overdue(self, at: float) -> bool:
-        """Return whether the next due time may have passed, whoever waits for it."""
+        """Return whether the next due time may have passed, regardless of which consumer owns the timer."""
         return self.next_ms is not None and self.next_ms <= self.server_ms(at) + 1
 
     def set_clock(self, now_ms: int, sent_at: float, received_at: float) -> None:
         """Update the estimate of the server's clock from a reply.
 
-        The reply left after `now_ms`, so an estimate based on its arrival is never ahead of the server. The best
-        earlier estimate is kept, less drift, as far as it agrees with this reply.
+        The reply was sent after `now_ms`, so an estimate based on its arrival time is never ahead of the server. The
+        best earlier estimate, minus the possible drift, is kept as far as it is consistent with this reply.
         """
         low = now_ms - received_at * 1_000
         high = now_ms + 1 - sent_at * 1_000
-        kept = self._ahead_ms - DRIFT * (received_at - self._learnt_at) * 1_000
+        kept = self._ahead_ms - DRIFT * (received_at - self._estimated_at) * 1_000
         self._ahead_ms = min(max(low, kept), high)
-        self._learnt_at = received_at
+        self._estimated_at = received_at
 
     def server_ms(self, at: float) -> int:
-        """Estimate the server's clock at `at`. The result is never ahead of it."""
+        """Estimate the server's time at the loop time `at`. The estimate is never ahead of the server's clock."""
         return int(at * 1_000 + self._ahead_ms)
 
     @property
@@ -89,12 +89,12 @@ class DueTimer:
         return self.next_ms is not None and self.waiting and self.server_ms(at) >= self.next_ms
 
     def fires_at(self) -> float | None:
-        """Return when the timer should fire; None if there is no due time or this consumer is not on duty."""
+        """Return when the timer should fire, or None if there is no due time or another consumer owns the timer."""
         if not self.on_duty or not self.waiting or self.next_ms is None:
             return None
         return (self.next_ms - self._ahead_ms) / 1_000
 
-    # Who is on duty. The methods that return True ask for another consumer to be woken.
+    # Timer ownership. When one of these methods returns True, the caller should wake another consumer.
 
     def take_duty(self) -> None:
         self.on_duty = True
@@ -103,42 +103,48 @@ class DueTimer:
         self.stuck_ms, self.yields = None, yields
 
     def end_beat(self, at: float) -> None:
-        self.on_duty |= self.due(at)  # overdue at a beat, so the one on duty is gone
+        self.on_duty |= self.due(at)  # work is overdue at a beat, so the timer's owner is gone
 
     def note_work(self, *, is_full: bool) -> bool:
-        """Jobs were claimed. If they leave no slot free, this consumer may be too busy to be on time."""
-        offers = is_full and self.on_duty and self.waiting and not self._has_offered_duty
+        """Record that jobs were claimed, and return whether to offer the timer to another consumer.
+
+        A consumer with no free slot may be too busy to promote jobs on time.
+        """
+        offers = is_full and self.on_duty and self.waiting and not self._has_offered_timer
         self._has_worked = True
-        self._has_offered_duty |= offers
+        self._has_offered_timer |= offers
         return offers
 
     def note_parking(self) -> None:
-        """The consumer parks with a free slot."""
+        """Record that the consumer is parking with a free slot."""
         self.on_duty |= self._has_worked
-        self._has_worked = self._has_offered_duty = False
+        self._has_worked = self._has_offered_timer = False
 
     def begin_yielding(self) -> bool:
-        """A job has asked for due times to be left to the other consumers."""
+        """Leave due times to other consumers, as a job has requested. Return False if that was already the case."""
         if self.yields:
             return False
         self.yields, self._has_passed_wake_on = True, False
         return True
 
     def passes_wake_on(self) -> bool:
-        """A wake may be meant for one that runs the timer. Only once, or two that yield would bounce it for ever."""
+        """Return whether to forward a wake, which may be meant for a consumer that runs the timer.
+
+        A yielding consumer forwards only one wake, or two yielding consumers would bounce it back and forth forever.
+        """
         passes = self.yields and not self._has_passed_wake_on
         self._has_passed_wake_on |= passes
         return passes
 
     def note_promotion(self, for_ms: int | None, *, moved: bool, claimed: bool) -> None:
-        """A promotion for the due time `for_ms` has returned, and a claim behind it has or has not brought jobs."""
+        """Record the result of a promotion for the due time `for_ms`, and whether the claim after it returned jobs."""
         if moved:
             self.on_duty = True
         elif self.next_ms != for_ms:
             self.on_duty = claimed  # another consumer promoted first
 
     def note_fires(self, *, moved: bool) -> None:
-        """The schedules that were due have been fired. If none has moved twice, that due time is stuck."""
+        """Record that the due schedules were fired. If no schedule advances in two tries, the due time is stuck."""
         if moved:
             self.on_duty, self.next_ms = True, None
         elif self.next_ms == self._retried_ms:
@@ -149,7 +155,7 @@ class DueTimer:
 
 
 def next_due_calls(queue: str) -> list[Call[int | None]]:
-    """Return calls that read the earliest due times, without claiming: of jobs, lanes' rests, and then schedules."""
+    """Return calls that read the earliest due times without claiming: of jobs, then resting lanes, then schedules."""
     k = keys(queue)
     return [
         Call("head", (key,), (0, 0, "WITHSCORES"), _head, command="ZRANGE", subject=queue)

@@ -1,4 +1,4 @@
-"""Delivers a queue's parent notices from the key `flow:outbox`, logs what goes wrong, and reports the parents that die.
+"""Delivers a queue's parent notices from the key `flow:outbox`, logs failures, and reports the parents that die.
 
 The delivery itself is in `protocol/verbs/flow_notices.py`. The outbox in a user's database is unrelated: see
 `integrations/outbox_relay.py`.
@@ -17,11 +17,11 @@ from echomq.runtime.maintenance.parent_deaths import ParentDeaths
 from echomq.runtime.periodic_loop import log
 from echomq.wire import AsyncConnector
 
-_REMEMBERED: Final = 1_000
+_MAX_LOGGED: Final = 1_000
 
 
 class ParentNotices(Delivery):
-    """The notices of one queue. `parent_deaths` reports the parents that die because of a delivery."""
+    """Delivers one queue's parent notices. `parent_deaths` reports the parents that die because of a delivery."""
 
     def __init__(self, queue: str, *, batch: int = BATCH, parent_deaths: ParentDeaths | None = None) -> None:
         super().__init__(queue, batch=batch)
@@ -41,7 +41,7 @@ class ParentNotices(Delivery):
             self._parent_deaths.delivered(notice.queue, notice.entry)
 
     def _on_refused(self, notice: Relayed, error: ServerError) -> None:
-        if notice.entry not in self._logged and len(self._logged) < _REMEMBERED:
+        if notice.entry not in self._logged and len(self._logged) < _MAX_LOGGED:
             self._logged.add(notice.entry)
             why = one_line(error)
             log.error("queue %s: a notice stays in the outbox, its parent's server refuses it: %s", self._queue, why)
@@ -50,4 +50,4 @@ class ParentNotices(Delivery):
         log.error("queue %s: set aside, %s", self._queue, one_line(error))
 
 
-Outbox = ParentNotices  # its former name
+Outbox = ParentNotices  # alias for the former name

@@ -29,15 +29,15 @@ _MAX_IDS: Final = 20
 """The most active job ids that a heartbeat lists."""
 
 _MAX_QUEUES: Final = 20
-"""A worker with more queues does not list them all in each of them."""
+"""The maximum number of queues that a heartbeat lists. If the worker has more, a heartbeat lists only its own queue."""
 
 _WRONG_CLOCK_MS: Final = 10_000
-"""A smaller difference from the server's clock may be just a slow reply."""
+"""The clock difference from which the local clock counts as wrong. A smaller difference may be just a slow reply."""
 _MAX_NAMES: Final = 5_000
-"""The most job names that a worker lists, in all its queues together."""
+"""The maximum number of job names that a worker lists, summed over the heartbeats of all its queues."""
 
 _nonces: Final = itertools.count(secrets.randbits(16))
-"""Counted, so that two workers of one process never share a name."""
+"""The source of worker name suffixes. It is a counter, so that two workers in one process never share a name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,9 +50,9 @@ class WorkerIdentity:
     started_ms: int = field(default_factory=wall_clock_ms)
     nonce: str = field(default_factory=lambda: f"{next(_nonces) % 0x10000:04x}")
     jobs: Collection[str] | None = field(default=None, compare=False)
-    """The job names that it knows; None if it does not go by names."""
+    """The names of the jobs that the worker can run, or None if it accepts any job."""
     schedules: Mapping[str, Mapping[str, str]] | None = field(default=None, compare=False)
-    """By queue and name, a digest of the source code of each schedule that it declares."""
+    """A digest of the source code of each schedule that the worker declares, by queue and schedule name."""
 
     @property
     def name(self) -> str:
@@ -62,11 +62,11 @@ class WorkerIdentity:
 
 @dataclass(frozen=True, slots=True)
 class DeclaringWorker(WorkerIdentity):
-    """A worker of an app, which also says which version of each schedule it declares."""
+    """The identity of an app's worker, which also reports the version of each schedule that it declares."""
 
     versions: Mapping[str, Mapping[str, str]] = field(default_factory=dict[str, Mapping[str, str]], compare=False)
     load_report: Callable[[], Mapping[str, object]] = field(default=dict[str, object], compare=False)
-    """Returns further members for its heartbeats, while its job processes have not loaded."""
+    """Returns extra heartbeat fields while the worker's job processes have not loaded."""
 
 
 def identity(
@@ -90,9 +90,9 @@ class Heartbeat:
         timed_out: TimedOutThreads | None = None,
     ) -> None:
         self._timed_out = timed_out or TimedOutThreads(1)
-        self._said_timed_out = self._said_concurrency = 0
+        self._reported_timed_out = self._reported_concurrency = 0
         self._load_report = who.load_report if isinstance(who, DeclaringWorker) else dict[str, object]
-        self._said_of_loads: Mapping[str, object] = {}
+        self._reported_loads: Mapping[str, object] = {}
         self._server_ms = server_ms
         self._queue = queue
         self._identity = who
@@ -107,46 +107,47 @@ class Heartbeat:
 
     @property
     def needs_correcting(self) -> bool:
-        """Whether the last heartbeat said more than that the worker is idle, or should have."""
+        """Whether the last heartbeat will need an update, because it listed active jobs or is misleading."""
         return self._lists_jobs or self._is_misleading()
 
     def take_turn(self, now: float, ahead_s: float = 0.0) -> bool:
-        """Return whether a heartbeat is due within `ahead_s` of the loop's time `now`. If so, the wait starts again."""
+        """Return whether a heartbeat is due within `ahead_s` of the loop time `now`. If so, restart the interval."""
         if now + ahead_s < self._due_at and not self._is_misleading():
             return False
         self._due_at = now + HEARTBEAT_S
         return True
 
     def _is_misleading(self) -> bool:
-        """Whether the last heartbeat hides that the worker is stuck, or is outdated on threads, loads or slots.
+        """Whether the last heartbeat hides that the worker is stuck, or is otherwise outdated.
 
-        Too low a number of slots needs no correction: readers take the highest of a worker's queues.
+        It is outdated if the load report has changed, or it reported too many timed-out threads or slots. Too few slots
+        need no correction, because readers take the highest number among a worker's queues.
         """
-        if self._said_of_loads != self._load_report() or self._said_concurrency > self._concurrency():
+        if self._reported_loads != self._load_report() or self._reported_concurrency > self._concurrency():
             return True
-        said, now = self._said_timed_out, self._timed_out.count
-        return now < said or (now > said and self._timed_out.hold_every_slot)
+        reported, current = self._reported_timed_out, self._timed_out.count
+        return current < reported or (current > reported and self._timed_out.hold_every_slot)
 
     def beat(self) -> Call[int]:
         who, active = self._identity, self._active()
-        self._lists_jobs, self._said_concurrency = bool(active), self._concurrency()
+        self._lists_jobs, self._reported_concurrency = bool(active), self._concurrency()
         ahead_ms = self._server_ms() - wall_clock_ms()
         info: dict[str, object] = {
             "host": who.host,
             "pid": who.pid,
             "queues": who.queues if len(who.queues) <= _MAX_QUEUES else (self._queue,),
             "in_hand": len(active),
-            "ids": sorted(each.job.id for each in active)[:_MAX_IDS],
-            "concurrency": self._said_concurrency,
+            "ids": sorted(active_job.job.id for active_job in active)[:_MAX_IDS],
+            "concurrency": self._reported_concurrency,
             "lease_ms": self._lease_ms(),
             "version": __version__,
             "started_ms": who.started_ms + (ahead_ms if abs(ahead_ms) > _WRONG_CLOCK_MS else 0),
         }
-        self._said_timed_out = self._timed_out.count
-        if self._said_timed_out:
-            info |= {"timed_out": self._said_timed_out, "stuck": self._timed_out.hold_every_slot}
-        self._said_of_loads = self._load_report()
-        info |= self._said_of_loads
+        self._reported_timed_out = self._timed_out.count
+        if self._reported_timed_out:
+            info |= {"timed_out": self._reported_timed_out, "stuck": self._timed_out.hold_every_slot}
+        self._reported_loads = self._load_report()
+        info |= self._reported_loads
         if who.jobs is not None and len(who.jobs) * len(who.queues) <= _MAX_NAMES:
             info["jobs"] = sorted(who.jobs)
         info["schedules"] = (who.schedules or {}).get(self._queue, {})

@@ -1,4 +1,4 @@
-"""The sweep for lapsed leases: their jobs become pending again, or dead if they have lapsed too often.
+"""The sweep for expired leases: their jobs become pending again, or dead if they have stalled too often.
 
 For what an app's worker then does with such a job, see `app/execution/lapsed_jobs.py`.
 """
@@ -27,7 +27,7 @@ LIMIT: Final = 50
 
 
 class LapseSweep:
-    """Sweeps the queue of `parent_deaths`, sparing the jobs that are `active` here, and reports what it finds.
+    """Sweeps the queue `parent_deaths.queue` for expired leases, except those of the `active` jobs, and reports them.
 
     Use `run`, or send `call()` with other calls and pass its reply to `answered`. `then` gets each result.
     """
@@ -54,24 +54,24 @@ class LapseSweep:
         self._build = partial(
             recover, self._queue, max_stalled=max_stalled, rules=rules, limit=limit, worker=worker, lease_ms=lease_ms
         )
-        self._usual = self._build()
+        self._default_call = self._build()
         self.reprieve_ends: float | None = None
-        """When the leases that it extended expire again, on the loop's clock. None once a sweep has followed that."""
+        """When the leases that a sweep extended expire again, on the loop's clock. None once a later sweep has run."""
 
     async def run(self, conn: AsyncConnector) -> None:
-        """Sweep until no lapsed lease is left."""
+        """Sweep until no expired lease is left."""
         while self._report(await conn.run(self.call())):
             pass
 
     def call(self) -> Call[Recovery]:
-        """Return the sweep. It names the jobs whose renewal is overdue, as after an outage."""
+        """Return the sweep call. It exempts this consumer's jobs whose renewal is overdue, as after an outage."""
         soon = monotonic() + self._lease_s / 3
         held = [
             active.job
             for active in self._active
             if active.lease_ends < soon and not active.lost and type(active.outcome) is not Lapsed
         ]
-        return self._build(held=held) if held else self._usual
+        return self._build(held=held) if held else self._default_call
 
     def answered(self, swept: Recovery, sent_at: float, now: float) -> float:
         """Report a sweep's result, and return the latest time for the next sweep."""
@@ -84,18 +84,20 @@ class LapseSweep:
         return float("inf") if self.reprieve_ends is None else self.reprieve_ends
 
     def _report(self, swept: Recovery) -> bool:
-        """Tell the log, the observers and `then`. Return whether more leases may have lapsed."""
+        """Report a sweep's result to the log, the observers and `then`. Return whether more leases may have expired."""
         watch, queue = self._parent_deaths.watch, self._queue
         if swept.recovered:
-            what = counted(len(swept.recovered), "lapsed lease recovered", "lapsed leases recovered")
-            log.warning("queue %s: %s: %s", queue, what, _some(swept.recovered))
+            summary = counted(len(swept.recovered), "lapsed lease recovered", "lapsed leases recovered")
+            log.warning("queue %s: %s: %s", queue, summary, _format_ids(swept.recovered))
         if stalled := tuple(job_id for job_id in swept.dead if job_id not in swept.cancelled):
             fields = {"queue": queue, "outcome": "dead", "error": "stalled"}
-            what = counted(len(stalled), "stalled job is dead", "stalled jobs are dead")
-            log.error("queue %s: %s: %s", queue, what, _some(stalled), extra=fields)
+            summary = counted(len(stalled), "stalled job is dead", "stalled jobs are dead")
+            log.error("queue %s: %s: %s", queue, summary, _format_ids(stalled), extra=fields)
         if gone := tuple(swept.cancelled):
-            what = counted(len(gone), "cancelled job with a lapsed lease is", "cancelled jobs with lapsed leases are")
-            log.info("queue %s: %s dead: %s", queue, what, _some(gone))
+            summary = counted(
+                len(gone), "cancelled job with a lapsed lease is", "cancelled jobs with lapsed leases are"
+            )
+            log.info("queue %s: %s dead: %s", queue, summary, _format_ids(gone))
         if watch.observers:
             for job_id in swept.recovered:
                 watch.emit(Stalled(queue, job_id, dead=False))
@@ -110,5 +112,5 @@ class LapseSweep:
         return len(swept.recovered) + len(swept.dead) + swept.reprieved >= self._limit
 
 
-def _some(ids: tuple[str, ...]) -> str:
+def _format_ids(ids: tuple[str, ...]) -> str:
     return one_line(", ".join(ids[:5]) + (", ..." if len(ids) > 5 else ""))

@@ -1,4 +1,4 @@
-"""Warns an app's worker that workers before 0.4 serve its queue too, because those leave out some options."""
+"""Warns if workers older than version 0.4 also serve a queue, because they ignore some options."""
 
 from __future__ import annotations
 
@@ -12,12 +12,15 @@ from echomq.protocol.views.queue_view import LIVE_MS
 from echomq.runtime.periodic_loop import log
 from echomq.wire import AsyncConnector
 
-_FEW: Final = 20
-"""Beyond so many workers it looks only when it starts, or a deploy would have each read all the others many times."""
+_MAX_WORKERS_TO_RECHECK: Final = 20
+"""With more workers than this, the check runs only at startup.
+
+Otherwise, during a deploy, every worker would read all the heartbeats many times.
+"""
 
 
 class OlderWorkers:
-    """Looks at a queue's workers when their number changes, until it has warned once."""
+    """Checks the versions of a queue's workers whenever their number changes, until it has warned once."""
 
     def __init__(self, queue: str) -> None:
         self._queue = queue
@@ -26,11 +29,11 @@ class OlderWorkers:
 
     async def check(self, conn: AsyncConnector, count: int) -> None:
         before, self._count = self._count, count
-        if self._has_warned or count in (1, before) or (before and count > _FEW):
+        if self._has_warned or count in (1, before) or (before and count > _MAX_WORKERS_TO_RECHECK):
             return
-        for each in await conn.run(workers.seen(self._queue)):
+        for worker in await conn.run(workers.seen(self._queue)):
             with suppress(ValueError, AttributeError, RecursionError):  # any client may have written it
-                if each.silent_ms <= LIVE_MS and is_before_0_4(json.loads(each.info).get("version")):
+                if worker.silent_ms <= LIVE_MS and is_before_0_4(json.loads(worker.info).get("version")):
                     self._has_warned = True
-                    log.warning("queue %s is also served by %r. %s", self._queue, each.name, OLDER_WORKERS)
+                    log.warning("queue %s is also served by %r. %s", self._queue, worker.name, OLDER_WORKERS)
                     return

@@ -17,14 +17,14 @@ from echomq.runtime.periodic_loop import log
 from echomq.wire import AsyncConnector
 
 BATCH: Final = 100
-"""Entries per round."""
+"""How many entries are processed per round."""
 
 CallbackMaker = Callable[[OwedCallback], Callback | None]
 """Builds a dead job's callback, or returns None if it has none."""
 
 
 async def admit_owed(queue: str, make_callback: CallbackMaker, conn: AsyncConnector, *, batch: int = BATCH) -> int:
-    """Enqueue the callbacks owed in `queue`, `batch` per round, and return how many. Server errors propagate."""
+    """Enqueue the outstanding callbacks of `queue`, `batch` per round, and return how many. Server errors propagate."""
     admitted = 0
     while True:
         entries = await conn.run(callbacks.owed_callbacks(queue, limit=batch))

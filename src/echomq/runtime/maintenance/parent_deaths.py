@@ -1,9 +1,9 @@
 """Reports to observers the parents that died because a child did, at every level of a flow (protocol §8).
 
-The server fails the parents atomically with the child, or with the delivery of its notice to another queue, but its
-reply names only the child. So the process that saw the child die reads the rows above it. A parent's `last_error` names
-the child that caused its death, and jobs that die together share a timestamp, so only that process reports it. Like
-every step it is reported at most once. Without observers nothing is read.
+The server fails the parents atomically with the child, or with the delivery of the child's notice to another queue, but
+its reply names only the child. So the process that saw the child die reads the rows of its ancestors. A parent's
+`last_error` names the child that caused its death, and jobs that die together share a timestamp, so only that process
+reports the parent. Like every observer event, the death is reported at most once. Without observers nothing is read.
 """
 
 from __future__ import annotations
@@ -44,10 +44,10 @@ class _Cause:
     child: str
     died_ms: bytes | None
     notice_error: bytes | None = None
-    """The error in the notice, if the parent is in another queue."""
+    """The error in the parent notice, if the parent is in another queue."""
 
     def killed(self, row: _Row) -> bool:
-        """Return whether this caused the death of the parent in `row`."""
+        """Return whether this child's death caused the death of the parent in `row`."""
         state, error, died_ms, *_ = row
         if state != b"dead" or (of_child := reason_of_child(error or b"", self.child)) is None:
             return False
@@ -58,7 +58,7 @@ class _Cause:
 
 @dataclass(frozen=True, slots=True)
 class _Lookup:
-    """A row to read: a job already reported dead or, with `cause`, a parent that may have died."""
+    """A row to read: that of a job already reported dead or, if `cause` is set, of a parent that may have died."""
 
     queue: str
     job: str
@@ -117,7 +117,7 @@ class ParentDeaths:
                 self._log_unreadable(lookup, error)
 
     async def report(self, conn: AsyncConnector) -> None:
-        """Report every parent that died of the recorded deaths. Errors are logged, not raised."""
+        """Report every parent that died as a result of the recorded deaths. Errors are logged, not raised."""
         while calls := self.calls():
             try:
                 self.answered(await conn.run_many(calls))
@@ -132,12 +132,12 @@ class ParentDeaths:
             why = one_line(first_line(text))
             log.error("job %s of %s is dead: %s", lookup.job, lookup.queue, why, extra={"job_id": lookup.job})
         if lookup.notice is not None:
-            queue, above, notice_error = lookup.notice
-            self._waiting.append(_Lookup(queue, above, lookup.level + 1, _Cause(lookup.job, died_ms, notice_error)))
+            queue, parent_id, notice_error = lookup.notice
+            self._waiting.append(_Lookup(queue, parent_id, lookup.level + 1, _Cause(lookup.job, died_ms, notice_error)))
         elif parent is not None and parent_queue is None and lookup.level < flows.MAX_LEVELS:
-            # A parent in another queue is reported by whoever delivers the notice.
-            above = check_job(parent.decode())
-            self._waiting.append(_Lookup(lookup.queue, above, lookup.level + 1, _Cause(lookup.job, died_ms)))
+            # A parent in another queue is reported by the process that delivers the notice.
+            parent_id = check_job(parent.decode())
+            self._waiting.append(_Lookup(lookup.queue, parent_id, lookup.level + 1, _Cause(lookup.job, died_ms)))
 
     def _log_unreadable(self, lookup: _Lookup, error: Exception) -> None:
         log.warning(
@@ -149,7 +149,7 @@ class ParentDeaths:
 
 
 def read_fields(queue: str, job_id: str, fields: tuple[str, ...]) -> Call[_Row]:
-    """Read some fields of a job's row, and so not its payload."""
+    """Read only the given fields of a job's row, to avoid fetching its payload."""
     return Call("look", (keys(queue).job(job_id),), fields, _row, command="HMGET", subject=job_id)
 
 

@@ -1,4 +1,6 @@
-"""Checks a queue's stored next runs at a worker's start, when it may have new zone data, and if the clock goes back.
+"""Checks the stored next runs of a queue's schedules, and corrects any that are wrong.
+
+This happens when a worker starts, since it may have new time zone data, and when the server's clock goes back.
 
 For comparing the stored schedules with the code, see `app/worker/schedule_sync.py`.
 """
@@ -22,33 +24,33 @@ from echomq.wire import AsyncConnector
 
 _LEAP_MS: Final = 10_000
 _WATCH_S: Final = 600.0
-"""For how long after a leap ahead even an idle queue reads the clock at every beat."""
+"""How long after a forward jump of the server's clock even an idle queue reads the clock at every beat."""
 
 
 class ScheduleReview:
-    """One queue's review, done in short steps."""
+    """Reviews the stored next runs of one queue's schedules, in short steps."""
 
     def __init__(self, queue: str, clock: ScheduleClock) -> None:
         self._queue = queue
         self._store = partial(ScheduleStore, queue, clock)
         self._cursor: tuple[int, str] | None = None
         self._clock_ms: float | None = None
-        """The server's clock minus the monotonic one."""
+        """The server's clock minus the monotonic clock."""
         self._latest_ms = 0
         self._watch_until = 0.0
         self._moved = 0
         self.is_due = False
         """Whether `step` has work to do."""
         self.has_seen_many = False
-        """Whether the schedules were too many for one step."""
+        """Whether there were too many schedules to review in one step."""
 
     @property
     def needs_beat(self) -> bool:
-        """Whether a review is due, or the clock has recently leapt ahead and so may come back."""
+        """Whether a review is due, or the clock has recently jumped forward and so may jump back."""
         return self.is_due or monotonic() < self._watch_until
 
     def note_clock(self, now_ms: int, *, has_schedules: bool = True) -> None:
-        """Take note of the server's time. The first time, and after a step back, a review becomes due."""
+        """Record the server's time. A review becomes due on the first call, and when the clock has gone back."""
         before_ms, self._clock_ms = self._clock_ms, now_ms - monotonic() * 1_000
         if before_ms is None:
             self.is_due = has_schedules
@@ -71,7 +73,7 @@ class ScheduleReview:
         self.has_seen_many |= found.cursor is not None
         names = list(found.doubtful)
         for name, tz, slot_ms, offset_ms in found.zoned:
-            with suppress(InvalidInputError):  # reported when it is due
+            with suppress(InvalidInputError):  # the error is reported when the schedule is due
                 if utc_offset_ms(tz, slot_ms) != offset_ms:
                     names.append(name)
         moved = 0
@@ -96,16 +98,16 @@ class ScheduleReview:
         records: ScheduleRecords = yield store.look(name)
         if (stored := records.entry) is None or store.is_outdated():
             return False
-        right = corrected(stored, records.now_ms)
-        if right is stored or right.definition is None:
+        expected = corrected(stored, records.now_ms)
+        if expected is stored or expected.definition is None:
             return False
         yield store.put(
             name,
-            right.definition,
+            expected.definition,
             records,
-            slot_ms=right.history.slot_ms,
-            due_ms=right.next_ms,
-            paused=right.history.paused,
-            state=state_fields(stored.history, right.history, right.definition.tz, right.history.slot_ms),
+            slot_ms=expected.history.slot_ms,
+            due_ms=expected.next_ms,
+            paused=expected.history.paused,
+            state=state_fields(stored.history, expected.history, expected.definition.tz, expected.history.slot_ms),
         )
         return True

@@ -1,4 +1,4 @@
-"""Fires due schedules. Each slot becomes one job, however many processes try (protocol §9).
+"""Fires due schedules. Each scheduled time becomes one job, however many processes try (protocol §9).
 
 For storing the schedules that the code declares, see `app/worker/schedule_sync.py`.
 """
@@ -33,17 +33,17 @@ from echomq.scheduling.timetable import Timetable, is_readable
 from echomq.wire import AsyncConnector
 
 PER_READ: Final = 10
-"""Due schedules to read at once, from each of the three registries."""
+"""How many due schedules to read at once from each of the three registries."""
 
-_READS: Final = 10
-_MOST_REFUSED: Final = 1_000
-_MINTS: Final = 5
+_MAX_READS: Final = 10
+_MAX_REFUSED: Final = 1_000
+_MAX_ID_TRIES: Final = 5
 
 
 class ScheduleRunner:
     """Fires one queue's due schedules, unless the queue is paused.
 
-    `watch` receives each occurrence that this runner enqueues.
+    `watch` receives an event for each run that this runner enqueues.
     """
 
     def __init__(
@@ -74,18 +74,18 @@ class ScheduleRunner:
     async def fire(self, conn: AsyncConnector, now_ms: int) -> int:
         """Fire the schedules due at `now_ms`, and return how many advanced, here or in another process.
 
-        A schedule that cannot fire is logged once. It does not block the others, because each such schedule, up to
-        1,000, raises the number that are read.
+        A schedule that cannot fire is logged once. It does not block the other schedules, because one more schedule is
+        read for each such schedule, up to 1,000.
         """
         moved = await self._fire_prepared(conn, now_ms)
-        for _ in range(_READS):
-            store, refused = self._store(), min(len(self._refused), _MOST_REFUSED)
+        for _ in range(_MAX_READS):
+            store, refused = self._store(), min(len(self._refused), _MAX_REFUSED)
             dues = await conn.run(store.due(now_ms, PER_READ + refused))
             if store.is_outdated():
                 return moved + 1  # so that the caller tries again
             advanced = await self._fire_each(conn, store, [*dues.repeat, *dues.cron], store.time(now_ms))
             moved += advanced
-            if advanced + min(len(self._refused), _MOST_REFUSED) - refused < PER_READ:
+            if advanced + min(len(self._refused), _MAX_REFUSED) - refused < PER_READ:
                 break
             self._has_fired_many |= moved >= PER_CALL
         if self._has_skipped:
@@ -107,7 +107,8 @@ class ScheduleRunner:
                 moved += answer[0]
                 self._has_skipped |= len(answer[1]) < answer[0]
                 self._announce(answer[1])
-            elif not isinstance(answer, ServerError):  # a refusal is logged when they are fired one by one
+            # A server error is logged later, when the schedules are fired one by one.
+            elif not isinstance(answer, ServerError):
                 raise answer
         return moved
 
@@ -115,7 +116,7 @@ class ScheduleRunner:
         self, conn: AsyncConnector, store: ScheduleStore, pending: list[Due | CronDue], now_ms: int
     ) -> int:
         moved = 0
-        for _ in range(_MINTS):
+        for _ in range(_MAX_ID_TRIES):
             calls = [(due, call) for due in pending if (call := self._call(store, due, now_ms)) is not None]
             if not calls:
                 break
@@ -134,7 +135,7 @@ class ScheduleRunner:
                         one_line(_name(due)),
                     )
                 elif answer.verdict is Firing.DUPLICATE:
-                    pending.append(due)  # an id was already in use: retry with new ones
+                    pending.append(due)  # a job id was already in use, so retry with new ids
                 elif answer.verdict is Firing.FIRED:
                     moved += 1
                     self._has_skipped |= not answer.ids
@@ -176,7 +177,10 @@ def _name(due: Due | CronDue) -> str:
 
 
 def _latest_interval(due: Due, now_ms: int) -> tuple[int, int] | None:
-    """Return the latest due slot of a fixed period, after the one before it. None if the score is not a timestamp."""
+    """Return the previous and the latest due scheduled time of a fixed-period schedule.
+
+    Return None if the score is not a timestamp.
+    """
     if not (due.score.isascii() and due.score.isdigit()) or due.every_ms < 1:
         return None
     first = int(due.score)

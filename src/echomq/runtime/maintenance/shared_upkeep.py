@@ -1,7 +1,8 @@
-"""Lets one idle worker beat for all that serve the same queues (protocol §12.2).
+"""Lets one idle worker do the upkeep for all workers that serve the same queues (protocol §12.2).
 
-A worker whose beat leaves nothing to do announces that, and those who hear it skip their own. Nobody is elected and
-nothing is handed over: whatever keeps the announcement from coming, each worker beats within a beat of the last one.
+A worker whose beat leaves nothing to do announces that, and the workers that receive the announcement skip their own
+beat. There is no election and no handover: if announcements stop for any reason, every worker beats within one beat
+interval of the last announcement.
 """
 
 from __future__ import annotations
@@ -22,19 +23,20 @@ from echomq.wire import AsyncConnector
 from echomq.wire.connectors.async_connection import ignore_outcome
 
 FEW: Final = 3
-"""Up to this many workers all beat, since announcements would save next to nothing."""
+"""With up to this many workers, every worker runs its own beats, since announcements would save almost nothing."""
 
-# In beats. Whoever announced comes first again, and the others are spread out, so that few step in at once.
-_AGAIN: Final = 0.75
-_STEP_IN: Final = 0.85
-_EARLY: Final = 0.02
-"""A timer may fire so much too soon."""
+# Delays, as fractions of a beat. The worker that announced beats first again, and the other workers are staggered, so
+# that few take over at once.
+_ANNOUNCER_DELAY: Final = 0.75
+_MIN_TAKEOVER_DELAY: Final = 0.85
+_TIMER_TOLERANCE: Final = 0.02
+"""How early a timer may fire, as a fraction of a beat."""
 
 _ANNOUNCE: Final = script("announce_upkeep")
 
 
 class SharedUpkeep:
-    """One worker's part. Workers beat for each other if they agree in `queue`, `beat_ms` and `kind`.
+    """One worker's side of the shared upkeep. Workers share beats if they have the same `queue`, `beat_ms` and `kind`.
 
     Times are seconds on the event loop's clock.
     """
@@ -44,26 +46,28 @@ class SharedUpkeep:
         self.channel = keys(queue).upkeep(digest)
         self.is_subscribed = False
         self.until = 0.0
-        """When this worker has to beat, unless another announcement comes first."""
+        """When this worker must run its next beat, unless another announcement arrives first."""
         self._worker = worker.encode(errors="replace")
         self._beat_s = beat_ms / 1_000
-        self._patience_s = self._beat_s * (_STEP_IN + (1 - _STEP_IN) * crc32(self._worker) / 2**32)
+        self._takeover_delay_s = self._beat_s * (
+            _MIN_TAKEOVER_DELAY + (1 - _MIN_TAKEOVER_DELAY) * crc32(self._worker) / 2**32
+        )
         args = (self._worker, max(beat_ms // 2, 1))
         self._call = Call("announce upkeep", (self.channel,), args, ignored, _ANNOUNCE, subject=queue)
 
     def hear(self, worker: bytes) -> None:
         if worker != self._worker:
-            self.until = asyncio.get_running_loop().time() + self._patience_s
+            self.until = asyncio.get_running_loop().time() + self._takeover_delay_s
 
     def is_done(self, now: float) -> bool:
-        """Return whether a recent announcement stands for a beat at `now`."""
-        return now < self.until - _EARLY * self._beat_s
+        """Return whether a recent announcement makes a beat at `now` unnecessary."""
+        return now < self.until - _TIMER_TOLERANCE * self._beat_s
 
     def announce(self, conn: AsyncConnector, began_at: float, workers: int) -> bool:
-        """Announce a beat that left nothing to do, if any of the queue's `workers` needs that. Return whether so."""
+        """Announce a beat that left nothing to do, if the queue has enough `workers`. Return True if announced."""
         if workers <= FEW or not self.is_subscribed or self.is_done(began_at):
             return False
-        self.until = began_at + _AGAIN * self._beat_s
+        self.until = began_at + _ANNOUNCER_DELAY * self._beat_s
         with suppress(EchoMQError):
             conn.submit(self._call, ordered=False).add_done_callback(ignore_outcome)
         return True

@@ -1,1 +1,1 @@
-"""The loops that a program can run by themselves. A worker uses none of them."""
+"""Maintenance loops that a program can run separately. A worker uses none of them."""

@@ -1,8 +1,8 @@
 """`Metronome`: one wake listener, timer and sweep for a pool of consumers on the same queue and event loop.
 
 Whatever the pool's size, the server sees one blocked connection, and one sweep and promotion per beat. A wake goes to
-the consumer that has been idle longest. If it finds a job the next one is woken, and so on, so a wake costs at most one
-claim per idle consumer.
+the consumer that has been idle longest. If it finds a job, the next consumer is woken, and so on, so a wake costs at
+most one claim per idle consumer.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from echomq.wire import AsyncConnector
 
 
 class PoolMember(WakeSource):
-    """For a consumer in a metronome's pool. It has a connection for its round trips, and none to wait on."""
+    """The wake source of a consumer in a metronome's pool. It has a connection for round trips, but none to wait on."""
 
     first_beat_at = NEVER_S
     runs_timer = True
@@ -48,7 +48,7 @@ class PoolMember(WakeSource):
         self._connections = dial
         self.keeper = pool.keeper
         self.found_nothing = False
-        """Its last wake led to an empty claim."""
+        """Whether the consumer's last wake led to an empty claim."""
 
     async def open(self, sleeper: Sleeper) -> AsyncConnector:
         self._conn = await self._connections.aconnect(f"{self._queue}:consumer", lease_node=True)
@@ -72,8 +72,9 @@ class PoolMember(WakeSource):
 class Metronome(Loop):
     """Listens, sweeps and runs the timer for consumers created with `Consumer(..., metronome=metronome)`.
 
-    Start it before them and stop it after them; they may come and go in between. `watch` receives lapses and
-    occurrences. With `events` these are also published on the queue's channel (protocol §10).
+    Start the metronome before its consumers and stop it after them. Consumers may start and stop in between. `watch`
+    receives the events for stalled jobs and for the runs of schedules. With `events` these are also published on the
+    queue's channel (protocol §10).
     """
 
     def __init__(
@@ -142,7 +143,7 @@ class Metronome(Loop):
         await super()._finish()
 
     async def beat(self) -> None:
-        """Recover lapsed jobs, promote due jobs, fire schedules and read the next due time."""
+        """Recover stalled jobs, promote due jobs, fire schedules and read the next due time."""
         conn = await self.conn()
         loop = asyncio.get_running_loop()
         if loop.time() >= self._beat_at:
@@ -154,13 +155,13 @@ class Metronome(Loop):
         fired_ms, moved = await advance(conn, self.queue, self._batch, self._schedules)
         sent_at = loop.time()
         now_ms, *found = await conn.run_many([clock(self.queue), *self._next_due_calls])
-        failure = next((each for each in (now_ms, *found) if isinstance(each, EchoMQError)), None)
+        failure = next((reply for reply in (now_ms, *found) if isinstance(reply, EchoMQError)), None)
         if failure is not None:
             raise failure
-        next_ms = min((each for each in found if isinstance(each, int)), default=None)
+        next_ms = min((reply for reply in found if isinstance(reply, int)), default=None)
         assert isinstance(now_ms, int)
         self._timer.learn(Claims((), None, now_ms, next_ms), sent_at, loop.time())
-        # What stays due, such as a paused queue's schedule, is left to the beats.
+        # A due time that stays overdue, such as that of a paused queue's schedule, is retried only at regular beats.
         if not moved and next_ms is not None and next_ms == before_ms and next_ms <= self._tried_ms:
             self._timer.stuck_ms = next_ms
         self._tried_ms = fired_ms
@@ -170,7 +171,7 @@ class Metronome(Loop):
         if (hint := self._hint_ms) is None:
             return
         if next_ms is not None and next_ms <= hint:
-            self._hint_ms = None  # the timer covers it now
+            self._hint_ms = None  # the timer now covers the hinted time
         elif hint <= now_ms:
             self._hint_ms = None
             self._wake()
@@ -195,7 +196,7 @@ class Metronome(Loop):
         return sum(member.sleeper.concurrency for member in self._members)
 
     def _longest_lease_ms(self) -> int:
-        """Return the members' longest lease, which is how long the pool may be silent and still be alive."""
+        """Return the members' longest lease: how long the pool counts as live without a heartbeat."""
         return max((member.sleeper.lease_ms for member in self._members), default=LEASE_MS)
 
     def leave(self, member: PoolMember) -> None:
@@ -213,7 +214,7 @@ class Metronome(Loop):
         """Put a consumer in line for the next wake."""
         if member not in self._idle and member in self._members:
             if member.found_nothing:
-                self._idle.appendleft(member)  # it has not worked, so it has still been idle for longest
+                self._idle.appendleft(member)  # the member has run no job, so it has still been idle the longest
             else:
                 self._idle.append(member)
         if self._pending and self._woken is None:
@@ -223,8 +224,8 @@ class Metronome(Loop):
     def answered(self, member: PoolMember, *, found: bool, next_ms: int | None = None) -> None:
         """Record the result of a claim, and wake the next consumer if there may be more jobs.
 
-        An empty claim clears the wakes and returns the next time worth trying (protocol §12.2). The pool must remember
-        it: it may be a new due time, or the end of a rate window, which nothing else reports.
+        An empty claim clears the wakes and returns the next time at which a claim may succeed (protocol §12.2). The
+        pool must remember that time: it may be a new due time, or the end of a rate window, which nothing else reports.
         """
         if next_ms is not None and all(
             known is None or next_ms < known for known in (self._timer.next_ms, self._hint_ms)
@@ -239,13 +240,13 @@ class Metronome(Loop):
             self._listen()
 
     def _on_wake(self) -> None:
-        """Handle a wake, or the chance that one was lost."""
+        """Handle a wake, or a disconnect that may have lost a wake."""
         if self._woken is not None:
             self._pending = True
         else:
             self._wake()
             if self._woken is None:
-                self._pass_wake_on()  # nobody here is idle; the wake also stays pending for this pool
+                self._pass_wake_on()  # no member is idle; the wake also stays pending for this pool
         self._nudge.set()  # the next due time may have changed
         self._listen()
 

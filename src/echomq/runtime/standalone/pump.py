@@ -27,10 +27,10 @@ async def advance(conn: AsyncConnector, queue: str, batch: int, schedules: Sched
 
 
 class Pump(Loop):
-    """Runs the maintenance of a queue that has no consumer, except for recovering lapsed leases.
+    """Runs the maintenance of a queue that has no consumer, except for recovering stalled jobs.
 
-    `watch` receives the occurrences it adds and the parents that die because of its deliveries. With `events` these are
-    also published (protocol §10).
+    `watch` receives the events for the runs of schedules that the pump enqueues, and for the parents that die because
+    of its deliveries. With `events` these are also published (protocol §10).
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""`StalledSweep`: recovers the jobs whose leases have lapsed, without a consumer."""
+"""`StalledSweep`: recovers the jobs whose leases have expired, without a consumer."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ INTERVAL_MS: Final = 30_000
 
 
 class StalledSweep(Loop):
-    """A standalone sweep for lapsed leases, which consumers also do at every beat. `watch` receives the lapses."""
+    """A standalone sweep for expired leases, as consumers also do at every beat. `watch` receives the stalled jobs."""
 
     def __init__(
         self,
@@ -31,7 +31,7 @@ class StalledSweep(Loop):
         self._sweep = LapseSweep(self._parent_deaths, max_stalled=max_stalled, limit=limit)
 
     async def beat(self) -> None:
-        """Count every lease that has expired by now."""
+        """Recover every job whose lease has expired, and count the stall against the job."""
         conn = await self.conn()
         await self._sweep.run(conn)
         await self._parent_deaths.report(conn)

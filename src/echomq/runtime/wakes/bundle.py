@@ -1,7 +1,7 @@
 """A bundle lets the consumers of several queues share two connections, one wait and one call per beat.
 
-A consumer in a bundle has no beats of its own. The bundle asks the server which queues need something and tells only
-those, so an idle queue costs the worker next to nothing. On a cluster, no call can name two queues: see
+A consumer in a bundle has no beats of its own. The bundle asks the server which queues need attention and notifies only
+their consumers, so an idle queue costs the worker almost nothing. On a cluster, no call can name two queues: see
 `BundleCalls` and `bundle_waits.py`.
 """
 
@@ -33,10 +33,13 @@ from echomq.wire import AsyncConnector
 from echomq.wire.outage import is_outage
 
 MAX_FEW: Final = 8
-"""For up to this many queues, a job's prompt start is worth more calls, or a connection for each where it takes one."""
+"""With up to this many queues, starting jobs promptly is worth extra calls or, if needed, a connection per queue."""
 
 BUNDLE_SIZE: Final = 128
-"""Every wake costs a new BLPOP on all lists of its bundle, so bundles grow beyond this only at `MAX_BUNDLES`."""
+"""The maximum number of queues per bundle, unless that would need more than `MAX_BUNDLES` bundles.
+
+Bundles are kept small because every wake costs a new BLPOP on all the lists of its bundle.
+"""
 
 MAX_BUNDLES: Final = 32
 
@@ -47,7 +50,10 @@ _WORK: Final = (QueueNeed.CLAIM, QueueNeed.BEAT)
 def bundle_queues(
     dial: ConnectionFactory, queues: Sequence[str], worker: str, threads: ThreadPool, is_contended: Callable[[], bool]
 ) -> dict[str, QueueBundle]:
-    """Return the bundle of each queue; nothing for a single queue. `is_contended`: queues are waiting for slots."""
+    """Return the bundle of each queue, or an empty dict for a single queue.
+
+    `is_contended` returns whether queues are waiting for slots.
+    """
     if len(queues) == 1:
         return {}
     size = min(max(BUNDLE_SIZE, math.ceil(len(queues) / MAX_BUNDLES)), MAX_ITEMS)
@@ -60,7 +66,7 @@ def bundle_queues(
 
 
 class BundleMember(WakeSource):
-    """For the consumer of one of a bundle's queues."""
+    """The wake source of a consumer whose queue is in a bundle."""
 
     slot_wait_s = 0.25
 
@@ -89,10 +95,10 @@ class BundleMember(WakeSource):
             asyncio.get_running_loop().call_soon(self._conn.flush)  # in one write with the other queues' calls
 
     def should_merge(self, now: float) -> bool:
-        """Say yes now and then.
+        """Return True at most once every `_MERGE_EVERY_S`, to merge two batches of jobs into one round trip.
 
-        Another queue's claim splits the slots into two batches. Without overlapping round trips these would take turns
-        for good, each with a round trip of its own.
+        Another queue's claim splits the slots into two batches. Without overlapping round trips, the batches would
+        alternate forever, each with a separate round trip.
         """
         if now < self._merge_at:
             return False
@@ -103,14 +109,14 @@ class BundleMember(WakeSource):
         self._bundle.sleepers.pop(self._queue, None)  # the bundle passes on any wake that still arrives
         self.forget()
         if self._bundle.are_few:
-            self.pass_wake_on()  # another worker takes over the timer before its beat
+            self.pass_wake_on()  # so that another worker takes over the timer without waiting for its next beat
 
     async def close(self) -> None:
         await self._bundle.release()
 
 
 class QueueBundle:
-    """What the consumers of `queues` share. The first to start opens it, and the last to stop closes it."""
+    """The resources that the consumers of `queues` share. The first consumer opens them, and the last closes them."""
 
     def __init__(
         self,
@@ -132,8 +138,8 @@ class QueueBundle:
         self.sleepers: dict[str, Sleeper] = {}
         self._wake_lists = {keys(queue).wake: queue for queue in queues}
         self._upkeep = SharedUpkeep(min(queues), sorted(queues), worker, BEAT_MS)
-        self._in_doubt: set[str] = set()
-        """The queues that the last check has not found free of work."""
+        self._may_have_work: set[str] = set()
+        """The queues that the last check has not confirmed to be free of work."""
         self.wait: BundleWait
         self._conn: AsyncConnector | None = None
         self._users = 0
@@ -162,13 +168,13 @@ class QueueBundle:
         tasks = await subscribe_to_events(parked, self._name, self._pending_keys, self._on_event, self._upkeep)
         stack.push_async_callback(cancel_all, tasks)
         work = [*await self._open_wait(conn, parked, stack), self._run_beats(conn)]
-        tasks += [asyncio.create_task(each, name=f"echomq {self._name}") for each in work]
+        tasks += [asyncio.create_task(coroutine, name=f"echomq {self._name}") for coroutine in work]
         return conn
 
     async def _open_wait(
         self, conn: AsyncConnector, parked: AsyncConnector, stack: AsyncExitStack
     ) -> list[Coroutine[Any, Any, None]]:
-        """Choose how to wait for wakes, and return what must run for that."""
+        """Choose how to wait for wakes, and return the coroutines that must run as tasks for it."""
         if self.are_few and not await self._can_wait_together(conn):
             self.wait = SeparateWaits(self._wake_lists, self._on_wake, self._connections)
             for listener in self.wait.listeners.values():
@@ -176,7 +182,7 @@ class QueueBundle:
                 stack.push_async_callback(listener.close)
             return []
         if conn.is_cluster:
-            with suppress(ServerError):  # a user without channels has to poll
+            with suppress(ServerError):  # a user without permission for channels has to poll
                 notices = await parked.subscribe(*self._wake_lists, buffer=MESSAGE_BUFFER).__aenter__()
                 self.wait = NoticeWait(self._wake_lists, self._on_wake, conn)
                 return [self.wait.listen(notices), self.wait.keep_alive(parked)]
@@ -184,7 +190,7 @@ class QueueBundle:
         return [self.wait.block(parked), self.wait.poll(conn)]
 
     async def _can_wait_together(self, conn: AsyncConnector) -> bool:
-        """Return whether one call may name all the wake lists. A sharded service may pass for one server."""
+        """Return whether one call may name all the wake lists. A sharded service may look like a single server."""
         if conn.is_cluster:
             return False
         try:
@@ -213,7 +219,8 @@ class QueueBundle:
         while True:
             await self._wait_for_beat(loop.time())
             now = loop.time()
-            heartbeat = max(now + BEAT_MS / 2_000, self._upkeep.until) >= heartbeat_at  # rather early than late
+            # Send the heartbeat early rather than late.
+            heartbeat = max(now + BEAT_MS / 2_000, self._upkeep.until) >= heartbeat_at
             try:
                 for queue, sleeper in list(self.sleepers.items()):
                     sleeper.on_beat()
@@ -221,20 +228,21 @@ class QueueBundle:
                         sleeper.on_silence()
                 if self._upkeep.is_done(now) and not heartbeat:
                     continue
-                self._in_doubt = set(self._pending_keys)
+                self._may_have_work = set(self._pending_keys)
                 check = partial(self._check, heartbeat=heartbeat, retention=beats % RETAIN_BEATS == 0)
                 await checks.run(check, list(self.sleepers))
             except Exception as error:  # noqa: BLE001  (it is logged, and the loop must survive)
                 failures += 1
-                if failures.bit_count() == 1:  # ever more rarely
+                if failures.bit_count() == 1:  # log only the 1st, 2nd, 4th, 8th... failure
                     log_failed_beat(f"{self._name}:consumer", error, failures, BEAT_MS)
             else:
                 beats, failures = beats + 1, 0
                 if heartbeat:
                     heartbeat_at = loop.time() + HEARTBEAT_S
                 if checks.under_way:
-                    await asyncio.sleep(BEAT_MS / 10_000)  # separate calls are answered by then, or go unannounced
-                if not self._in_doubt:
+                    # Wait for replies to the per-queue calls; if any is missing, the beat is not announced.
+                    await asyncio.sleep(BEAT_MS / 10_000)
+                if not self._may_have_work:
                     workers = max((sleeper.heartbeat.workers for sleeper in self.sleepers.values()), default=0)
                     self._upkeep.announce(conn, now, workers)
 
@@ -242,9 +250,10 @@ class QueueBundle:
         if self._upkeep.is_done(now):
             await asyncio.sleep(self._upkeep.until - now)
         else:
-            await next_tick(BEAT_MS / 1_000, least=0.05)  # within a beat, also after stepping in between two ticks
+            # This is less than a beat away, even after taking over between two ticks.
+            await next_tick(BEAT_MS / 1_000, least=0.05)
             if self._is_contended():
-                await asyncio.sleep(BEAT_MS / 4_000)  # jobs that are due together start first
+                await asyncio.sleep(BEAT_MS / 4_000)  # let jobs that are due at the same time start first
 
     def _check(self, queues: Sequence[str], *, heartbeat: bool, retention: bool) -> Call[list[tuple[int, QueueNeed]]]:
         return check_queues(
@@ -252,10 +261,11 @@ class QueueBundle:
         )
 
     def _on_checked(self, queues: Sequence[str], needs: list[tuple[int, QueueNeed]] | None) -> None:
-        if needs is None:  # this server does not run the check, so each consumer must look for itself
+        if needs is None:  # the server refuses the check, so each consumer must run its own beat
             needs = [(index, QueueNeed.BEAT) for index in range(len(queues))]
-        self._in_doubt -= set(queues) - {queues[index] for index, need in needs if need in _WORK}
+        self._may_have_work -= set(queues) - {queues[index] for index, need in needs if need in _WORK}
         for index, need in needs:
             if (sleeper := self.sleepers.get(queues[index])) is not None:
                 sleeper.on_need(need)
-                self.wait.check(keys(queues[index]).wake)  # after a lost notice, none follows until the list is empty
+                # If a wake's notification was lost, no other is sent until the wake list is empty.
+                self.wait.check(keys(queues[index]).wake)

@@ -1,4 +1,4 @@
-"""Runs a script for many queues: in one call, or in a call for each where the server takes one slot at a time."""
+"""Runs a script for many queues: in one call, or in a call per queue if a call may name only one hash slot."""
 
 from __future__ import annotations
 
@@ -15,21 +15,25 @@ T = TypeVar("T")
 
 
 class BundleCalls(Generic[T]):
-    """`on_result` gets the names that a call was built from, and its result, or None if it is refused for good."""
+    """Makes one call for many queues, or a call per queue.
+
+    `on_result` gets the names that a call was built from and its result, or None if the server refuses the call
+    permanently.
+    """
 
     def __init__(self, conn: AsyncConnector, on_result: Callable[[Sequence[str], T | None], None]) -> None:
         self._conn = conn
         self._on_result = on_result
         self.under_way: set[str] = set()
-        """The names whose separate calls are unanswered."""
+        """The queues or wake lists whose separate call has not been answered yet."""
         self._failure: BaseException | None = None
         self.are_separate = conn.is_cluster
 
     async def run(self, build: Callable[[Sequence[str]], Call[T]], names: Sequence[str]) -> None:
         """Make the call or calls for these names.
 
-        Separate calls are not waited for, so a primary that is away holds up only its own queues. The next run leaves
-        out those that are still unanswered, and raises the error of any that failed.
+        Separate calls are not awaited, so a primary that is down delays only its own queues. The next run skips the
+        names whose calls are still unanswered, and raises the error of any call that failed.
         """
         if names and not self.are_separate:
             await self._run_together(build(names), names)
@@ -46,7 +50,8 @@ class BundleCalls(Generic[T]):
         try:
             self._on_result(names, await self._conn.run(call))
         except ServerError as error:
-            # A sharded service may pass for one server, and a user may be denied just one of the queues.
+            # A sharded service may look like a single server, and a user may be denied access to just one of the
+            # queues.
             self.are_separate = refusal_of(error) in {Refusal.CROSS_SLOT, *DENIED}
             if not self.are_separate:
                 if not error.passes:

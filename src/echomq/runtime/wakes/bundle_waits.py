@@ -27,10 +27,10 @@ from echomq.wire.subscriptions import AsyncSubscription
 POLL_S: Final = 0.02
 POLL_FEW_S: Final = 0.005
 POLL_ALL_S: Final = 0.075
-"""The time between polls while the BLPOP is refused."""
+"""The time between polls while the server refuses the BLPOP."""
 
 _POLL_EACH_S: Final = 0.002
-"""The least time between polls, per queue, where each takes a call of its own."""
+"""The minimum time between polls, per queue, when each queue needs a separate call."""
 
 _SHORT_BLOCK_S: Final = 1.0
 _SHORT_BLOCK_FEW_S: Final = 0.05
@@ -40,13 +40,19 @@ _RETRY_S: Final = 0.5
 
 
 async def next_tick(period_s: float, *, least: float = 0.5) -> None:
-    """Sleep until a multiple of `period_s` that is `least` periods away, so that all bundles wake at one moment."""
+    """Sleep until the next multiple of `period_s` that is at least `least` periods away.
+
+    This makes all bundles wake at the same moment.
+    """
     now = asyncio.get_running_loop().time()
     await asyncio.sleep((int(now / period_s + least) + 1) * period_s - now)
 
 
 class BundleWait(ABC):
-    """Reports the wakes of `queues`, given by wake list. `on_wake(queue)` returns whether a claim follows."""
+    """Reports the wakes of `queues`, which maps wake lists to queue names.
+
+    `on_wake(queue)` returns whether a claim follows.
+    """
 
     def __init__(self, queues: dict[str, str], on_wake: Callable[[str], bool]) -> None:
         self._queues = queues
@@ -58,21 +64,22 @@ class BundleWait(ABC):
         """Report the next wake in this list."""
 
     def forget(self, key: str) -> None:
-        """Stop wanting one. A BLPOP under way cannot be taken back, so it may be reported all the same."""
+        """Stop waiting for a wake in this list. A BLPOP in flight cannot be cancelled, so it may still report one."""
         self._wanted.discard(key)
 
     def check(self, key: str) -> None:  # noqa: B027  (a BLPOP misses nothing)
-        """Look for a wake whose notice may have been lost."""
+        """Check this list for a wake whose notification may have been lost."""
 
 
 class JointWait(BundleWait):
     """One BLPOP for all the queues. `block` and `poll` must each run as a task.
 
-    A BLPOP under way cannot be given another list, so a queue that starts to listen meanwhile is polled until the next
-    one. All are polled where the BLPOP is refused: by a sharded server, or if one of the lists cannot be read.
+    A list cannot be added to a BLPOP in flight, so a queue that starts to listen meanwhile is polled until the next
+    BLPOP. All queues are polled if the server refuses the BLPOP, because it is sharded or one of the lists cannot be
+    read.
 
-    If the queues `are_few`, one is left out of the BLPOP only after a wake that it had no room for, and is then polled
-    more often and taken back in sooner.
+    With `are_few`, a queue is left out of the BLPOP only after a wake for which it had no free slot. It is then polled
+    more often, and added back sooner.
     """
 
     def __init__(self, queues: dict[str, str], on_wake: Callable[[str], bool], *, are_few: bool = False) -> None:
@@ -80,7 +87,10 @@ class JointWait(BundleWait):
         self._are_few = are_few
         self._poll_s, self._short_block_s = (POLL_FEW_S, _SHORT_BLOCK_FEW_S) if are_few else (POLL_S, _SHORT_BLOCK_S)
         self._next_block: dict[str, None] = {}
-        """The wanted lists, and those whose consumer is claiming after a wake and will probably listen again."""
+        """The lists for the next BLPOP: the wanted lists, and those whose consumer will probably listen again soon.
+
+        The latter are the lists whose consumer is claiming after a wake.
+        """
         self._blocked: frozenset[str] = frozenset()
         self._can_block = asyncio.Event()
         self._must_poll = asyncio.Event()
@@ -98,7 +108,7 @@ class JointWait(BundleWait):
         self._next_block.pop(key, None)
 
     async def block(self, conn: AsyncConnector) -> None:
-        """Keep a BLPOP waiting on `conn`. Wakes lost with the connection are made up for by the bundle's beat."""
+        """Keep a BLPOP waiting on `conn`. If wakes are lost with the connection, the bundle's beat finds the work."""
         while True:
             while not self._next_block:
                 self._blocked = frozenset()
@@ -133,7 +143,7 @@ class JointWait(BundleWait):
             try:
                 await calls.run(take_wakes, list(lists))
             except EchoMQError:  # the bundle's beat logs outages
-                await asyncio.sleep(_RETRY_S)  # do not spin during one
+                await asyncio.sleep(_RETRY_S)  # don't spin during an outage
 
     def _on_polled(self, _lists: Sequence[str], woken: tuple[str, ...] | None) -> None:
         for key in woken or ():
@@ -151,24 +161,28 @@ class JointWait(BundleWait):
 
 
 class SeparateWaits(BundleWait):
-    """A connection for each of a few queues, where no BLPOP can name two. It beats polling, and needs no channels."""
+    """One connection per queue, for a few queues on a server where a BLPOP cannot name two queues.
+
+    This is better than polling, and needs no pub/sub channels.
+    """
 
     def __init__(self, queues: dict[str, str], on_wake: Callable[[str], bool], dial: ConnectionFactory) -> None:
         super().__init__(queues, on_wake)
         self.listeners = {
             key: WakeListener(dial, queue, partial(on_wake, queue), beat_ms=BEAT_MS) for key, queue in queues.items()
         }
-        """Whoever makes this opens and closes them."""
+        """The listeners by wake list. The code that creates this object must open and close them."""
 
     def listen_once(self, key: str) -> None:
         self.listeners[key].listen_once()
 
 
 class NoticeWait(BundleWait):
-    """No BLPOP, for many queues of a cluster. `listen` and `keep_alive` must each run as a task.
+    """Waits through pub/sub instead of BLPOP, for many queues on a cluster. Run `listen` and `keep_alive` as tasks.
 
-    Whoever pushes to an empty wake list there also publishes on the channel of the same name. So a list is tried once
-    when its consumer starts to listen, and then at each notice. The bundle's beat makes up for any that is lost.
+    On a cluster, a client that pushes to an empty wake list also publishes a notification on the channel of the same
+    name. So a list is checked once when its consumer starts to listen, and then at each notification. The bundle's beat
+    makes up for lost notifications.
     """
 
     def __init__(self, queues: dict[str, str], on_wake: Callable[[str], bool], conn: AsyncConnector) -> None:
@@ -187,7 +201,7 @@ class NoticeWait(BundleWait):
                 self._conn.submit(call, ordered=False).add_done_callback(ignore_outcome)
 
     async def listen(self, notices: AsyncSubscription) -> None:
-        with suppress(EchoMQError):  # the bundle's events end too, which is logged
+        with suppress(EchoMQError):  # the bundle's event subscription ends too, and that is logged
             while (notice := await notices.get()) is not None:
                 self.check(notice.channel)
 

@@ -28,7 +28,7 @@ MESSAGE_BUFFER: Final = 10_000
 
 
 def pass_wake_on(conn: AsyncConnector, queue: str) -> None:
-    """Push a wake for another parked consumer, keeping at most 64. If it is lost, their beats find the work."""
+    """Push a wake for another parked consumer, keeping at most 64 wakes. If it is lost, a later beat finds the work."""
     wake = keys(queue).wake
     with suppress(EchoMQError):
         for call in (
@@ -48,10 +48,10 @@ async def subscribe_to_events(
     on_event: Callable[[str, bytes], None],
     upkeep: SharedUpkeep | None,
 ) -> list[asyncio.Task[None]]:
-    """Start a task that passes the cancels of `queues` to `on_event(queue, data)`, unless the server refuses.
+    """Start a task that passes the cancel events of `queues` to `on_event(queue, data)`, unless the server refuses.
 
-    `upkeep` gets its announcements. Call this before the first BLPOP: commands sent after one wait for it, while pushed
-    messages do not.
+    Upkeep announcements are passed to `upkeep`. Call this before the first BLPOP: commands sent after a BLPOP wait for
+    it, while pushed messages do not.
     """
     channels: dict[str, Callable[[bytes], None]] = {keys(queue).cancels: partial(on_event, queue) for queue in queues}
     if upkeep is not None:
@@ -89,8 +89,9 @@ async def cancel_all(tasks: list[asyncio.Task[None]]) -> None:
 class WakeListener:
     """Waits for one wake after each call of `listen_once`.
 
-    `on_wake` is called on the loop for a wake, and after a disconnect, which may have lost one. `on_event` gets the
-    cancels, over the same connection and at no extra command. Parking again while the BLPOP is outstanding is free.
+    `on_wake` is called on the loop for a wake, and after a disconnect, which may have lost a wake. `on_event` gets the
+    cancel events, over the same connection and without extra commands. Listening again while the BLPOP is outstanding
+    costs nothing.
     """
 
     def __init__(

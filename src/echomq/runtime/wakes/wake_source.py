@@ -1,4 +1,4 @@
-"""`WakeSource`: all that depends on whether a consumer is alone, in a pool (`PoolMember`) or in a bundle."""
+"""`WakeSource`: the behaviour that depends on whether a consumer is alone, in a pool (`PoolMember`) or in a bundle."""
 
 from __future__ import annotations
 
@@ -22,38 +22,41 @@ NEVER_S: Final = 10 * 365 * 86_400.0
 
 @dataclass(frozen=True, slots=True)
 class Sleeper:
-    """A consumer, as its source sees it. The functions are called on the event loop."""
+    """The state and callbacks that a consumer gives to its `WakeSource`. The callbacks are called on the event loop."""
 
     active: Collection[ActiveJob]
     concurrency: int
     lease_ms: int
     on_wake: Callable[[], bool]
-    """Called for a wake, or the chance that one was lost. Returns whether a claim follows."""
+    """Called for a wake, or when a wake may have been lost. Returns whether a claim follows."""
     on_event: Callable[[bytes], None]
     on_need: Callable[[QueueNeed], None]
-    """Called with what a source that beats for it has found on the server."""
+    """Called with the work that the queue needs, when a source that beats for the consumer finds some on the server."""
     on_beat: Callable[[], None]
-    """Called at each beat of such a source, for the needs that the server cannot see."""
+    """Called at each beat of a source that beats for the consumer, to handle local work that the server can't see."""
     on_silence: Callable[[], None]
-    """Called if the queue's primary has not answered that source's previous beat."""
+    """Called if the queue's primary has not answered the source's previous beat."""
     heartbeat: Heartbeat
     upkeep: SharedUpkeep
-    """For a consumer that beats for itself."""
+    """The shared upkeep, which is used only if the consumer runs its own beats."""
 
 
 class WakeSource(ABC):
-    """Gives one consumer its connection and its wakes, and says who beats. Times are seconds on the loop's clock."""
+    """Gives one consumer its connection and its wakes, and decides whether the consumer runs its own beats.
+
+    Times are seconds on the event loop's clock.
+    """
 
     first_beat_at = 0.0
     beat_s = NEVER_S
-    """The time between the consumer's own beats; never, if the source beats for it."""
+    """The time between the consumer's own beats, or `NEVER_S` if the source beats for the consumer."""
     runs_timer = False
-    """The source waits for due times and promotes, so the consumer does not."""
+    """Whether the source waits for due times and promotes jobs, instead of the consumer."""
     slot_wait_s = 0.0
     """How long a promotion may wait for a shared slot, to share its round trip with the claim."""
     keeper: LeaseKeeper | None = None
     threads: ThreadPool | None = None
-    """What the consumer shares with its company. Without them it makes its own."""
+    """`keeper` and `threads` are shared with other consumers. If either is None, the consumer creates its own."""
 
     _conn: AsyncConnector
 
@@ -66,37 +69,43 @@ class WakeSource(ABC):
 
     @abstractmethod
     def listen_once(self) -> None:
-        """Report the next wake. If one is waiting, it may be reported before this returns."""
+        """Report the next wake. If a wake is already waiting, it may be reported before this returns."""
 
     def forget(self) -> None:  # noqa: B027  (most have nothing to do)
-        """Take `listen_once` back, if that is possible."""
+        """Undo `listen_once`, if possible."""
 
     def answered(self, found: bool, next_ms: int | None) -> None:  # noqa: B027
-        """Note that a claim has returned: whether it may have left jobs behind, and the next time worth trying."""
+        """Record that a claim has returned.
+
+        `found` is whether it may have left jobs behind, and `next_ms` is the next time at which a claim may succeed.
+        """
 
     def pass_wake_on(self) -> None:
         """Wake another consumer, for work or a due time that this one cannot take."""
         pass_wake_on(self._conn, self._queue)
 
     def flush(self, is_urgent: bool) -> None:  # noqa: ARG002
-        """Write the round trip that was just submitted, so that the server works while this process does."""
+        """Write the round trip that was just submitted, so that the server and this process work at the same time."""
         self._conn.flush()
 
     def should_merge(self, now: float) -> bool:  # noqa: ARG002
-        """Return whether the finished jobs should wait a moment for those just claimed."""
+        """Return whether to delay settling finished jobs briefly, to share a round trip with the jobs just claimed."""
         return False
 
     @abstractmethod
     async def stop(self) -> None:
-        """Report no more wakes, and lose none that was on its way."""
+        """Stop reporting wakes, and pass on any wake in flight so that it isn't lost."""
 
     async def close(self) -> None:
-        """Give up the connector."""
+        """Release the connector."""
         await self._conn.close()
 
 
 class Alone(WakeSource):
-    """For a consumer that beats for itself, with one connection for its round trips and one to wait on."""
+    """The wake source of a consumer that runs its own beats.
+
+    It has one connection for round trips and another to wait on.
+    """
 
     def __init__(self, dial: ConnectionFactory, queue: str, beat_ms: int) -> None:
         super().__init__(queue)
