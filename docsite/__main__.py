@@ -8,14 +8,14 @@ import subprocess
 import sys
 from pathlib import Path
 
-from docsite import ROOT, commands, pages, variables
+from docsite import ROOT, commands, options, pages, variables
 from docsite.links import dead_links
 
 BUILD = ROOT / "build"
 
 
 def main() -> None:
-    for generator in (commands, variables):
+    for generator in (commands, options, variables):
         generator.PAGE.write_text(generator.page(), encoding="utf-8")
     pages.collect(BUILD / "site-pages")
     # Zensical wants its folders below its configuration, and mkdocstrings finds ruff on PATH to wrap signatures.

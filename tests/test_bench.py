@@ -185,7 +185,16 @@ def test_a_whole_run_is_written_into_the_pages(tmp_path: Path, monkeypatch: pyte
 
     table = (tmp_path / "README.md").read_text(encoding="utf-8").partition(pages.BEGIN)[2].partition(pages.END)[0]
     _head, _rule, *rows = table.strip().splitlines()
-    assert [row.startswith("| 1 ms away") for row in rows] == [True] * 4 + [False] * 3
-    told = " ".join((tmp_path / "docs" / "performance.md").read_text(encoding="utf-8").split())
+    assert [row.strip("| ").split(" | ")[1:] for row in rows] == [
+        *[["1.2", "1.2", "1.2", "-", "-"]] * 3,
+        ["1.2", "1.2", "-", "1.2", "1.2"],
+        ["1.2", "-", "-", "-", "1.2"],
+    ]
+    manual = (tmp_path / "docs" / "performance.md").read_text(encoding="utf-8")
+    told = " ".join((tmp_path / "bench" / "README.md").read_text(encoding="utf-8").split())
+    titles = [line.title for row in ROWS.values() for line in row.lines]
+    assert [
+        title for title in titles if f"| {title} | 1.2" not in manual + told and f"| {title} | 1 " not in told
+    ] == []
     assert "Redis 8.8.0" in told
     assert "through the relay took 1.23 ms" in told

@@ -21,7 +21,7 @@ def docsite(monkeypatch):
     return lambda name: importlib.import_module(f"docsite.{name}")
 
 
-@pytest.mark.parametrize("name", ["commands", "variables"])
+@pytest.mark.parametrize("name", ["commands", "options", "variables"])
 def test_a_generated_page_is_up_to_date(docsite, name):
     generator = docsite(name)
     assert generator.PAGE.read_text(encoding="utf-8") == generator.page(), "run make docs"

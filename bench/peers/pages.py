@@ -18,20 +18,31 @@ from rows import DISTANT, EVERYDAY, FEATURES, IN_DJANGO, LANES, LIBRARIES, RESUM
 
 BEGIN = "<!-- `make bench` writes what follows -->\n"
 END = "<!-- `make bench` wrote what precedes -->\n"
-HEADLINES = (*DISTANT, "everyday", "plain", *IN_DJANGO)
-"""The rows whose figures README has."""
+MANUAL_ROWS = (*DISTANT, *WAITING, *EVERYDAY, *IN_DJANGO, "start", "due", "spread", "memory")
+"""The rows of docs/performance.md. The other rows go into bench/README.md."""
+HEADLINES = {
+    "far": "Empty async job, 1 ms from the server",
+    "far-wait": "Async job that waits 5 ms, 1 ms from the server",
+    "far-auto": "The same with `--concurrency auto`",
+    "plain": "Empty plain function, on loopback",
+    "django": "Empty Django task, on loopback",
+}
+"""The rows of README.md, with their titles there."""
+HEADLINE_LIBRARIES = ("EchoMQ", "blitzq", "ChasquiMQ", "Dramatiq", "Celery")
 
 
 def write(field: Field, rounds: Rounds) -> None:
-    figures = (
-        table(rounds, (*DISTANT, *WAITING, *EVERYDAY, *IN_DJANGO, *RESUMING, *LANES, *TUNED)),
-        features(rounds),
+    other_rows = tuple(row for row in (*RESUMING, *LANES, *TUNED) if row not in MANUAL_ROWS)
+    details = (
         method(field, rounds),
+        table(rounds, other_rows),
+        features(rounds),
+        f"Microseconds of processor time a job:\n\n{costs(rounds)}",
     )
-    replace(ROOT / "docs" / "performance.md", "\n".join(figures))
+    replace(ROOT / "README.md", headlines(rounds))
+    replace(ROOT / "docs" / "performance.md", table(rounds, MANUAL_ROWS))
     (ROOT / "docs" / "pictures" / "speed.svg").write_text(chart(rounds), encoding="utf-8")
-    replace(ROOT / "bench" / "README.md", f"Microseconds of processor time a job:\n\n{costs(rounds)}")
-    replace(ROOT / "README.md", table(rounds, HEADLINES))
+    replace(ROOT / "bench" / "README.md", "\n".join(details))
 
 
 def replace(page: Path, text: str) -> None:
@@ -47,6 +58,16 @@ def table(rounds: Rounds, rows: tuple[str, ...]) -> str:
         beside = "<br>".join(f"{LIBRARIES[each.key].name} {each.figure}" for each in others)
         times = "<br>".join(each.times for each in others)
         written.append(f"| {title} | {ours.figure} | {beside} | {times} |")
+    return "\n".join(written) + "\n"
+
+
+def headlines(rounds: Rounds) -> str:
+    """The README's table of jobs per second, with one number per cell. A dash means that it was not measured."""
+    written = [f"| Jobs per second | {' | '.join(HEADLINE_LIBRARIES)} |", "|---|" + "--:|" * len(HEADLINE_LIBRARIES)]
+    for row, title in HEADLINES.items():
+        ((_, entries),) = lines(rounds, [row])
+        rates = {LIBRARIES[entry.key].name: entry.figure.removesuffix("/s") for entry in entries}
+        written.append(f"| {title} | {' | '.join(rates.get(library, '-') for library in HEADLINE_LIBRARIES)} |")
     return "\n".join(written) + "\n"
 
 
@@ -111,4 +132,7 @@ def method(field: Field, rounds: Rounds) -> str:
 def counts(rounds: Rounds) -> str:
     """How many rounds the rows had."""
     first, few, rest = (len(next(iter(rounds[row].values()))) for row in ("far", "memory", "drain"))
-    return f"{first} for the first four rows and the empty everyday jobs, {few} for bytes, {rest} for the rest"
+    return (
+        f"{first} for the first four rows of Performance and the empty everyday jobs, {few} for bytes,"
+        f" {rest} for the rest"
+    )
