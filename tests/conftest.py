@@ -247,7 +247,7 @@ def patient_last_calls(request: pytest.FixtureRequest) -> Iterator[None]:
         if "server" in request.fixturenames and "start_server" not in request.fixturenames:
             for module in ("consumer.shutdown", "consumer.consumer", "consumer.recording", "maintenance.chores"):
                 monkeypatch.setattr(f"echomq.runtime.{module}.SIGN_OFF_S", 30)
-            monkeypatch.setattr("echomq.app.client.result_waiter._ONE_LOOK_S", 30)
+            monkeypatch.setattr("echomq.app.client.result_waiter._CHECK_ONCE_TIMEOUT_S", 30)
         yield
 
 

@@ -89,7 +89,7 @@ async def test_what_still_waits_for_a_thread_when_it_is_handed_back_never_runs(
 async def test_a_job_that_cannot_be_started_leaves_the_others_of_its_claim_alone(
     scene: ConsumerScene, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    into_thread = Runner._into_thread
+    into_thread = Runner._run_in_thread
     ids = scene.enqueue(count=4)
     refused: list[str] = []
 
@@ -99,7 +99,7 @@ async def test_a_job_that_cannot_be_started_leaves_the_others_of_its_claim_alone
             raise MemoryError
         into_thread(runner, held, function)
 
-    monkeypatch.setattr(Runner, "_into_thread", scarce)
+    monkeypatch.setattr(Runner, "_run_in_thread", scarce)
     async with scene.consuming(lambda job: None, concurrency=4) as consumer:
         await until(lambda: consumer.tally.completed == 4)
         assert consumer.tally.snoozed == 1

@@ -223,7 +223,7 @@ def test_a_child_is_sent_like_any_job_with_hooks_and_events(mq: EchoMQ) -> None:
 
 
 def test_a_full_server_puts_a_gather_off_without_a_failure(start_server, queue: str, monkeypatch) -> None:
-    monkeypatch.setattr("echomq.app.jobs.gather._FULL_AGAIN_MS", 600_000)
+    monkeypatch.setattr("echomq.app.jobs.gather._SERVER_FULL_RETRY_MS", 600_000)
     server, ran = start_server(), list[int]()
     with EchoMQ(server.url, default_queue=queue) as mq:
         page = pages(mq, ran)

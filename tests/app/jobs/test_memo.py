@@ -65,7 +65,7 @@ def test_a_stopping_worker_hands_a_job_back_without_a_failure(mq: EchoMQ, monkey
                 stop_now(mq, worker)
 
     if where == "after other code":
-        monkeypatch.setattr(run_memo, "_FRESH_S", 0)
+        monkeypatch.setattr(run_memo, "_MAX_STANDING_AGE_S", 0)
     job, worker = work.enqueue(), Worker(mq)
     worker.run()
     assert (ran, job.state(), job.info().failures) == ([0, 1], State.PENDING, 0)

@@ -246,7 +246,7 @@ def test_an_async_session_saves_at_its_commit(mq: EchoMQ, engine) -> None:
 
 
 def test_a_cancelled_job_rolls_back_at_its_next_save(mq: EchoMQ, engine, db, monkeypatch) -> None:
-    monkeypatch.setattr("echomq.app.jobs.memo._FRESH_S", 0)
+    monkeypatch.setattr("echomq.app.jobs.memo._MAX_STANDING_AGE_S", 0)
 
     @mq.job(name="load")
     def load(session: Session = db) -> None:

@@ -88,7 +88,7 @@ async def test_a_consumer_prepares_by_itself_up_to_a_limit(
 ) -> None:
     for module in (prepared_fires, schedule_runner):
         monkeypatch.setattr(module, "LEAD_MS", 2 * HOUR)
-    monkeypatch.setattr(prepared_fires, "_MOST", 50)
+    monkeypatch.setattr(prepared_fires, "_MAX_PREPARED", 50)
     async with aconnect(scene.server.url) as conn:
         await put_many(conn, scene, HOUR)
     async with scene.consuming(beat_ms=20) as consumer:

@@ -31,7 +31,7 @@ POLL_S: Final = 1.0
 LINGER_S: Final = 5.0
 """How long a subscription outlives its last waiter, so that consecutive waits can reuse it."""
 
-_ONE_LOOK_S: Final = 1.0
+_CHECK_ONCE_TIMEOUT_S: Final = 1.0
 """The timeout for reading a job's status once, after a wait that was shorter than the polling interval."""
 _IDS_PER_CALL: Final = 250
 _BYTES_PER_CALL: Final = 4 << 20
@@ -133,7 +133,7 @@ class QueueWaiter:
         """Read the status of a job whose wait timed out before the first poll."""
         with suppress(EchoMQError, TimeoutError):
             if timeout_s is not None and timeout_s < POLL_S:
-                async with asyncio.timeout(_ONE_LOOK_S):
+                async with asyncio.timeout(_CHECK_ONCE_TIMEOUT_S):
                     return (await self._connector.run(statuses(self.queue, (job_id,))))[0]
         return JobStatus(State.UNKNOWN)
 

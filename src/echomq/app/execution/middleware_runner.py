@@ -49,11 +49,11 @@ class MiddlewareRunner:
         """Enter the middleware, then await the function with its dependencies."""
         for layer in self._layers:
             if layer.aaround is not None:
-                manager = _checked(layer.aaround, self._job, "__aexit__")
+                manager = _context_manager_from(layer.aaround, self._job, "__aexit__")
                 await manager.__aenter__()
                 self._entered.append(manager.__aexit__)
             elif layer.around is not None:
-                self._enter(_checked(layer.around, self._job, "__exit__"))
+                self._enter(_context_manager_from(layer.around, self._job, "__exit__"))
             if layer.before is not None:
                 await (layer.before(self._job) if layer.before_is_async else self._hook_in_side_thread(layer.before))
             self._entered.append(layer)
@@ -110,9 +110,9 @@ class MiddlewareRunner:
         """Like `call`, for a plain function. If it returns an awaitable, wait while the loop runs that."""
         for layer in self._layers:
             if layer.around is not None:
-                self._enter(_checked(layer.around, self._job, "__exit__"))
+                self._enter(_context_manager_from(layer.around, self._job, "__exit__"))
             elif layer.aaround is not None:
-                self._enter(LoopManager(_checked(layer.aaround, self._job, "__aexit__"), self._loop))
+                self._enter(LoopManager(_context_manager_from(layer.aaround, self._job, "__aexit__"), self._loop))
             if layer.before is not None:
                 self._hook_in_thread(layer.before)
             self._entered.append(layer)
@@ -180,7 +180,7 @@ class MiddlewareRunner:
         log.error("%s: the hook %s raised; the job stays as it is", self._job.id, _name(hook), exc_info=error)
 
 
-def _checked(hook: Hook, job: JobContext, exit_name: str) -> Any:
+def _context_manager_from(hook: Hook, job: JobContext, exit_name: str) -> Any:
     """Return the context manager that `hook` makes."""
     manager = hook(job)
     if not hasattr(manager, exit_name):

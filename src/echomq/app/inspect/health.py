@@ -39,17 +39,17 @@ class QueueProblem(StrEnum):
 
 
 def problems(
-    each: QueueOverview, *, late_ms: int = LATE_MS, unknown_names: bool = False, not_loaded: bool = False
+    overview: QueueOverview, *, late_ms: int = LATE_MS, unknown_names: bool = False, not_loaded: bool = False
 ) -> tuple[QueueProblem, ...]:
     """Return a queue's problems. `unknown_names` and `not_loaded` are the results of checking its next jobs."""
-    is_running = not each.seen.paused
+    is_running = not overview.seen.paused
     found = {
-        QueueProblem.NO_WORKER: each.unserved,
-        QueueProblem.WORKERS_STUCK: is_running and each.seen.workers_stuck,
+        QueueProblem.NO_WORKER: overview.unserved,
+        QueueProblem.WORKERS_STUCK: is_running and overview.seen.workers_stuck,
         QueueProblem.UNKNOWN_NAME: is_running and unknown_names,
         QueueProblem.NOT_LOADED: is_running and not_loaded,
-        QueueProblem.LATE: is_running and each.late_ms > late_ms,
-        QueueProblem.LAPSED: is_running and each.lapsed_ms > min(late_ms, LAPSED_MS),
-        QueueProblem.SERVER_FULL: each.server_full,
+        QueueProblem.LATE: is_running and overview.late_ms > late_ms,
+        QueueProblem.LAPSED: is_running and overview.lapsed_ms > min(late_ms, LAPSED_MS),
+        QueueProblem.SERVER_FULL: overview.server_full,
     }
     return tuple(problem for problem, applies in found.items() if applies)

@@ -120,14 +120,14 @@ def overviews(
     return found, broken
 
 
-def counts(each: QueueOverview) -> dict[str, int]:
+def counts(summary: QueueOverview) -> dict[str, int]:
     """Return the counts that can be summed across queues. Workers are left out, as one may serve several queues."""
-    seen = each.seen
+    seen = summary.seen
     return {
-        "pending": each.pending,
+        "pending": summary.pending,
         "pending_flat": seen.pending,
-        "pending_in_lanes": each.pending_in_lanes,
-        "lanes_waiting": each.lanes_waiting,
+        "pending_in_lanes": summary.pending_in_lanes,
+        "lanes_waiting": summary.lanes_waiting,
         "active": seen.active,
         "scheduled": seen.scheduled,
         "awaiting_children": seen.awaiting_children,
@@ -157,52 +157,52 @@ def queue_info(queue: str) -> Plan[QueueInfo]:
     return (yield from explained(replace(summary, server_full=(yield from is_full(keys(queue).base)))))
 
 
-def explained(each: QueueOverview) -> Plan[QueueInfo]:
+def explained(summary: QueueOverview) -> Plan[QueueInfo]:
     """Build a `QueueInfo` from an overview, adding why the queue's jobs are waiting."""
-    seen, limits = each.seen, each.seen.settings
+    seen, limits = summary.seen, summary.seen.settings
     workers: list[WorkerInfo] = []
     names: list[str | None] = []
-    if seen.workers_alive and (each.pending or seen.scheduled):
-        workers = yield from workers_of(each.queue, seen.now_ms)
+    if seen.workers_alive and (summary.pending or seen.scheduled):
+        workers = yield from workers_of(summary.queue, seen.now_ms)
     if any(worker.jobs is not None for worker in workers):
         for place in ("pending", "scheduled"):
-            batch = yield from job_walk.read(each.queue, place, count=_NEXT_JOBS)
+            batch = yield from job_walk.read(summary.queue, place, count=_NEXT_JOBS)
             names += [job_name(job) for _, job in batch.jobs]
-        if heads := [lanes.oldest for lanes in each.in_lanes if lanes.oldest and not lanes.why]:
-            names += map(job_name, (yield job_view.jobs(each.queue, heads)))
+        if heads := [lanes.oldest for lanes in summary.in_lanes if lanes.oldest and not lanes.why]:
+            names += map(job_name, (yield job_view.jobs(summary.queue, heads)))
     return QueueInfo(
-        name=each.queue,
-        pending=each.pending,
-        claimable=each.claimable,
-        held=sum(hold.jobs for hold in each.holds),
-        held_age=span(max((each.age_ms(hold) or 0 for hold in each.holds), default=None)),
-        lanes_estimated=each.estimated,
+        name=summary.queue,
+        pending=summary.pending,
+        claimable=summary.claimable,
+        held=sum(hold.jobs for hold in summary.holds),
+        held_age=span(max((summary.age_ms(hold) or 0 for hold in summary.holds), default=None)),
+        lanes_estimated=summary.estimated,
         active=seen.active,
         scheduled=seen.scheduled,
         dead=seen.dead,
-        failing=each.failing.jobs,
-        failing_at_least=each.failing.at_least,
-        trouble=each.trouble,
-        behind_retries=each.behind_retries,
-        blocked_schedules=tuple(schedule.text for schedule in each.blocked_schedules),
+        failing=summary.failing.jobs,
+        failing_at_least=summary.failing.at_least,
+        trouble=summary.trouble,
+        behind_retries=summary.behind_retries,
+        blocked_schedules=tuple(schedule.text for schedule in summary.blocked_schedules),
         completed=seen.completed,
         failed=seen.failed,
         schedules=seen.schedules,
         workers=seen.workers_alive,
         paused=seen.paused,
-        oldest_age=span(each.oldest_age_ms),
-        late=each.late_ms * MS,
-        next_run=instant(each.next_run_ms),
+        oldest_age=span(summary.oldest_age_ms),
+        late=summary.late_ms * MS,
+        next_run=instant(summary.next_run_ms),
         ceiling=limits.ceiling,
         rate=f"{limits.rate}/{format_duration(limits.rate_period_ms).replace(' ', '')}" if limits.rate else None,
         keep_dead=limits.keep_dead,
         keep_dead_for=span(limits.keep_dead_for_ms),
-        dead_warning=each.dead_warning,
+        dead_warning=summary.dead_warning,
         awaiting_children=seen.awaiting_children,
         completed_kept=seen.completed_kept,
         keep_completed=limits.keep_completed,
-        why=why_queue(each, names, workers),
+        why=why_queue(summary, names, workers),
         problems=problems(
-            each, unknown_names=bool(unknown_names(names, workers)), not_loaded=bool(load_problem(names, workers))
+            summary, unknown_names=bool(unknown_names(names, workers)), not_loaded=bool(load_problem(names, workers))
         ),
     )

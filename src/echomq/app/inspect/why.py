@@ -93,24 +93,24 @@ def why_lane(lane: LaneView, job_id: str | None = None) -> str | None:
     return f"lane {name} is paused" if why else None
 
 
-def why_queue(each: QueueOverview, names: Sequence[str | None], workers: Sequence[WorkerInfo]) -> str | None:
+def why_queue(overview: QueueOverview, names: Sequence[str | None], workers: Sequence[WorkerInfo]) -> str | None:
     """Return why a queue's jobs are waiting or could not start, or None. `names` are the names of its next jobs."""
-    seen = each.seen
-    if not (each.pending or each.waits or seen.scheduled or seen.paused or seen.workers_stuck):
-        return SERVER_FULL if each.server_full else None
+    seen = overview.seen
+    if not (overview.pending or overview.waits or seen.scheduled or seen.paused or seen.workers_stuck):
+        return SERVER_FULL if overview.server_full else None
     reasons = list(_lasting_reasons(seen, names, workers))
-    if each.lapsed_ms:
+    if overview.lapsed_ms:
         reasons.append("a worker has stopped renewing its leases")
-    if each.pending:
+    if overview.pending:
         reasons += _limit_reasons(seen)
-    reasons += (_held_lanes(hold) for hold in each.in_lanes if hold.why)
-    if not each.pending and seen.schedule_head_ms is not None and seen.schedule_head_ms > seen.now_ms:
+    reasons += (_held_lanes(hold) for hold in overview.in_lanes if hold.why)
+    if not overview.pending and seen.schedule_head_ms is not None and seen.schedule_head_ms > seen.now_ms:
         if instant(seen.schedule_head_ms):
             reasons.append(f"the next job is not due {_before(seen.schedule_head_ms, seen)}")
         else:
             reasons.append("its scheduled jobs wait without a time limit")
     return _joined(
-        reasons or [_busy_reason(workers) or "jobs are waiting for their turn"], server_full=each.server_full
+        reasons or [_busy_reason(workers) or "jobs are waiting for their turn"], server_full=overview.server_full
     )
 
 

@@ -84,13 +84,13 @@ class MemoCursor(Cursor[T]):
     def save(self, value: T) -> None:
         memo = self._memo()
         memo.run(self._save, value, memo.open_transactions())
-        memo.check_may_go_on()
+        memo.check_may_continue()
 
     @checked("await cursor.asave(position)")
     async def asave(self, value: T) -> None:
         memo = self._memo()
         await memo.arun(self._save, value, memo.open_transactions())
-        memo.check_may_go_on()
+        memo.check_may_continue()
 
     def _save(self, value: T, transactions: list[Transaction]) -> Plan[None]:
         memo, saves = self._memo(), self._uncommitted

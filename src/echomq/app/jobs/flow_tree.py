@@ -117,17 +117,17 @@ CallOrFlow: TypeAlias = Bound[R] | Flow[R]
 """A call such as `send.s(...)`, or a flow."""
 
 
-def shared_by(each: Flow[Any]) -> int:
+def shared_by(flow: Flow[Any]) -> int:
     """Return the number that identifies the child that this job shares with other parents, or 0 if there is none."""
-    return each._shares_child  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
+    return flow._shares_child  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
 
 
-def planned(each: Flow[Any]) -> Planned:
+def planned(flow: Flow[Any]) -> Planned:
     """Convert a flow to the `Planned` form that all send paths accept."""
-    call = each.parent
-    children = tuple(map(planned, each.children)) if each.children else ()
+    call = flow.parent
+    children = tuple(map(planned, flow.children)) if flow.children else ()
     job = new_send(call.job.name, call.queue, call.options, call.job.defaults.result_ttl_ms, children)
-    return Planned(job, call.encoded, each.on_death, shared_by(each))
+    return Planned(job, call.encoded, flow.on_death, shared_by(flow))
 
 
 def has_ordered_flow(calls: Sequence[Flow[Any]]) -> bool:

@@ -44,7 +44,7 @@ _log: Final = logging.getLogger("echomq.worker")
 
 _RECHECK_MS: Final = 900_000
 """How often a gathering job rechecks its children. An older client records a child's end but does not wake the job."""
-_FULL_AGAIN_MS: Final = 5_000
+_SERVER_FULL_RETRY_MS: Final = 5_000
 _MAX_PART_JOBS: Final = 100
 _MAX_PART_BYTES: Final = 256 * 1024
 
@@ -184,8 +184,8 @@ class Gather:
             else:
                 yield from self._send_section(children)
         except ServerFullError as error:
-            _log.warning("%s: %s is put off for %d ms: %s", memo.id, words(self._entry), _FULL_AGAIN_MS, error)
-            memo.end(Later(_FULL_AGAIN_MS))
+            _log.warning("%s: %s is put off for %d ms: %s", memo.id, words(self._entry), _SERVER_FULL_RETRY_MS, error)
+            memo.end(Later(_SERVER_FULL_RETRY_MS))
         yield from memo.write(self._sent_entry, b"")
 
     def _send_section(self, children: list[str]) -> Plan[None]:

@@ -49,7 +49,7 @@ T = TypeVar("T")
 
 _log: Final = logging.getLogger("echomq.worker")
 
-_FRESH_S: Final = 0.1
+_MAX_STANDING_AGE_S: Final = 0.1
 """The maximum age of the run's last status from the server before a step must refresh it.
 
 The process may have been paused and lost its lease in the meantime.
@@ -141,7 +141,7 @@ class Memo:
         if self._may_have_run_elsewhere() or time.monotonic() >= state.asked_at + state.standing.lease_left_ms / 1_000:
             self.end(RELEASED)
 
-    def check_may_go_on(self) -> None:
+    def check_may_continue(self) -> None:
         """Like `check_holds_job`, but also release the job if its worker is stopping.
 
         The job is not released while another step is running, during cleanup, or inside a transaction.
@@ -235,13 +235,15 @@ class Memo:
     def must_ask(self, entry: str | None) -> bool:
         """Whether to query the server: the memo is not loaded, or `entry` is new and the run's status is stale."""
         state = self._state
-        return state.token is None or (entry not in self.entries and time.monotonic() - state.asked_at > _FRESH_S)
+        return state.token is None or (
+            entry not in self.entries and time.monotonic() - state.asked_at > _MAX_STANDING_AGE_S
+        )
 
     def starts(self, entry: str, form: StepValue) -> bool:
         """Mark a step as running and return True, or return False if it is already recorded. May end the run."""
         if entry in self.entries:
             return False
-        self.check_may_go_on()
+        self.check_may_continue()
         self.check_room(entry)
         if why := form.why_never_stored():
             self.die(f"{words(entry)} has not run, since what it returns cannot be kept: {why}")

@@ -50,7 +50,7 @@ class _WriteTracker:
     def __init__(self, session: Session, wait_for: Callable[[Awaitable[Any]], object] | None) -> None:
         self._wait_for = wait_for
         self._has_written = self._has_committed = False
-        self._within: dict[SessionTransaction, list[Transaction]] = {}
+        self._by_scope: dict[SessionTransaction, list[Transaction]] = {}
         """For the transaction and each open savepoint: its own `Transaction`, then those of its released savepoints."""
         event.listen(session, "after_begin", self._on_begin)
         event.listen(session, "after_commit", self._on_commit)
@@ -66,7 +66,7 @@ class _WriteTracker:
         return self._transactions_of(innermost)[0] if self._has_written and innermost is not None else None
 
     def _transactions_of(self, scope: SessionTransaction) -> list[Transaction]:
-        return self._within.setdefault(scope, [Transaction(self._wait_for)])
+        return self._by_scope.setdefault(scope, [Transaction(self._wait_for)])
 
     def _on_begin(self, _session: Session, _scope: object, connection: Connection) -> None:
         if not getattr(connection, "_is_autocommit_isolation", bool)():
@@ -82,7 +82,7 @@ class _WriteTracker:
         if scope.parent is not None and not scope.nested:
             return  # a flush's internal subtransaction
         committed, self._has_committed = self._has_committed, False
-        ended = self._within.pop(scope, [])
+        ended = self._by_scope.pop(scope, [])
         if scope.parent is None:
             self._has_written = False
         elif committed and (outer := _innermost(session)) is not None:

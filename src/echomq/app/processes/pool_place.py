@@ -1,7 +1,7 @@
-"""A `Place` is one numbered slot in the process pool, with the job process that occupies it.
+"""A `Place` is one numbered position in the process pool, with the job process that occupies it.
 
-To *load* is to start a process if the slot has none, and to have it build a job's worker-scoped dependencies. A load
-belongs to the slot, so it continues if its job is cancelled. `needs_of` is that job's name, or None if the job has no
+To *load* is to start a process if the place has none, and to have it build a job's worker-scoped dependencies. A load
+belongs to the place, so it continues if its job is cancelled. `needs_of` is that job's name, or None if the job has no
 such dependencies.
 """
 
@@ -23,7 +23,7 @@ log: Final = logging.getLogger("echomq.worker")
 PROCESS_VARIABLE: Final = "ECHOMQ_PROCESS"
 """EchoMQ sets this variable before it imports your app, so that each process can choose a GPU.
 
-In a job process it is the number of the process's slot in the pool, from 0, and unique across `--processes`. In a
+In a job process it is the number of the process's position in the pool, from 0, and unique across `--processes`. In a
 worker of `echomq worker` or a `Supervisor`, it is the number of that worker, from 0.
 """
 
@@ -33,7 +33,7 @@ _LONG_LOAD_S: Final = 10.0
 
 
 class Place:
-    """A slot in the process pool.
+    """A numbered position in the process pool.
 
     It starts and ends its processes with `start` and `end`, and calls `on_change` whenever it may have become ready.
     """
@@ -51,7 +51,7 @@ class Place:
         self._predecessor: JobProcess | None = None
         self.has_job = False
         self.task: asyncio.Task[object] | None = None
-        """The background task, while the slot is loading or finishing a cancelled batch."""
+        """The background task, while the place is loading or finishing a cancelled batch."""
         self._task_is_for: str | None = None
         self._tried: set[str | None] = set()
         self.errors: dict[str | None, str] = {}
@@ -64,11 +64,11 @@ class Place:
         return self.process is not None and needs_of in self.process.loaded and self.process.is_usable
 
     def is_ready(self, needs_of: str | None, *, fresh: bool = False) -> bool:
-        """Whether a job can start in this slot at once. With `fresh`, the process must not have run any job."""
+        """Whether a job can start in this place at once. With `fresh`, the process must not have run any job."""
         return self.task is None and self.has_loaded(needs_of) and not (fresh and self._is_used())
 
     def fit(self, needs_of: str | None, *, fresh: bool) -> tuple[bool, ...]:
-        """Rank this slot for a job, so that the job starts soon and few processes have to load its dependencies."""
+        """Rank this place for a job, so that the job starts soon and few processes have to load its dependencies."""
         return (
             self.is_ready(needs_of, fresh=fresh),
             not (fresh and self._is_used()),

@@ -203,12 +203,12 @@ class _DrainWorker(Worker):
             self._host, layers=(job_log.layer,), set_aside=elsewhere, server_ms=host_clock, expiry_ms=host_clock
         )
 
-    def _batch_rooms(self) -> dict[str, int]:
+    def _batch_capacities(self) -> dict[str, int]:
         """With a concurrency of 1, run batch items one at a time too.
 
         Jobs may then be sharing the test's own database connection.
         """
-        return {} if self._concurrency == 1 else super()._batch_rooms()
+        return {} if self._concurrency == 1 else super()._batch_capacities()
 
     async def _sync_schedules(self, stack: AsyncExitStack, schedules: ScheduleSync, who: WorkerIdentity) -> None:
         if self._schedules:

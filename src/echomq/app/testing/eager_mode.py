@@ -97,7 +97,7 @@ class EagerJob:
             found = [(child.id, child.ending.error.encode()) for child in self.children if child.result is None]
         return [b"0", [word for child, value in found for word in (child.encode(), value)]]
 
-    def killer(self) -> EagerJob | None:
+    def failed_child(self) -> EagerJob | None:
         """Return a dead child that makes this job fail (one without `may_fail`), if any."""
         return next((child for child in self.children if child.ending.state is State.DEAD and not child.may_fail), None)
 
@@ -336,7 +336,7 @@ class Eager(Trial):
         for pair in zip(tops, nodes, strict=True):
             add(*pair)
         for job, planned in in_order:
-            if failed_child := job.killer():
+            if failed_child := job.failed_child():
                 job.ending = JobStatus(State.DEAD, error=f"child {failed_child.id} failed: {failed_child.ending.error}")
                 yield from self._add_callbacks(self._on_dead_callback(job))
             elif all(child.ending.is_final for child in job.children):
@@ -479,7 +479,7 @@ class Eager(Trial):
         return Admitted(Admission.ADMITTED, ended[0].id)
 
     def _raise_if_dead(self, job: EagerJob) -> None:
-        while failed_child := job.killer():
+        while failed_child := job.failed_child():
             job = failed_child
         raised = self._raised.pop(job.id, None)
         if self._raise_errors and job.ending.state is State.DEAD:

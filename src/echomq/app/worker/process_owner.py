@@ -120,7 +120,7 @@ class ProcessOwner:
     def hold(self, held: HeldJobs, queue: str, active: ActiveJob, is_running: bool) -> bool:
         """Return whether a job that outlasted the grace period is kept in `held` until the process ends."""
         self.note_cut_short()
-        is_running = is_running or (queue in self._host.batches.rooms and self._host.batches.is_calling)
+        is_running = is_running or (queue in self._host.batches.capacities and self._host.batches.is_calling)
         return self._may_end_process() and self._end.hold(held, queue, active, is_running=is_running)
 
     def hurry(self) -> None:

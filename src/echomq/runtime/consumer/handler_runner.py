@@ -171,7 +171,7 @@ class Runner:
         self._run_in_task(active, None, True)
 
     def _start_thread(self, active: ActiveJob) -> None:
-        self._into_thread(active, partial(self._handler, active.job))
+        self._run_in_thread(active, partial(self._handler, active.job))
 
     def _start_routed(self, active: ActiveJob) -> None:
         current.set(active)  # the router may copy this context to a thread
@@ -182,7 +182,7 @@ class Runner:
             return
         kind: type[object] = type(routed)  # pyright: ignore[reportUnknownVariableType]
         if kind is InThread:
-            self._into_thread(active, routed.run, routed)
+            self._run_in_thread(active, routed.run, routed)
         elif kind is CoroutineType or is_awaitable(routed):
             self._run_in_task(active, routed, True)
         else:
@@ -195,7 +195,7 @@ class Runner:
         if active.outcome is None:
             active.task, active.work = task, work
 
-    def _into_thread(self, active: ActiveJob, function: Callable[[], object], limits: InThread | None = None) -> None:
+    def _run_in_thread(self, active: ActiveJob, function: Callable[[], object], limits: InThread | None = None) -> None:
         started_at: list[float] = []
 
         def call() -> object:
@@ -290,7 +290,7 @@ class Runner:
                 self._end(active, value)
             elif type(value) is InThread:
                 active.task = None
-                self._into_thread(active, value.run, value)
+                self._run_in_thread(active, value.run, value)
             else:
                 outcome = _outcome(value)
                 is_cut_off = self.shutting_down and isinstance(outcome, Retry) and _is_cancelled()

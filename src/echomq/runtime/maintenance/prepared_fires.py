@@ -21,7 +21,7 @@ PER_CALL: Final = 25
 """How many schedules one call reads or fires, so that the server is never busy for 5 ms."""
 
 _MIN_SCHEDULES: Final = 50
-_MOST: Final = 5_000
+_MAX_PREPARED: Final = 5_000
 _MAX_TEMPLATE_BYTES: Final = 2_000
 _VALID_MS: Final = 1_000
 """How late a prepared call may be sent. It assumes that the run is on time, and a later run may need `catch_up`."""
@@ -65,7 +65,7 @@ class PreparedFires:
             self._fires.clear()
         span = (after_ms, now_ms + LEAD_MS)
         total, _ = await conn.run(cron.coming(self._queue, *span, skip=0, limit=0))
-        count = min(total, _MOST - len(self._fires)) if total >= _MIN_SCHEDULES else 0
+        count = min(total, _MAX_PREPARED - len(self._fires)) if total >= _MIN_SCHEDULES else 0
         self._span, self._pages = span, deque(range(0, count, PER_CALL))
 
     def take(self, now_ms: int) -> Iterator[list[Call[CronFired]]]:
