@@ -88,24 +88,27 @@ def check_policy(policy: Policy) -> Policy:
 
 
 def delay_ms(policy: Policy, attempts: int, random: _random.Random | None = None) -> int:
-    """How long to wait after `attempts` attempts (1 or more); only `Jitter` draws from `random`."""
+    """Return the delay in ms after `attempts` attempts (1 or more). Only `Jitter` uses `random`."""
     _checked("attempts", attempts, 1, None)
     match policy:
         case Fixed(ms):
             return ms
         case Exponential(base, cap):
-            # A shift as wide as the cap already exceeds it: never build 2 ** (10 ** 9).
+            # Limit the shift to the cap's bit length, which already exceeds the cap, to avoid computing a huge power.
             return min(base << min(attempts - 1, cap.bit_length()), cap)
         case Jitter(inner):
-            most = delay_ms(inner, attempts, random)
-            return (random or _random).randint(0, most)
+            upper_bound = delay_ms(inner, attempts, random)
+            return (random or _random).randint(0, upper_bound)
         case _:
             check_policy(policy)
             return _delay_from(policy, attempts)
 
 
 def _last_computable(function: Callable[[int], object], attempts: int) -> object:
-    """Call the function. If it overflows, as `min(timedelta(seconds=2**n), cap)` soon does, keep its last delay."""
+    """Return `function(attempts)`, or the last delay that the function can compute if that call overflows.
+
+    A function such as `min(timedelta(seconds=2**n), cap)` overflows after a few dozen attempts.
+    """
     delay: object = math.inf
     works, overflows = 0, attempts + 1
     while attempts > works:
@@ -118,7 +121,7 @@ def _last_computable(function: Callable[[int], object], attempts: int) -> object
 
 
 def _delay_from(function: Callable[[int], object], attempts: int) -> int:
-    """Round a function's delay up. One that is too long becomes the longest allowed."""
+    """Return a custom policy's delay, rounded up to whole milliseconds and capped at `MAX_SPAN_MS`."""
     try:
         given = _last_computable(function, attempts)
         number = given / timedelta(milliseconds=1) if isinstance(given, timedelta) else given

@@ -1,6 +1,7 @@
 """Adds the time of a job's claim, on the server's clock, to the call that settles the job (protocol §6).
 
-The server needs it to refund the right window of a rate, and to end an ordered lane's wait at the job's expiry.
+The server needs that time to refund the right rate limit window, and to end an ordered lane's wait when the job
+expires.
 """
 
 from __future__ import annotations
@@ -12,20 +13,20 @@ from echomq.protocol.replies import Completion, RetryReply
 
 
 def for_put_off(call: Call[RetryReply | None], claimed_ms: int, *, refund: bool) -> Call[RetryReply | None]:
-    """Extend a call of `jobs.put_off`. With `refund`, the job spends no rate."""
+    """Add the claim time to a `jobs.put_off` call. With `refund`, the claim is refunded to the rate limit."""
     return replace(call, args=(*call.args, claimed_ms, int(refund)))
 
 
 def for_retry_in_order(call: Call[RetryReply], claimed_ms: int) -> Call[RetryReply]:
-    """Extend a call of `jobs.retry` that has `in_order`."""
+    """Add the claim time to a `jobs.retry` call that has `in_order`."""
     return replace(call, args=(*call.args[:-1], claimed_ms))
 
 
 def for_forwarded(call: Call[Completion], claimed_ms: int) -> Call[Completion]:
-    """Extend a call of `jobs.complete` that has no callback. The job spends no rate."""
+    """Add the claim time to a `jobs.complete` call without a callback. The claim is refunded to the rate limit."""
     return replace(call, args=(*call.args, "", "", "", claimed_ms))
 
 
 def for_refunded_release(call: Call[RetryReply | None], claimed_ms: int) -> Call[RetryReply | None]:
-    """Extend a call of `jobs.release`. The job spends no rate."""
+    """Add the claim time to a `jobs.release` call. The claim is refunded to the rate limit."""
     return replace(call, args=(*call.args, claimed_ms))

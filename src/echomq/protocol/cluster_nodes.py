@@ -20,7 +20,7 @@ _MAX_WALKS: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class AnnouncedNode:
-    """A node as the cluster names it. An empty `host` means the host that was asked; `hostname` is optional."""
+    """A node's address as the cluster announces it. An empty `host` means the queried host; `hostname` is optional."""
 
     host: str
     port: int
@@ -30,7 +30,7 @@ class AnnouncedNode:
 
 @dataclass(frozen=True, slots=True)
 class SlotRange:
-    """Consecutive slots and the nodes that have them."""
+    """A range of consecutive hash slots, and the nodes that serve it."""
 
     slots: range
     primary: AnnouncedNode
@@ -48,7 +48,7 @@ def _node(reply: Reply) -> AnnouncedNode:
     host, port, node_id, *more = as_list(reply)
     metadata = _fields(more[0]) if more else {}
     hostname = metadata.get(b"hostname")
-    if host == b"?":  # it is set to announce its host name, but has none
+    if host == b"?":  # the node is configured to announce its host name, but has none
         host = metadata.get(b"ip")
     return AnnouncedNode(as_text(host or b""), as_int(port), as_text(node_id), as_text(hostname or b""))
 
@@ -58,11 +58,11 @@ def _ranges(reply: Reply) -> list[SlotRange]:
         SlotRange(range(as_int(first), as_int(last) + 1), _node(primary), tuple(map(_node, replicas)))
         for first, last, primary, *replicas in map(as_list, as_list(reply))
     )
-    return sorted(ranges, key=lambda each: each.slots.start)
+    return sorted(ranges, key=lambda slot_range: slot_range.slots.start)
 
 
 SLOT_RANGES: Final = Call("cluster slots", (), ("SLOTS",), _ranges, command="CLUSTER")
-"""Reads a cluster's slot map. A connector also routes by the reply from then on."""
+"""Reads a cluster's slot map. The connector that runs this call also updates its routing from the reply."""
 
 IS_CLUSTER: Final = Call(
     "server mode", (), (), lambda hello: _fields(hello).get(b"mode") == b"cluster", command="HELLO"
@@ -75,7 +75,10 @@ def primaries() -> Plan[tuple[str, ...]]:
 
 
 def primaries_by_address() -> Plan[dict[str, str]]:
-    """Like `primaries`, by announced `host:port`. That is empty on one server, or if the user may not read the map."""
+    """Like `primaries`, but keyed by announced `host:port`.
+
+    The address is empty on a standalone server, or if the user may not read the slot map.
+    """
     try:
         ranges: list[SlotRange] = (yield SLOT_RANGES) if (yield IS_CLUSTER) else []
     except ServerError as error:
@@ -83,25 +86,28 @@ def primaries_by_address() -> Plan[dict[str, str]]:
             raise
         ranges = []
     homes: dict[str, str] = {}
-    for each in ranges:
-        if (address := f"{each.primary.host}:{each.primary.port}") not in homes:
-            homes[address] = next(key for key in map(str, count()) if slot_of(key) in each.slots)
+    for slot_range in ranges:
+        if (address := f"{slot_range.primary.host}:{slot_range.primary.port}") not in homes:
+            homes[address] = next(key for key in map(str, count()) if slot_of(key) in slot_range.slots)
     return homes or {"": "emq"}
 
 
 def repeat_if_moved(home: str, walk: Callable[[], Plan[T]]) -> Plan[T]:
-    """Run `walk`, and again if the key `home` may have changed servers meanwhile: a cursor holds only on one."""
-    before = yield from _connection_to(home)
+    """Run the scan `walk`, and repeat it if the key `home` may have moved to another server in the meantime.
+
+    A scan cursor is only valid on the server that issued it.
+    """
+    before = yield from _connection_identity(home)
     for _ in range(_MAX_WALKS - 1):
         result = yield from walk()
-        if (after := (yield from _connection_to(home))) == before:
+        if (after := (yield from _connection_identity(home))) == before:
             return result
         before = after
     return (yield from walk())
 
 
-def _connection_to(home: str) -> Plan[object]:
-    """Return what tells the connection that serves `home` from any before a failover, restart or move."""
+def _connection_identity(home: str) -> Plan[object]:
+    """Return an identifier of the connection that serves `home`. It changes on a failover, restart or slot move."""
     hello: dict[Reply, Reply] = yield Call("server id", (), (), _fields, command="HELLO", home=home)
     node = ""
     if hello.get(b"mode") == b"cluster":

@@ -14,7 +14,7 @@ from echomq.protocol.errors import EchoMQError, ServerError
 T = TypeVar("T")
 U = TypeVar("U")
 
-_PER_TRIP: Final = 100
+_PLANS_PER_ROUND_TRIP: Final = 100
 
 
 def one(call: Call[T]) -> Plan[T]:
@@ -24,7 +24,7 @@ def one(call: Call[T]) -> Plan[T]:
 
 
 def mapped(call: Call[T], convert: Callable[[T], U]) -> Call[U]:
-    """Return a call whose result is converted."""
+    """Return a copy of `call` whose result is passed through `convert`."""
 
     def decode(reply: Reply) -> U:
         return convert(call.decode(reply))
@@ -41,10 +41,10 @@ def in_turn(plans: Iterable[Plan[T]]) -> Plan[list[T]]:
 
 
 def together(plans: Iterable[Plan[T]]) -> Plan[list[T]]:
-    """Run plans side by side, so that they share their round trips. Return their results in order."""
+    """Run plans concurrently, so that they share their round trips. Return their results in order."""
     results: dict[int, T] = {}
     rest = enumerate(plans)
-    while running := dict(islice(rest, _PER_TRIP)):
+    while running := dict(islice(rest, _PLANS_PER_ROUND_TRIP)):
         answers: dict[int, Any] = dict.fromkeys(running)
         while answers:
             trips: dict[int, RoundTrip] = {}
@@ -73,9 +73,12 @@ def or_refusal(plan: Plan[T]) -> Plan[T | ServerError]:
 
 
 def of_readable(plans: Sequence[Plan[list[T]]]) -> Plan[list[T]]:
-    """Join the lists of several queues, leaving out those that cannot be read. If none can, raise the refusal."""
+    """Concatenate the lists that the plans return, one per queue, skipping queues that cannot be read.
+
+    If the server refuses all of the plans, raise the first error.
+    """
     answers = yield from together(map(or_refusal, plans))
     refusals = [answer for answer in answers if isinstance(answer, ServerError)]
     if refusals and len(refusals) == len(answers):
         raise refusals[0]
-    return [each for answer in answers if not isinstance(answer, ServerError) for each in answer]
+    return [item for answer in answers if not isinstance(answer, ServerError) for item in answer]

@@ -19,8 +19,8 @@ _PARENT_KEYS = (ANY_QUEUE.subkey("*", "dependencies"), "string")
 def queues() -> Plan[tuple[str, ...]]:
     """Return the sorted names of all queues on the server, or on every primary of a cluster.
 
-    Scans the keyspace twice, 1,000 keys per step, and filters on the server, so busy queues are not held up. It
-    writes nothing and misses nothing; `queue_index` is the cheap way.
+    Scans the keyspace twice, 1,000 keys per step, and filters on the server, so busy queues are not held up. The scan
+    writes nothing and finds every queue; `queue_index` is the cheaper alternative.
     """
     found: set[str] = set()
     for home, (pattern, kind) in product((yield from primaries()), (_NON_ROW_KEYS, _PARENT_KEYS)):
@@ -32,7 +32,7 @@ def queues() -> Plan[tuple[str, ...]]:
 
 
 def exists(queue: str, key: str = "") -> Call[bool]:
-    """Whether the queue exists. One of nothing but waiting flow parents is found only by a `key` of theirs."""
+    """Whether the queue exists. A queue with only waiting flow parents is found only if `key` is one of their keys."""
     k = keys(queue)
     names = (
         k.pending,

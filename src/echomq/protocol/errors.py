@@ -1,6 +1,6 @@
 """Errors for invalid input, for refusals by the server and for connection failures (protocol §11).
 
-Only this file reads the wording of an error reply, or of a dead job's reason. All other code asks it for a value.
+Only this module parses the text of an error reply or of a dead job's reason. All other code calls its functions.
 """
 
 from __future__ import annotations
@@ -41,13 +41,13 @@ __all__ = [
 
 
 class Refusal(Enum):
-    """Why a server refused a call. A value is the pattern that such a reply begins with; the first that fits counts."""
+    """Why a server refused a call. Each value is a regex for the start of the error reply; the first match wins."""
 
     NOT_DEAD = r"EMQSTATE not dead$"
     NO_FLOW_COPY = r"EMQSTATE flow add \S+ has no copy$"
     FLOW_ID_TAKEN = r"EMQSTATE flow add (\S+) "
     FLOW_HELD = r"EMQSTATE flow held by (.+)"
-    """Another job has the key or the id of a flow's root. The name of its function follows, if that is another."""
+    """Another job has the key or the id of a flow's root. That job's function name follows, if it is different."""
     LEFT_TO_SCRIPT = r"EMQSTATE .* not native$"
     """The native command declines a call that only the script can handle."""
     OTHER_RULE = "EMQ"
@@ -59,7 +59,7 @@ class Refusal(Enum):
     SLOT_DOWN = "CLUSTERDOWN "
     CROSS_SLOT = ".*CROSSSLOT"
     HELD_BACK = "not sent, because the node refused a call for another slot"
-    """Stands in for a reply, between a node's pipeline and the router."""
+    """A synthetic reply that a node's pipeline passes to the router for a call that it did not send."""
     REPLICA = "READONLY"
     PRIMARY_DOWN = "MASTERDOWN"
     UNBLOCKED = "UNBLOCKED "
@@ -89,15 +89,15 @@ class Refusal(Enum):
 NOT_HERE: Final = frozenset({Refusal.REPLICA, Refusal.UNBLOCKED, Refusal.PRIMARY_DOWN, Refusal.MOVED})
 """The server is no longer the primary: connect again."""
 NOT_NOW: Final = frozenset({Refusal.LOADING, Refusal.WRITES_WAIT, Refusal.CLUSTER_DOWN})
-"""Ask the same server again."""
+"""The server is temporarily unavailable: retry on the same server."""
 LOGGED_OUT: Final = frozenset({Refusal.NO_PASSWORD, Refusal.UNAUTHENTICATED})
-"""The connection's token has expired, and nothing more runs on it: connect again."""
+"""The connection's auth token has expired, so it can run no more commands: connect again."""
 HALF_MOVED: Final = frozenset({Refusal.ASK, Refusal.TRY_AGAIN})
-"""The call's slot is on its way to another node of the cluster: ask the same node again."""
+"""The call's slot is migrating to another node of the cluster: retry on the same node."""
 UNSERVED: Final = frozenset({Refusal.CLUSTER_DOWN, Refusal.SLOT_DOWN})
 """No node of the cluster serves the call's slot for now."""
 NODE_REFUSALS: Final = NOT_HERE | NOT_NOW | HALF_MOVED | UNSERVED
-"""All that a cluster's router deals with."""
+"""All the refusals that the cluster router handles."""
 DENIED: Final = frozenset({Refusal.NATIVE_DENIED, Refusal.OTHER_DENIED})
 """The user may not send the command, or not with this key or channel."""
 UNKNOWN: Final = frozenset({Refusal.NATIVE_UNKNOWN, Refusal.OTHER_UNKNOWN})
@@ -184,7 +184,7 @@ class NativeMissingError(ConnectError):
 
 
 class DisconnectedError(WireError):
-    """The server is away, or the connection was lost before the answer came.
+    """The server is down, or the connection was lost before the answer came.
 
     `sent` tells whether the call may have run on the server.
     """
@@ -270,11 +270,11 @@ def copy_of(error: EchoMQError) -> EchoMQError:
 
 @cache
 def _patterns() -> tuple[tuple[Refusal, re.Pattern[str]], ...]:
-    return tuple((each, re.compile(each.value)) for each in Refusal)
+    return tuple((refusal, re.compile(refusal.value)) for refusal in Refusal)
 
 
 def decode_refusal(text: str) -> tuple[Refusal, str]:
-    """Return the kind of an error reply, and the job, command or place that it names, if its pattern has one."""
+    """Return the kind of an error reply, and the job, command or address that its pattern captures, if any."""
     kind, found = next((kind, found) for kind, pattern in _patterns() if (found := pattern.match(text)))
     return kind, found[1] if found.lastindex else ""
 
@@ -285,12 +285,12 @@ def refusal_of(outcome: object) -> Refusal | None:
 
 
 def without_arguments(text: str) -> str:
-    """Cut off the arguments that an old server quotes in its refusal, for a password may be among them."""
+    """Strip the command arguments that an old server quotes in an error reply, because they may include a password."""
     return text.partition(", with args")[0]
 
 
 def without_not_sent(error: DisconnectedError) -> str:
-    """Return why a call got no answer, for an error about several calls, of which others were sent."""
+    """Return the error's message without its "not sent" prefix, for use when other calls of the operation were sent."""
     return re.sub(r"^.*?not sent[:,] ", "", str(error))
 
 
@@ -300,7 +300,7 @@ def from_reply(text: str, *, verb: str, subject: str = "", token: str = "") -> S
     `subject` is the job or queue that the call was about, and `token` the token it sent.
     """
     kind = _CLASSES.get(text.split(" ", 1)[0], ServerError)
-    if verb == "signal" and text.endswith("memo is full"):  # its sender has never heard of a memo
+    if verb == "signal" and text.endswith("memo is full"):  # the sender of a signal doesn't know the term "memo"
         return kind(_NO_ROOM_FOR_SIGNAL.format(subject=subject), reply=text)
     where = f"{verb} {subject}".strip()
     token_note = f" (token {token})" if token else ""
@@ -327,30 +327,33 @@ def as_cancellation(reason: str) -> str:
 
 
 def reason_of_child(reason: bytes, child: str) -> bytes | None:
-    """Return why the child died, if a dead parent's `last_error` says that it died of this child."""
+    """Return the child's error, if a dead parent's `last_error` says that this child's failure killed the parent."""
     start = f"child {child} failed: ".encode()
     return reason[len(start) :] if reason.startswith(start) else None
 
 
-_CHILD: Final = r"(?:discarded: )?child (JOB\w{11}) failed: "
-"""What is put before a child's error at each level of a flow. A job that gathers is discarded because of it."""
-_CHILDREN: Final = re.compile(f"(?:{_CHILD})*")
+_CHILD_PREFIX: Final = r"(?:discarded: )?child (JOB\w{11}) failed: "
+"""The prefix that each level of a flow adds to a child's error. It has "discarded: " for a job that gathers."""
+_CHILD_PREFIXES: Final = re.compile(f"(?:{_CHILD_PREFIX})*")
 
 
 def failed_children(reason: str | None) -> list[str]:
-    """Return the ids from a dead parent's child down to the job whose error it has. Empty if the error is its own."""
-    found = _CHILDREN.match(reason or "")
-    return re.findall(_CHILD, found[0]) if found else []
+    """Return the ids in a dead parent's error, from its direct child down to the job that failed first.
+
+    The list is empty if the parent itself failed.
+    """
+    found = _CHILD_PREFIXES.match(reason or "")
+    return re.findall(_CHILD_PREFIX, found[0]) if found else []
 
 
 def stems_from_cancellation(reason: str | None) -> bool:
     """Like `is_cancellation`, but also true for a parent that died of a cancelled child, as in `count_death.lua`."""
-    return is_cancellation(_CHILDREN.sub("", reason or "", count=1))
+    return is_cancellation(_CHILD_PREFIXES.sub("", reason or "", count=1))
 
 
 def cause_first(reason: str, child_name: str | None = None) -> str:
-    """Write a parent's error as that of the job that failed, without the levels in between. Others stay as they are."""
-    if not (found := _CHILDREN.match(reason)) or not found[1]:
+    """Rewrite a parent's error to name only the job that failed first. Any other error is returned unchanged."""
+    if not (found := _CHILD_PREFIXES.match(reason)) or not found[1]:
         return reason
     who = f"{cut(child_name)} ({found[1]})" if child_name else f"job {found[1]}"
     return f"{who} failed: {reason[found.end() :]}"
@@ -362,5 +365,5 @@ def is_stall(reason: str, error_class: str | None) -> bool:
 
 
 def last_attempt(reason: str, *, failures: int, stalled: int) -> int:
-    """Return the attempt that a dead job ended in. One that ended in a lapsed lease is not among its `failures`."""
+    """Return the number of a dead job's last attempt. `failures` does not count an attempt whose lease expired."""
     return failures + 1 if stalled and reason.startswith("stalled") else failures

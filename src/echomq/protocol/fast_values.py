@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 class Cached(Generic[T]):
-    """`cached_property` without the lock that it has in Python 3.11, which a forked child could find held for ever."""
+    """`cached_property` without Python 3.11's lock, which a forked child could inherit in a locked state."""
 
     def __init__(self, compute: Callable[[Any], T]) -> None:
         self._compute = compute
@@ -44,7 +44,7 @@ def _dataclass_fields(kind: type[Record]) -> dict[str, Field[Any]]:
     names, defaults = kind.__struct_fields__, kind.__struct_defaults__
     optional = dict(zip(names[len(names) - len(defaults) :], defaults, strict=True))
     described = [(name, Any, field(default=optional[name]) if name in optional else field()) for name in names]
-    return {each.name: each for each in fields(make_dataclass(kind.__name__, described))}
+    return {spec.name: spec for spec in fields(make_dataclass(kind.__name__, described))}
 
 
 class _FieldNames:
@@ -58,7 +58,7 @@ class Record(msgspec.Struct, frozen=True):
     """A struct that also works with `dataclasses.replace`, `fields`, `asdict` and `astuple`."""
 
     __dataclass_fields__: ClassVar[dict[str, Field[Any]]] = cast("dict[str, Field[Any]]", _DataclassFields())
-    # Whoever finds the fields reads these too. With `repr=False`, `pprint` leaves the record to its own `__repr__`.
+    # Code that finds `__dataclass_fields__` reads this too. `repr=False` makes `pprint` use the record's `__repr__`.
     __dataclass_params__: ClassVar[object] = SimpleNamespace(
         init=True,
         repr=False,

@@ -1,7 +1,8 @@
-"""The copy from which a worker finishes adding a flow across queues if its sender cannot (protocol §8).
+"""Stores a backup copy of a cross-queue flow, so a worker can finish adding it if the sender fails (protocol §8).
 
-No script can write to two queues. So the sender stores the whole flow in its root's queue first, and deletes it last.
-The step that adds the root *accepts* the flow. Until then the copy expires, and nothing else of the flow exists.
+No script can write to two queues, so the sender first stores the whole flow in its root's queue, and deletes that copy
+at the end. The step that adds the root *accepts* the flow. Until then the copy has a TTL, and no job of the flow
+exists.
 """
 
 from __future__ import annotations
@@ -20,7 +21,10 @@ from echomq.protocol.scripts import script
 
 _WAIT_MS: Final = 10_000
 _WAIT_PER_PART_MS: Final = 50
-"""With `_WAIT_MS`, how long a flow is left to whoever adds it. Two who add it at once only repeat each other."""
+"""A client has `_WAIT_MS`, plus this much per part, to add a flow before a worker takes over.
+
+It is harmless if two clients add the same flow at once.
+"""
 
 _STORE = script("flow_backup_store")
 _TAKE = script("flow_backup_take")
@@ -28,32 +32,32 @@ _DROP = script("flow_backup_drop")
 
 
 class FlowBackup(NamedTuple):
-    """An overdue copy. `parts` is empty unless all of them are there."""
+    """The backup of a flow that was not added in time. `parts` is empty if any part is missing."""
 
     digest: str
     parts: list[bytes]
 
 
 def digest_of(parts: Sequence[bytes]) -> str:
-    """Name a copy by its contents."""
+    """Return the content hash that identifies a backup."""
     return sha256(b"".join(sha256(part).digest() for part in parts)).hexdigest()[:32]
 
 
 def store(queue: str, root: str, digest: str, parts: Sequence[bytes]) -> Plan[None]:
-    """Store a copy."""
+    """Store a flow's backup, with one call per part."""
     for number, part in enumerate(parts, 1):
         args = (digest, number, len(parts), part, _WAIT_MS + _WAIT_PER_PART_MS * len(parts), UPLOAD_TTL_MS)
-        with suppress(ReplicationError):  # adding the root raises it too, and by then its job exists
+        with suppress(ReplicationError):  # adding the root raises the same error, once the root job exists
             yield Call("flow backup", (keys(queue).flow_backups,), args, as_int, _STORE, subject=root)
 
 
 def abandon(queue: str, digest: str) -> Call[bool]:
-    """Delete a copy and return True, unless its flow is accepted."""
+    """Delete a backup and return True. If its flow has been accepted, keep it and return False."""
     return abandon_upload(keys(queue).flow_backup(digest), digest)
 
 
 def take(queue: str) -> Plan[FlowBackup | None]:
-    """Take over one overdue copy. It is overdue again later, unless it is dropped."""
+    """Take over one overdue backup. Unless the caller drops it, it becomes overdue again later."""
     taken = yield Call("flow backup take", (keys(queue).flow_backups,), (), as_list, _TAKE, subject=queue)
     if not taken:
         return None
@@ -70,5 +74,5 @@ def take(queue: str) -> Plan[FlowBackup | None]:
 
 
 def drop(queue: str, digest: str) -> Call[int]:
-    """Delete a copy."""
+    """Delete a flow's backup."""
     return Call("flow backup drop", (keys(queue).flow_backups,), (digest,), as_int, _DROP, subject=queue)

@@ -1,7 +1,8 @@
-"""Makes the server refuse every script on a half-moved queue before it starts (protocol §11).
+"""Makes the server refuse a script before it starts if the queue's hash slot is migrating (protocol §11).
 
-Scripts use keys that they do not declare, so one could find a key gone after its first write. But while a slot moves,
-the server refuses any call with a declared key that is missing. So on a cluster each declares one that never exists.
+Scripts use keys that they do not declare, so a script could find a key already migrated after its first write. But
+during a migration, the server refuses any call with a declared key that is missing. So on a cluster, every script call
+declares a guard key that never exists.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _SCAN: Final = "#!lua flags=no-writes\nreturn redis.call('SCAN', unpack(ARGV))"
 
 
 class _GuardedScript(Script):
-    """A script that first takes the guard key off `KEYS`, so that the scripts of one server pay nothing for it."""
+    """A script variant that first removes the guard key from `KEYS`. Standalone servers run the original script."""
 
     def __init__(self, plain: Script) -> None:
         super().__init__(plain.name)
@@ -47,7 +48,7 @@ def guarded(call: Call[T]) -> Call[T]:
         keys = (*call.keys, *_guard_for(call.keys[0])) if call.keys else ()
         return replace(call, keys=keys, script=guarded_script(call.script))
     if call.command == "SCAN" and (guard := _guard_for(call.home)):
-        # A plain SCAN would quietly find nothing on a node that the queue has left.
+        # A plain SCAN would silently find nothing on a node that no longer has the queue.
         return replace(call, command="EVAL", args=(_SCAN, 1, *guard, *call.args))
     return call
 

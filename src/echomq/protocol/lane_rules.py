@@ -1,4 +1,4 @@
-"""A lane's limit and rate as the server stores them (protocol §6). A *rule* is both, as a send carries them.
+"""Converts a lane's limit and rate to and from their stored form (protocol §6). Together they are the lane's *rule*.
 
 For the options that a job gives, see `app/client/lane_options.py`.
 """
@@ -20,32 +20,32 @@ def stored_rate(what: str, rate: object) -> str:
     """Return "<n> <period ms>" for a rate such as "10/s", and "0 0" for `math.inf` or "none"."""
     if rate != math.inf and not isinstance(rate, str):
         raise InvalidInputError(f"{what} must be a text such as '10/s' or '100/1m', or math.inf, not {rate!r:.200}")
-    most, period_ms = (parse_rate(rate, what) if isinstance(rate, str) else None) or (0, 0)
-    if most > MAX_LANE_RATE:
+    max_starts, period_ms = (parse_rate(rate, what) if isinstance(rate, str) else None) or (0, 0)
+    if max_starts > MAX_LANE_RATE:
         raise InvalidInputError(
             f"{what} {rate!r:.200} has more than {MAX_LANE_RATE:,} starts, and the server remembers each: "
             "write it for a shorter period"
         )
-    return f"{most} {period_ms}"
+    return f"{max_starts} {period_ms}"
 
 
 def rule_of(limit: float | None, rate: str | float | None) -> str | None:
     """Return "<limit> <n> <period ms>" for a `lane_limit` and a `lane_rate`, or None if neither is given."""
     if limit is None and rate is None:
         return None
-    most = 0 if limit is None or limit == math.inf else integer("lane_limit", cast("int", limit), least=1)
-    return f"{most} {stored_rate('lane_rate', math.inf if rate is None else rate)}"
+    max_active = 0 if limit is None or limit == math.inf else integer("lane_limit", cast("int", limit), least=1)
+    return f"{max_active} {stored_rate('lane_rate', math.inf if rate is None else rate)}"
 
 
 def written_rate(most: int, period_ms: int) -> str:
-    """Write a rate exactly, in a form that `stored_rate` reads: `10/1s`."""
-    unit, size = next(each for each in _UNITS if period_ms % each[1] == 0)
+    """Format a rate without rounding, in a form that `stored_rate` parses, such as `10/1s`."""
+    unit, size = next(candidate for candidate in _UNITS if period_ms % candidate[1] == 0)
     return f"{most}/{period_ms // size}{unit}"
 
 
 def written_rule(rule: str) -> str:
-    """Write a rule as the keywords that make it."""
-    limit, most, period_ms = map(int, rule.split())
+    """Format a stored rule as the `lane_limit` and `lane_rate` keyword arguments that produce it."""
+    limit, max_starts, period_ms = map(int, rule.split())
     words = [f"lane_limit={limit}"] if limit else []
-    words += [f"lane_rate={written_rate(most, period_ms)!r}"] if most else []
+    words += [f"lane_rate={written_rate(max_starts, period_ms)!r}"] if max_starts else []
     return ", ".join(words) or "no limits"

@@ -1,7 +1,8 @@
-"""Add a flow that is too large for one call to one queue, in short steps yet whole or not at all (protocol §8).
+"""Add a single-queue flow that is too large for one call, in several short steps but all-or-nothing (protocol §8).
 
-The sender checks the ids and uploads the flow in parts, which go if it is refused or dies. With the last part the
-flow is accepted. The sender then has the server build the jobs; if it dies now, a worker of the queue does the rest.
+The sender checks the ids and uploads the flow in parts, which are deleted if the sender is refused or dies. The last
+part makes the flow *accepted*. The sender then has the server build the jobs; if the sender dies at this stage, a
+worker of the queue finishes the build.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ UPLOAD_TTL_MS: Final = 60_000
 """How long the server waits for a flow's next part."""
 
 UPLOAD_TRIES: Final = 3
-"""How often a sender starts over if its parts vanish."""
+"""The maximum number of times that a sender tries an upload whose parts expire or are deleted."""
 
 REFUSALS: Final = (ServerError, InvalidInputError)
 """The errors of a call that certainly did not run, on a connection that still works."""
@@ -42,7 +43,7 @@ _ABANDON = script("flow_abandon")
 
 
 class NodeArgs(NamedTuple):
-    """A node as the scripts take it. `link` is its policy, followed by the parent's queue if that is another."""
+    """A flow node as script arguments. `link` is its failure policy, plus the parent's queue if that is different."""
 
     id: str
     payload: bytes
@@ -78,21 +79,21 @@ def add_in_steps(queue: str, parts: _Parts) -> Plan[Mapping[str, Admission]]:
         except DisconnectedError as error:
             raise interrupted_error(root, error) from error
 
-    # Parts vanish if this sender stalls, or if another one finishes the same flow.
+    # The parts disappear if this sender stalls, or if another sender finishes adding the same flow.
     for _ in range(UPLOAD_TRIES):
         outcomes = yield from _check(stored, parts)
         try:
             for number in range(1, len(parts)):
                 if (yield upload(number)):
                     break
-            accepted = yield upload(len(parts))  # even if it is accepted already: this part waits for the replicas
+            accepted = yield upload(len(parts))  # sent even if already accepted, to wait for the replicas
         except ReplicationError:
-            yield from build(outcomes)  # that error promises that the job is on the primary
+            yield from build(outcomes)  # a ReplicationError promises that the job is on the primary
             raise
         except REFUSALS:
             if (yield abandon_upload(stored, digest)):
                 raise
-            accepted = True  # by an earlier try
+            accepted = True  # an earlier try was accepted
         if accepted:
             yield from build(outcomes)
             return outcomes
@@ -104,7 +105,7 @@ def add_in_steps(queue: str, parts: _Parts) -> Plan[Mapping[str, Admission]]:
 
 
 def abandon_upload(stored: str, digest: str) -> Call[bool]:
-    """Delete a refused flow's parts, which may be what fills the server. Return False if it is accepted after all."""
+    """Delete a refused flow's parts, which may be using up the server's memory. Return False if it was accepted."""
     return Call("flow abandon", (stored,), (digest,), as_flag, _ABANDON, subject=digest)
 
 
@@ -116,7 +117,7 @@ def finish_accepted(queue: str) -> Plan[None]:
 
 
 def _digest(parts: _Parts) -> str:
-    """Name a flow by its contents, so that adding it again continues the same work."""
+    """Return a content hash that identifies the flow, so that adding it again resumes the same upload."""
     digest = sha256()
     for node in chain.from_iterable(parts):
         digest.update(f"{node.id} {node.parent} {node.link} {node.children} {len(node.payload)} ".encode())
@@ -124,7 +125,7 @@ def _digest(parts: _Parts) -> str:
     return digest.hexdigest()[:32]
 
 
-def _findings(reply: Reply) -> list[tuple[bool, bool, str]]:
+def _decode_check_reply(reply: Reply) -> list[tuple[bool, bool, str]]:
     return [(as_flag(settled), as_flag(exists), as_text(why)) for settled, exists, why in map(as_list, as_list(reply))]
 
 
@@ -147,7 +148,7 @@ def _check(stored: str, parts: _Parts) -> Plan[dict[str, Admission]]:
     new_children: Counter[str] = Counter()
     for part in parts:
         args = tuple(arg for node in part for arg in (node.id, node.parent, node.children))
-        found = yield Call("flow add", (stored,), args, _findings, _CHECK, subject=part[0].id)
+        found = yield Call("flow add", (stored,), args, _decode_check_reply, _CHECK, subject=part[0].id)
         if not found:
             return dict.fromkeys(outcomes, Admission.DUPLICATE)
         for node, (settled, exists, why) in zip(part, found, strict=True):
@@ -167,7 +168,7 @@ def _check(stored: str, parts: _Parts) -> Plan[dict[str, Admission]]:
 
 
 def _build(adding: str, digest: str, subject: str, outcomes: Mapping[str, Admission]) -> Plan[None]:
-    """Build until done. The last call gives `outcomes`, for those who observe calls."""
+    """Run build steps until the flow is built. The last call's result is `outcomes`, so that observers see them."""
     step = Call("flow add", (adding,), (digest,), lambda more: None if more else outcomes, _BUILD, subject=subject)
     while (yield step) is None:
         pass

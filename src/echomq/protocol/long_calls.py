@@ -1,6 +1,6 @@
 """Keeps a script call of any size within the 3,999 arguments that some managed services allow (protocol §12.3).
 
-Splitting the call would cost its atomicity, so its arguments are packed into fewer instead.
+A split call would not be atomic, so several arguments are packed into each string instead.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ end
 
 
 class _PackedCall(Call[T], frozen=True):
-    """Is sent with its script's text, which first unpacks the arguments. A native command takes them as they are."""
+    """A call that packs its arguments, and is sent as an `EVAL` that unpacks them. Native commands need no packing."""
 
     def words(self) -> tuple[Arg, ...]:
         assert self.script is not None
@@ -43,5 +43,5 @@ def _with_length(arg: Arg) -> bytes:
 
 
 def fitted(call: Call[T]) -> Call[T]:
-    """Return the script call, in a form that has few enough arguments."""
+    """Return the script call, with its arguments packed if there are more than `MAX_ITEMS`."""
     return call if len(call.args) <= MAX_ITEMS else _PackedCall(*astuple(call))

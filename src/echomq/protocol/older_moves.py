@@ -1,6 +1,6 @@
-"""Finishes what older workers leave, which move a schedule instead of copying it (protocol §9).
+"""Finishes the schedule moves of older workers, which move a schedule instead of copying it (protocol §9).
 
-They pause the record, copy it, delete it and resume the copy, and keep a backup in the copy's `replaces`.
+Those workers pause the record, copy it, delete it and resume the copy. They keep a backup in the copy's `replaces`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class _Backup(msgspec.Struct, frozen=True):
 
 
 def replaced_by(stored: StoredSchedule) -> dict[SchedulePlace, _Backup | None]:
-    """Return the schedules that this one has replaced. None stands for one that has run beside it."""
+    """Return the backup of each schedule that this one replaced, or None for a schedule that ran alongside it."""
     return dict(stored.json("replaces", list[tuple[SchedulePlace, _Backup | None]]) or ())
 
 
@@ -40,14 +40,14 @@ def move_of(stored: StoredSchedule | None) -> _Move | None:
 
 
 def convert(stored: StoredSchedule, wanted: Container[SchedulePlace]) -> Plan[bool]:
-    """Take a step of a schedule's move, or turn its backup of a wanted schedule into a resting one.
+    """Advance a schedule's move by one step, or restore its backup of a `wanted` schedule as a resting schedule.
 
     Return False if there was nothing to do.
     """
     if move := move_of(stored):
         for _ in range(3):
             target, source, again = (yield read(move.target)), (yield read(move.source)), (yield read(move.target))
-            # A step is right only if the two records were like this at one moment.
+            # The next step is valid only for a consistent snapshot, so check that the target did not change.
             is_stable = (again and again.record.stamp) == (target and target.record.stamp)
             if is_stable and (step := _next_step(move, source, target)):
                 yield step
@@ -58,7 +58,7 @@ def convert(stored: StoredSchedule, wanted: Container[SchedulePlace]) -> Plan[bo
             fields = _by_name(saved.fields) | {"rota": stored.text("rota")} | linked([stored.place])
             fields |= Rest.of(saved.fields, saved.next_ms).fields(saved.fields.get(b"owner", b""))
             yield write(place, "", saved.kind, NEVER, fields)
-            # With the backup still there, a later cancel would look like a move.
+            # Remove the backup, because otherwise a later cancel would look like a move.
             others = [pair for pair in replaced.items() if pair[0] != place]
             yield update(stored, {"replaces": msgspec.json.encode(others)} | linked([place], stored))
             return True
@@ -77,8 +77,14 @@ def _next_step(move: _Move, source: StoredSchedule | None, target: StoredSchedul
     elif source is None:
         fields = {"moving": "", "paused": "1" if move.paused else ""}
         return update(target, fields, NEVER if move.next_ms is None else move.next_ms)
-    # Two moves have crossed. Every worker keeps the same record.
-    return delete(min(source, target, key=lambda e: (not move_of(e), e.record.history.last_slot_ms or 0, e.place)))
+    # Two moves conflict. Choose the record to delete deterministically, so that all workers keep the same one.
+    return delete(
+        min(
+            source,
+            target,
+            key=lambda schedule: (not move_of(schedule), schedule.record.history.last_slot_ms or 0, schedule.place),
+        )
+    )
 
 
 def _by_name(fields: dict[bytes, bytes]) -> dict[str, str | bytes]:

@@ -1,9 +1,11 @@
 """The index of a server's queues (protocol §2).
 
-A client lists each queue that it writes to. Queues of clients that don't are found by a scan of the keyspace, which
-commands and workers take a few pages further at a time. An entry is a hint: readers check that its queue exists. Each
-entry names one key of its queue, because a queue of nothing but waiting flow parents has no key of a fixed name.
-On a cluster the scan goes from one primary to the next.
+A client adds each queue that it writes to. The queues of clients that don't are found by an incremental scan of the
+keyspace, which CLI commands and workers advance a few pages at a time. On a cluster the scan visits one primary after
+another.
+
+An entry is only a hint: readers check that its queue exists. Each entry names one key of its queue, because a queue
+that has only waiting flow parents has no key with a fixed name.
 """
 
 from __future__ import annotations
@@ -25,10 +27,10 @@ from echomq.protocol.scanning import scan_page, scan_pairs
 from echomq.protocol.scripts import Script
 
 RENEW_MS: Final = 600_000
-"""A client that still writes to a queue lists it again after this long."""
+"""How often a client renews the index entry of a queue that it still writes to."""
 
 SMALL = 10_000
-"""Up to this many keys, every reader scans them all."""
+"""If the server has at most this many keys, readers scan all of them instead of relying on the index."""
 
 _KEEP_MS: Final = 6 * RENEW_MS
 _READER_PAGES: Final = 5
@@ -36,7 +38,7 @@ _WORKER_PAGES: Final = 25
 _NAMES_PER_CALL: Final = 500
 _TEMPORARY: Final = re.compile(r"test-[0-9a-f]{12}:|conformance-RUN\w{11}-")
 
-# Rarely needed, and so sent whole instead of being loaded at every connect.
+# These scripts are rarely needed, so they are sent with EVAL instead of being loaded on every connect.
 _ADD: Final = Script("queue_index_add")
 _SCANNED: Final = Script("queue_index_scanned")
 _FORGET: Final = Script("queue_index_forget")
@@ -44,7 +46,7 @@ _FORGET: Final = Script("queue_index_forget")
 
 @dataclass(frozen=True, slots=True)
 class _Progress:
-    """Where the scan goes on, when it last moved, and whether it has ever reached the end."""
+    """The position of the incremental scan, when it last advanced, and whether it has ever finished."""
 
     primary: int = 0
     cursor: bytes = b"0"
@@ -58,39 +60,39 @@ def is_temporary(queue: str) -> bool:
 
 
 def add(entries: Iterable[tuple[str, str]]) -> Call[bool]:
-    """List queues, each given with one of its keys without the base. Return whether the server took the write."""
+    """Add (queue, one of its keys without the base) pairs to the index. Return whether the write succeeded."""
     return _write(_ADD, (INDEX, INDEX_SCAN), *(word for entry in entries for word in entry))
 
 
 def forget(queues: Sequence[str]) -> Call[bool]:
-    """Remove up to 500 queues that were found not to exist, except those listed within the last hour."""
+    """Remove up to 500 nonexistent queues from the index, except entries that were renewed within the last hour."""
     return _write(_FORGET, (INDEX,), _KEEP_MS, *queues[:_NAMES_PER_CALL])
 
 
 def candidates(*, scan_all: bool = False) -> Plan[dict[str, str]]:
-    """Return the queues that may exist, each with one of its keys or "", and take the scan a little further.
+    """Return the queues that may exist, each with one of its keys or "", and advance the incremental scan.
 
-    All keys are scanned if they are few, or if the index is not complete yet or cannot be read.
+    All keys are scanned if the server has few, or if the index is incomplete or cannot be read.
     """
     listed, progress = dict[str, str](), _Progress()
     homes = yield from primaries()
     with suppress(ServerError):
         listed = yield from entries()
-        if listed and not scan_all and (yield from _size(homes)) > SMALL:
+        if listed and not scan_all and (yield from _count_keys(homes)) > SMALL:
             progress = yield from _progress(homes)
     start, pages = (progress, _READER_PAGES) if progress.complete else (_Progress(), None)
     reached, found = yield from _scan(homes, start, pages)
-    news = {queue: key for queue, key in found.items() if queue not in listed or key not in ("", listed[queue])}
-    if listed or not all(map(is_temporary, news)):
+    new_entries = {queue: key for queue, key in found.items() if queue not in listed or key not in ("", listed[queue])}
+    if listed or not all(map(is_temporary, new_entries)):
         with suppress(ServerError):
-            yield from _save(news, reached, len(homes))
-    return listed | news
+            yield from _save(new_entries, reached, len(homes))
+    return listed | new_entries
 
 
 def scan_if_due(interval_ms: int) -> Plan[None]:
-    """Take the scan further, unless the server is small or somebody has done so within `interval_ms`."""
+    """Advance the scan, unless the server has few keys or any client has advanced it within `interval_ms`."""
     homes = yield from primaries()
-    if (yield from _size(homes)) <= SMALL:
+    if (yield from _count_keys(homes)) <= SMALL:
         return
     progress = yield from _progress(homes)
     if 0 <= (yield clock()) - progress.at_ms < interval_ms:
@@ -103,7 +105,7 @@ def _write(script: Script, keys: tuple[str, ...], *args: Arg) -> Call[bool]:
     return Call("index queues", (), (script.source, len(keys), *keys, *args), bool, command="EVAL", home=INDEX)
 
 
-def _size(homes: Sequence[str]) -> Plan[int]:
+def _count_keys(homes: Sequence[str]) -> Plan[int]:
     size = 0
     for home in homes:
         size += yield Call("discover", (), (), as_int, command="DBSIZE", home=home)
@@ -112,12 +114,14 @@ def _size(homes: Sequence[str]) -> Plan[int]:
 
 def _progress(homes: Sequence[str]) -> Plan[_Progress]:
     fields = yield Call("discover", (INDEX_SCAN,), ("primary", "cursor", "at_ms", "complete"), as_list, command="HMGET")
-    primary, cursor, at_ms, seen = (each if each and each.isdigit() and int(each) < 2**64 else b"0" for each in fields)
+    primary, cursor, at_ms, seen = (
+        value if value and value.isdigit() and int(value) < 2**64 else b"0" for value in fields
+    )
     return _Progress(int(primary) % len(homes), cursor, int(at_ms), complete=int(seen) == len(homes))
 
 
 def entries(prefix: str = "", enough: float = math.inf) -> Plan[dict[str, str]]:
-    """Read the listed queues that have a prefix, page by page until there are `enough`."""
+    """Read the index entries whose queue name starts with `prefix`, stopping once `enough` are found."""
     listed: dict[str, str] = {}
     cursor = None
     while True:
@@ -130,7 +134,7 @@ def entries(prefix: str = "", enough: float = math.inf) -> Plan[dict[str, str]]:
 
 
 def _scan(homes: Sequence[str], start: _Progress, pages: int | None) -> Plan[tuple[_Progress, dict[str, str]]]:
-    """Scan so many pages, or to the end. A queue of which only rows or results were seen gets "" as its key."""
+    """Scan `pages` pages, or to the end if None. A queue for which only rows or results were seen has the key ""."""
     found: dict[bytes, bytes] = {}
     primary, cursor, done = start.primary, start.cursor, 0
     while done != pages:
@@ -149,7 +153,7 @@ def _scan(homes: Sequence[str], start: _Progress, pages: int | None) -> Plan[tup
 
 
 def _save(found: dict[str, str], reached: _Progress, primary_count: int) -> Plan[None]:
-    """List what a scan has found, and only then move the cursor past it."""
+    """Add the queues that a scan found to the index, and only then save the scan's cursor."""
     entries = [(queue, key) for queue, key in found.items() if not is_temporary(queue)]
     for start in range(0, len(entries), _NAMES_PER_CALL):
         if not (yield add(entries[start : start + _NAMES_PER_CALL])):

@@ -12,7 +12,7 @@ from echomq.protocol.replies import Pairs, as_blobs, as_bytes, as_list, as_pairs
 _STEP = 1_000
 
 SHORT_SCAN = 300
-"""Keys per page when most of them match, which costs the server more."""
+"""The smaller page size for scans in which most keys match, since matches cost the server more."""
 
 DELETE_STEP = 30
 """Jobs to delete in one call. A flow's child costs the server up to 100 µs, and a step should stay below 5 ms."""
@@ -31,7 +31,7 @@ def repeat_until_empty(step: Call[int], budget: int) -> Plan[int]:
 
 
 def by_queue(found: Iterable[bytes]) -> dict[str, list[bytes]]:
-    """Group keys by their queue, leaving out those of none."""
+    """Group keys by their queue, skipping keys that belong to no queue."""
     out: dict[str, list[bytes]] = {}
     for key in found:
         if (queue := queue_of(key)) is not None:

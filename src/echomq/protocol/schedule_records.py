@@ -19,12 +19,12 @@ from echomq.protocol.replies import as_list, as_pairs, as_text
 from echomq.protocol.validation import MAX_MS, priority_in
 
 MAX_CATCH_UP: Final = 1_000
-"""The most missed slots that one `fire` can catch up on, limited by vector size in Lua (protocol §5)."""
+"""The most missed slots that one `fire` can catch up on, given Lua's limit on `unpack` (protocol §5)."""
 
-_NUMBERS: Final = {"every_ms": 1, "anchor_ms": 0, "start_ms": 0, "end_ms": 0, "max_runs": 1, "expires_in_ms": 0}
-"""The optional numbers of a definition, each with its least value."""
-_TEXTS: Final = ("line", "tz", "group", "lane", "lane_rule", "dedup", "owner", "exclude", "options")
-_OWN_FIELDS: Final = ("group", "lane", "lane_rule", "dedup", "dedup_ms", "dedup_way", "priority")
+_NUMBER_FIELDS: Final = {"every_ms": 1, "anchor_ms": 0, "start_ms": 0, "end_ms": 0, "max_runs": 1, "expires_in_ms": 0}
+"""The optional numeric fields of a definition, mapped to their minimum values."""
+_TEXT_FIELDS: Final = ("line", "tz", "group", "lane", "lane_rule", "dedup", "owner", "exclude", "options")
+_OPTION_FIELDS: Final = ("group", "lane", "lane_rule", "dedup", "dedup_ms", "dedup_way", "priority")
 
 
 class ScheduleKind(StrEnum):
@@ -44,11 +44,11 @@ class ScheduleDefinition:
     `jitter_ms`: the longest that an occurrence is delayed.
     `catch_up`: `skip`, `one`, or `all` with a limit. `overlap`: `allow`, `skip`, `wait` or `cancel`.
     `group`, `lane`, `dedup`, `dedup_ms` (0: until the job ends), `dedup_way` (`keep`, `replace`): send options.
-    `priority`: that of its occurrences. `lane_rule`: the limits that each gives its lane (protocol §6).
+    `priority`: the priority of its occurrences. `lane_rule`: the limits that they set for their lane (protocol §6).
     `options`: any other options of its occurrences, as a JSON object.
     `expires_in_ms`: how long after its slot an occurrence may still start.
-    `owner`: whose code declares the schedule.
-    `exclude`: the days and lines that have no slots. `after_end`: the period counts from the end of the last run.
+    `owner`: identifies the code that declares the schedule.
+    `exclude`: the days and cron lines to skip. `after_end`: the period counts from the end of the last run.
     """
 
     template: bytes
@@ -78,11 +78,11 @@ class ScheduleDefinition:
 
     @property
     def is_plain(self) -> bool:
-        """Whether it has only a period and a template, and so belongs in `repeat`."""
+        """Whether the schedule has only a period and a template, and so belongs in `repeat`."""
         return self == ScheduleDefinition(self.template, every_ms=self.every_ms)
 
     def registry(self, *, paused: bool = False) -> ScheduleKind:
-        """Return where it is stored. `plans` has what older workers would misread in `cron`."""
+        """Return the registry that stores this schedule. `plans` is for schedules that older workers would misread."""
         has_simple_times = not self.exclude and (not self.line or (self.line.count(" ") == 4 and "|" not in self.line))
         if self.after_end or self.overlap in ("wait", "cancel") or not has_simple_times:
             return ScheduleKind.PLANS
@@ -90,17 +90,17 @@ class ScheduleDefinition:
 
     @property
     def grid(self) -> tuple[object, ...]:
-        """The values that determine its slots, apart from start and end."""
+        """The values that determine the schedule's slots, apart from its start and end."""
         return (self.every_ms, self.anchor_ms, self.line, self.tz)
 
     def fields(self) -> dict[str, str | bytes]:
         """Return the fields to store, leaving out defaults."""
         out: dict[str, str | bytes] = {"template": self.template}
-        for name in _NUMBERS:
+        for name in _NUMBER_FIELDS:
             value: int | None = getattr(self, name)
             if value is not None:
                 out[name] = str(value)
-        for name in _TEXTS:
+        for name in _TEXT_FIELDS:
             if text := getattr(self, name):
                 out[name] = text
         if self.jitter_ms:
@@ -121,9 +121,12 @@ class ScheduleDefinition:
 
 
 def with_options(definition: ScheduleDefinition, options: Mapping[str, str]) -> ScheduleDefinition:
-    """Give its occurrences the options of `admit`. Those that older versions know have a field each."""
+    """Return the definition with these `admit` options for its occurrences.
+
+    The options that older versions support are stored as separate fields, and the others as JSON.
+    """
     others = dict(options)
-    own: dict[str, Any] = {name: others.pop(name) for name in _OWN_FIELDS if name in others}
+    own: dict[str, Any] = {name: others.pop(name) for name in _OPTION_FIELDS if name in others}
     own |= {name: int(own[name]) for name in ("dedup_ms", "priority") if name in own}
     return replace(definition, **own, options=json.dumps(others, sort_keys=True) if others else "")
 
@@ -137,7 +140,7 @@ REPLACED: Final = (
     "resting",
     "rest",
 )
-"""The fields that a new definition does not inherit. The others are its history, or another client's."""
+"""The fields that are reset when a definition is replaced. The rest are history, or belong to another client."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,23 +160,23 @@ class ScheduleHistory:
     skipped: int = 0
     paused: bool = False
     waits_for: str = ""
-    """The occurrence whose end it waits for. Meanwhile its score is only a time to look again."""
+    """The id of the occurrence that the schedule is waiting for. Until it ends, the score is only a time to recheck."""
     ended_ms: int | None = None
-    """When the occurrence that it waited for ended."""
+    """When the occurrence that the schedule last waited for ended."""
     offset_ms: int | None = field(default=None, compare=False)
     """The zone's UTC offset at the next slot, according to the host that computed that slot."""
     since_ms: int | None = field(default=None, compare=False)
-    """When it was first registered."""
+    """When the schedule was first registered."""
     gap: tuple[int, int] | None = field(default=None, compare=False)
-    """The slots that it last passed over: from the first time until before the second."""
+    """The most recent range of skipped slots, as (start, exclusive end)."""
     ran_ahead: tuple[tuple[int, int], ...] = field(default=(), compare=False)
-    """The first and last slot of each stretch that ran while the server's clock was ahead."""
+    """The first and last slot of each range of slots that ran while the server's clock was wrongly ahead."""
     resting: bool = False
-    """Whether it fires nothing because it has been succeeded, or waits to succeed another."""
+    """Whether the schedule is inactive because another schedule has replaced it, or it is waiting to replace one."""
     earlier_ids: tuple[str, ...] = field(default=(), compare=False)
     """Up to four occurrences before `last_id`, the newest first."""
     first_interval: tuple[int, int] | None = field(default=None, compare=False)
-    """After a change of times: where the old times' intervals ended, and the first slot of the new ones."""
+    """After the schedule's times have changed: (the end of the last old interval, the first new slot)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,16 +196,16 @@ class ScheduleRecord:
 
     @property
     def next_ms(self) -> int | None:
-        """When it is next due, or None if it is paused, ended or set aside."""
+        """When the schedule is next due, or None if it is paused, has ended, or was set aside as unreadable."""
         if self.score is None or (value := float(self.score)) >= MAX_MS:
             return None
         return max(int(value), 0) if value > float("-inf") else 0
 
     def shifted(self, ahead_ms: int) -> ScheduleRecord:
-        """Return the record on the clock of a test, which is `ahead_ms` ahead of the server's."""
+        """Return the record with its times converted to a test's clock, which is `ahead_ms` ahead of the server's."""
         if not ahead_ms:
             return self
-        ended_ms, since_ms = (each and each + ahead_ms for each in (self.history.ended_ms, self.history.since_ms))
+        ended_ms, since_ms = (at_ms and at_ms + ahead_ms for at_ms in (self.history.ended_ms, self.history.since_ms))
         return replace(
             self,
             score=self.score if self.next_ms is None else str(self.next_ms + ahead_ms),
@@ -270,8 +273,8 @@ def definition_of(fields: dict[bytes, bytes]) -> ScheduleDefinition | None:
         or (catch_up not in ("skip", "one") if not limit else catch_up != "all" or counted is None)
     ):
         return None
-    simple: dict[str, Any] = {name: record.number(name, least=least) for name, least in _NUMBERS.items()}
-    simple |= {name: record.text(name) for name in _TEXTS}
+    simple: dict[str, Any] = {name: record.number(name, least=least) for name, least in _NUMBER_FIELDS.items()}
+    simple |= {name: record.text(name) for name in _TEXT_FIELDS}
     simple["owner"] = simple["owner"] or record.text("resting")
     found = ScheduleDefinition(
         template,

@@ -1,8 +1,8 @@
-"""A queue's schedules, read and written on the schedules' clock (protocol §4, §9).
+"""Reads and writes a queue's schedules, converting between server time and a test's clock (protocol §4, §9).
 
-That is the server's clock, unless a test has advanced it. The server's cannot be set, so the test has moved all due
-times back instead, while slots keep their values. The store adds that span when it reads and takes it off when it
-writes, so that its users see one clock.
+Schedules run on the server's clock, unless a test has advanced time. The server's clock cannot be set, so such a test
+moves all due times back instead, while slots keep their values. The store adds that offset when it reads and subtracts
+it when it writes, so that its callers see a single clock.
 
 For single fields of declared schedules, see `stored_schedules.py`; for what a record holds, `schedule_records.py`.
 """
@@ -24,12 +24,12 @@ ScheduleClock: TypeAlias = Callable[[], int | None]
 
 
 def server_clock() -> int:
-    """The clock that nobody advances."""
+    """The default `ScheduleClock`, which is always at the server's time."""
     return 0
 
 
 class ScheduleStore:
-    """Reads `clock` once, so make a store for each operation. Its verbs are those of `cron` and `repeat`."""
+    """The `cron` and `repeat` verbs for one queue. It reads `clock` only once, so create a store per operation."""
 
     def __init__(self, queue: str, clock: ScheduleClock = server_clock) -> None:
         self.queue, self._clock, self._reading = queue, clock, clock()
@@ -40,33 +40,37 @@ class ScheduleStore:
         return self._reading == 0
 
     def is_outdated(self) -> bool:
-        """Whether the clock has been moved since the store was made, so that what it has read may be wrong."""
+        """Whether the clock has been advanced since the store was created, so that earlier reads may be wrong."""
         return self._reading is None or self._reading != self._clock()
 
     def time(self, server_ms: int) -> int:
-        """Return what the schedules' clock shows when the server's shows `server_ms`."""
+        """Convert a server time to the schedules' clock."""
         return server_ms + self._ahead_ms
 
     def seen(self, record: ScheduleRecord) -> ScheduleRecord:
-        """Return a record that was read without the store, as the store would have."""
+        """Convert a record that was read without the store to the schedules' clock."""
         return record.shifted(self._ahead_ms)
 
     def look(self, name: str) -> Call[ScheduleRecords]:
-        def seen(found: ScheduleRecords) -> ScheduleRecords:
-            plain, other = (each and self.seen(each) for each in (found.repeat, found.cron))
+        def convert(found: ScheduleRecords) -> ScheduleRecords:
+            plain, other = (record and self.seen(record) for record in (found.repeat, found.cron))
             return ScheduleRecords(self.time(found.now_ms), plain, other)
 
-        return mapped(cron.look(self.queue, name), seen)
+        return mapped(cron.look(self.queue, name), convert)
 
     def due(self, server_ms: int, limit: int) -> Call[Dues]:
         """Return the schedules that are due, unless the queue is paused."""
 
-        def seen(found: Dues) -> Dues:
-            plain = tuple(replace(each, score=_moved(each.score, self._ahead_ms)) for each in found.repeat)
-            return Dues(plain, tuple(CronDue(self.seen(each.entry), self.time(each.due_ms)) for each in found.cron))
+        def convert(found: Dues) -> Dues:
+            plain = tuple(
+                replace(schedule, score=_shifted(schedule.score, self._ahead_ms)) for schedule in found.repeat
+            )
+            return Dues(
+                plain, tuple(CronDue(self.seen(schedule.entry), self.time(schedule.due_ms)) for schedule in found.cron)
+            )
 
         call = cron.due(self.queue, now_ms=server_ms, limit=limit, unless_paused=True)
-        return mapped(call, seen) if self._ahead_ms else call
+        return mapped(call, convert) if self._ahead_ms else call
 
     def scan(self, cursor: tuple[int, str], *, slack_ms: int) -> Call[cron.ScheduleScan]:
         return cron.scan(self.queue, cursor, slack_ms=slack_ms + self._ahead_ms)
@@ -82,14 +86,15 @@ class ScheduleStore:
         paused: bool,
         state: Mapping[str, str],
     ) -> Call[bool]:
-        times = {field: _moved(state[field], -self._ahead_ms) for field in ("since_ms", "ended_ms") if field in state}
-        due_ms, state = self._stored(due_ms), {**state, **times}
+        times = {field: _shifted(state[field], -self._ahead_ms) for field in ("since_ms", "ended_ms") if field in state}
+        due_ms, state = self._to_server_time(due_ms), {**state, **times}
         return cron.put(
             self.queue, name, definition, records, slot_ms=slot_ms, due_ms=due_ms, paused=paused, state=state
         )
 
     def pause(self, name: str) -> Plan[cron.Paused]:
-        while self._ahead_ms:  # the script would take a plain period's stored score for its slot
+        # On a test's clock, the script would mistake a `repeat` schedule's shifted score for its slot.
+        while self._ahead_ms:
             records: ScheduleRecords = yield self.look(name)
             entry = records.entry
             if entry is None or entry.kind is not ScheduleKind.REPEAT or entry.definition is None:
@@ -114,13 +119,13 @@ class ScheduleStore:
         skipped: int = 0,
     ) -> Call[CronFired]:
         if self._ahead_ms:
-            occurrences = [replace(each, due_ms=each.due_ms - self._ahead_ms) for each in occurrences]
+            occurrences = [replace(occurrence, due_ms=occurrence.due_ms - self._ahead_ms) for occurrence in occurrences]
         return cron.fire(
             self.queue,
             entry,
             tuple(occurrences),
             next_slot_ms=next_slot_ms,
-            next_due_ms=self._stored(next_due_ms),
+            next_due_ms=self._to_server_time(next_due_ms),
             offset_ms=offset_ms,
             skipped=skipped,
         )
@@ -128,13 +133,13 @@ class ScheduleStore:
     def fire_plain(
         self, name: str, score: str, job_id: str, payload: bytes | None, template: bytes
     ) -> Call[repeat.Fired]:
-        score = _moved(score, -self._ahead_ms)
+        score = _shifted(score, -self._ahead_ms)
         return repeat.fire(self.queue, name, score=score, job_id=job_id, payload=payload, template=template)
 
-    def _stored(self, at_ms: int | None) -> int | None:
+    def _to_server_time(self, at_ms: int | None) -> int | None:
         return None if at_ms is None else at_ms - self._ahead_ms
 
 
-def _moved(time: str, by_ms: int) -> str:
-    """Move a stored time. What is no whole number stays as it is."""
+def _shifted(time: str, by_ms: int) -> str:
+    """Add `by_ms` to a stored time. A value that is not a whole number is returned unchanged."""
     return str(int(time) + by_ms) if by_ms and time.isdecimal() else time

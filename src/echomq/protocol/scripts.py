@@ -4,8 +4,9 @@ A script is `lua/FAMILY/NAME.lua`. The families only help readers: a name is uni
 another family without changing any script.
 
 A line `-- @include NAME` inserts `NAME.lua` from `lua/lib/` or from any family's `lib/`, at most once per script. Lua
-creates a script's functions on every call, so those that few calls need are included inside a block, by one indented
-line of names: only that block has them. The word `SELF` is replaced by the name that the script uses in refusals.
+creates a script's functions on every call, so rarely needed files are included inside a block: an indented `@include`
+line, which may list several names, makes them visible only in that block. The word `SELF` is replaced by the name that
+the script uses in refusals.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ NATIVE: Final = frozenset(
 
 _INCLUDE: Final = re.compile(r"^( *)-- @include ([\w ]+)\n", re.MULTILINE)
 _NO_CODE: Final = re.compile(r"\n[ \t]*(?:--(?! @include ).*)?(?=\n)")
-"""A blank line or a comment, with the line break before it: that is much faster to search for than `^`."""
+"""Matches a blank or comment line with its preceding line break, which is much faster to search for than `^`."""
 
 
 @cache
@@ -66,7 +67,7 @@ def _files() -> dict[str, Traversable]:
 
 @cache
 def _pieces(path: str) -> list[str]:
-    """Split a Lua file into code, and then the indent, the names and the following code of each include."""
+    """Split a Lua file at its includes: the leading code, then each include's indent, names and following code."""
     file = _files().get(path) or _folder() / path  # an unknown name raises FileNotFoundError
     code = _NO_CODE.sub("", "\n" + file.read_text("utf-8"))[1:]
     return _INCLUDE.split(code) if "@include" in code else [code]
@@ -103,7 +104,7 @@ class Script:
 
     @cached_property
     def sha(self) -> str:
-        """The SHA-1 by which a server knows it."""
+        """The SHA-1 of the source, as used by `EVALSHA`."""
         return sha1(self.source.encode(), usedforsecurity=False).hexdigest()
 
 
@@ -116,7 +117,7 @@ def script(name: str) -> Script:
 
 
 def twins() -> tuple[Script, ...]:
-    """The scripts that have a native twin, `schedule` first."""
+    """The scripts that are also implemented as native commands, with `schedule` first."""
     return tuple(script(name) for name in sorted(NATIVE, key=lambda name: (name != "schedule", name)))
 
 

@@ -1,7 +1,7 @@
 """Reads and writes the records of declared schedules, field by field (protocol §9).
 
-Every write depends on the record's stamp, and returns False if the record has changed since it was read.
-A resting record has no `owner`, so that older workers take it for none of theirs, and move the running one instead.
+Every write is conditional on the record's stamp, and returns False if the record has changed since it was read. A
+resting (inactive) record has no `owner`, so that older workers ignore it and move the running record instead.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _SCAN: Final = script("declared_scan")
 _WRITE: Final = script("declared_write")
 _RENAME: Final = script("cron_rename")
 _REGISTRIES: Final = (ScheduleKind.CRON, ScheduleKind.PLANS)
-_MOST_LINKS: Final = 8
+_MAX_LINKS: Final = 8
 
 
 class SchedulePlace(NamedTuple):
@@ -40,7 +40,7 @@ class SchedulePlace(NamedTuple):
 
 
 class Rest(msgspec.Struct, frozen=True):
-    """What a schedule needs to continue, and when it began to rest."""
+    """The state that an inactive (resting) schedule saves so that it can resume, and when it became inactive."""
 
     since_ms: int = 0
     next_ms: Annotated[int, msgspec.Meta(ge=0)] | None = None
@@ -50,12 +50,12 @@ class Rest(msgspec.Struct, frozen=True):
 
     @classmethod
     def of(cls, fields: Mapping[bytes, bytes], next_ms: int | None, since_ms: int = 0) -> Rest:
-        """Take it from the fields of a running schedule."""
+        """Build the saved state from the fields of a running schedule."""
         slot, awaited = (fields.get(name, b"").decode("utf-8", "replace") for name in (b"slot_ms", b"waits_for"))
         return cls(since_ms, next_ms, slot, awaited, b"paused" in fields)
 
     def fields(self, owner: str | bytes) -> dict[str, str | bytes]:
-        """Return what to write to let a record rest. Whatever could make it due is put aside."""
+        """Return the fields that make a record inactive. Fields that could make it due are saved and cleared."""
         put_aside = dict.fromkeys(("owner", "slot_ms", "waits_for", "waiting"), "")
         return {"resting": owner, "rest": msgspec.json.encode(self), **put_aside}
 
@@ -79,21 +79,21 @@ class StoredSchedule:
 
     @property
     def rest(self) -> Rest:
-        """What it has put aside, or would if it came to rest now."""
+        """The state that the schedule saved when it became inactive, or the state that it would save now."""
         if self.rests:
             return self.json("rest", Rest) or Rest()
         return Rest.of(self.fields, self.record.next_ms, self.now_ms)
 
     @property
     def links(self) -> list[SchedulePlace]:
-        """The places that it has come from or gone to, the latest first."""
+        """The queues and names that the schedule has moved from or to, most recent first."""
         return self.json("linked", list[SchedulePlace]) or []
 
     def text(self, field: str) -> str:
         return self.fields.get(field.encode(), b"").decode("utf-8", "replace")
 
     def json(self, field: str, shape: type[T]) -> T | None:
-        """Decode a field. An unreadable one counts as absent."""
+        """Decode a JSON field. Return None if it is missing or invalid."""
         try:
             return msgspec.json.decode(self.text(field), type=shape)
         except msgspec.DecodeError:
@@ -101,9 +101,9 @@ class StoredSchedule:
 
 
 def linked(places: Iterable[SchedulePlace], stored: StoredSchedule | None = None) -> dict[str, str | bytes]:
-    """Return the field that links a schedule with `places`, besides those that `stored` has."""
+    """Return a `linked` field that lists `places`, followed by the existing links of `stored`."""
     links = dict.fromkeys([*places, *(stored.links if stored else ())])
-    return {"linked": msgspec.json.encode(list(links)[:_MOST_LINKS])}
+    return {"linked": msgspec.json.encode(list(links)[:_MAX_LINKS])}
 
 
 def _stored(place: SchedulePlace, kind: ScheduleKind, reply: Reply, now_ms: Reply) -> StoredSchedule | None:
@@ -125,18 +125,18 @@ def read(place: SchedulePlace) -> Call[StoredSchedule | None]:
 
 
 def is_marked(place: SchedulePlace) -> Call[bool]:
-    """Whether a write has left the schedule's marker. A cancel keeps it; an emptied server and pruning do not."""
+    """Whether the schedule is in the `declared` set. A cancel leaves it there; a flush or pruning removes it."""
     return Call("look", (keys(place.queue).declared,), (place.name,), bool, command="SISMEMBER")
 
 
 def may_have_declared(queue: str) -> Call[bool]:
-    """Whether the queue is worth a search by `declared_in`."""
+    """Whether the queue may have declared schedules. If not, there is no need to call `declared_in`."""
     registries = (keys(queue).cron, keys(queue).plans)
     return Call("find schedules", registries, (), bool, command="EXISTS", subject=queue)
 
 
 def declared_in(queue: str) -> Plan[dict[SchedulePlace, StoredSchedule]]:
-    """Return the schedules of a queue that some code declares, or has declared."""
+    """Return the schedules of a queue that are, or once were, declared in code."""
     found: list[StoredSchedule | None] = []
     for kind in _REGISTRIES:
         cursor = None
@@ -146,11 +146,11 @@ def declared_in(queue: str) -> Plan[dict[SchedulePlace, StoredSchedule]]:
             cursor = as_bytes(following)
             for name, reply in page:
                 found.append(_stored(SchedulePlace(queue, text_of(name)), kind, reply, now_ms))
-    return {each.place: each for each in found if each and each.record.definition}
+    return {stored.place: stored for stored in found if stored and stored.record.definition}
 
 
 def write(place: SchedulePlace, stamp: str, kind: ScheduleKind, score: Arg, fields: Fields) -> Call[bool]:
-    """Set a record's registry, score and some fields, and remove the empty ones. An empty stamp creates it."""
+    """Set a record's registry, score and fields. An empty value removes a field; an empty stamp creates the record."""
     args = (place.name, stamp, kind.value, score, *(word for pair in fields.items() for word in pair))
     return Call("write schedule", cron.look(*place).keys, args, as_flag, _WRITE, subject=place.name)
 
@@ -162,11 +162,11 @@ def update(stored: StoredSchedule, fields: Fields, score: Arg | None = None) -> 
 
 
 def delete(stored: StoredSchedule) -> Call[bool]:
-    """Delete a schedule and its marker."""
+    """Delete a schedule, and remove it from the `declared` set."""
     return update(stored, {}, "")
 
 
 def rename(stored: StoredSchedule, onto: StoredSchedule) -> Call[bool]:
-    """Put a schedule in the place of another in its queue, in one step."""
+    """Atomically rename `stored` so that it replaces `onto`, another schedule in the same queue."""
     args = (onto.place.name, stored.place.name, stored.record.stamp, onto.record.stamp)
     return Call("rename", cron.look(*onto.place).keys, args, as_flag, _RENAME, subject=stored.place.name)

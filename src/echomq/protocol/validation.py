@@ -25,7 +25,7 @@ def integer(name: str, value: int, *, least: int, most: int = MAX_MS) -> int:
     if isinstance(value, bool) or not isinstance(value, int):
         raise InvalidInputError(f"{name} must be an integer, not {type(value).__name__}: {value!r}")
     if not least <= value <= most:
-        shown = value if abs(value) < 10**100 else "a number of over 100 digits"  # Python refuses to write the longest
+        shown = value if abs(value) < 10**100 else "a number of over 100 digits"  # Python refuses to format huge ints
         raise InvalidInputError(f"{name} must be from {least} to {most}, not {shown}")
     return value
 
@@ -39,7 +39,7 @@ def milliseconds(name: str, value: int) -> int:
 
 
 def priority_in(stored: bytes | None) -> int:
-    """Decode the field `priority` as the scripts do: what is absent or unreadable counts as 0."""
+    """Decode the field `priority` as the scripts do: a missing or invalid value counts as 0."""
     return int(stored) if stored and re.fullmatch(rb"-?[1-9][0-9]{0,2}", stored) else 0
 
 
@@ -49,7 +49,7 @@ def span(name: str, value: int, *, least: int = 0) -> int:
 
 
 def moment(at_ms: int | None, delay_ms: int | None) -> tuple[str, int]:
-    """Turn exactly one of the two into the arguments `at, value` or `in, value`."""
+    """Convert `at_ms` or `delay_ms`, exactly one of which must be given, to the arguments `at, ms` or `in, ms`."""
     if at_ms is not None and delay_ms is None:
         return "at", milliseconds("at_ms", at_ms)
     if delay_ms is not None and at_ms is None:
@@ -66,7 +66,7 @@ def encoded(name: str, value: str) -> bytes:
 
 
 def error_of(value: str) -> bytes:
-    """Encode an error text for storage, cut at its limit, escaping anything that UTF-8 cannot hold."""
+    """Encode an error text for storage, truncating it at its limit and escaping anything that is not valid UTF-8."""
     if not isinstance(value, str):
         raise InvalidInputError(f"error must be str, not {type(value).__name__}: {value!r}")
     return cut_to(value, MAX_TEXT).encode("utf-8", "backslashreplace")
@@ -120,7 +120,7 @@ def name_of(what: str, value: str) -> str:
 
 
 def new_name(what: str, value: str, limit: int = MAX_NAME) -> str:
-    """Like `name_of`, for a name that is about to be stored: it has a limit too."""
+    """Like `name_of`, but also check the length, for a name that is about to be stored."""
     return name_of(what, within(what, value, limit))
 
 

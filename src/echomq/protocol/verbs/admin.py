@@ -73,7 +73,7 @@ _TRIM_DEAD = script("trim_dead")
 _PURGE_DEAD = script("purge_dead")
 
 _PARENTS_FIRST: Final = 2
-"""The reply of `obliterate.lua` while the queue has something that parents in other queues need."""
+"""The reply of `obliterate.lua` when the queue still has notices or unfinished flows that other queues need."""
 
 KEEP_LINES: Final = 1_000
 """How many lines of a job's log are kept by default."""
@@ -116,7 +116,7 @@ def is_paused(queue: str) -> Call[bool]:
 
 
 def set_ceiling(queue: str, n: int | None) -> Call[None]:
-    """Allow at most `n` active jobs across all workers. None removes the ceiling."""
+    """Allow at most `n` active jobs across all workers. None removes the limit."""
     return _set(queue, "set ceiling", concurrency=None if n is None else integer("ceiling", n, least=1))
 
 
@@ -152,19 +152,19 @@ def set_completed_max(queue: str, n: int | None) -> Call[None]:
     return _set(queue, "set retention", completed_max=None if n is None else integer("keep_completed", n, least=0))
 
 
-def _retained(reply: Reply) -> tuple[int, str, int]:
+def _decode_retention(reply: Reply) -> tuple[int, str, int]:
     purged, after, trimmed = as_list(reply)
     return as_int(purged), as_text(after), as_int(trimmed)
 
 
 def retain(queue: str, *, after: str = "", budget: int = DELETE_STEP) -> Call[tuple[int, str]]:
     """Delete one batch of dead jobs beyond the retention limits. Return the count and next `after` ("" if done)."""
-    return _retain(queue, after, budget, lambda reply: _retained(reply)[:2])
+    return _retain(queue, after, budget, lambda reply: _decode_retention(reply)[:2])
 
 
 def retention_step(queue: str, *, after: str, budget: int) -> Call[tuple[int, str, int]]:
-    """Like `retain`, but also return how many jobs it has taken off the list of completed jobs."""
-    return _retain(queue, after, budget, _retained)
+    """Like `retain`, but also return how many entries were removed from the list of completed jobs."""
+    return _retain(queue, after, budget, _decode_retention)
 
 
 def _retain(queue: str, after: str, budget: int, decode: Callable[[Reply], T]) -> Call[T]:
@@ -192,8 +192,8 @@ def obliterate(queue: str, *, force: bool = False, budget: int = DELETE_STEP, un
     children in other queues, subkeys of finished parents, stored results and orphaned deduplication keys. The pause is
     removed last, so an interrupted plan can be run again. Live workers register again with their next heartbeat.
 
-    Parents in other queues get their undelivered notices, and count each deleted child as dead. If one cannot be told,
-    this raises its server's refusal and keeps the notice.
+    Parents in other queues get their undelivered notices, and count each deleted child as dead. If a parent cannot be
+    notified, this raises the error from the parent's server and keeps the notice.
     """
     k = keys(queue)
     use = "force" if force else ""
@@ -215,7 +215,7 @@ def obliterate(queue: str, *, force: bool = False, budget: int = DELETE_STEP, un
     def delete_reachable(hold: str) -> Plan[None]:
         while more := (yield step(hold)):
             if more == _PARENTS_FIRST:
-                yield from _see_to_parents(queue)
+                yield from _notify_remote_parents(queue)
 
     def plan() -> Plan[None]:
         if unreachable:
@@ -226,8 +226,8 @@ def obliterate(queue: str, *, force: bool = False, budget: int = DELETE_STEP, un
     return plan()
 
 
-def _see_to_parents(queue: str) -> Plan[None]:
-    """Leave no parent in another queue waiting for what only this queue has: a notice, or a child still to be added."""
+def _notify_remote_parents(queue: str) -> Plan[None]:
+    """Finish adding the queue's flows and deliver its notices, so that no parent in another queue waits forever."""
     with suppress(StateError, msgspec.DecodeError):  # such a flow cannot be finished, and its copy is dropped
         yield from finish_interrupted(queue)
     if refusal := (yield from deliver_outbox(queue)):
@@ -248,9 +248,9 @@ def _text(what: str, value: str, limit: int) -> bytes:
 
 
 def update_progress(queue: str, job_id: str, value: str, *, number: bool = False) -> Call[bool]:
-    """Store and publish a job's progress, marked if it spells a `number`. Return False if the job has no row.
+    """Store and publish a job's progress. Return False if the job has no row.
 
-    It is cut at 65,536 characters.
+    `number` marks the value as numeric. It is truncated at 65,536 characters.
     """
     k = keys(queue)
     args: tuple[Arg, ...] = (_text("progress", value, MAX_TEXT), job_id, k.base, *(("1",) if number else ()))
@@ -297,7 +297,7 @@ def remove_job(queue: str, job_id: str, *, dedup: str = "") -> Call[bool]:
 
 
 def reprocess_job(queue: str, job_id: str) -> Call[bool]:
-    """Requeue a dead job, resetting failures and lapses. Return False if it has no row.
+    """Requeue a dead job, resetting its failure and stall counts. Return False if it has no row.
 
     Raises `StateError` if it is not dead, or is a parent that would wait for a deleted child.
     """
@@ -307,7 +307,7 @@ def reprocess_job(queue: str, job_id: str) -> Call[bool]:
 
 
 def gate(queue: str) -> Call[None]:
-    """Raise `RateError` if the queue is at its ceiling."""
+    """Raise `RateError` if the queue is at its concurrency limit."""
     k = keys(queue)
     return Call("gate", (k.meta, k.active), (), as_done, _CHECK_CEILING, subject=queue)
 
@@ -332,7 +332,7 @@ def cancel_job(queue: str, job_id: str, *, reason: str = "cancelled") -> Call[Ca
 
 
 def purge_dead(queue: str, ids: Sequence[str]) -> Call[int]:
-    """Delete those of up to 1,000 jobs that are still dead, and return how many."""
+    """Delete the given jobs (at most 1,000) if they are still dead, and return how many were deleted."""
     integer("number of jobs", len(ids), least=1, most=1_000)
     names = tuple(check_job(job_id) for job_id in ids)
     return Call("purge", (keys(queue).dead,), names, as_int, _PURGE_DEAD, subject=queue)

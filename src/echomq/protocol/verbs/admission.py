@@ -27,14 +27,14 @@ _FIND = script("find_own_id")
 _ADMIT_MANY = script("admit_many")
 
 _PUT_OFF: Final = 2
-"""The reply for a job that was sent for now, and that its key makes wait."""
+"""The reply for a job that has no run-at time, but is delayed by its deduplication key."""
 _VERDICTS: Final = (Admission.DUPLICATE, Admission.ADMITTED, Admission.SCHEDULED)
-"""By the answer of `admit_many` for one job."""
+"""The outcome for each integer that `admit_many` returns for a job."""
 _MAX_MINTS: Final = 100
-"""Give up after this many fresh ids in a row are taken, which cannot be chance."""
+"""Give up after this many fresh ids in a row turn out to be taken, which cannot happen by chance."""
 
 Options: TypeAlias = Mapping[str, str]
-"""What the server does with a job, by the names in `admit.lua`. Flows, callbacks and schedules pass these on unread."""
+"""A job's server-side options, named as in `admit.lua`. Flows, callbacks and schedules pass them on unchanged."""
 NO_MAP: Final[Options] = MappingProxyType({})
 
 
@@ -53,7 +53,7 @@ class Dedup:
 
 @dataclass(frozen=True, slots=True)
 class Debounce:
-    """Like a `Dedup` with `replace`, but the newest time counts, up to `max_wait_ms` after the first enqueue."""
+    """Like a `Dedup` with `replace`, but each enqueue resets the due time, up to `max_wait_ms` after the first."""
 
     key: str
     max_wait_ms: int | None = None
@@ -63,8 +63,8 @@ class Debounce:
 class Throttle:
     """A key that is held for `window_ms`, even after its job has ended.
 
-    With `replace`, a waiting job gets the new payload, even after the window; otherwise one more job is scheduled for
-    the window's end, behind a running one.
+    With `replace`, a waiting job gets the new payload, even after the window. If no job is waiting, one more job is
+    scheduled for the window's end, and waits for any running job to finish.
     """
 
     key: str
@@ -103,7 +103,7 @@ def admit(
 ) -> Call[Admitted]:
     """Enqueue a job with options. `lane_text` is the lane's readable name, stored for display.
 
-    While another job of the queue has `own_id`, and a row or a result, the reply is that job.
+    If another job in the queue has the same `own_id`, and still has a row or a result, that job is returned.
     """
     if lane_text and group is None:
         raise InvalidInputError(f"lane_text {lane_text!r:.200} needs the group that it names")
@@ -165,7 +165,7 @@ def admit_with(queue: str, job_id: str, payload: bytes | str, options: Options) 
 
 
 def with_lane_rule(call: Call[Admitted], rule: str) -> Call[Admitted]:
-    """Make a call of `admit` give the job's lane a rule from `lane_rules.rule_of`."""
+    """Add a lane rule from `lane_rules.rule_of` to an `admit` call, to be applied to the job's lane."""
     return replace(call, args=(*call.args, "lane_rule", rule))
 
 
@@ -181,7 +181,7 @@ def holder_of(queue: str, own_id: str) -> Call[str | None]:
 
 
 def packed_options(**options: Any) -> bytes:
-    """Return `options_of` as `admit_many` takes them."""
+    """Return the result of `options_of`, encoded as JSON for `admit_many`."""
     return msgspec.json.encode(options_of(**options))
 
 
@@ -209,14 +209,14 @@ def admit_many(
         if len(items) != len(ids):
             raise unexpected(reply, f"{len(ids)} answers")
         return tuple(
-            _VERDICTS[item] if type(item) is int else _rare_answer(item, job_id)
+            _VERDICTS[item] if type(item) is int else _decode_refusal_or_duplicate(item, job_id)
             for item, job_id in zip(items, ids, strict=True)
         )
 
     return Call("admit", (keys_for_adding(queue).job(ids[0]),), tuple(args), decode, _ADMIT_MANY, subject=queue)
 
 
-def _rare_answer(item: Reply, job_id: str) -> Admission | Admitted | ServerError:
+def _decode_refusal_or_duplicate(item: Reply, job_id: str) -> Admission | Admitted | ServerError:
     """Decode the answer of `admit_many` for a job that was refused, or whose key was in use."""
     if not isinstance(item, list):
         return from_reply(as_text(item), verb="admit", subject=job_id)
@@ -224,12 +224,12 @@ def _rare_answer(item: Reply, job_id: str) -> Admission | Admitted | ServerError
 
 
 def sharer_in(reply: Reply) -> str | None:
-    """The name of another function whose job held the key or the own id, from the server's reply to `admit`."""
+    """Return the name of a different function whose job held the key or own id, if `admit`'s reply has one."""
     if not isinstance(reply, list) or len(reply) < 2:
         return None
     try:
         return msgspec.json.decode(as_bytes(reply[1]), type=str)
-    except (msgspec.DecodeError, UnicodeDecodeError):  # the other payload only began like an envelope
+    except (msgspec.DecodeError, UnicodeDecodeError):  # the other payload only resembled an envelope
         return None
 
 
@@ -239,7 +239,7 @@ def name_id(error: WireError, what: str, job_id: str) -> None:
 
 
 def fresh_ids(what: str, mint: Callable[[], str]) -> Iterator[str]:
-    """Yield ids to try in turn for the job `what`. Raises `EchoMQError` once too many were taken."""
+    """Yield new ids to try for the job described by `what`. Raises `EchoMQError` after too many tries."""
     for _ in range(_MAX_MINTS):
         yield mint()
     raise EchoMQError(

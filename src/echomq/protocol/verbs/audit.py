@@ -30,9 +30,9 @@ _WAITING_PARENT = script("audit_waiting_parent")
 
 _MAX_WAKES = 64
 _PLACES = (b"pending", b"active", b"schedule", b"dead")
-_RING_NEEDS = frozenset((b"ring", b"ring:stale", b"ring:mended", b"paused", b"glimit", b"gactive"))
-_FORGETTING_NEEDS = frozenset((b"lanes", b"lanes:jobs", b"lanes:rules", b"resting", b"glimit", b"schedule", b"dead"))
-_OF_A_LANE = {b"pending": "zset", b"starts": "list"}
+_RING_CHECK_KEYS = frozenset((b"ring", b"ring:stale", b"ring:mended", b"paused", b"glimit", b"gactive"))
+_LANE_CLEANUP_KEYS = frozenset((b"lanes", b"lanes:jobs", b"lanes:rules", b"resting", b"glimit", b"schedule", b"dead"))
+_LANE_KEY_TYPES = {b"pending": "zset", b"starts": "list"}
 
 _ANY_ID = "JOB" + 11 * "?"
 _ROWS = ANY_QUEUE.job(_ANY_ID)
@@ -61,14 +61,14 @@ class _Findings:
 def _findings(reply: Reply) -> _Findings:
     found, waiting_parents, parents = (as_list(part) for part in as_list(reply))
     return _Findings(
-        tuple(Breach(as_text(subject), as_text(what)) for subject, what in as_pairs(found)),
+        tuple(Breach(as_text(subject), as_text(problem)) for subject, problem in as_pairs(found)),
         {as_bytes(waiting_parents[i]): as_int(waiting_parents[i + 1]) for i in range(0, len(waiting_parents), 2)},
         tuple(as_bytes(parent) for parent in parents),
     )
 
 
 class _ChildBalance:
-    """For each parent, the children that it waits for minus those found. Packed, because there can be millions."""
+    """Tracks awaited minus found children per parent. Stored as packed bytes, because there can be millions."""
 
     _ENTRY = struct.Struct("<11sh")
     _LARGEST = 2**15 - 1
@@ -84,7 +84,7 @@ class _ChildBalance:
         self._parts[hash(parent) % 256] += self._ENTRY.pack(parent.removeprefix(b"JOB"), children)
 
     def short_of_children(self) -> Iterator[bytes]:
-        """Yield the parents whose balance is positive, and empty this."""
+        """Yield the parents that wait for more children than were found, clearing the stored data along the way."""
         while self._parts:
             sums: Counter[bytes] = Counter()
             for digits, children in self._ENTRY.iter_unpack(self._parts.popitem()[1]):
@@ -128,7 +128,7 @@ def audit(queue: str, *, mend: bool = False) -> Plan[tuple[Breach, ...]]:
     it waits for more children than this server has (protocol §8), or missed the death of a child in this queue. The
     former can be reported briefly while a flow across queues is being added.
     """
-    k, mended = keys(queue), list[str]()  # a repeat would not find these again
+    k, mended = keys(queue), list[str]()  # kept across repeats, which would not find repaired violations again
     return repeat_if_moved(k.base, lambda: _audit(k, mended if mend else [], mend=mend))
 
 
@@ -140,14 +140,14 @@ def _audit(k: Keys, of_queue: list[str], *, mend: bool) -> Plan[tuple[Breach, ..
         odd[job_id] = odd.get(job_id, ()) + ((lane,) if lane else ())
 
     yield from each_member(k, [place for place in _PLACES if place not in wrong], "odd", note_odd)
-    ring_readable = _RING_NEEDS.isdisjoint(wrong)
+    ring_readable = _RING_CHECK_KEYS.isdisjoint(wrong)
     of_queue += (yield from audit_lanes.surplus_on_ring(k, mend=mend)) if ring_readable else []
     groups: list[bytes] = []
     base, cursor = k.base.encode(), None
     while cursor != b"0":
         cursor, page = yield scan(k, k.of_lane("*"), cursor)
         names: list[bytes] = [key.removeprefix(base) for key in page]
-        kinds = {name: kind for name in names if (kind := _OF_A_LANE.get(name.rpartition(b":")[2]))}
+        kinds = {name: kind for name in names if (kind := _LANE_KEY_TYPES.get(name.rpartition(b":")[2]))}
         wrong |= yield from _wrong_types(k, kinds.items())
         lanes = [name for name, kind in kinds.items() if kind == "zset" and name not in wrong]
         yield from each_member(k, lanes, "odd", note_odd)
@@ -157,7 +157,7 @@ def _audit(k: Keys, of_queue: list[str], *, mend: bool) -> Plan[tuple[Breach, ..
             groups.clear()
     if wrong.keys().isdisjoint((b"active", b"gactive")):
         of_queue += yield from audit_lanes.wrong_counts(k, mend=mend)
-    if mend and wrong.keys().isdisjoint(_FORGETTING_NEEDS):
+    if mend and wrong.keys().isdisjoint(_LANE_CLEANUP_KEYS):
         yield from audit_lanes.forget_unused(k)
     if b"wake" not in wrong and (wakes := (yield Call("audit", (k.wake,), (), as_int, command="LLEN"))) > _MAX_WAKES:
         of_queue.append(f"wake holds {wakes} tokens")
@@ -166,20 +166,23 @@ def _audit(k: Keys, of_queue: list[str], *, mend: bool) -> Plan[tuple[Breach, ..
         if listed != ending:
             of_queue.append(f"completed has {listed} entries, and completed:ends has {ending}")
     of_jobs = yield from _job_breaches(k, odd)
-    return (*wrong.values(), *of_jobs, *(Breach(k.queue, what) for what in of_queue))
+    return (*wrong.values(), *of_jobs, *(Breach(k.queue, problem) for problem in of_queue))
 
 
 def _job_breaches(k: Keys, odd: dict[bytes, tuple[bytes, ...]]) -> Plan[list[Breach]]:
-    """Check every row, and the `odd` ids: those without a row or in lanes that it doesn't name, with these lanes."""
+    """Check every row, and the `odd` ids.
+
+    `odd` maps ids that have no row, or are in the wrong lane, to the lanes in which they were found.
+    """
     breaches: list[Breach] = []
     balance = _ChildBalance()
 
     def check(ids: Iterable[bytes]) -> Plan[None]:
         for batch in batches(ids):
             args: list[Arg] = []
-            for each in batch:
-                lanes = odd.get(each, ())
-                args += (each, len(lanes), *lanes)
+            for job_id in batch:
+                lanes = odd.get(job_id, ())
+                args += (job_id, len(lanes), *lanes)
             seen: _Findings = yield Call("audit ids", (k.pending,), tuple(args), _findings, _IDS, subject=k.queue)
             breaches.extend(seen.breaches)
             for parent, waits in seen.waiting_parents.items():
@@ -192,11 +195,11 @@ def _job_breaches(k: Keys, odd: dict[bytes, tuple[bytes, ...]]) -> Plan[list[Bre
     while cursor != b"0":
         cursor, rows = yield scan(k, k.job(_ANY_ID), cursor)
         ids: list[bytes] = [row.removeprefix(prefix) for row in rows]
-        yield from check(each for each in ids if each not in odd and _is_job(each))
+        yield from check(job_id for job_id in ids if job_id not in odd and _is_job(job_id))
     for suspects in batches(balance.short_of_children(), IN_MEMORY):
         for parent, (waits, existing) in (yield from stuck_parents(k, suspects)).items():
-            what = f"held for good: it waits for {waits} children, and {existing} of them exist"
-            breaches.append(Breach(parent.decode(), what))
+            problem = f"held for good: it waits for {waits} children, and {existing} of them exist"
+            breaches.append(Breach(parent.decode(), problem))
     return sorted(dict.fromkeys(breaches), key=lambda breach: breach.subject)
 
 
@@ -249,7 +252,7 @@ def _children_of(k: Keys, suspects: Collection[bytes]) -> Plan[dict[bytes, bytea
 
 
 def stuck_parents(k: Keys, suspects: Collection[bytes]) -> Plan[dict[bytes, tuple[int, int]]]:
-    """Find the parents that wait for more children than exist, with both numbers for each.
+    """Find the parents that wait for more children than exist. Return (awaited, existing) counts by parent.
 
     Reads all rows, then the outboxes, then the parents, so that a child that ends meanwhile is seen in one of them.
     """

@@ -1,6 +1,7 @@
 """The audit of a queue's lanes: the ring, `gactive` and leftover names and rules (protocol §6, §12.1).
 
-Reading in steps yields only suspects, because workers go on meanwhile. A script confirms each and mends it in one call.
+Workers keep running between the audit's reads, so those reads only find suspected violations. A script then confirms
+and repairs each one atomically.
 """
 
 from __future__ import annotations
@@ -27,13 +28,13 @@ _SURPLUS = script("audit_ring_surplus")
 _PAGE: Final = 500
 
 _FEW_ACTIVE: Final = 300
-"""Up to this many active jobs are counted in one call."""
+"""If a queue has at most this many active jobs, a single script call counts them."""
 
 _RECOUNTS: Final = 16
-"""How often a count of more active jobs must come out the same. Any one count can miss a job that runs briefly."""
+"""How many recounts must agree when over `_FEW_ACTIVE` jobs are active. A single count can miss a short job."""
 
 _SEARCHES: Final = 3
-"""How often a lane must be missed on the ring. One search misses a lane that is closed for a moment."""
+"""How many searches of the ring must miss a lane. A single search can miss a lane that is briefly closed."""
 
 
 def _texts(reply: Reply) -> list[str]:
@@ -56,7 +57,7 @@ def _ring_length(k: Keys) -> Call[int]:
 
 
 def _each_entry(k: Keys, note: Callable[[bytes, int], object]) -> Plan[None]:
-    """Call `note(group, position)` from the ring's end to its head, so that no entry that waits its turn is missed."""
+    """Call `note(group, position)` for each ring entry, paging from the end so that rotation hides no waiting entry."""
     length: int = yield _ring_length(k)
     for start in reversed(range(0, length, _PAGE)):
         page = yield Call("audit ring", (k.ring,), (start, start + _PAGE - 1), as_blobs, command="LRANGE")
@@ -116,7 +117,7 @@ def _count_active(k: Keys) -> Plan[Counter[bytes]]:
 
 
 def wrong_counts(k: Keys, *, mend: bool) -> Plan[list[str]]:
-    """Find the lanes whose `gactive` is not the number of their active jobs."""
+    """Find the lanes whose count in `gactive` differs from their actual number of active jobs."""
     counts = yield from _count_active(k)
     groups, cursor = set(counts), None
     while cursor != b"0":
@@ -142,7 +143,7 @@ def wrong_counts(k: Keys, *, mend: bool) -> Plan[list[str]]:
 
 
 def forget_unused(k: Keys) -> Plan[None]:
-    """Delete the names and rules that older versions left of lanes without jobs."""
+    """Delete the names and rules of empty lanes, which older versions left behind."""
     for key in (k.lanes, k.lanes_rules):
         yield from _forget_unused_in(k, key)
 
@@ -150,7 +151,7 @@ def forget_unused(k: Keys) -> Plan[None]:
 def _forget_unused_in(k: Keys, key: str) -> Plan[None]:
     unused: dict[bytes, bytes] = {}
 
-    def keep_those_with_jobs() -> Plan[None]:
+    def exclude_lanes_with_jobs() -> Plan[None]:
         return each_member(
             k, [b"flow:parents", b"schedule", b"dead"], "groups", lambda _, group: unused.pop(group, None)
         )
@@ -160,7 +161,7 @@ def _forget_unused_in(k: Keys, key: str) -> Plan[None]:
         cursor, fields = yield scan_pairs("audit lanes", "HSCAN", key, cursor, _PAGE)
         unused.update((yield from _states(k, "unused", (group for group, _ in fields if b":" not in group))))
         if unused and (cursor == b"0" or len(unused) >= IN_MEMORY):
-            yield from repeat_if_moved(k.base, keep_those_with_jobs)
+            yield from repeat_if_moved(k.base, exclude_lanes_with_jobs)
             for batch in batches(unused.items()):
                 yield Call("audit lanes", (k.pending,), tuple(chain(*batch)), as_done, _NAMES, subject=k.queue)
             unused.clear()

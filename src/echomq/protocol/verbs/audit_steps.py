@@ -1,4 +1,4 @@
-"""What the parts of an audit share: the size of a step, and reading sets a page at a time."""
+"""Helpers shared by the parts of an audit: batch sizes, and reading sets a page at a time."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _T = TypeVar("_T")
 
 
 def batches(items: Iterable[_T], size: int = STEP) -> Iterator[list[_T]]:
-    """Split `items` into lists of `size`, and a shorter last one."""
+    """Split `items` into lists of `size` items. The last list may be shorter."""
     rest = iter(items)
     while batch := list(islice(rest, size)):
         yield batch
@@ -42,7 +42,7 @@ def _members_page(reply: Reply) -> tuple[int, bytes, Pairs]:
 def each_member(
     k: Keys, sets: Sequence[bytes], which: Literal["odd", "groups"], note: Callable[[bytes, bytes], object]
 ) -> Plan[None]:
-    """Call `note(id, group)` for the members that audit_members.lua selects. A member may come twice."""
+    """Call `note(id, group)` for the members that audit_members.lua selects. A member may be reported twice."""
     done, cursor = 0, b"0"
     while done < len(sets):
         args = (which, cursor, *sets[done : done + STEP])

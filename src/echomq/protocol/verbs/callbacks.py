@@ -1,8 +1,8 @@
 """Callbacks: jobs that are enqueued in the same step that settles another job (docs/protocol.md).
 
-Workers pass them to `jobs.complete` and `jobs.retry`. A job can also die without a worker: from a lapsed lease, a
-cancellation or a failed child. An app's job then leaves an entry in `owed`. `owed_callbacks` reads
-these, and `admit_callback` atomically turns one into a job, so that none is lost or duplicated.
+Workers pass them to `jobs.complete` and `jobs.retry`. A job can also die without a worker: from an expired lease, a
+cancellation or a failed child. An app's job then leaves an entry in `owed`. `owed_callbacks` reads these entries, and
+`admit_callback` atomically turns an entry into a job, so that no callback is lost or duplicated.
 """
 
 from __future__ import annotations
@@ -43,14 +43,14 @@ def callback_args(*callbacks: Callback | None) -> tuple[Arg, ...]:
     """Return three arguments per callback, empty for None, or no arguments if all are None."""
     out: list[Arg] = []
     if any(callbacks):
-        for each in callbacks:
-            out += ("", b"", b"") if each is None else each.words()
+        for callback in callbacks:
+            out += ("", b"", b"") if callback is None else callback.words()
     return tuple(out)
 
 
 @dataclass(frozen=True, slots=True)
 class OwedCallback:
-    """A death whose callback is not enqueued yet. `died_ms` is server time; `entry` is the raw list entry."""
+    """A dead job whose callback is not enqueued yet. `died_ms` is server time; `entry` is the raw list entry."""
 
     entry: bytes
     id: str
@@ -88,7 +88,7 @@ def owed_callbacks(queue: str, *, limit: int = 100) -> Call[tuple[bytes, ...]]:
 
 
 def dead_payload(queue: str, owed: OwedCallback) -> Call[bytes]:
-    """Read the payload that an entry has left out. If the job is gone by now, the entry's own stands in."""
+    """Read a dead job's full payload, which its `owed` entry omits. If the job is gone, return the entry's payload."""
     row = keys(queue).job(owed.id)
     return Call("job payload", (row,), ("payload",), lambda reply: as_bytes(reply or owed.payload), command="HGET")
 
@@ -101,7 +101,7 @@ def admit_callback(queue: str, entry: bytes, callback: Callback | None) -> Call[
     if not isinstance(entry, bytes):
         raise InvalidInputError(f"an owed callback must be bytes, not {type(entry).__name__}: {entry!r:.200}")
     k = keys(queue)
-    if callback is None:  # which a full server takes too
+    if callback is None:  # a plain LREM works even on a full server
         return Call("pay", (k.owed,), (1, entry), as_flag, command="LREM", subject=queue)
     return Call(
         "pay", (k.owed, k.pending), (entry, *callback_args(callback)), as_flag, _ENQUEUE_OWED_CALLBACK, subject=queue

@@ -16,7 +16,7 @@ _COMPARE = script("copy_compare")
 
 
 class Chunk(NamedTuple):
-    """Data for `write` or `compare`, how many keys it finishes, and where to go on in the next key."""
+    """A chunk of data for `write` or `compare`, with the number of keys it completes and the next key's cursor."""
 
     finished: int
     cursor: bytes

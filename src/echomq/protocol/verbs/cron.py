@@ -1,4 +1,4 @@
-"""The `cron` and `plans` registries, for schedules that say more than a plain period (protocol §2, §9).
+"""The `cron` and `plans` registries, for schedules that need more than a plain period (protocol §2, §9).
 
 The client computes the next slot, and the scripts ensure that each slot fires once. These verbs handle a name in any
 registry, so that it never ends up in two.
@@ -88,7 +88,7 @@ class CronDue:
 
 @dataclass(frozen=True, slots=True)
 class Dues:
-    """What is due in all registries, oldest first in each."""
+    """The due schedules of all registries, oldest first in each."""
 
     repeat: tuple[Due, ...]
     cron: tuple[CronDue, ...]
@@ -156,7 +156,7 @@ def look(queue: str, name: str) -> Call[ScheduleRecords]:
 
 
 def _check_new_texts(queue: str, name: str, definition: ScheduleDefinition, stored: ScheduleRecord | None) -> None:
-    """Refuse texts beyond their limits, except those that are stored already."""
+    """Refuse text fields that exceed their length limits, unless the same value is already stored."""
     if stored is None:
         keys_for_adding(queue)
         within("schedule name", name, MAX_NAME)
@@ -193,7 +193,7 @@ def put(
         if paused:
             fields["paused"] = "1"
     score: Arg = NEVER if paused or due_ms is None else milliseconds("due_ms", due_ms)
-    stamps = [each.stamp if each else "" for each in (standing.repeat, standing.cron)]
+    stamps = [record.stamp if record else "" for record in (standing.repeat, standing.cron)]
     args: list[Arg] = [name, *stamps, kind.value, score]
     for key, value in fields.items():
         args += (key, value)
@@ -228,7 +228,7 @@ def _paused(reply: Reply) -> Paused:
 
 
 def pause(queue: str, name: str) -> Call[Paused]:
-    """Pause a schedule until it is `put` again. A plain one moves to the `cron` registry meanwhile."""
+    """Pause a schedule until it is `put` again. A schedule in `repeat` moves to `cron` while it is paused."""
     return Call("pause", _names(queue, name), (name,), _paused, _PAUSE, subject=name)
 
 
@@ -275,7 +275,7 @@ def due(queue: str, *, now_ms: int, limit: int = 100, unless_paused: bool = Fals
 
 
 def coming(queue: str, after_ms: int, until_ms: int, *, skip: int, limit: int) -> Call[tuple[int, tuple[CronDue, ...]]]:
-    """Return how many schedules in `cron` and `plans` will be due in a span, and a page of them."""
+    """Return how many schedules in `cron` and `plans` will be due in a time range, and a page of them."""
 
     def decode(reply: Reply) -> tuple[int, tuple[CronDue, ...]]:
         total, page = as_list(reply)
@@ -310,9 +310,9 @@ def fire(
         "" if offset_ms is None else offset_ms,
         integer("skipped", skipped, least=0),
     ]
-    for each in occurrences:
-        args += (check_job(each.job_id), each.slot_ms, each.due_ms, payload_of(each.payload))
-    ids = ", ".join(each.job_id for each in occurrences[:3])
+    for occurrence in occurrences:
+        args += (check_job(occurrence.job_id), occurrence.slot_ms, occurrence.due_ms, payload_of(occurrence.payload))
+    ids = ", ".join(occurrence.job_id for occurrence in occurrences[:3])
     return Call("fire", _names(queue, entry.name), tuple(args), _fired, _FIRE, subject=f"{entry.name} as {ids}")
 
 
@@ -323,14 +323,14 @@ def _fired(reply: Reply) -> CronFired:
 
 
 def has_one_occurrence(call: Call[object]) -> bool:
-    """Return whether it is a call of `fire` that `fire_many` can take."""
+    """Return whether `call` is a `fire` call with exactly one occurrence, as `fire_many` requires."""
     return call.script is _FIRE and len(call.args) == 10
 
 
 def fire_many(
     queue: str, calls: Iterable[Call[CronFired]], mint: Callable[[], str]
 ) -> Call[tuple[int, tuple[str, ...]]]:
-    """Join calls of `fire`, giving their occurrences new ids. Return how many were FIRED, and the enqueued ids.
+    """Combine `fire` calls into one, giving their occurrences new ids. Return the FIRED count and the enqueued ids.
 
     Their entries must be from `coming`. Nothing fires in a paused queue.
     """
@@ -353,29 +353,32 @@ def set_aside_unreadable(queue: str, entry: ScheduleRecord) -> Call[bool]:
 
 @dataclass(frozen=True, slots=True)
 class ScheduleScan:
-    """A step of `scan`. `cursor` is None after the last."""
+    """One page of results from `scan`. `cursor` is None on the last page."""
 
     cursor: tuple[int, str] | None
     doubtful: list[str]
-    """The schedules whose records must be read."""
+    """The names of the schedules that can only be checked by reading their full records."""
     zoned: list[tuple[str, str, int, int]]
-    """The name, zone, next slot and stored UTC offset of the others that are not in UTC."""
+    """The name, zone, next slot and stored UTC offset of each remaining schedule that is not in UTC."""
 
 
 SCAN_START: Final = (1, "0")
 
 
 def scan(queue: str, cursor: tuple[int, str], *, slack_ms: int) -> Call[ScheduleScan]:
-    """List some schedules whose next run may be outdated. Past events may lie up to `slack_ms` in the future."""
+    """Scan a page of schedules for those whose next run may be outdated.
+
+    A recorded time counts as suspicious if it is more than `slack_ms` in the future.
+    """
     return Call("scan schedules", (keys(queue).cron,), (*cursor, slack_ms), _scanned, _SCAN, subject=queue)
 
 
 def _scanned(reply: Reply) -> ScheduleScan:
     place, cursor, found = as_list(reply)
     step = ScheduleScan((as_int(place), as_text(cursor)) if place else None, [], [])
-    for each in as_list(found):
+    for schedule in as_list(found):
         with suppress(UnicodeDecodeError):  # another client's record
-            name, tz, slot, offset = [as_bytes(part).decode() for part in as_list(each)]
+            name, tz, slot, offset = [as_bytes(part).decode() for part in as_list(schedule)]
             if slot:
                 step.zoned.append((name, tz, int(slot), int(offset)))
             else:

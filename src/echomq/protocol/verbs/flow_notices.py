@@ -20,13 +20,13 @@ from echomq.protocol.verbs import flows
 from echomq.protocol.verbs.flows import Doubted, Relayed
 
 BATCH: Final = 100
-"""Entries that one round delivers."""
+"""The number of outbox entries to deliver per round."""
 
-_MOST_STUCK: Final = 10_000
+_MAX_STUCK: Final = 10_000
 
 
 class Delivery:
-    """Empties one queue's outbox, as often as it is asked to. A subclass hears what becomes of each entry."""
+    """Delivers the notices in one queue's outbox, and can be reused. Subclasses get a hook for each entry's outcome."""
 
     def __init__(self, queue: str, *, batch: int = BATCH) -> None:
         self._queue = check_queue(queue)
@@ -36,20 +36,20 @@ class Delivery:
         self.delivered = 0
         self.rejected = 0
         """The number of malformed entries set aside."""
-        self._stirred: set[str] = set()
-        """The queues in which a parent has died of a delivery, and left notices of its own."""
+        self._queues_with_new_notices: set[str] = set()
+        """The queues in which a delivered notice killed a parent, which then added notices to that queue's outbox."""
         self._refusal: ServerError | None = None
         self._failure: EchoMQError | None = None
 
     def plan(self, join: Callable[[Iterable[Plan[bool]]], Plan[list[bool]]]) -> Plan[ServerError | None]:
-        """Try each entry once, and return the first refusal. An unreachable server is raised after its round.
+        """Try each entry once, and return the first refusal. A connection error is raised at the end of its round.
 
         `join` runs the deliveries of a round: `together` or `in_turn`.
         """
         self._refusal = self._failure = None
         stuck: set[bytes] = set()
         while True:
-            limit = self._batch + min(self.stuck, _MOST_STUCK)
+            limit = self._batch + min(self.stuck, _MAX_STUCK)
             entries: tuple[bytes, ...] = yield flows.outbox(self._queue, limit=limit)
             fresh = [entry for entry in entries if entry not in stuck]
             gone = yield from join(self._deliver(Relayed(self._queue, entry)) for entry in fresh)
@@ -59,15 +59,16 @@ class Delivery:
             self.stuck = len(entries) - sum(gone)
             if len(entries) < limit or not fresh:
                 break
-        while self._stirred and not self._failure:  # a shared child leaves more notices than a reply names
-            queue = self._stirred.pop()
-            with suppress(EchoMQError):  # that queue's own workers see to them
+        # A shared child adds more notices than the reply lists.
+        while self._queues_with_new_notices and not self._failure:
+            queue = self._queues_with_new_notices.pop()
+            with suppress(EchoMQError):  # that queue's own workers will deliver them
                 entries = yield flows.outbox(queue, limit=flows.MOST_SHARING)
                 yield from join(self._deliver(Relayed(queue, entry), 1) for entry in entries if entry not in stuck)
         return self._refusal
 
     def _deliver(self, notice: Relayed, level: int = 0) -> Plan[bool]:
-        """Deliver one notice, and those of the parents that die of it. Return whether it has left its outbox."""
+        """Deliver a notice, then the notices of any parents that it kills. Return whether it has left its outbox."""
         if self._failure:
             return False
         try:
@@ -95,22 +96,23 @@ class Delivery:
             return False
         # That notice is in another queue's outbox, whose own workers deliver it if this fails.
         if isinstance(answer, Relayed) and level < flows.MAX_LEVELS and (yield from self._deliver(answer, level + 1)):
-            self._stirred.add(answer.queue)
+            self._queues_with_new_notices.add(answer.queue)
         return True
 
     def _on_delivered(self, notice: Relayed) -> None:
-        """This process was the one to remove a delivered entry."""
+        """Called when this process has delivered an entry and removed it from the outbox."""
 
     def _on_refused(self, notice: Relayed, error: ServerError) -> None:
-        """The entry stays."""
+        """Called when a server refuses an entry's delivery. The entry stays in the outbox."""
 
     def _on_malformed(self, error: InvalidInputError) -> None:
-        """An entry is set aside."""
+        """Called when a malformed entry is about to be moved to the rejected list."""
 
 
 def deliver_outbox(queue: str) -> Plan[ServerError | None]:
-    """Deliver all notices on the spot. Those that a parent's server refuses stay, and the first refusal is returned.
+    """Deliver all notices now. Those that a parent's server refuses stay, and the first refusal is returned.
 
-    A queue whose jobs are being deleted often has no worker, and parents would wait for children that no longer exist.
+    This is needed when jobs are deleted: such a queue often has no worker to deliver its notices, so parents would wait
+    for children that no longer exist.
     """
     return Delivery(queue).plan(in_turn)

@@ -83,9 +83,9 @@ MAX_LEVELS = 100
 """How many levels deep a flow may be."""
 
 MOST_SHARING = 1_000
-"""The most parents of one child. Its end leaves a notice for each, in one step of the server."""
+"""The maximum number of parents that may share a child. When it ends, one script adds a notice for each of them."""
 
-_STEP = 100
+_NODES_PER_CALL = 100
 """The most nodes in one call."""
 _STEP_BYTES = 256 * 1024
 """The most bytes of payloads or results in one call, unless a single one is larger."""
@@ -119,16 +119,16 @@ class Node:
     children: tuple[Node, ...] = ()
     on_death: OnDeath = field(default=OnDeath.FAIL_PARENT)
     shares_child: bool = False
-    """It has no children, and waits for the only child of the last sibling before it that has its own."""
+    """Whether this childless node also waits for the single child of the nearest earlier sibling that has a child."""
     priority: int = 0
     options: Options = field(default_factory=dict[str, str], hash=False)
-    """Those of `flow_add.lua`. A parent's times count from the end of its wait, and only a root has a key."""
+    """The options of `flow_add.lua`. A parent's times count from when its children end. Only a root may have a key."""
 
 
 @dataclass(frozen=True, slots=True)
 class _SharedChild(Node):
     also: str = ""
-    """Its further parents, as its row has them (protocol §8)."""
+    """The child's additional parents, encoded as in the row's `also` field (protocol §8)."""
 
 
 _NodeAndParent = tuple[Node, Node | None]
@@ -150,8 +150,8 @@ def _checked(node: Node) -> Node:
     return node
 
 
-def _linked(siblings: Sequence[Node]) -> list[Node]:
-    """Validate siblings, and tell each child that some of them share who its further parents are."""
+def _link_shared_children(siblings: Sequence[Node]) -> list[Node]:
+    """Validate siblings, and record on each shared child which of the siblings are its additional parents."""
     linked: list[Node] = []
     sharing: list[Node] = []
     for node in map(_checked, reversed(siblings)):
@@ -167,7 +167,10 @@ def _linked(siblings: Sequence[Node]) -> list[Node]:
                 "that job enqueue them"
             )
         elif sharing:
-            child, also = _checked(node.children[0]), "\0".join(f"{each.queue}\0{each.id}" for each in sharing[::-1])
+            child, also = (
+                _checked(node.children[0]),
+                "\0".join(f"{sibling.queue}\0{sibling.id}" for sibling in sharing[::-1]),
+            )
             shared = _SharedChild(
                 child.queue,
                 child.id,
@@ -191,23 +194,25 @@ def _linked(siblings: Sequence[Node]) -> list[Node]:
 def _levels(tops: Sequence[Node], seen: set[str]) -> list[list[_NodeAndParent]]:
     """Validate a flow and split it into levels. A cycle shows up as a repeated id.
 
-    `tops` is its root, followed by any that share the root's child. These get a level of their own.
+    `tops` is the flow's root, followed by any nodes that share the root's child. Those nodes form a separate level.
     """
     root = tops[0]
     levels: list[list[_NodeAndParent]] = []
-    level: list[_NodeAndParent] = [(node, None) for node in _linked(tops)]
+    level: list[_NodeAndParent] = [(node, None) for node in _link_shared_children(tops)]
     while level:
         if len(levels) == MAX_LEVELS:
             raise InvalidInputError(f"flow {root.id} is deeper than {MAX_LEVELS} levels, at {level[0][0].id}")
         # A child comes after all its parents, however deep they are.
-        late = {node.id for node, _ in level if "also" in node.options and not seen.issuperset(_also(node))}
+        late = {
+            node.id for node, _ in level if "also" in node.options and not seen.issuperset(_additional_parent_ids(node))
+        }
         next_level: list[_NodeAndParent] = [placed for placed in level if placed[0].id in late]
         level = [placed for placed in level if placed[0].id not in late]
         for node, parent in level:
             if node.id in seen:
                 raise _repeated_id_error(root, node, parent, levels)
             seen.add(node.id)
-            next_level += [(child, node) for child in _linked(node.children)] if node.children else ()
+            next_level += [(child, node) for child in _link_shared_children(node.children)] if node.children else ()
         levels.append(level)
         level = next_level
     if not root.children:
@@ -215,15 +220,15 @@ def _levels(tops: Sequence[Node], seen: set[str]) -> list[list[_NodeAndParent]]:
     return levels if len(tops) == 1 else [levels[0][:1], levels[0][1:], *levels[1:]]
 
 
-def _also(node: Node) -> list[str]:
-    """Return the ids of those of a node's further parents that are not its first parent's siblings."""
+def _additional_parent_ids(node: Node) -> list[str]:
+    """Return the ids in a node's `also` option: its additional parents that are not siblings of its first parent."""
     return node.options["also"].split("\0")[1::2]
 
 
 def _repeated_id_error(
     root: Node, node: Node, parent: Node | None, levels: Sequence[Sequence[_NodeAndParent]]
 ) -> InvalidInputError:
-    parent_of = {each.id: its for each, its in chain(*levels)}
+    parent_of = {child.id: its_parent for child, its_parent in chain(*levels)}
     path = [node.id]
     while parent is not None:
         path.insert(0, parent.id)
@@ -242,7 +247,7 @@ def _parts(nodes: Iterable[_NodeAndParent]) -> Iterator[list[_NodeAndParent]]:
     total = 0
     for placed in nodes:
         size = len(payload_of(placed[0].payload))
-        if part and (len(part) == _STEP or total + size > _STEP_BYTES):
+        if part and (len(part) == _NODES_PER_CALL or total + size > _STEP_BYTES):
             yield part
             part, total = [], 0
         part.append(placed)
@@ -304,7 +309,7 @@ def _needs(reply: Reply) -> tuple[Need, ...]:
 def _recorded(parent: Node, children: Sequence[str]) -> Call[tuple[Need, ...]]:
     k = keys(parent.queue)
     subkeys: tuple[Subkey, ...] = ("processed", "failed", "unsuccessful", "dependencies", "result")
-    names = (k.job(parent.id), *(k.subkey(parent.id, each) for each in subkeys))
+    names = (k.job(parent.id), *(k.subkey(parent.id, subkey) for subkey in subkeys))
     return Call("flow recorded", names, tuple(children), _needs, _RECORDED, subject=parent.id)
 
 
@@ -333,8 +338,8 @@ def _refuse_id_conflicts(levels: Iterable[Sequence[_NodeAndParent]]) -> Plan[Non
     parent_of = {node.id: parent for node, parent in whole}
     for queue in dict.fromkeys(node.queue for node, _ in whole):
         in_queue = [placed for placed in whole if placed[0].queue == queue]
-        for start in range(0, len(in_queue), _STEP):
-            nodes = in_queue[start : start + _STEP]
+        for start in range(0, len(in_queue), _NODES_PER_CALL):
+            nodes = in_queue[start : start + _NODES_PER_CALL]
             for placed, why in zip(nodes, (yield _id_conflicts(queue, nodes)), strict=True):
                 if why and (yield from _needed(placed, parent_of)):
                     raise conflict_error(placed[0].id, why)
@@ -395,7 +400,7 @@ def _add_levels(levels: Sequence[Sequence[_NodeAndParent]], outcomes: dict[str, 
 
 
 def _accept(levels: Sequence[Sequence[_NodeAndParent]], digest: str, parts: Sequence[bytes]) -> Plan[Admission]:
-    """Store a flow's copy and add its root, if the servers of all its queues have room."""
+    """Store a flow's backup and add its root, unless the server of any of its queues is out of memory."""
     root, tries = levels[0][0][0], UPLOAD_TRIES
     for queue in dict.fromkeys(node.queue for node, _ in chain(*levels) if node.queue != root.queue):
         yield Call("flow room", (keys(queue).pending,), (), as_int, _ROOM, subject=root.id)
@@ -406,7 +411,7 @@ def _accept(levels: Sequence[Sequence[_NodeAndParent]], digest: str, parts: Sequ
                 _ADD, root.queue, levels[0], keys(root.queue).flow_backup(digest)
             )
         except StateError as error:
-            # The copy vanishes if this sender stalls, or if another one finishes the same flow.
+            # The backup disappears if this sender stalls, or if another sender finishes adding the same flow.
             if refusal_of(error) is not Refusal.NO_FLOW_COPY or not (tries := tries - 1):
                 raise
         else:
@@ -434,13 +439,13 @@ def _add_across_queues(levels: Sequence[Sequence[_NodeAndParent]]) -> Plan[Mappi
     except EchoMQError as error:
         error.add_note(f"flow {root.id} is added in part; a worker of queue {root.queue} adds the rest when it can")
         raise
-    with suppress(EchoMQError):  # the flow is whole, and a worker drops the copy
+    with suppress(EchoMQError):  # the flow is complete, and a worker will drop the backup
         yield flow_backups.drop(root.queue, digest)
     return outcomes
 
 
 class _Packed(msgspec.Struct, array_like=True):
-    """A node in a flow's copy."""
+    """A node in a flow's backup."""
 
     queue: str
     id: str
@@ -451,8 +456,9 @@ class _Packed(msgspec.Struct, array_like=True):
 
 
 def _packed(nodes: Iterable[_NodeAndParent]) -> bytes:
-    # Older workers take exactly five values, and drop a copy that has more. So the last is left out where it is false,
-    # and a priority and options follow their node as entries of their own, below a parent that they never look for.
+    # Older workers expect exactly five values per entry, and drop a backup that has more. So `shares_child` is omitted
+    # when false, and a node's priority and options are stored as extra entries, under a fake parent id that older
+    # workers never look up.
     entries: list[tuple[object, ...]] = []
     for node, parent in nodes:
         values = (node.queue, node.id, payload_of(node.payload), node.on_death, parent and parent.id)
@@ -467,22 +473,24 @@ def _packed(nodes: Iterable[_NodeAndParent]) -> bytes:
 def _unpacked(parts: Sequence[bytes]) -> list[Node]:
     children: dict[str | None, list[Node]] = {}
     for part in reversed(parts):
-        for each in reversed(msgspec.msgpack.decode(part, type=list[_Packed])):
-            below = tuple(reversed(children.pop(each.id, [])))
-            stated = children.pop(f"priority {each.id}", None)
+        for packed in reversed(msgspec.msgpack.decode(part, type=list[_Packed])):
+            below = tuple(reversed(children.pop(packed.id, [])))
+            stated = children.pop(f"priority {packed.id}", None)
             priority = priority_in(payload_of(stated[0].payload)) if stated else 0
-            stated = children.pop(f"options {each.id}", None)
+            stated = children.pop(f"options {packed.id}", None)
             options = msgspec.json.decode(stated[0].payload if stated else b"{}", type=dict[str, str])
-            node = Node(each.queue, each.id, each.payload, below, each.on_death, each.shares_child, priority, options)
-            children.setdefault(each.parent, []).append(node)
+            node = Node(
+                packed.queue, packed.id, packed.payload, below, packed.on_death, packed.shares_child, priority, options
+            )
+            children.setdefault(packed.parent, []).append(node)
     return children[None][::-1]
 
 
 def _add_below(tops: Sequence[Node]) -> Plan[None]:
-    """Add the children that existing parents lack, but never the root, which somebody may have removed."""
+    """Add the missing children of existing parents. Never add the root, which may have been removed on purpose."""
     root, levels = tops[0], _levels(tops, set())
     yield from _refuse_id_conflicts(levels[:1])
-    if len(tops) == 1 or (yield from was_added(root)):  # else those beside the root would wait for ever
+    if len(tops) == 1 or (yield from was_added(root)):  # otherwise the nodes that share its child would wait forever
         yield from _add_levels(levels[1:], {root.id: Admission.DUPLICATE})
 
 
@@ -497,17 +505,20 @@ def live_children(parent: Node) -> Plan[set[str]]:
     found: set[str] = set()
     for queue in dict.fromkeys(child.queue for child in parent.children):
         in_queue = [(child, parent) for child in parent.children if child.queue == queue]
-        for start in range(0, len(in_queue), _STEP):
-            found |= yield from _existing_children(queue, in_queue[start : start + _STEP])
+        for start in range(0, len(in_queue), _NODES_PER_CALL):
+            found |= yield from _existing_children(queue, in_queue[start : start + _NODES_PER_CALL])
     return found
 
 
 def unsent_children(parent: Node) -> Plan[list[str]]:
-    """Find the children that an existing parent lacks. It is asked last, so that no child's end is missed."""
+    """Find the children of an existing parent that were never added.
+
+    The parent is read last, so that a child that ends in the meantime is not mistaken for a missing one.
+    """
     live = yield from live_children(parent)
     others, unsent = [child.id for child in parent.children if child.id not in live], list[str]()
-    for start in range(0, len(others), _STEP):
-        part = others[start : start + _STEP]
+    for start in range(0, len(others), _NODES_PER_CALL):
+        part = others[start : start + _NODES_PER_CALL]
         unsent += [
             child for child, need in zip(part, (yield _recorded(parent, part)), strict=True) if need is Need.WAITS
         ]
@@ -536,7 +547,7 @@ def _add_flows(flows: Sequence[list[list[_NodeAndParent]]]) -> Plan[tuple[Mappin
     spread: list[list[list[_NodeAndParent]]] = []
     for levels in flows:
         queues = {node.queue for node, _ in chain(*levels)}
-        # A key decides whether a flow is added, so its root needs the first call, and one that can still be refused.
+        # The root's key decides whether the flow is added, so the root must be in the first call, which can be refused.
         has_key = not levels[0][0][0].options.keys().isdisjoint(("dedup", "own_id", "once"))
         if len(queues) == 1 and not (has_key and (len(flows) > 1 or len(list(_parts(chain(*levels)))) > 1)):
             whole.setdefault(queues.pop(), []).extend(chain(*levels))
@@ -560,8 +571,8 @@ def _add_flows(flows: Sequence[list[list[_NodeAndParent]]]) -> Plan[tuple[Mappin
 def add_bulk(roots: Iterable[Node]) -> Plan[tuple[Mapping[str, Admission], ...]]:
     """Add several flows like `add`, with the same errors. The flows within one queue are added all or none.
 
-    All flows are validated before any write, and ids must be unique across them. A root that shares the child of
-    the one before it belongs to that flow, and has no outcomes of its own.
+    All flows are validated before any write, and ids must be unique across them. A root that shares the previous root's
+    child belongs to that root's flow, and has no separate entry in the result.
     """
     seen: set[str] = set()
     tops: list[list[Node]] = []
@@ -569,11 +580,11 @@ def add_bulk(roots: Iterable[Node]) -> Plan[tuple[Mapping[str, Admission], ...]]
         if not (root.shares_child and tops):
             tops.append([])
         tops[-1].append(root)
-    return _add_checked([_levels(each, seen) for each in tops])
+    return _add_checked([_levels(flow_tops, seen) for flow_tops in tops])
 
 
 def add_tops(tops: Sequence[Node]) -> Plan[Mapping[str, Admission]]:
-    """Like `add`, for one flow that ends in several jobs."""
+    """Like `add`, for a flow with several top-level jobs that share one child."""
     return _only(_add_checked([_levels(tops, set())]))
 
 
@@ -611,7 +622,7 @@ def _record(queue: str, job_id: str, kind: Subkey) -> Call[dict[str, bytes]]:
 def record_in_steps(
     queue: str, job_id: str, kind: Literal["processed", "expired", "unsuccessful"]
 ) -> Plan[dict[str, bytes]]:
-    """Read one of a parent's records of its children in pages, which are shorter when the values are large."""
+    """Read one of a parent's hashes of child outcomes, page by page. Pages get smaller if the values are large."""
     name = keys(queue).subkey(check_job(job_id), kind)
     found: dict[str, bytes] = {}
     cursor, count = None, 20
@@ -625,7 +636,7 @@ def record_in_steps(
 def children_values(queue: str, job_id: str) -> Call[dict[str, bytes]]:
     """The results of a parent's children that are done, by child id.
 
-    Once an app's parent has completed and its own result has expired, each is `!expired`.
+    After an app's parent job has completed and its own result has expired, every value is `!expired`.
     """
     return Call("flow processed", (keys(queue).job(check_job(job_id)),), (), _by_child, _VALUES, subject=job_id)
 
@@ -658,7 +669,7 @@ def outbox(queue: str, *, limit: int = 100) -> Call[tuple[bytes, ...]]:
 
 @dataclass(frozen=True, slots=True)
 class Relayed:
-    """The outbox entry left by a parent's own death, to be delivered to its parent in turn."""
+    """An outbox entry that a parent added when it died, which must in turn be delivered to its own parent."""
 
     queue: str
     entry: bytes
@@ -666,7 +677,7 @@ class Relayed:
 
 @dataclass(frozen=True, slots=True)
 class Doubted:
-    """A death notice for a parent that has one on record but is waiting again. It may be a repeat or a new death."""
+    """Means that the parent has already recorded this child's death but is waiting again, so the notice may be old."""
 
     child: str
 
@@ -733,12 +744,12 @@ def withdraw(queue: str, entry: bytes, child: str) -> Call[bool]:
 
 
 def settle(queue: str, entry: bytes) -> Call[int]:
-    """Remove a delivered entry by value; 0 when another pump already did."""
+    """Remove a delivered entry from the outbox by value. Return 0 if another pump has already removed it."""
     return Call("flow settle", (keys(queue).outbox,), (1, entry), as_int, command="LREM", subject=queue)
 
 
 def reject(queue: str, entry: bytes) -> Call[int]:
-    """Set a malformed entry aside; 0 when another pump already did."""
+    """Move a malformed entry to the rejected list. Return 0 if another pump has already moved it."""
     k = keys(queue)
     return Call("flow reject", (k.outbox, k.rejected), (entry,), as_int, _REJECT, subject=queue)
 

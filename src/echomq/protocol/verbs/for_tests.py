@@ -23,7 +23,7 @@ _MAKE_DUE_FOR_TESTS = script("make_due_for_tests")
 
 @dataclass(frozen=True, slots=True)
 class MovedTimes:
-    """What `mq.clock.advance()` has moved."""
+    """How many jobs and schedules `mq.clock.advance()` has moved earlier."""
 
     jobs: int
     """The number of scheduled jobs."""
@@ -37,7 +37,7 @@ def _moved_times(reply: Reply) -> MovedTimes:
 
 
 def keys_with_windows(queue: str) -> Plan[set[bytes]]:
-    """Return the full names of a queue's deduplication keys and of its lanes' starts."""
+    """Return the full names of a queue's deduplication keys and of its lanes' rate limit keys."""
     k, names = keys(queue), set[bytes]()
     for pattern in (k.dedup("*"), k.lane_starts("*")):
         cursor = None
@@ -48,7 +48,7 @@ def keys_with_windows(queue: str) -> Plan[set[bytes]]:
 
 
 def make_due(queue: str, span_ms: int, held_keys: Iterable[bytes] = ()) -> Call[MovedTimes]:
-    """Atomically move every scheduled job, schedule and rest `span_ms` earlier, and the windows of `held_keys`."""
+    """Atomically move all scheduled jobs, schedules, lane rests and `held_keys` windows `span_ms` earlier."""
     k = keys(queue)
     args: tuple[Arg, ...] = (integer("span_ms", span_ms, least=1, most=MAX_SHIFT_MS), *held_keys)
     return fitted(

@@ -19,7 +19,7 @@ _decode: Final = msgspec.msgpack.Decoder(list[int]).decode
 
 
 class Totals(NamedTuple):
-    """What is stored for one period: sums, then two maxima. `runs` and `waits` count the times that were added up."""
+    """One period's sums, then two maxima. `runs` and `waits` count the samples in `run_us` and `wait_ms`."""
 
     completed: int = 0
     failed: int = 0
@@ -36,7 +36,7 @@ _NO_RUNS: Final = Totals()
 
 
 class Ring(NamedTuple):
-    """Fields that are overwritten in turn. `history_add.lua` has the same numbers."""
+    """A ring buffer of hash fields, with one field per period. `history_add.lua` uses the same numbers."""
 
     letter: str
     period_ms: int
@@ -69,7 +69,7 @@ def names(queue: str) -> Plan[list[str]]:
 
 
 def read(queue: str, name: str, ring: Ring, now_ms: int) -> Call[dict[int, Totals]]:
-    """Read every period of a ring up to the one of `now_ms`, by its start in Unix ms, oldest first."""
+    """Read a ring's periods up to `now_ms`. Return their totals by start time in Unix ms, oldest first."""
     last = now_ms // ring.period_ms
     periods = range(last - ring.size + 1, last + 1)
 
@@ -81,7 +81,7 @@ def read(queue: str, name: str, ring: Ring, now_ms: int) -> Call[dict[int, Total
 
 
 def running_totals(queue: str, name: str) -> Call[Totals]:
-    """Read the totals of all runs since the name's history began."""
+    """Read the all-time totals of the runs of one job name."""
     key = keys(queue).job_history(name)
     return Call("history", (key,), ("all",), lambda reply: _totals(reply, 0), command="HGET", subject=queue)
 

@@ -269,7 +269,7 @@ def complete_many(
 
 
 def complete_checked(queue: str, args: list[Arg]) -> Call[tuple[Completion | ServerError, ...]]:
-    """Like `complete_many` but without validation, given each job's id, token, result and `result_ttl_ms` in a row."""
+    """Like `complete_many` but without validation. `args` has each job's id, token, result and `result_ttl_ms`."""
 
     def decode(reply: Reply) -> tuple[Completion | ServerError, ...]:
         items = as_list(reply)
@@ -314,7 +314,7 @@ def retry(
 
     The job dies once its attempts reach `max_attempts`. Pass the token to make it dead now, or the token + 1 to retry
     regardless (protocol §3). A job that would be retried but was cancelled while active dies as cancelled. `then` is
-    enqueued in the same step. If the job dies, so is `at_death`, instead of the callback in its envelope.
+    enqueued in the same step. If the job dies, `at_death` is enqueued too, instead of the callback in its envelope.
 
     With `in_order`, a job that has a lane is pending again at once, and the lane waits out its delay (protocol §6).
     """
@@ -343,7 +343,7 @@ def retry(
 def delay(
     queue: str, job_id: str, token: Token, *, at_ms: int | None = None, delay_ms: int | None = None
 ) -> Call[RetryReply | None]:
-    """Schedule an active job for later without counting an attempt, failure or lapse.
+    """Schedule an active job for later without counting an attempt, a failure or a stall.
 
     Returns None, or `RetryReply.DEAD` if the job was cancelled meanwhile and is now dead.
     """
@@ -370,7 +370,7 @@ def put_off(
     in_order: bool = False,
     hours: str = "",
 ) -> Call[RetryReply | None]:
-    """Like `delay`, with the `in_order` of `retry`. `hours` are noted in the row as the reason, for people."""
+    """Like `delay`, with `in_order` as in `retry`. `hours` is stored in the row to show why the job is waiting."""
     call = delay(queue, job_id, token, at_ms=at_ms, delay_ms=delay_ms)
     args = (*call.args, int(in_order), payload_of(hours))
     return Call("put off", call.keys, args, _put_back, _PUT_OFF, subject=job_id, token=call.token)
@@ -402,7 +402,7 @@ def promote(queue: str, batch: int = 100) -> Call[int]:
 
 
 def reap(queue: str) -> Call[int]:
-    """Requeue up to 100 jobs with expired leases without counting a lapse. Workers use `sweep` (protocol §12.5)."""
+    """Requeue up to 100 jobs with expired leases without counting a stall. Workers use `sweep` (protocol §12.5)."""
     k = keys(queue)
     return Call("reap", (k.active, k.pending), (k.base,), as_int, _LAPSED_REQUEUE_UNCOUNTED, subject=queue)
 
@@ -414,7 +414,7 @@ def _swept(reply: Reply) -> Sweep:
 
 
 def sweep(queue: str, *, max_stalled: int = 1, limit: int = 100, worker: str = "") -> Call[Sweep]:
-    """Count a lapse for up to `limit` expired leases. Requeue each job, or make it dead at `max_stalled`.
+    """Count a stall for up to `limit` expired leases. Requeue each job, or make it dead at `max_stalled`.
 
     A job that was cancelled while active dies as cancelled. Given a `worker` name, also report whether it is
     registered.
@@ -498,7 +498,7 @@ def complete_and_claim(
 
 
 def join_complete_and_claim(done: Call[tuple[Completion | ServerError, ...]], taken: Call[Claims]) -> Call[Exchanged]:
-    """A `complete_many` and the `claim_many` that follows it, as one call."""
+    """Combine a `complete_many` call and the following `claim_many` call into one."""
 
     def decode(reply: Reply) -> Exchanged:
         match reply:

@@ -1,7 +1,8 @@
 """Lanes (protocol §6): a share of the queue for every tenant, served in turn.
 
-A lane is named by a branded id of any namespace; `lane_id` makes one from any text. Ceilings and weights belong to
-the queue, so every client keeps them. A setting that is given the lane's `name` stores that too, for listings.
+A lane is identified by a branded id of any namespace; `lane_id` makes one from any text. Concurrency limits and weights
+are stored with the queue, so they apply to every client. If a verb that changes a setting is given the lane's `name`,
+it stores the name too, for listings.
 """
 
 from __future__ import annotations
@@ -63,13 +64,14 @@ _LAPSED_REQUEUE_ONE_LANE = script("lapsed_requeue_one_lane")
 
 
 def lane_id(text: str) -> str:
-    """The lane that a text names: `LAN` and the first 63 bits of the text's SHA-256."""
+    """Return the lane id for a text: `LAN` and the first 63 bits of the text's SHA-256."""
     digest = sha256(name_of("lane", text).encode()).digest()
     return encode("LAN", int.from_bytes(digest[:8], "big") >> 1)
 
 
 def _name(name: str | None) -> tuple[str, ...]:
-    """A setting is not refused for a long name, because the lane may be one that an earlier version made."""
+    """Return the optional lane name argument. A long name is truncated, since an earlier version may have allowed
+    it."""
     return () if name is None else (cut_to(name_of("lane", name), MAX_NAME),)
 
 
@@ -107,7 +109,7 @@ def pause(queue: str, group: str, *, name: str | None = None) -> Call[None]:
 
 
 def pause_for(queue: str, group: str, span_ms: int, *, name: str | None = None) -> Call[None]:
-    """Stop claims from a lane for a span. Of two such pauses, the later end counts."""
+    """Stop claims from a lane for `span_ms`. If two such pauses overlap, the later end wins."""
     args: tuple[Arg, ...] = (group_of(group), span("a pause", span_ms), *_name(name))
     return Call("pause lane for", (keys(queue).resting,), args, as_done, _PAUSE_FOR, subject=group)
 
@@ -118,14 +120,14 @@ def end_wait(queue: str, job_id: str) -> Call[bool]:
 
 
 def resume(queue: str, group: str) -> Call[None]:
-    """Allow claims from a paused lane again, whether or not the pause has an end."""
+    """Allow claims from a paused lane again, whether the pause is timed or indefinite."""
     k = keys(queue)
     names = (k.paused, k.ring, k.glimit, k.gactive, k.wake)
     return Call("resume lane", names, (k.base, group_of(group)), as_done, _RESUME, subject=group)
 
 
 def limit(queue: str, group: str, n: float | None, *, name: str | None = None) -> Call[None]:
-    """Allow at most `n` (1 or more, or `math.inf`) active jobs in the lane. None leaves only the code's limit."""
+    """Allow at most `n` (1 or more, or `math.inf`) active jobs in the lane. None reverts to the limit set in code."""
     k = keys(queue)
     most = 0 if n is None else "exempt" if n == math.inf else integer("limit", cast("int", n), least=1)
     names = (k.glimit, k.gactive, k.ring, k.paused, k.wake)
@@ -133,13 +135,13 @@ def limit(queue: str, group: str, n: float | None, *, name: str | None = None) -
 
 
 def rate(queue: str, group: str, given: str | float | None, *, name: str | None = None) -> Call[None]:
-    """Give the lane a rate such as "10/s", or `math.inf`. None or "none" leaves only the code's rate."""
+    """Give the lane a rate such as "10/s", or `math.inf`. None or "none" reverts to the rate set in code."""
     args = (group_of(group), "" if given in (None, "none") else stored_rate("rate", given), *_name(name))
     return Call("rate lane", (keys(queue).lanes_rules,), args, as_done, _SET_RATE, subject=group)
 
 
 def weight(queue: str, group: str, w: int | None, *, name: str | None = None) -> Call[None]:
-    """Set how many jobs (1 or more) the lane gets in its turn, except from `claim`. None removes the weight."""
+    """Set how many jobs (1 or more) the lane gets per turn. `claim` ignores this. None removes the weight."""
     k = keys(queue)
     args = (group_of(group), "none" if w is None else integer("weight", w, least=1), *_name(name))
     return Call("weight lane", (k.gweight,), args, as_done, _WEIGHT, subject=group)
@@ -161,7 +163,7 @@ def drain(queue: str, group: str, *, budget: int = DELETE_STEP) -> Plan[int]:
 
 
 def reap(queue: str, group: str, *, scan: int = 100) -> Call[int]:
-    """Requeue the lane's jobs among the `scan` oldest expired leases, without counting a lapse. Return how many."""
+    """Requeue the lane's jobs among the `scan` oldest expired leases, without counting a stall. Return how many."""
     k = keys(queue)
     args = (group_of(group), integer("scan", scan, least=1, most=100_000))
     return Call("reap group", (k.active, k.pending), args, as_int, _LAPSED_REQUEUE_ONE_LANE, subject=group)

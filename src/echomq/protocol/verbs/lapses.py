@@ -1,4 +1,4 @@
-"""The calls by which workers tell a job that kills its process from one that only lost its worker (protocol §12.5)."""
+"""Calls that let workers distinguish a job that crashes its process from one that lost its worker (protocol §12.5)."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ _MARK_LAPSE_CAUSE = script("mark_lapse_cause")
 
 @dataclass(frozen=True, slots=True)
 class LapseRules:
-    """What a sweep applies besides `max_stalled`.
+    """The rules that a sweep of expired leases applies in addition to `max_stalled`.
 
     An expired lease is first extended once by `reprieve_ms`, in case its holder could not reach the server. A job is
-    dead after `max_alone` lapses of runs marked `alone` or `crashed`. A run marked `stopping` has no lapse counted.
+    dead after `max_alone` stalls of runs marked `alone` or `crashed`. No stall is counted for a run marked `stopping`.
     """
 
     max_alone: int
@@ -44,14 +44,14 @@ class Recovery(Sweep):
 def mark_lapse_cause(
     queue: str, runs: Iterable[Claimed], mark: Literal["alone", "crashed", "stopping"]
 ) -> Call[tuple[str, ...]]:
-    """Record what a lapse of these runs would mean. Return the ids of the jobs that the caller no longer holds."""
+    """Record how to interpret an expired lease of these runs. Return the ids of the jobs that the caller has lost."""
     return Call(
         "mark_lapse_cause", (keys(queue).active,), (mark, *_tokens(runs)), as_texts, _MARK_LAPSE_CAUSE, subject=queue
     )
 
 
 def end_delay(queue: str, job: Claimed) -> Call[bool]:
-    """Make a job that was delayed under this claim pending now. Return False if the delay has yet to arrive."""
+    """Make a job that was delayed under this claim pending now. Return False if the job is still active."""
     return Call("end_delay", (keys(queue).schedule,), tuple(_tokens([job])), as_flag, _END_DELAY, subject=job.id)
 
 

@@ -1,4 +1,4 @@
-"""A job's memo: the entries `<kind>:<name>` by which it resumes, its waits and its signals (protocol §15)."""
+"""A job's memo: the `<kind>:<name>` entries that record its steps, waits and signals for resuming (protocol §15)."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ from echomq.protocol.verbs import jobs
 from echomq.protocol.verbs.flows import OnDeath
 
 FIELD_PREFIX: Final = "m:"
-"""What the fields of a row's memo begin with. The entry follows."""
+"""The prefix of a row's memo fields. The rest of the field name is the entry's name."""
 OWN_PREFIX: Final = "sent:"
-"""What the entries begin with that are a gather's own notes. Users don't see them, and they count towards no limit."""
+"""The prefix of a gather's internal entries. Users don't see them, and they don't count towards any limit."""
 
 _PAGE: Final = 250
 _PAGE_BYTES: Final = 256 * 1024
@@ -38,13 +38,13 @@ _FIELD_SIZES = script("field_sizes")
 
 
 class Standing(NamedTuple):
-    """What a run has to know before it starts another step."""
+    """The status that a run checks before it starts another step."""
 
     lease_left_ms: int
     is_stopping: bool
-    """Its worker has been told to stop."""
+    """Whether the run's worker is shutting down."""
     cancel_reason: str
-    """Empty unless it has been asked to end."""
+    """The reason of the job's cancel request, or empty if there is none."""
 
 
 def _standing(reply: Reply) -> Standing:
@@ -57,12 +57,12 @@ def _value(stored: Reply) -> bytes:
 
 
 def with_type(name: str, value: bytes) -> bytes:
-    """Put the name of its type before a value that no annotation describes."""
+    """Prefix a value with the name of its type, for a value that has no type annotation."""
     return b"=%b %b" % (name.encode(), value)
 
 
 def split_type(value: bytes) -> tuple[str | None, bytes]:
-    """The inverse of `with_type`. Most values have no name."""
+    """The inverse of `with_type`. The type name is None if the value has no prefix, as most don't."""
     if not value.startswith(b"="):
         return None, value
     name, _, rest = value[1:].partition(b" ")
@@ -70,7 +70,7 @@ def split_type(value: bytes) -> tuple[str | None, bytes]:
 
 
 def digest_of(payload: bytes) -> str:
-    """Identify the payload that a memo is for. Its expiry is left out, since the first record removes that."""
+    """Hash the payload that a memo belongs to. The expiry is excluded, because the first memo entry removes it."""
     expiry = _EXPIRY.search(payload, max(0, len(payload) - 40))
     return sha256(payload if expiry is None else payload[: expiry.start()] + b"}").hexdigest()[:32]
 
@@ -78,7 +78,7 @@ def digest_of(payload: bytes) -> str:
 def load(
     queue: str, job_id: str, token: int, payload: bytes, age_ms: int = 0
 ) -> Plan[tuple[Standing, dict[str, bytes]]]:
-    """End the job's wait, if it had one, and return the values by entry. A timed-out signal's is empty.
+    """End the job's wait, if any, and return its memo values by entry. A signal that timed out has an empty value.
 
     The run began `age_ms` ago.
     """
@@ -87,11 +87,11 @@ def load(
         "memo load", (row,), (job_id, token, digest_of(payload), age_ms), as_list, _LOAD, subject=job_id
     )
     stored = dict(zip(as_texts(whole[0]), whole[1], strict=True)) if whole else (yield from _read(row, FIELD_PREFIX))
-    return _standing(standing), {field.removeprefix(FIELD_PREFIX): _value(each) for field, each in stored.items()}
+    return _standing(standing), {field.removeprefix(FIELD_PREFIX): _value(value) for field, value in stored.items()}
 
 
 def check(queue: str, job_id: str, token: int) -> Call[Standing]:
-    """Ask for a run's standing."""
+    """Read a run's remaining lease time, whether its worker is stopping, and any cancel request."""
     return Call("memo check", (keys(queue).job(check_job(job_id)),), (job_id, token), _standing, _CHECK, subject=job_id)
 
 
@@ -111,7 +111,10 @@ def put(
     children: int = 0,
     took_ms: int | None = None,
 ) -> Call[tuple[Standing, bool]]:
-    """Record an entry, and return whether it had a value that stays. Raises `StateError` if the memo is full."""
+    """Record an entry, and return whether an existing value was kept instead.
+
+    Raises `StateError` if the memo is full.
+    """
     args = (job_id, token, entry, value, max_bytes, children, "" if took_ms is None else took_ms)
     return Call("memo put", (keys(queue).job(check_job(job_id)),), args, _written, _PUT, subject=job_id)
 
@@ -145,30 +148,31 @@ def suspend(
 
 
 def signal(queue: str, job_id: str, name: str, value: bytes, *, max_bytes: int) -> Call[bool]:
-    """Store a signal, and return whether it counts. Raises `StateError` if the memo is full."""
+    """Store a signal, and return whether the job accepted it. Raises `StateError` if the memo is full."""
     args = (job_id, f"signal:{name}", value, max_bytes, MAX_MEMO_NAMES)
     return Call("signal", (keys(queue).job(check_job(job_id)),), args, as_flag, _SIGNAL, subject=job_id)
 
 
 def timeout_entry(entry: str, number: int) -> str:
-    """Return the entry that keeps a signal's first, second or later timeout, once the job has waited for it again."""
+    """Return the name of the entry that stores a signal's `number`th timeout when the job waits for it again."""
     return f"timeout:{entry.partition(':')[2]}:{number}"
 
 
 def signal_again(queue: str, job_id: str, token: int, entry: str, timeout: str) -> Call[Standing]:
-    """Move the timeout in a signal's `entry` to the entry `timeout`, so that the signal can still come."""
+    """Move the timeout in a signal's `entry` to the entry `timeout`, so that the signal can still be received."""
     row, args = keys(queue).job(check_job(job_id)), (job_id, token, entry, timeout)
     return Call("signal again", (row,), args, _standing, _SIGNAL_AGAIN, subject=job_id)
 
 
 def link_to(parent: str, parent_queue: str | None, on_death: OnDeath) -> dict[str, str]:
-    """Return the options that make a job a gathered child. `parent_queue` is None if they share a queue."""
+    """Return the options that make a job a gathered child. `parent_queue` is None if the parent is in the same
+    queue."""
     link = {"parent": parent, "parent_policy": on_death.value, "parent_queue": parent_queue}
     return {name: text for name, text in link.items() if text}
 
 
 def of_child(packed: bytes, parent: str, parent_queue: str | None, on_death: OnDeath) -> bytes:
-    """Add `link_to` to the `packed_options` of an admission."""
+    """Add the options from `link_to` to a job's `packed_options`."""
     return msgspec.json.encode(msgspec.json.decode(packed) | link_to(parent, parent_queue, on_death))
 
 
@@ -181,11 +185,11 @@ def gathered_ids(queue: str, job_id: str, *, completed: bool = False) -> Plan[se
 
 def _read(row: str, prefix: str) -> Plan[dict[str, bytes]]:
     fields = yield Call("memo fields", (row,), (), as_texts, command="HKEYS")
-    return (yield from read_in_steps(row, [each for each in fields if each.startswith(prefix)]))
+    return (yield from read_in_steps(row, [field for field in fields if field.startswith(prefix)]))
 
 
 def read_in_steps(key: str, fields: Sequence[str]) -> Plan[dict[str, bytes]]:
-    """Read those of a hash's fields that exist. Each call is short, unless a single value is large."""
+    """Read a hash's fields in small batches, skipping missing ones. A batch is large only if a single value is."""
     found: dict[str, bytes] = {}
     for first in range(0, len(fields), _PAGE):
         page = tuple(fields[first : first + _PAGE])
@@ -195,6 +199,6 @@ def read_in_steps(key: str, fields: Sequence[str]) -> Plan[dict[str, bytes]]:
             total += size
             if end == len(page) or total + sizes[end] > _PAGE_BYTES:
                 values = yield Call("fields", (key,), page[start:end], as_list, command="HMGET")
-                found |= {name: each for name, each in zip(page[start:end], values, strict=True) if each is not None}
+                found |= {name: value for name, value in zip(page[start:end], values, strict=True) if value is not None}
                 start, total = end, 0
     return found

@@ -31,7 +31,9 @@ def count(queue: str, name: str) -> Call[int]:
     names = [field.name for field in fields(Counts)]
     if name not in names:
         raise InvalidInputError(f"there is no count of {name!r}: {', '.join(names)} are counted")
-    return Call("count", (keys(queue).pending,), (), lambda each: getattr(_counts(each), name), _COUNTS, subject=queue)
+    return Call(
+        "count", (keys(queue).pending,), (), lambda reply: getattr(_counts(reply), name), _COUNTS, subject=queue
+    )
 
 
 def _state(reply: Reply) -> State:

@@ -39,7 +39,7 @@ _FIRE = script("repeat_fire")
 
 
 class Registration(StrEnum):
-    """What registering did: it created the schedule, updated it, or found nothing to change."""
+    """Whether registering a schedule created it, updated it, or found nothing to change."""
 
     REGISTERED = "registered"
     UPDATED = "updated"
@@ -49,8 +49,8 @@ class Registration(StrEnum):
 class Firing(StrEnum):
     """The outcome of `fire`.
 
-    LOST: another pump was first, or the schedule is gone. EARLY: not yet due on the server's clock. DUPLICATE: the id
-    was taken, so mint another. UNREADABLE: the record is unreadable; it is kept, but no longer comes due.
+    LOST: another pump fired it first, or the schedule is gone. EARLY: not yet due on the server's clock. DUPLICATE: the
+    id was taken, so retry with a new id. UNREADABLE: the record is unreadable; it is kept, but is never due again.
     """
 
     FIRED = "fired"
@@ -72,7 +72,7 @@ class Due:
     every_ms: int
     template: bytes
     first_interval: str = field(default="", compare=False)
-    """The record's field of that name (protocol §9)."""
+    """The raw `first_interval` field of the schedule's record (protocol §9)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +137,7 @@ def cancel(queue: str, name: str) -> Call[bool]:
 
 
 def dues_of(reply: Reply) -> tuple[Due, ...]:
-    """Decode what is due in `repeat`. The script has left out names that are not UTF-8."""
+    """Decode the due schedules of `repeat`. The script has already skipped names that are not UTF-8."""
     items = as_list(reply)
     if len(items) % 5:
         raise unexpected(reply, "schedules")
@@ -160,7 +160,7 @@ def due(queue: str, *, now_ms: int, limit: int = 100) -> Call[tuple[Due, ...]]:
 
 
 def advance(queue: str, name: str, *, next_run_ms: int) -> Call[bool]:
-    """Set the next run, as the original's pump does after its enqueue; False when the record is gone."""
+    """Set a schedule's next run, as the original client does after enqueuing. Return False if the record is gone."""
     args = (name, milliseconds("next_run_ms", next_run_ms))
     return Call("advance", _record(queue, name), args, as_flag, _ADVANCE, subject=name)
 

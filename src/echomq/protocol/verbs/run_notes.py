@@ -1,4 +1,4 @@
-"""Record on a job who runs it, its failed attempts, and what is kept after it completes (protocol §3)."""
+"""Record a job's worker, its failed attempts, and the details to keep after it completes (protocol §3)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _RECORD_RUN_INFO = script("record_run_info")
 
 
 class FailedStep(NamedTuple):
-    """The step in which a run has failed. It began `after_ms` after the run."""
+    """The step in which a run failed. It started `after_ms` after the start of the run."""
 
     name: str
     after_ms: int
@@ -26,7 +26,10 @@ class FailedStep(NamedTuple):
 
 
 class RunNote(NamedTuple):
-    """A run that began `age_ms` ago. It has failed with `error`, or its row is to be kept for `keep_ms`, or neither."""
+    """Details to record about a run that began `age_ms` ago.
+
+    `error` is set if the run failed. `keep_ms` is how long to keep a copy of the row if it completed.
+    """
 
     job: Claimed
     age_ms: int
@@ -42,13 +45,13 @@ def record_run_info(queue: str, worker: str, notes: Sequence[RunNote]) -> list[C
     for first in range(0, len(notes), _PER_CALL):
         args: list[Arg] = [worker]
         for job, age_ms, error, keep_ms, error_class, step in notes[first : first + _PER_CALL]:
-            in_step = _kept(f"{step.after_ms} {step.took_ms} {step.name}") if step else b""
-            args += (job.id, job.attempts, age_ms, _kept(error), _kept(error_class), in_step, keep_ms)
+            in_step = _truncated(f"{step.after_ms} {step.took_ms} {step.name}") if step else b""
+            args += (job.id, job.attempts, age_ms, _truncated(error), _truncated(error_class), in_step, keep_ms)
         calls.append(
             Call("record_run_info", (keys(queue).active,), tuple(args), as_int, _RECORD_RUN_INFO, subject=queue)
         )
     return calls
 
 
-def _kept(text: str) -> bytes:
+def _truncated(text: str) -> bytes:
     return text[:MAX_ERROR].encode("utf-8", "backslashreplace")

@@ -122,7 +122,7 @@ farewell = unregister
 
 
 def limit_checks(queue: str) -> list[Call[bool]]:
-    """Return calls that are all false unless the queue has a ceiling or a rate."""
+    """Return calls that check whether the queue has a concurrency limit and whether it has a rate limit."""
     k = keys(queue)
     return [
         Call("has ceiling", (k.meta,), ("concurrency",), as_flag, command="HEXISTS", subject=queue),

@@ -1,4 +1,4 @@
-"""Read which schedules one unfinished job has kept from running for four slots, or for an hour (protocol §9)."""
+"""Read the schedules that an unfinished job has blocked for four slots, or for an hour (protocol §9)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from echomq.protocol.replies import as_int, as_list, text_of
 from echomq.protocol.scripts import script
 from echomq.protocol.views.queue_view import minted_ms
 
-_MOST: Final = 200
+_MAX_LISTED: Final = 200
 _ADVICE: Final = {
     "active": "is still running: if it hangs, cancel it or restart its worker, and give the job a timeout",
     "pending": "still waits to start: give the job a higher priority, or add workers",
@@ -25,7 +25,7 @@ _VIEW_BLOCKED = script("view_blocked")
 
 @dataclass(frozen=True, slots=True)
 class BlockedSchedule:
-    """A schedule, and the id, state and age of the job in its way."""
+    """A blocked schedule, and the id, state and age of the job that blocks it."""
 
     name: str
     job_id: str
@@ -34,7 +34,7 @@ class BlockedSchedule:
 
     @property
     def text(self) -> str:
-        """The cause and the remedy."""
+        """A message that explains the cause and how to fix it."""
         return (
             f"schedule {cut(self.name, 100)!r} keeps skipping runs, because job {self.job_id}, sent "
             f"{format_duration(self.age_ms)} ago, {_ADVICE.get(self.state, _OTHER_ADVICE)}"
@@ -52,4 +52,4 @@ def _decode(reply: Reply) -> tuple[BlockedSchedule, ...]:
 
 def read(queue: str) -> Call[tuple[BlockedSchedule, ...]]:
     """List up to 200 of a queue's blocked schedules."""
-    return Call("survey blocked", (keys(queue).metrics_blocked,), (_MOST,), _decode, _VIEW_BLOCKED, subject=queue)
+    return Call("survey blocked", (keys(queue).metrics_blocked,), (_MAX_LISTED,), _decode, _VIEW_BLOCKED, subject=queue)

@@ -16,7 +16,7 @@ from echomq.protocol.views.queue_view import number
 MOST: Final = 200
 """How many failing jobs a queue keeps track of. `record_failing.lua` has the same number."""
 MOST_DEATHS: Final = 10_000
-"""How many recent deaths it keeps track of. `count_death.lua` has the same number."""
+"""How many recent deaths a queue keeps track of. `count_death.lua` has the same number."""
 
 _VIEW_FAILING = script("view_failing")
 

@@ -1,4 +1,4 @@
-"""Read the parents and children of jobs, to draw their flow (protocol §8). For retrying one, see `relatives.py`."""
+"""Read the parents and children of jobs, to draw their flow (protocol §8). For retrying a flow, see `relatives.py`."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ _VIEW_FLOW_LINKS: Final = script("view_flow_links")
 
 
 class Ended(NamedTuple):
-    """How many of a parent's children have ended in one way, and some of their ids."""
+    """The number of a parent's children that ended with a given outcome, and some of their ids."""
 
     total: int = 0
     some: tuple[str, ...] = ()
 
 
 class Links(NamedTuple):
-    """A job, as far as the shape of its flow is concerned. A completed job knows its parents only with `keep_info`."""
+    """A job's links to its parents and children. A completed job has its parents only with `keep_info`."""
 
     queue: str
     id: str
@@ -32,16 +32,17 @@ class Links(NamedTuple):
     parents: tuple[Place, ...]
     gathers: bool
     outstanding: int
-    """A child that has failed its parent is still outstanding."""
+    """The number of children still awaited, including any child whose death failed the parent."""
     processed: Ended = Ended()
     failed: Ended = Ended()
     ignored: Ended = Ended()
 
 
 def links(queue: str, ids: Sequence[str], child: str, most: int) -> Call[list[Links]]:
-    """Read those of the jobs that exist. Each lists `child`, and the children that ended in one way if they are few.
+    """Read the links of the given jobs, skipping jobs that don't exist.
 
-    A job that is read alone also lists some of those that are more than `most`.
+    A job's finished children are listed for each outcome that has at most `most` of them. Beyond that only `child` is
+    listed, plus a sample if `ids` is a single job.
     """
     args: tuple[Arg, ...] = (child, most, *ids)
     return Call("survey flow", (keys(queue).pending,), args, partial(_links, queue), _VIEW_FLOW_LINKS, subject=queue)

@@ -1,4 +1,4 @@
-"""What a job handle reads: the state, the progress and the payload of one job."""
+"""The reads behind a job handle: the state, the progress and the payload of one job."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def state(queue: str, job_id: str) -> Call[State]:
 
 
 def progress(queue: str, job_id: str) -> Call[float | str | None]:
-    """Like `metrics.progress`, but a number if the job gave one."""
+    """Like `metrics.progress`, but return a number if the job reported a number."""
     row = keys(queue).job(check_job(job_id))
     return Call("job progress", (row,), ("progress", "progress_number"), _progress, command="HMGET", subject=job_id)
 
@@ -32,7 +32,7 @@ def payload(queue: str, job_id: str) -> Call[bytes]:
 
 
 def progress_value(text: str | None, *, number: bool) -> float | str | None:
-    """Return stored progress as the job gave it. An older worker may have written text without clearing the mark."""
+    """Decode stored progress. Falls back to text, because an older worker may have left a stale `number` flag."""
     if number and text is not None:
         for kind in (int, float):
             with suppress(ValueError):
@@ -54,7 +54,7 @@ def _payload(reply: Reply) -> bytes:
 
 
 def sleeps_or_receives(queue: str, job_id: str) -> Call[bool]:
-    """Whether the job is in a wait that ends if it is promoted (protocol §15)."""
+    """Whether the job is in a `sleep` or `receive` wait, which ends if the job is promoted (protocol §15)."""
 
     def decode(reply: Reply) -> bool:
         return isinstance(reply, bytes) and not reply.startswith(b"gather:")

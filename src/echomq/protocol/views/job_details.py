@@ -43,7 +43,7 @@ class Field:
 
 @dataclass(frozen=True, slots=True)
 class Children:
-    """How many of a parent's children ended in one way, and a sample of their results or errors."""
+    """The number of a parent's children that ended with a given outcome, and a sample of their results or errors."""
 
     total: int
     some: dict[str, bytes]
@@ -63,14 +63,14 @@ class FailedAttempt:
 
 @dataclass(frozen=True, slots=True)
 class JobDetails:
-    """A job with all that is stored beside its row. It is COMPLETED while its result is kept.
+    """A job with all the data in its row and subkeys. A completed job has the state COMPLETED while its result is kept.
 
     TTLs are None where there is no key.
     """
 
     job: JobView
     attempts: tuple[FailedAttempt, ...]
-    """Those that failed, from the oldest on."""
+    """The failed attempts, oldest first."""
     lock_ms: int | None
     result_ms: int | None
     result: Field
@@ -82,21 +82,21 @@ class JobDetails:
     failed: Children
     ignored: Children
     memo_fields: tuple[str, ...]
-    """They are left out of `row`; `memo_view` reads them."""
+    """The names of the memo's fields, which are not in `row`. `memo_view` reads their values."""
 
     @property
     def payload(self) -> Field | None:
-        """None if the job has left only its result."""
+        """The job's payload, or None if only its result remains."""
         return self.row.get("payload")
 
     @property
     def may_fail(self) -> bool:
-        """Whether its parent ignores its death."""
+        """Whether the job's parent continues if the job dies."""
         return "parent_policy" in self.row and self.row["parent_policy"].value == b"id"
 
 
 def parents_of(seen: JobDetails) -> list[tuple[str, str]]:
-    """Return the queue and id of each job that waits for this one: its parent, then those that share it."""
+    """Return the queue and id of each of the job's parents: its first parent, then any others that share the job."""
     job, also = seen.job, seen.row["also"].text if "also" in seen.row else None
     return list(parents_in(job.queue, job.parent, job.parent_queue, also))
 
@@ -154,7 +154,7 @@ def _details(queue: str, job_id: str, reply: Reply) -> JobDetails:
         processed=_children(processed),
         failed=_children(failed),
         ignored=_children(ignored),
-        memo_fields=tuple(text_of(each) for each in as_list(memo_fields)),
+        memo_fields=tuple(text_of(field) for field in as_list(memo_fields)),
     )
 
 

@@ -1,4 +1,4 @@
-"""`JobView`: a job's row, decoded. Whatever is unreadable counts as unknown (protocol §3, §7)."""
+"""`JobView`: a job's row, decoded. Unreadable fields are treated as unknown (protocol §3, §7)."""
 
 from __future__ import annotations
 
@@ -67,28 +67,28 @@ class JobView(Record, frozen=True):
     behind: str | None
     started_ms: int | None
     worker: str | None
-    """With `started_ms`: those of its latest run, unless it waits for another."""
+    """The worker of the latest run, which began at `started_ms`. Both are None while the job waits to run again."""
     priority: int = 0
     finished_ms: int | None = None
     lane_name: str | None = None
-    """With `finished_ms`: what a completed job has left, if it keeps its info."""
+    """The lane's name. Like `finished_ms`, it is set only for a completed job that keeps its info."""
     result: bytes = b""
     result_bytes: int = 0
-    """With `result`: only in the list of completed jobs."""
+    """The full size of the result. Like `result`, it is set only in listings of completed jobs."""
     waits: str | None = None
-    """The entry of its memo that it waits for, such as `signal:paid`. None once that wait is over."""
+    """The memo entry that the job is waiting for, such as `signal:paid`. None once that wait is over."""
     options: Options = NO_MAP
-    """The options that its row keeps, by the names of `admit`."""
+    """The options stored in the job's row, named as in `admit`."""
     attempt: int = 0
-    """The attempts that it has begun, as `max_attempts` counts them. `attempts` counts every claim."""
+    """The number of attempts started, as `max_attempts` counts them. In contrast, `attempts` counts every claim."""
     hours: str | None = None
-    """The hours that it waits for, in words."""
+    """The allowed hours that the job is waiting for, as readable text."""
     slot_ms: int | None = None
-    """Its scheduled time, if a schedule created it."""
+    """The job's scheduled time, if a schedule created it."""
 
     @property
     def due_ms(self) -> int | None:
-        """When a job that waits for a time may start. None for a wait that only children or a signal can end."""
+        """When a delayed job may start. None if it has no due time, or only children or a signal can end its wait."""
         if self.state not in (State.SCHEDULED, State.PENDING):
             return None
         is_open = self.waits is not None and (self.waits.startswith("gather:") or instant(self.at_ms) is None)
@@ -96,34 +96,34 @@ class JobView(Record, frozen=True):
 
     @property
     def created_ms(self) -> int | None:
-        """When it was sent. None if its id is invalid."""
+        """When the job was sent. None if its id is invalid."""
         return minted_ms(self.id)
 
     @property
     def age_ms(self) -> int | None:
-        """How long ago it was sent."""
+        """How long ago the job was sent."""
         return None if (created_ms := self.created_ms) is None else max(0, self.now_ms - created_ms)
 
     @property
     def late_ms(self) -> int | None:
-        """How overdue a scheduled job is. It was not due before it was sent."""
+        """How overdue a scheduled job is, counted from its due time or from when it was sent, whichever is later."""
         if self.state is not State.SCHEDULED:
             return None
         return 0 if self.at_ms is None else max(0, self.now_ms - max(self.at_ms, self.created_ms or 0))
 
     @property
     def dead_since_ms(self) -> int | None:
-        """When a dead job died; when it was sent, if its row does not say."""
+        """When a dead job died, or when it was sent if its row has no time of death."""
         return self.created_ms if self.died_ms is None else self.died_ms
 
     @property
     def time_ms(self) -> int | None:
-        """When it ended, or else when it was sent: what `since` and `until` go by."""
+        """The time that the `since` and `until` filters use: when the job ended, or else when it was sent."""
         return self.dead_since_ms if self.state is State.DEAD else self.finished_ms or self.created_ms
 
 
 def run_of(started: str | None, token: int) -> tuple[int | None, str | None]:
-    """Return the start and the worker of a run from the field `started`, which may be an earlier run's."""
+    """Parse the field `started` into a run's start time and worker. Both are None if the field is from another run."""
     found = _STARTED.fullmatch(started or "")
     return (int(found[2]), found[3]) if found and int(found[1]) == token else (None, None)
 
@@ -186,7 +186,7 @@ def from_row(
 
 
 def listed_job(queue: str, now_ms: int, reply: Reply) -> JobView:
-    """Decode what `describe_job.lua` gives."""
+    """Decode one job from the reply of `describe_job.lua`."""
     job_id, state, at, size, *items = as_list(reply)
     row = cast("dict[bytes, bytes]", dict(zip(items[::2], items[1::2], strict=True)))
     return from_row(queue, text_of(job_id), State(text_of(state)), now_ms, at, as_int(size), row)
@@ -197,6 +197,6 @@ def jobs(queue: str, ids: Sequence[str], cut: Cut = SHORT) -> Call[list[JobView]
 
     def decode(reply: Reply) -> list[JobView]:
         now_ms, *found = as_list(reply)
-        return [listed_job(queue, as_int(now_ms), each) for each in found]
+        return [listed_job(queue, as_int(now_ms), job) for job in found]
 
     return Call("survey jobs", (keys(queue).pending,), (*cut, *ids), decode, _VIEW_JOBS, subject=queue)

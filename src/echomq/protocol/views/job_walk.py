@@ -1,4 +1,4 @@
-"""Walk through jobs in bounded steps, from a mark that stays valid while jobs come and go (protocol §7)."""
+"""Page through jobs in bounded steps, from a position that stays valid as jobs are added and removed (protocol §7)."""
 
 from __future__ import annotations
 
@@ -15,26 +15,29 @@ from echomq.protocol.views import failing_jobs, job_view
 from echomq.protocol.views.job_view import SHORT, Cut, JobView, listed_job
 
 Mark: TypeAlias = tuple[str, bytes]
-"""Where a walk goes on: a number (a score, rank or cursor) and an id."""
+"""A pagination position: a number (a score, rank or scan cursor) and a job id."""
 
 START: Final[Mark] = ("", b"")
 
 _IN_THE_SET: Final = "-1"
-"""Stands for the cursor in the mark of a parent that was not found by a scan."""
+"""The placeholder cursor in the mark of a parent that was read from `flow:parents` rather than found by a scan."""
 
 _VIEW_JOBS_AFTER: Final = script("view_jobs_after")
 
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """Jobs, each with the mark that follows it. `next` is None at the end."""
+    """A page of jobs, each with the mark from which to continue after it. `next` is None on the last page."""
 
     jobs: list[tuple[Mark, JobView]]
     next: Mark | None
 
 
 def may_have_jobs(queue: str, *places: str) -> Call[bool]:
-    """Whether any of the places exists: `active`, `pending`, `lane`, `scheduled`, `dead`, `failing` or `completed`."""
+    """Whether any of the given job sets may be non-empty.
+
+    The names are `active`, `pending`, `lane`, `scheduled`, `dead`, `failing` and `completed`.
+    """
     k = keys(queue)
     others = {"lane": (k.ring, k.paused, k.glimit), "scheduled": (k.schedule,), "failing": (k.metrics_failing,)}
     names = tuple(key for place in places for key in others.get(place) or (getattr(k, place),))
@@ -56,7 +59,7 @@ def read(
     reverse: bool = False,
     cut: Cut = SHORT,
 ) -> Plan[Batch]:
-    """Read up to `count` jobs of a place; fewer if they are large. The place `lane` needs a `lane_id`."""
+    """Read up to `count` jobs from the set `place`; fewer if they are large. `place="lane"` needs a `lane_id`."""
     if place == "awaiting_children":
         return (yield from _parents(queue, after, count, cut))
     if place == "failing":
@@ -87,7 +90,7 @@ def _failing(queue: str, after: Mark, count: int, cut: Cut, *, reverse: bool) ->
 
 
 def _parents(queue: str, after: Mark, count: int, cut: Cut) -> Plan[Batch]:
-    """Read flow parents that wait: first those in `flow:parents`, then those that older versions did not put there."""
+    """Read waiting flow parents: first those in `flow:parents`, then those that older versions did not list there."""
     if after[0] not in (START[0], _IN_THE_SET):
         return (yield from _unlisted_parents(queue, after, count, cut))
     batch = yield from read(queue, "flow_parents", ("0", after[1]), count=count, cut=cut)
@@ -96,14 +99,16 @@ def _parents(queue: str, after: Mark, count: int, cut: Cut) -> Plan[Batch]:
 
 
 def _unlisted_parents(queue: str, after: Mark, count: int, cut: Cut) -> Plan[Batch]:
-    """Scan one page of the keyspace."""
+    """Scan one page of the keyspace for waiting parents that are missing from `flow:parents`."""
     k, cursor = keys(queue), after[0]
     pattern = escaped(k.base) + k.name_of(k.subkey("*", "dependencies"))
     following, names = yield scan_page("discover", cursor.encode(), pattern, kind="string", home=k.base)
-    if ids := sorted(each for name in names if (each := name.rsplit(b":", 2)[1]) > after[1]):
+    if ids := sorted(job_id for name in names if (job_id := name.rsplit(b":", 2)[1]) > after[1]):
         scores = yield Call("survey jobs", (k.flow_parents,), tuple(ids), as_list, command="ZMSCORE", subject=queue)
-        ids = [each for each, score in zip(ids, scores, strict=True) if score is None]
-    found: list[JobView] = yield job_view.jobs(queue, [each.decode("utf-8", "replace") for each in ids[:count]], cut)
+        ids = [job_id for job_id, score in zip(ids, scores, strict=True) if score is None]
+    found: list[JobView] = yield job_view.jobs(
+        queue, [job_id.decode("utf-8", "replace") for job_id in ids[:count]], cut
+    )
     jobs = [((cursor, job.id.encode()), job) for job in found if job.state is State.AWAITING_CHILDREN]
     if len(ids) > count:
         return Batch(jobs, (cursor, ids[count - 1]))

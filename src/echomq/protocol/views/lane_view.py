@@ -26,7 +26,7 @@ SetBy: TypeAlias = Literal["code", "operator"]
 
 @dataclass(frozen=True, slots=True)
 class LaneView:
-    """A lane's counts and settings. `servable` is how many jobs could be claimed now; `name` is for people."""
+    """A lane's counts and settings. `servable` is how many jobs could be claimed now; `name` is the display name."""
 
     id: str
     depth: int
@@ -40,20 +40,20 @@ class LaneView:
     oldest_due_ms: int | None = None
     """When the job that has waited longest was due. `depths` does not read it."""
     opens_ms: int | None = None
-    """When its spent rate or its pause with an end allows the next claim; None if neither holds it back."""
+    """When the lane's rate limit or timed pause allows the next claim; None if neither is blocking it."""
     opens_after_pause: bool = False
     rate: tuple[int, int] | None = None
-    """So many claims in so many ms. `depths` reads neither this nor who has set what."""
+    """The rate limit as (claims, period in ms). `depths` does not read this, `limit_from` or `rate_from`."""
     limit_from: SetBy | None = None
     rate_from: SetBy | None = None
     waits_for: str | None = None
-    """The job that an ordered lane waits for until `opens_ms`. That is not `opens_after_pause`."""
+    """The job that an ordered lane waits for until `opens_ms`. Such a wait does not set `opens_after_pause`."""
     waits_for_retry: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class LaneSample:
-    """Some lanes with pending jobs, and how many lanes they stand for, including themselves."""
+    """A sample of lanes with pending jobs. `of` is the estimated number of such lanes, including the sample."""
 
     lanes: tuple[LaneView, ...]
     of: int
@@ -95,7 +95,7 @@ def _lanes(reply: Reply) -> tuple[LaneView, ...]:
 
 def lanes(name: str, ids: Sequence[str]) -> Plan[list[LaneView]]:
     """Read lanes, in bounded steps."""
-    return _in_steps(name, _VIEW_LANES, [group_of(each) for each in ids])
+    return _in_steps(name, _VIEW_LANES, [group_of(lane_id) for lane_id in ids])
 
 
 def depths(name: str, ids: Sequence[str]) -> Plan[list[LaneView]]:
@@ -118,19 +118,19 @@ def any_in_use(name: str) -> Call[bool]:
 
 
 def samples(name: str, size: int) -> Plan[tuple[LaneSample, ...]]:
-    """Sample up to `size` lanes of each kind: those next in turn, the paused, the resting, those at their limit."""
+    """Sample up to `size` lanes of each kind: next in turn, paused, resting, and at their concurrency limit."""
     k = keys(name)
 
     def sample(
         key: str, total: int, pick: str, args: tuple[int, ...], fits: Callable[[LaneView], bool]
     ) -> Plan[LaneSample]:
         picked: list[Reply] = yield Call("survey lanes", (key,), args, as_list, command=pick)
-        these = tuple(filter(fits, (yield from depths(name, tuple(dict.fromkeys(_valid(picked)))))))
-        return LaneSample(these, max(total * len(these) // max(len(picked), 1), len(these)))
+        matching = tuple(filter(fits, (yield from depths(name, tuple(dict.fromkeys(_valid(picked)))))))
+        return LaneSample(matching, max(total * len(matching) // max(len(picked), 1), len(matching)))
 
     found: list[LaneSample] = []
     total: int = yield Call("survey lanes", (k.ring,), (), as_int, command="LLEN")
-    # The ring may start with lanes that have closed. Read past them, or waiting jobs would be taken for none.
+    # The ring may start with closed lanes. Read past them, or the queue would seem to have no waiting jobs.
     for at in range(0, total, size):
         found = [(yield from sample(k.ring, total - at, "LRANGE", (at, at + size - 1), lambda lane: lane.servable > 0))]
         if found[0].lanes:
@@ -143,15 +143,15 @@ def samples(name: str, size: int) -> Plan[tuple[LaneSample, ...]]:
         (k.gactive if active < limited else k.glimit, min(active, limited), "HRANDFIELD", "HSCAN", _is_at_limit),
     ):
         held = yield from sample(key, total, pick, (size,), fits)
-        # If the sample has none, they are rare. Look for them rather than report that no job is held.
+        # If the sample has no such lanes, they are rare. Search for them rather than report that no job is blocked.
         found.append(held if held.lanes or total <= size else (yield from _search(name, key, scan, fits)))
     if resting := (yield Call("survey lanes", (k.resting,), (), as_int, command="ZCARD")):
         found += _by_kind((yield from sample(k.resting, resting, "ZRANDMEMBER", (size,), _is_resting)))
-    return tuple(each for each in found if each.lanes)
+    return tuple(lane_sample for lane_sample in found if lane_sample.lanes)
 
 
 def _by_kind(resting: LaneSample) -> list[LaneSample]:
-    """Split resting lanes into those with a spent rate, with a pause, with a wait for a job, and whose rest is over."""
+    """Group resting lanes by cause: rate limit reached, timed pause, waiting for a job, or rest already over."""
     kinds: dict[tuple[bool, ...], list[LaneView]] = {}
     for lane in resting.lanes:
         kind = lane.opens_ms is None, lane.opens_after_pause, lane.waits_for is None, lane.waits_for_retry
@@ -160,7 +160,7 @@ def _by_kind(resting: LaneSample) -> list[LaneSample]:
 
 
 def _search(name: str, key: str, scan: str, fits: Callable[[LaneView], bool]) -> Plan[LaneSample]:
-    """Find all lanes listed in `key` that have pending jobs and fit."""
+    """Find all lanes listed in `key` that have pending jobs and satisfy `fits`."""
     found: dict[str, LaneView] = {}
     ids = yield from _scan(key, scan)
     for start in range(0, len(ids), _LANES_PER_CALL):
@@ -183,7 +183,7 @@ def _is_resting(lane: LaneView) -> bool:
 
 
 def _valid(items: list[Reply]) -> list[str]:
-    """Keep only valid lane ids. Anything else is another client's, and is left to `audit`."""
+    """Keep only valid lane ids. Anything else was written by another client, and is left for `audit` to report."""
     out: list[str] = []
     for item in items:
         try:

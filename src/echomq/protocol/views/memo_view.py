@@ -1,4 +1,4 @@
-"""Read what a job that resumes has recorded (protocol §15)."""
+"""Read the steps, waits and signals that a resumable job has recorded in its memo (protocol §15)."""
 
 from __future__ import annotations
 
@@ -24,31 +24,31 @@ class Recorded(NamedTuple):
     name: str
     value: bytes
     took_ms: int | None = None
-    """Of a step, unless a worker before 0.4 has recorded it."""
+    """How long a step took. None for other entries, and for steps recorded by workers before version 0.4."""
 
     @property
     def is_users(self) -> bool:
-        """Whether its value is the user's, and stored like a result."""
+        """Whether the entry's value comes from user code, and so is encoded like a result."""
         return self.kind in ("step", "cursor") or (self.kind == "signal" and bool(self.value))
 
     @property
     def is_timeout(self) -> bool:
-        """Whether it is a wait for a signal that did not come."""
+        """Whether the entry records a wait for a signal that timed out."""
         return self.kind == "signal" and not self.value
 
     @property
     def remark(self) -> str:
-        """What there is to say of an entry without a value of the user's."""
+        """The text to display for an entry that has no user value."""
         if self.kind == "gather":
             return f"sent {counted(len(self.value.split()), 'job')}"
         return "timed out" if self.is_timeout else "ended"
 
 
 def recorded(seen: JobDetails) -> Plan[list[Recorded]]:
-    """Return a job's entries, oldest first."""
+    """Return a job's memo entries, oldest first."""
     names, job = keys(seen.job.queue), seen.job
     key = names.subkey(job.id, "info") if job.state is State.COMPLETED else names.job(job.id)
-    fields = [each for each in seen.memo_fields if not each.startswith(FIELD_PREFIX + OWN_PREFIX)]
+    fields = [field for field in seen.memo_fields if not field.startswith(FIELD_PREFIX + OWN_PREFIX)]
     found: list[tuple[tuple[int, int], Recorded]] = []
     for field, stored in (yield from read_in_steps(key, fields)).items():
         kind, _, name = field.removeprefix(FIELD_PREFIX).partition(":")
@@ -57,7 +57,7 @@ def recorded(seen: JobDetails) -> Plan[list[Recorded]]:
         stamp, _, value = stored.partition(b" ")
         at_ms, took_ms, order = map(number, (stamp + b"--").split(b"-")[:3])
         found.append(((at_ms or 0, order or 0), Recorded(at_ms, kind, name, split_type(value)[1], took_ms)))
-    return [entry for _, entry in sorted(found, key=lambda each: each[0])]
+    return [entry for _, entry in sorted(found, key=lambda pair: pair[0])]
 
 
 def run_times(seen: JobDetails) -> list[tuple[str, int]]:

@@ -20,17 +20,17 @@ LIVE_MS = 15_000
 """A worker counts as alive for this long after its last heartbeat: until it has missed three."""
 
 QUIET_MS = 10_000
-"""For this long it counts as alive however short its lease is. Heartbeats come every 5,000 ms."""
+"""For this long after a heartbeat, a worker counts as alive however short its lease is. Heartbeats are 5 s apart."""
 
 MANY_DEAD = 1_000
-"""This many dead jobs are worth a warning, unless a setting bounds them."""
+"""The number of dead jobs that triggers a warning, unless the queue has a retention limit."""
 
 _VIEW_QUEUE = script("view_queue")
 
 
 @dataclass(frozen=True, slots=True)
 class QueueSettings:
-    """A queue's limits; None is no limit. What the scripts ignore, as another client may store it, counts as none."""
+    """A queue's limits; None means no limit. Invalid values from other clients are None, as the scripts ignore them."""
 
     ceiling: int | None
     rate: int | None
@@ -75,24 +75,24 @@ class QueueView:
     settings: QueueSettings
     failing_entries: int
     oldest_due_ms: int | None
-    """When the flat job that has waited longest was due."""
+    """The due time of the longest-waiting pending job without a lane."""
     workers_stuck: bool
-    """Whether it has live workers, and timed-out threads hold every slot of each."""
+    """Whether the queue has live workers, but every slot of every worker is occupied by a timed-out thread."""
     awaiting_children: int
     completed_kept: int
     """How many completed jobs can be listed."""
     cancelled: int
     """How many of `failed` were cancelled, or died of a cancelled child."""
     blocked_entries: int
-    """0 if no schedule can be blocked."""
+    """The number of due entries in `metrics:blocked`. If it is 0, no schedule is blocked."""
     due: int
-    """The scheduled jobs and the schedules whose time has come."""
+    """The number of scheduled jobs and schedules that are due."""
     unfinished_sends: int
-    """The flows and callbacks that a worker has yet to add."""
+    """The number of flows and callbacks that a worker has yet to add."""
 
     @property
     def schedules(self) -> int:
-        """How many schedules it has, of any kind."""
+        """The number of the queue's schedules, in all registries."""
         return self.repeats + self.crons
 
     @property
@@ -102,7 +102,7 @@ class QueueView:
 
 
 def dead_warning(name: str, dead: int) -> str:
-    """Say that a queue's dead jobs pile up, with the command that bounds them."""
+    """Return the warning that a queue's dead jobs are piling up, with the command that sets a limit."""
     command = f"echomq set {shlex.quote(name)} --keep-dead 10000 --keep-dead-for 7d"
     return f"{dead:,} dead jobs are kept without a limit; to set one: {command}"
 
@@ -116,7 +116,7 @@ def minted_ms(job_id: str) -> int | None:
 
 
 def earliest_due_ms(reply: Reply) -> int | None:
-    """Decode the reply of head_times.lua. No job is due before it was minted."""
+    """Return the earliest due time in a reply of head_times.lua. A job is never due before its id was created."""
     times = (
         max(minted + as_int(delay_ms), as_int(due_ms))
         for job_id, due_ms, delay_ms in map(as_list, as_list(reply))

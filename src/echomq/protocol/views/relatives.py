@@ -1,4 +1,4 @@
-"""Read what ties jobs to their flows, in bounded steps (protocol §8)."""
+"""Read the links between jobs and their flows, in bounded steps (protocol §8)."""
 
 from __future__ import annotations
 
@@ -18,27 +18,27 @@ Place: TypeAlias = tuple[str, str]
 """A job's queue and id."""
 
 _STEP: Final = 25
-"""Jobs or children in one call. Each may bring a long error."""
+"""The number of jobs or children per call. It is small because each of them may have a long error."""
 
 _VIEW_RELATIVES: Final = script("view_relatives")
 _VIEW_FAILED_CHILDREN: Final = script("view_failed_children")
 
 
 class Relatives(NamedTuple):
-    """A job, as far as its flow is concerned."""
+    """A job's state and links, as needed to retry its flow."""
 
     dead: bool
     cancelled: bool
     parents: tuple[Place, ...]
-    """Those that die with it."""
+    """The parents that die if this job dies."""
     has_failed_children: bool
     lacks_a_child: bool
-    """Whether it is dead and can never run, because a child is deleted."""
+    """Whether the job is dead and can never run again, because one of its children was deleted."""
     gathers: bool
 
 
 def parents_in(queue: str, parent: str | None, parent_queue: str | None, also: str | None) -> tuple[Place, ...]:
-    """Return each job that waits for one in `queue`, by the fields of its row: its parent, then those that share it."""
+    """Decode the parents of a job in `queue` from its row's fields: the first parent, then any that share the job."""
     others = (also or "").split("\0")
     return ((parent_queue or queue, parent), *zip(others[::2], others[1::2], strict=False)) if parent else ()
 

@@ -15,7 +15,7 @@ from echomq.protocol.views.job_view import LONG
 from echomq.protocol.views.queue_view import pairs, score_ms
 
 PER_PAGE: Final = 50
-"""Schedules per call, so that the server is never busy for 5 ms."""
+"""The number of schedules per call, chosen so that a call takes the server less than 5 ms."""
 
 _PER_BRIEF_PAGE: Final = 100
 _VIEW_SCHEDULES = script("view_schedules")
@@ -32,7 +32,7 @@ class ScheduleView:
     record: dict[str, str]
 
     def parsed(self, kind: ScheduleKind = ScheduleKind.CRON) -> ScheduleRecord:
-        """Return it as a record, for reading only: it has no stamp, and its template may be cut."""
+        """Convert the view to a read-only `ScheduleRecord`, which has no stamp and may have a truncated template."""
         fields = {name.encode(): value.encode() for name, value in self.record.items()} | {b"template": self.template}
         score = None if self.next_ms is None else str(self.next_ms)
         return ScheduleRecord(kind, self.name, score, "", definition_of(fields), history_of(fields))
@@ -77,7 +77,7 @@ def first_schedules(name: str, most: int, *, cron: bool, brief: bool = False) ->
     """Read the `most` schedules that are due first, in short steps."""
     found: list[ScheduleView] = []
     first, step = 0, _PER_BRIEF_PAGE if brief else PER_PAGE
-    now_ms = 0  # that of the first page, so that a long read makes nothing look overdue
+    now_ms = 0  # the first page's time, so that a slow read does not make schedules look overdue
     while True:
         page: SchedulePage = yield schedule_page(
             name, cron=cron, first=first, count=min(most - first, step), brief=brief
@@ -89,7 +89,7 @@ def first_schedules(name: str, most: int, *, cron: bool, brief: bool = False) ->
 
 
 def total(name: str) -> Plan[int]:
-    """Count a queue's schedules of all kinds, even if the rest of it cannot be read."""
+    """Count a queue's schedules of all kinds, even if the queue's other keys cannot be read."""
     plain: SchedulePage = yield schedule_page(name, count=1, brief=True)
     others: SchedulePage = yield schedule_page(name, cron=True, count=1, brief=True)
     return plain.total + others.total

@@ -1,5 +1,5 @@
 #!lua flags=no-writes
--- audit completed: count the entries of the two sets that list completed jobs, at one instant (protocol §12.1).
+-- audit completed: atomically count the entries of the two sets that list completed jobs (protocol §12.1).
 -- KEYS[1] -> any key of the queue
 -- returns both counts
 -- @include key_prefix

@@ -2,8 +2,9 @@
 -- audit ids: check these ids against the invariants, atomically (protocol §12.1).
 -- KEYS[1] -> any key of the queue
 -- ARGV -> an id, the number of lanes that it was seen in, these lanes' groups; and so on
--- returns three lists: id, breach pairs; id, outstanding children per waiting parent; and, per child still awaited, its
---   parent in this queue. A set of the wrong type counts as empty; audit_types.lua reports it.
+-- returns three lists: (id, violation) pairs; (id, number of outstanding children) for each waiting parent; and the
+--   parent in this queue of each child that is still awaited. A set of the wrong type counts as empty; audit_types.lua
+--   reports it.
 -- @include collect_garbage
 -- @include lane_counts
 -- @include flow_conflict
@@ -27,7 +28,8 @@ local function awaited(id, parent)
   return not recorded(parent, 'processed', id) and not recorded(parent, 'unsuccessful', id)
 end
 
--- Whether the parent is waiting with no record of a death that should have killed it. A reprocessed parent has one.
+-- Whether the parent is still waiting and has no record of this child's death, which should have killed it. A parent
+-- that was retried after that death does have the record.
 local function missed_death(id, parent)
   if not awaited(id, parent) or recorded(parent, 'failed', id) then return false end
   local row = read_row(parent, 'state')
@@ -39,7 +41,8 @@ local function breach(id, text)
   out[#out + 1] = text
 end
 
--- Return the sets that contain an id, the state that the last one implies, and a wrong score with the right one.
+-- Return the sets that contain the id, and the job state that the last of them implies. If the id has a wrong score,
+-- also return that score and the expected score.
 local function found(id, groups, priority)
   local places, name, off, right = {}, nil, nil, nil
   local function look(set, place, state, scored)
@@ -57,7 +60,7 @@ local function found(id, groups, priority)
   return places, name, off, right
 end
 
--- Whether a parent's subkeys have the right types. Reports a breach for each that does not.
+-- Whether a parent's subkeys have the right types. Reports a violation for each subkey of the wrong type.
 local function parent_keys_readable(id)
   local types_ok = true
   for _, subkey in ipairs({ 'dependencies', 'processed', 'failed', 'unsuccessful' }) do
@@ -70,8 +73,9 @@ local function parent_keys_readable(id)
   return types_ok
 end
 
--- Whether a job's wait should be over, but it is not due (protocol §15). One that was delayed since then, or has failed
--- before it loaded its memo, is due at another time for a reason.
+-- Whether the signal or the children that a job waits for have arrived, but the job is still not due (protocol §15).
+-- This excludes a job that was delayed since its wait began, or that failed before it loaded its memo: such a job is
+-- rightly due later.
 local function has_missed_news(id, waits)
   local row = read_row(id, 'attempts', 'memo', 'child_news')
   if string.match(row[2] or '', '^%d+') ~= row[1] then return false end
@@ -114,7 +118,7 @@ while i <= #ARGV do
     elseif waits < 1 then
       breach(id, 'held, and waits for no child')
     end
-    -- While a large flow is being built, its parents lack children.
+    -- Skip this check while a large flow is being built, because its parents do not have all their children yet.
     if state == 'awaiting_children' and waits > 0 and redis.call('EXISTS', base .. 'flow:adding') == 0 then
       waiting_parents[#waiting_parents + 1] = id
       waiting_parents[#waiting_parents + 1] = waits

@@ -1,9 +1,11 @@
 #!lua flags=allow-oom
 -- audit lane counts: compare some lanes' `gactive` with their active jobs, and repair it on request (protocol §12.1).
--- Few active jobs are counted here. With many, the caller's count holds for a lane whose state has not changed.
+-- If the queue has few active jobs, the script counts them. Otherwise it trusts the caller's count for each lane whose
+-- state has not changed.
 -- KEYS[1] -> any key of the queue
--- ARGV[1] -> mend or ''   ARGV[2] -> how many are few   then per lane: group, its state or '', the caller's count
--- returns the breaches
+-- ARGV[1] -> mend or ''   ARGV[2] -> the most active jobs that the script counts itself   then per lane: group, its
+--   state or '', the caller's count
+-- returns the violations
 -- @include collect_garbage
 -- @include lane_state
 -- @include wake

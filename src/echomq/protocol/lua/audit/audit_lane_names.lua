@@ -1,5 +1,6 @@
 #!lua flags=allow-oom
--- audit lane names: forget lanes in which the caller found no job, unless they have got one since (protocol §6, §12.1).
+-- audit lane names: delete the records of lanes that the caller found empty, unless a job was added to them since
+-- (protocol §6, §12.1).
 -- KEYS[1] -> any key of the queue
 -- ARGV -> per lane: group, its job count before the search or ''
 -- returns 1

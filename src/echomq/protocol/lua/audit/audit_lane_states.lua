@@ -1,5 +1,5 @@
 #!lua flags=no-writes
--- audit lane states: read what an audit compares of each lane (protocol §12.1).
+-- audit lane states: read the per-lane values that an audit compares (protocol §12.1).
 -- KEYS[1] -> any key of the queue
 -- ARGV[1] -> open, active or unused   then groups
 -- returns group, value pairs. open: the state of each open lane. active: each lane's state, a space and its `gactive`.

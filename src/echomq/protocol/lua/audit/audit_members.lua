@@ -2,8 +2,9 @@
 -- audit members: scan some sets until about 80 members are read (protocol §12.1).
 -- KEYS[1] -> any key of the queue
 -- ARGV[1] -> odd or groups   ARGV[2] -> cursor in the first set   then names of sets, without the prefix
--- returns how many sets are finished, the cursor in the next, and id, group pairs. odd: each member that has no row, an
---   unusual id or another group than its lane, with that lane or ''. groups: each member whose row has a group.
+-- returns the number of sets fully scanned, the cursor in the next set, and (id, group) pairs. odd: each member that
+--   has no row, a malformed id or a group that differs from its lane, with that lane or ''. groups: each member whose
+--   row has a group.
 -- @include collect_garbage
 -- @include read_row
 collect_garbage(12)

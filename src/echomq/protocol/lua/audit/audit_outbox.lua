@@ -2,8 +2,8 @@
 -- audit outbox: list one page of the undelivered notices for parents in one queue (protocol §8, §12.1). Pages go from
 -- the end to the head, because a delivery moves the other notices towards the head.
 -- KEYS[1] -> flow:outbox
--- ARGV[1] -> the parents' queue   ARGV[2] -> how many notices are still to read, or -1 for all
--- returns how many are still to read, and a list with child, parent of each
+-- ARGV[1] -> the parents' queue   ARGV[2] -> the number of notices left to read, or -1 for all
+-- returns the number of notices left to read, and a list of (child, parent) pairs
 if redis.call('TYPE', KEYS[1]).ok ~= 'list' then return { 0, {} } end
 local out, left = {}, tonumber(ARGV[2])
 if left < 0 then left = redis.call('LLEN', KEYS[1]) end

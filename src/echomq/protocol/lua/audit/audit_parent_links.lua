@@ -3,7 +3,7 @@
 -- §12.1).
 -- KEYS[1] -> any key of the children's queue
 -- ARGV[1] -> the parents' queue   then ids
--- returns child, parent of each
+-- returns a list of (child, parent) pairs
 -- @include collect_garbage
 -- @include flow_conflict
 -- @include tell_parent

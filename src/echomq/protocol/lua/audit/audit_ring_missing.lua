@@ -1,10 +1,10 @@
 #!lua flags=allow-oom
 -- audit ring missing: confirm that these open lanes are not on the ring, and add them on request (protocol §12.1).
--- The end of the ring is read here. For the rest, the caller's search holds if the lane's state has not changed and no
--- other audit has added lanes since. `ring:mended` changes whenever one does.
+-- The script reads only the tail of the ring. For the rest it trusts the caller's search, provided that the lane's
+-- state has not changed and no other audit has added lanes since. `ring:mended` changes whenever an audit adds lanes.
 -- KEYS[1] -> any key of the queue
 -- ARGV[1] -> mend or ''   ARGV[2] -> `ring:mended` before the search, or ''   then per lane: group, its state
--- returns `ring:mended` now, then the breaches; nothing if the search must be repeated
+-- returns the current `ring:mended`, then the violations; an empty list if the search must be repeated
 -- @include collect_garbage
 -- @include lane_state
 -- @include wake

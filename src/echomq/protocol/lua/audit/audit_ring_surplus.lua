@@ -1,9 +1,10 @@
 #!lua flags=allow-oom
--- audit ring surplus: find the lanes that are on the ring too often. On request, remove the surplus from a short ring,
--- or note it as stale on a long one (protocol §6, §12.1). An entry counts only if it is still where it was seen.
+-- audit ring surplus: find the lanes that have too many entries on the ring. On request, remove the extra entries from
+-- a short ring, or mark them as stale on a long ring (protocol §6, §12.1). An entry counts only if it is still at the
+-- position where the caller saw it.
 -- KEYS[1] -> any key of the queue
 -- ARGV[1] -> mend or ''   then per lane: group, its positions in ascending order with spaces between
--- returns the breaches
+-- returns the violations
 -- @include collect_garbage
 -- @include lane_counts
 collect_garbage(12)

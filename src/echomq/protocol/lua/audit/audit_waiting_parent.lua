@@ -3,7 +3,8 @@
 -- §12.1).
 -- KEYS[1] -> parent's row
 -- ARGV -> children
--- returns {how many it waits for, 0 when it no longer waits; how many of the children it has not counted}
+-- returns {the number of children that the parent waits for, or 0 if it is no longer waiting; the number of the given
+--   children that it has not counted as finished}
 -- @include tell_parent
 local open = 0
 for _, child in ipairs(ARGV) do

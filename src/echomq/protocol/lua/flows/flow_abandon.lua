@@ -1,8 +1,8 @@
 #!lua flags=allow-oom
--- flow abandon: delete what was uploaded of a flow, unless the flow is accepted (protocol §8). Safe to repeat.
--- KEYS[1] -> flow:parts:<digest> or flow:backup:<digest>, which have a TTL until then
+-- flow abandon: delete a flow's uploaded parts, unless the flow has been accepted (protocol §8). Safe to repeat.
+-- KEYS[1] -> flow:parts:<digest> or flow:backup:<digest>; each has a TTL until the flow is accepted
 -- ARGV[1] -> digest
--- returns 1 nothing is left; 0 the flow is accepted
+-- returns 1 if the parts are gone; 0 if the flow has been accepted
 -- @include key_prefix
 -- @include best_effort
 if redis.call('PTTL', KEYS[1]) == -1 then return 0 end

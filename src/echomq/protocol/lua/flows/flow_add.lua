@@ -2,14 +2,14 @@
 -- flow add: atomically add the nodes of a flow that belong to this queue, parents first (protocol §8). A node is
 -- skipped if it has a row, a stored result or a finished parent's subkeys, or if its parent has recorded it or has
 -- finished.
--- KEYS[1] -> pending; or flow:backup:<digest> with the root of a flow across queues, which accepts that copy
--- ARGV -> five per node: id, payload, parent or '', link, children. link is fp or id, then the parent's queue when it is
---   elsewhere; children is their number, 0 for a leaf. If any node has options: '', then id, name, value for each.
---   They are those of admit.lua, and `also`; a parent's `expires_in`; and for the first node `once`, which makes its id
---   count like a key. No other node has a key or an own id.
+-- KEYS[1] -> pending; or flow:backup:<digest> when adding the root of a cross-queue flow, which accepts that backup
+-- ARGV -> five per node: id, payload, parent or '', link, children. link is fp or id, followed by the parent's queue if
+--   that is different; children is the number of children, 0 for a leaf. If any node has options: '', then id, name,
+--   value for each option. The options are those of admit.lua, plus `also`, a parent's `expires_in`, and for the first
+--   node `once`, which treats its id like a deduplication key. Only the first node may have a key or an own id.
 -- returns per node, in order: 1 added, 0 already there; or, without writing, EMQSTATE flow add <id> followed by: not of
---   this flow, not a parent, has other children, has no copy; or EMQSTATE flow held by <id>, and the name of its function
---   in JSON if that is another
+--   this flow, not a parent, has other children, has no copy; or EMQSTATE flow held by <id>, followed by that job's
+--   function name in JSON if it is a different function
 -- invariant: `:dependencies` counts a parent's direct children. Each child either has a row
 --   that names the parent or has ended and is counted at once, so no parent waits forever.
 -- @include check_job_id
@@ -22,7 +22,7 @@ for i = 1, #nodes, 5 do
 end
 check_types('pending')
 if not string.find(KEYS[1], '}:flow:backup:', 1, true) then return add_flow_nodes(nodes, options) end
--- Beside its parts, a copy has three fields.
+-- A complete backup has one hash field per part, plus three metadata fields.
 if redis.call('HLEN', KEYS[1]) - 3 ~= tonumber(redis.call('HGET', KEYS[1], 'parts') or nil) then
   return redis.error_reply('EMQSTATE flow add ' .. ARGV[1] .. ' has no copy')
 end

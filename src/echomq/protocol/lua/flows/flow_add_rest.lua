@@ -1,9 +1,10 @@
 #!lua flags=allow-oom
--- flow add rest: flow_add.lua for the nodes below the root of an accepted flow across queues (protocol §8). A full
--- server takes them, because the parents that wait for them would otherwise keep it full.
+-- flow add rest: like flow_add.lua, for the non-root nodes of an accepted cross-queue flow (protocol §8). It runs even
+-- on a server that is out of memory, because otherwise the parents of these nodes would wait forever and never free
+-- their memory.
 -- KEYS[1] -> pending
 -- ARGV -> as for flow_add.lua
--- returns the same
+-- returns the same replies as flow_add.lua
 -- @include flow_arguments
 -- @include add_flow_nodes
 check_types('pending')

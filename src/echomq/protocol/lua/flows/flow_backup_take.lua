@@ -1,8 +1,8 @@
 #!lua flags=allow-oom
--- flow backup take: take over the most overdue flow, for as long as its sender had it (protocol §8). If the flow
--- was never accepted, its copy is deleted.
+-- flow backup take: take over the most overdue flow, with the same time limit that its sender had (protocol §8). If the
+-- flow was never accepted, its backup is deleted.
 -- KEYS[1] -> flow:backup
--- returns {digest, number of parts}, with 0 parts if its copy is deleted; or {} if none is overdue
+-- returns {digest, number of parts}, with 0 parts if the backup was deleted; or {} if no flow is overdue
 -- @include now
 -- @include best_effort
 local digest = redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', string.format('%.0f', now), 'LIMIT', 0, 1)[1]

@@ -1,9 +1,10 @@
 #!lua flags=allow-oom
--- flow build: do one step for the oldest accepted flow (protocol §8). It turns the next part into rows, whose
--- leaves wait in `flow:held`. When no part is left, it makes them claimable. Any number of clients may call it.
+-- flow build: do one step of building the oldest accepted flow (protocol §8). A step creates the rows of the next part,
+-- and holds its leaves in `flow:held`. When no part is left, a step makes the leaves claimable. Any number of clients
+-- may call this script at once.
 -- KEYS[1] -> flow:adding
 -- ARGV[1] -> the digest of the flow that the caller waits for, or '' for all
--- returns 1 more; 0 done
+-- returns 1 if more steps are needed; 0 if done
 -- @include add_flow_nodes
 local MOVE = 500
 local held, pending = base .. 'flow:held', base .. 'pending'
@@ -36,7 +37,7 @@ if part then
 end
 local leaves = redis.call('ZCARD', held)
 if leaves > MOVE and redis.call('ZCARD', pending) <= MOVE then
-  -- Moving the smaller set releases any number of leaves at once.
+  -- Move the smaller set into the larger and rename it, which releases any number of leaves in one step.
   move_some(pending, held)
   redis.call('RENAME', held, pending)
 else

@@ -1,9 +1,9 @@
 #!lua flags=no-writes
--- flow check: look at one part of a large flow before anything of it is written (protocol §8).
+-- flow check: check one part of a large flow for conflicts before any of the flow is written (protocol §8).
 -- KEYS[1] -> flow:parts:<digest>
 -- ARGV -> three per node: id, parent or '', number of children
--- returns per node, in order: {1 if its parent is missing or no longer needs it, 1 if its id is in use, why that job is
---   not this node or ''}; {} if the same flow is accepted and being built
+-- returns per node, in order: {1 if its parent is missing or no longer needs it, 1 if its id is in use, why the job
+--   with that id conflicts with the node or ''}; {} if the same flow is accepted and being built
 -- @include add_flow_nodes
 check_types('pending', 'flow:held')
 local out = {}

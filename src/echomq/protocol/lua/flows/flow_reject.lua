@@ -2,7 +2,7 @@
 -- flow reject: move a malformed outbox entry to `flow:rejected`, which keeps the newest 1,000 (protocol §8).
 -- KEYS[1] -> flow:outbox   KEYS[2] -> flow:rejected
 -- ARGV[1] -> the entry
--- returns 1; 0 when another pump was first
+-- returns 1; 0 if another pump has already removed the entry
 -- @include key_prefix
 local rejected = base .. 'flow:rejected'
 redis.call('LLEN', rejected)

@@ -1,5 +1,6 @@
 #!lua
--- flow room: do nothing, in a script that a full server refuses (protocol §8).
+-- flow room: test whether the server has free memory. The script does nothing, but a full server refuses to run it
+-- (protocol §8).
 -- KEYS[1] -> pending
 -- returns 1
 return 1

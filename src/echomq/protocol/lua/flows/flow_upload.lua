@@ -1,6 +1,6 @@
 #!lua
--- flow upload: store one part of a large flow (protocol §8). The parts expire unless all of them arrive. The last
--- one accepts the flow: from then on any client can build it. Safe to repeat.
+-- flow upload: store one part of a large flow (protocol §8). The parts expire unless all of them arrive. With the last
+-- part the flow is accepted, and from then on any client can build it. Safe to repeat.
 -- KEYS[1] -> flow:parts:<digest>   KEYS[2] -> flow:adding
 -- ARGV[1] -> digest   ARGV[2] -> the part's number, from 1   ARGV[3] -> number of parts   ARGV[4] -> ms to wait for the
 --   next part   then the nodes, as for flow_add.lua
@@ -10,7 +10,7 @@
 redis.call('LLEN', base .. 'flow:adding')
 if redis.call('HEXISTS', KEYS[1], 'next') == 1 then return 1 end
 local nodes, options = flow_arguments(5)
--- Older workers read only the first value.
+-- The options are packed as a second value, because older workers read only the first.
 redis.call('HSET', KEYS[1], ARGV[2], cmsgpack.pack(nodes) .. (next(options) and cmsgpack.pack(options) or ''))
 if redis.call('HLEN', KEYS[1]) < tonumber(ARGV[3]) then
   redis.call('PEXPIRE', KEYS[1], ARGV[4])

@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
--- flow withdraw: remove a death notice from the outbox if the child has been reprocessed since (protocol §8).
--- Used when the parent has that death on record but is waiting again. A later death has its own notice.
+-- flow withdraw: remove a death notice from the outbox if the child has been retried since (protocol §8). Used when the
+-- parent has already recorded that death but is waiting again. If the child dies again, it sends a new notice.
 -- KEYS[1] -> flow:outbox of the child's queue
 -- ARGV[1] -> the entry   ARGV[2] -> child
 -- returns 1 outdated: the child is live or the entry is gone; 0 still valid, so deliver it

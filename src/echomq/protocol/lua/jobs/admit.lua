@@ -1,13 +1,14 @@
 #!lua
 -- admit: add one job with any options, such as a lane, a run-at time or a deduplication key (protocol §5, §6, §7).
--- A job without options takes the shorter enqueue.lua, and one with only a time takes schedule.lua.
+-- A job without options uses the shorter enqueue.lua, and a job with only a run-at time uses schedule.lua.
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> payload   ARGV[3...] -> name, value ... of the options that are set:
---   `in` or `at`, in ms; `priority`; `group`, and `lane`, the text that it was named by, and `lane_rule` (lane_rules.lua);
---   `dedup`, the deduplication key, with its span `dedup_ms` and its `dedup_way` (dedup_debounce_throttle.lua); or, in the place of a key, `own_id`
--- returns 1; 2 if it was sent for now and its key makes it wait; 0 if the id has a row or a stored result; the id of
---   the job that holds the deduplication key or the own id; {one of those, the name in JSON} if another function's job
---   held either; ERR due, EMQKIND
+--   `in` or `at`, in ms; `priority`; `group`, with the lane's name `lane` and `lane_rule` (lane_rules.lua);
+--   `dedup`, the deduplication key, with its span `dedup_ms` and its `dedup_way` (dedup_debounce_throttle.lua);
+--   or `own_id` instead of a deduplication key
+-- returns 1; 2 if the job has no run-at time but its deduplication key delays it; 0 if the id has a row or a stored
+--   result; the id of the job that holds the deduplication key or the own id; {one of these replies, function name in
+--   JSON} if a job of a different function held the key or the own id; ERR due, EMQKIND
 -- @include check_job_id
 -- @include id_is_taken
 -- @include admit_job

@@ -25,8 +25,8 @@ for i = 1, #ARGV, 3 do
   if refused then return refused end
 end
 skip_absent_settings()
--- Jobs with the same options are of one kind, which is read and checked once. Those of one lane share a `lane`, in which
--- the flat jobs count as the lane ''.
+-- Jobs with the same options share a `kind`, which is parsed and checked once. Kinds in the same lane share a `lane`
+-- table, and jobs without a lane use the lane ''.
 local kinds, lanes, apply_rule = {}, {}, nil
 
 local function new_kind(text)
@@ -35,7 +35,7 @@ local function new_kind(text)
   if refused then error(refused) end
   local before = check_admission(options, due)
   if group and options.lane_rule and not apply_rule then
-    -- Included here so that sends without a rule do not create these functions.
+    -- Included inside this block so that sends without a rule avoid the cost of defining these functions.
     -- @include lane_rules
     apply_rule = take_rule
   end
@@ -52,7 +52,7 @@ local function take_free_key(id, key, window)
   return true
 end
 
--- The jobs whose key is in use. They are admitted one by one, once the others are in their sets.
+-- The jobs whose deduplication key is in use. They are admitted one by one, after the other jobs are in their sets.
 local contested = {}
 local any_taken = any_id_is_taken(1, #ARGV, 3)
 local answers, seen, filled, timed, priorities = {}, {}, {}, {}, {}
@@ -102,7 +102,7 @@ if #timed > 0 then
 end
 wake(wakes)
 if #contested > 0 then
-  -- Included here so that other calls do not create these functions.
+  -- Included inside this block so that other calls avoid the cost of defining these functions.
   -- @include admit_job
   local function admit_contested(job)
     if id_is_taken(job.id) then return 0 end

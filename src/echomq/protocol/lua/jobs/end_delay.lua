@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
 -- end delay: make a job that the caller has delayed pending now, unless it was claimed since (protocol §12.5).
--- For jobs that are due, see promote.lua; for one that waits for a signal or for children, end_wait.lua.
+-- For jobs that are due, see promote.lua. For a job that waits for a signal or for children, see end_wait.lua.
 -- KEYS[1] -> schedule
 -- ARGV[1] -> id   ARGV[2] -> the token under which it was delayed
 -- returns 1, also if there is nothing left to do; 0 if it is still active under that token

@@ -1,5 +1,5 @@
 #!lua
--- enqueue: add one job that has no lane, time, priority or key (protocol §5). Twin: EMQ.ENQUEUE.
+-- enqueue: add one job that has no lane, time, priority or key (protocol §5). Native version: EMQ.ENQUEUE.
 -- For a job with only a time, see schedule.lua; for any other option, admit.lua.
 -- KEYS[1] -> row   KEYS[2] -> pending
 -- ARGV[1] -> id    ARGV[2] -> payload
@@ -13,7 +13,7 @@ if wrong then return wrong end
 local refused = check_job_id(ARGV[1])
 if refused then return refused end
 if id_is_taken(ARGV[1]) then return 0 end
--- Written out, because new_job.lua would have every plain send create the functions of lanes.
+-- Inlined, because including new_job.lua would make every plain send create the lane functions.
 redis.call('ZADD', base .. 'pending', 0, ARGV[1])
 redis.call('HSET', row_of(ARGV[1]), 'state', 'pending', 'attempts', '0', 'payload', ARGV[2])
 wake(1)

@@ -1,9 +1,10 @@
 #!lua
--- enqueue many: adds flat jobs in one call, each as `enqueue` would (protocol §5, §12.3). Twin: EMQ.ENQUEUEMANY.
+-- enqueue many: adds flat jobs in one call, each as `enqueue` would (protocol §5, §12.3). Native version:
+-- EMQ.ENQUEUEMANY.
 -- For jobs with options, see admit_many.lua.
 -- KEYS[1] -> pending
 -- ARGV -> id, payload, id, payload ...
--- returns 1 or 0 per job, in order; EMQKIND for any of them refuses all, before the first write; ERR arity
+-- returns 1 or 0 per job, in order; EMQKIND, before the first write, if any id is invalid; ERR arity
 -- @include check_shape
 local wrong = check_list_shape('EMQ.ENQUEUEMANY', 0, 2, 1)
 if wrong then return wrong end

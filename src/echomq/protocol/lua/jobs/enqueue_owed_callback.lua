@@ -1,9 +1,9 @@
 #!lua
--- enqueue owed callback: remove an entry from `owed` and enqueue its on_dead callback, or do neither if another worker
--- was first (protocol §5; docs/protocol.md).
+-- enqueue owed callback: remove an entry from `owed` and enqueue its on_dead callback, unless another worker has
+-- already removed the entry (protocol §5; docs/protocol.md).
 -- KEYS[1] -> owed   KEYS[2] -> pending
 -- ARGV[1] -> the entry   ARGV[2] -> id of the callback   ARGV[3] -> its payload   ARGV[4] -> its options; these three optional
--- returns 1; 0 when another worker was first; EMQKIND
+-- returns 1; 0 if another worker has already removed the entry; EMQKIND
 -- @include enqueue_callback
 local refused = check_callbacks(2, 2)
 if refused then return refused end

@@ -1,12 +1,13 @@
 #!lua flags=allow-oom
--- make due for tests: atomically move all scheduled jobs, schedules and rests of lanes earlier by a span
--- (protocol §9).
+-- make due for tests: atomically move all scheduled jobs, schedules and lane rests earlier by a time span (protocol
+-- §9).
 -- KEYS[1] -> schedule   KEYS[2] -> repeat   KEYS[3] -> cron
--- ARGV[1] -> span ms   ARGV[2...] -> keys in full: of deduplication, of which throttles end earlier too, and of lanes'
---   starts, which move too
+-- ARGV[1] -> span ms   ARGV[2...] -> full key names: deduplication keys, whose throttle windows also end earlier, and
+--   lanes' `starts` lists, whose times also move
 -- returns how many moved in each set of jobs or schedules
--- invariant: order is kept, and paused or ended schedules stay so. Of a record only `ended_ms` changes, and of a row
---   only `due` and `latest`, a waiting parent's `at`, and the `due_ms` of a job that waits, even a dead one (protocol §15).
+-- invariant: order is kept, and paused or ended schedules stay paused or ended. In a schedule's record only `ended_ms`
+--   changes. In a row only `due`, `latest`, a waiting parent's `at`, and the `due_ms` of a job in a wait change, even
+--   if that job is dead (protocol §15).
 -- @include key_prefix
 -- @include wake
 -- @include lane_wait
@@ -45,7 +46,8 @@ for _, id in ipairs(best_effort('ZRANGE', base .. 'flow:parents', 0, -1) or {}) 
   if best_effort('HEXISTS', base .. 'job:' .. id, 'at') == 1 then best_effort('HINCRBY', base .. 'job:' .. id, 'at', '-' .. ARGV[1]) end
 end
 
--- An expiry stays on real time. So a lane's wait that ends at one stays too, until the job's own time comes before it.
+-- Job expiry times do not move. So if a lane's wait ends at its job's expiry, keep that end until the job's due time
+-- moves before it.
 for _, group in ipairs(redis.call('ZRANGE', base .. 'resting', 0, -1)) do
   local id, ends = lane_wait(group)
   local due = id and tonumber(best_effort('HGET', base .. 'job:' .. id, 'due_ms') or nil)

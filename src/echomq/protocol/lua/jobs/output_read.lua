@@ -1,8 +1,10 @@
 #!lua flags=no-writes
--- output read: a page of the stored items, from their start unless they are of the reader's run (protocol §16).
+-- output read: read a page of a job's stored items (protocol §16). The page starts at the reader's position, or at the
+-- first item if the stored items are from a different run.
 -- KEYS[1] -> row   KEYS[2] -> row:output   KEYS[3] -> dead
--- ARGV[1] -> id   ARGV[2] -> the token of the reader's run, or ''   ARGV[3] -> how many items of it the reader has
--- ARGV[4] -> the most items   ARGV[5] -> the bytes at which the page ends
+-- ARGV[1] -> id   ARGV[2] -> the token of the run that the reader follows, or ''   ARGV[3] -> how many of that run's
+--   items the reader has
+-- ARGV[4] -> maximum number of items   ARGV[5] -> the size in bytes at which the page ends
 -- returns {the token of the items' run, items, 1 if the page is full, 1 if the job is dead or has no row}
 -- @include key_prefix
 local list = KEYS[1] .. ':output'

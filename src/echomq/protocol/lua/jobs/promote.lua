@@ -1,11 +1,11 @@
 #!lua flags=allow-oom
--- promote: make due scheduled jobs pending, earliest first, and end as many due rests of lanes, at most 1,000
--- (protocol §5, §6). Twin: EMQ.PROMOTE, for flat jobs without a priority.
--- To make a job due sooner, see reschedule.lua, or end_wait.lua for one that waits for a signal or for children.
+-- promote: make due scheduled jobs pending, earliest first (protocol §5, §6). Also ends the lane rests that are over,
+-- up to the same batch size but at most 1,000. Native version: EMQ.PROMOTE, for flat jobs without a priority.
+-- To make a job due sooner, see reschedule.lua, or end_wait.lua if the job waits for a signal or for children.
 -- KEYS[1] -> schedule   KEYS[2] -> pending
 -- ARGV[1] -> base       ARGV[2] -> batch
 -- Skips up to 1,000 jobs whose lane has a key of the wrong type, and returns that error if nothing else was due.
--- returns how many ids and rests it handled, including ghosts, misplaced ids and followers put off; ERR arity,
+-- returns how many ids and rests it handled, including ghosts, misplaced ids and postponed followers; ERR arity,
 --   ERR batch
 -- @include check_shape
 local wrong = check_shape('EMQ.PROMOTE', 2, 2)
@@ -57,7 +57,7 @@ while left > 0 and passed < 1000 do
 end
 local rested = best_effort('ZRANGEBYSCORE', base .. 'resting', '-inf', now_text, 'LIMIT', '0', most_rests)
 if rested and rested[1] then
-  -- Included here so that other queues do not create these functions.
+  -- Included inside this block so that other queues avoid the cost of defining these functions.
   -- @include end_rests
   selected, claimable = selected + #rested, claimable + end_rests(rested)
 end

@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- remove: delete a job in any state, with its subkeys; its parent is told that it died (protocol §7, §8).
+-- remove: delete a job in any state, with its subkeys; its parent is notified that it died (protocol §7, §8).
 -- To keep it as a dead job instead, see cancel_job.lua.
 -- KEYS[1] -> row   KEYS[2] -> pending   KEYS[3] -> active   KEYS[4] -> schedule   KEYS[5] -> dead   KEYS[6] -> de:<key>
 -- ARGV[1] -> id    ARGV[2] -> deduplication key or ''

@@ -1,12 +1,12 @@
 #!lua flags=allow-oom
--- reprocess: requeue a dead job, resetting failures and lapses but not the token (protocol §7). It no longer expires.
--- It takes its deduplication key back, without a window unless the key still names it. If another live job holds the key, it gives
--- the key up.
+-- reprocess: requeue a dead job, resetting its failure and stall counts but not its token, and removing its expiry
+-- (protocol §7). The job gets its deduplication key back, unless another live job holds the key. The key has no TTL,
+-- unless it still names this job.
 -- This is how a dead job is retried. For the retry after a failed attempt, see retry.lua.
 -- KEYS[1] -> row   KEYS[2] -> dead   KEYS[3] -> pending
 -- ARGV[1] -> id
--- returns 1; -1 no row; EMQSTATE not dead; EMQSTATE <child> is a deleted child. A job with a lane returns to it; a
---   parent with outstanding children waits again, and a job that died in a wait has the rest of that (protocol §15).
+-- returns 1; -1 no row; EMQSTATE not dead; EMQSTATE <child> is a deleted child. A job with a lane returns to that lane,
+--   a parent with outstanding children waits again, and a job that died in a wait continues the wait (protocol §15).
 -- invariant: an undelivered notice of its death is now outdated, and is removed from the outbox by value (protocol §8).
 -- @include make_pending
 -- @include check_types

@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- reschedule: moves a scheduled job in time (protocol §5). Twin: EMQ.RESCHEDULE.
+-- reschedule: change the due time of a scheduled job (protocol §5). Native version: EMQ.RESCHEDULE.
 -- For an active job, see delay.lua.
 -- KEYS[1] -> row   KEYS[2] -> schedule
 -- ARGV[1] -> id    ARGV[2] -> in | at   ARGV[3] -> ms

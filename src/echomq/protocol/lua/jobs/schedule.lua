@@ -1,5 +1,5 @@
 #!lua
--- schedule: adds one job to run later, fenced by its id (protocol §5). Twin: EMQ.SCHEDULE.
+-- schedule: add one job to run later, unless its id is taken (protocol §5). Native version: EMQ.SCHEDULE.
 -- For a time and other options, see admit.lua. Schedules that repeat are in cron_put.lua and repeat_upsert.lua.
 -- KEYS[1] -> row   KEYS[2] -> schedule
 -- ARGV[1] -> id    ARGV[2] -> payload   ARGV[3] -> in | at   ARGV[4] -> ms

@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- progress: a job's progress, kept in its row and published (protocol §7, §10).
+-- progress: store a job's progress in its row, and publish it as an event (protocol §7, §10).
 -- KEYS[1] -> row
 -- ARGV[1] -> value   ARGV[2] -> id   ARGV[3] -> base   ARGV[4] -> 1 if the value is a number (optional)
 -- returns 1; -1 gone

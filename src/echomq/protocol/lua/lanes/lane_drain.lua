@@ -4,7 +4,7 @@
 -- For the jobs without a lane, see drain.lua.
 -- KEYS[1] -> base key of the queue (any key of it)   KEYS[2] -> lane   KEYS[3] -> ring
 -- ARGV[1] -> group   ARGV[2] -> limit
--- returns how many; fewer than the limit once nothing is left to delete
+-- returns the number deleted, which is below the limit once nothing is left to delete
 -- @include collect_garbage
 -- @include lane_names
 -- @include delete_waiting

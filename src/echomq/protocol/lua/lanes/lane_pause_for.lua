@@ -1,5 +1,6 @@
 #!lua flags=allow-oom
--- lane pause for: stop claims from a lane for a span. Of two such pauses, the later end counts (protocol §6).
+-- lane pause for: stop claims from a lane for a time span. If two such pauses overlap, the later end wins (protocol
+-- §6).
 -- KEYS[1] -> resting
 -- ARGV[1] -> group   ARGV[2] -> span ms   ARGV[3] -> the lane's name; optional
 -- returns 1

@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- reassign: a claimable job moves to another lane (protocol §6).
+-- reassign: move a pending job to another lane (protocol §6).
 -- KEYS[1] -> row   KEYS[2] -> lane of dst   KEYS[3] -> ring   KEYS[4] -> paused   KEYS[5] -> glimit   KEYS[6] -> gactive
 -- KEYS[7] -> wake
 -- ARGV[1] -> id    ARGV[2] -> dst   ARGV[3] -> base

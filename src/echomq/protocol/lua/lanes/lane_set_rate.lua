@@ -1,8 +1,8 @@
 #!lua flags=allow-oom
--- lane set rate: set an operator's rate for a lane, or return to the code's (protocol §6).
+-- lane set rate: set an operator's rate limit for a lane, or revert to the rate set in code (protocol §6).
 -- For what a rate means, see lane_rate.lua; for how a claim applies it, spend_lane_rate.lua.
 -- KEYS[1] -> lanes:rules
--- ARGV[1] -> group   ARGV[2] -> '<n> <period ms>', '0 0' for no rate, or '' for the code's   ARGV[3] -> the lane's name
+-- ARGV[1] -> group   ARGV[2] -> '<n> <period ms>', '0 0' for no rate, or '' to revert   ARGV[3] -> the lane's name
 -- returns 1
 -- @include lane_names
 -- @include lane_rules

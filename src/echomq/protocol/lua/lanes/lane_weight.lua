@@ -2,8 +2,8 @@
 -- lane weight: set how many jobs a lane gets in its turn (protocol §6).
 -- A claim applies the weight in weighted_turns.lua.
 -- KEYS[1] -> gweight
--- ARGV[1] -> group   ARGV[2] -> w >= 1, or none to lift it   ARGV[3] -> the lane's name; optional
--- returns 1; ERR for a w that is no positive integer
+-- ARGV[1] -> group   ARGV[2] -> w >= 1, or none to remove the weight   ARGV[3] -> the lane's name; optional
+-- returns 1; ERR if w is not a positive integer
 -- @include parse_number
 -- @include lane_names
 

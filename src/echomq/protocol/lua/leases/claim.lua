@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
 -- claim: claim up to n jobs under one deadline, rotating between flat jobs and lanes (protocol §5, §6, §12.2, §12.3).
--- Twin: EMQ.CLAIM, for flat jobs.
+-- Native version: EMQ.CLAIM, for flat jobs.
 -- KEYS[1] -> pending   KEYS[2] -> active
 -- ARGV[1] -> lease ms  ARGV[2] -> n
 -- returns the reply of claim_reply.lua; why is '' when n were found, else empty, paused, ceiling or rate; ERR arity,

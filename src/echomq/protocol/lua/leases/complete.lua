@@ -5,9 +5,9 @@
 -- KEYS[1] -> active   KEYS[2] -> row
 -- ARGV[1] -> id       ARGV[2] -> token   ARGV[3] -> base
 -- ARGV[4] -> result to keep, optional    ARGV[5] -> its ttl in ms, 0 keeps none
--- ARGV[6] -> id of the callback    ARGV[7] -> its payload    ARGV[8] -> its options; optional, admitted if this one
+-- ARGV[6] -> id of the callback    ARGV[7] -> its payload    ARGV[8] -> its options; optional, enqueued only if the job
 --   is completed
--- ARGV[9] -> optional: the time of its claim, if it was only forwarded and spends no rate
+-- ARGV[9] -> optional: the job's claim time, if the job was only forwarded and its claim is refunded to the rate limit
 -- returns 1; 0 gone; 2 completed with a parent notice in the outbox (only if a callback is given); EMQSTALE complete
 --   token mismatch; EMQSTATE complete not active; ERR ttl; EMQKIND for the callback
 -- @include parse_number
@@ -22,7 +22,7 @@ if type(answer) == 'string' then return redis.error_reply(answer) end
 if not ARGV[6] then return math.min(answer, 1) end
 if answer > 0 then enqueue_callback(6) end
 if answer > 0 and ARGV[9] then
-  -- Included here so that other jobs do not create these functions.
+  -- Included inside this block so that other jobs avoid the cost of defining these functions.
   -- @include refund_rate
   refund_rate(ARGV[9])
 end

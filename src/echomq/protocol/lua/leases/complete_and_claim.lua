@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
 -- complete and claim: do complete_many.lua and then claim.lua in one call (protocol §5, §12.3).
--- Twin: EMQ.COMPLETEANDCLAIM, for the cases that both of their twins handle.
+-- Native version: EMQ.COMPLETEANDCLAIM, for the cases that both EMQ.COMPLETEMANY and EMQ.CLAIM handle.
 -- KEYS[1] -> pending   KEYS[2] -> active
 -- ARGV[1] -> lease ms  ARGV[2] -> n
 -- then id, token, result, ttl ms (0 keeps none) per job
@@ -17,8 +17,8 @@ if refused then return refused end
 local answers = complete_jobs(ARGV, 3)
 local served, claims = pcall(claim_jobs)
 if not served then claims = caught_error(claims) end
--- If the claim has left nothing, the wakes for the opened lanes would only cause empty claims. Older wakes stay, since
--- they may announce a due time.
+-- If the claim has emptied the queue, remove the wakes just pushed for the opened lanes, which would only cause empty
+-- claims. Older wakes stay, since they may announce a due time.
 if lane_wakes > 0 and redis.call('EXISTS', base .. 'pending', base .. 'ring') == 0 then
   best_effort('LPOP', base .. 'wake', lane_wakes)
 end

@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
 -- complete many: completes jobs in one call, each as `complete` would (protocol §5, §12.3).
--- Twin: EMQ.COMPLETEMANY, for active flat jobs that are in no flow and hold no deduplication key.
+-- Native version: EMQ.COMPLETEMANY, for active flat jobs that are in no flow and hold no deduplication key.
 -- For a job with a callback, see complete.lua.
 -- KEYS[1] -> active
 -- ARGV -> id, token, result, ttl ms (0 keeps none), id, token ...

@@ -1,8 +1,8 @@
 #!lua flags=allow-oom
--- delay: schedule an active job for later without counting an attempt, failure or lapse (protocol §5). A job cancelled
--- meanwhile becomes dead.
--- Twin: EMQ.DELAY, which leaves cancelled jobs and those with a lane to this script.
--- For a job that is already scheduled, see reschedule.lua; for one that waits in order to resume, suspend.lua.
+-- delay: schedule an active job for later without counting an attempt, a failure or a stall (protocol §5). A job that
+-- was cancelled in the meantime becomes dead.
+-- Native version: EMQ.DELAY, which leaves cancelled jobs and those with a lane to this script.
+-- For a job that is already scheduled, see reschedule.lua; for a job that suspends and resumes later, suspend.lua.
 -- KEYS[1] -> row   KEYS[2] -> active   KEYS[3] -> schedule
 -- ARGV[1] -> id    ARGV[2] -> token    ARGV[3] -> in | at   ARGV[4] -> ms
 -- returns 1; dead: it was cancelled; EMQSTALE job gone; EMQSTALE delay token mismatch; EMQSTATE delay not active; ERR

@@ -3,7 +3,7 @@
 -- Workers run lapsed_requeue_or_dead.lua instead.
 -- KEYS[1] -> active   KEYS[2] -> base key of the queue (any key of it)
 -- ARGV[1] -> group    ARGV[2] -> limit
--- returns how many of that group
+-- returns the number of jobs requeued
 -- @include now
 -- @include job_place
 -- @include make_pending

@@ -1,15 +1,15 @@
 #!lua flags=allow-oom
--- lapsed requeue or dead: count a lapse for each expired lease and requeue the job, or make it dead if it reached
--- max_stalled or was cancelled (protocol §5). If a key of the wrong type prevents that, the job stays active and
--- uncounted, and the others go on.
+-- lapsed requeue or dead: for each expired lease, count a stall and requeue the job, or make it dead if it reached
+-- max_stalled or was cancelled (protocol §5). If a key of the wrong type prevents that, the job stays active with no
+-- stall counted, and the other jobs are still handled.
 -- Workers use this, and not lapsed_requeue_uncounted.lua or lapsed_requeue_one_lane.lua.
 -- KEYS[1] -> active   KEYS[2] -> pending   KEYS[3] -> dead
 -- ARGV[1] -> base     ARGV[2] -> max_stalled   ARGV[3] -> limit   ARGV[4] -> the name of a worker, optional
--- Optional, from consumers (§12.5): ARGV[5] -> most lapses alone, 0 to ignore the marks of runs   ARGV[6] -> reprieve
---   ms   ARGV[7] -> lease ms   then id, token per job that the caller still holds
--- returns {recovered ids, dead ids, 1 when the registry does not know the worker (any more), else 0, {id, reason, ...}
---   of the dead that were cancelled, with ARGV[5] the number of leases extended};
---   ERR for a max or limit that is no positive integer
+-- Optional, from consumers (§12.5):
+-- ARGV[5] -> maximum stalls while running alone, or 0 to ignore the marks of mark_lapse_cause.lua
+-- ARGV[6] -> grace period ms   ARGV[7] -> lease ms   then id, token per job that the caller still holds
+-- returns {recovered ids, dead ids, 1 if the worker is not registered or else 0, {id, reason, ...} of the dead jobs
+--   that were cancelled, with ARGV[5] the number of leases extended}; ERR if max or limit is not a positive integer
 -- @include job_place
 -- @include make_pending
 -- @include each_lapsed_lease
@@ -38,14 +38,14 @@ each_lapsed_lease(limit, function(id, group, stalled, cancel_reason)
   if held[id] == token then return extend(id, lease) end
   local marked_token, mark = string.match(run or '', '^(%d+) (%a+)$')
   if max_alone == 0 or marked_token ~= token then mark = nil end
-  -- A renewal moves the deadline, and so earns the next reprieve.
+  -- A lease gets one grace period per deadline, so it qualifies again once a renewal has moved the deadline.
   if reprieve > 0 and mark ~= 'crashed'
     and tonumber(reprieved_until or nil) ~= tonumber(redis.call('ZSCORE', base .. 'active', id)) then
     return redis.call('HSET', row_of(id), 'reprieve', extend(id, reprieve))
   end
   local counts, was_alone = mark ~= 'stopping', mark == 'alone' or mark == 'crashed'
   local lapses = (tonumber(stalled or nil) or 0) + 1
-  -- Reprocess clears `stalled`, which resets both counts.
+  -- Retrying a dead job clears `stalled`, which resets both counts.
   local lapses_alone = (stalled and tonumber(alone or nil) or 0) + 1
   local dies = cancel_reason or (counts and lapses >= max) or (was_alone and lapses_alone >= max_alone)
   local types_ok, has_parent = true, nil

@@ -1,9 +1,9 @@
 #!lua flags=allow-oom
--- lapsed requeue uncounted: requeue up to 100 jobs whose leases expired, without counting a lapse (protocol §5).
+-- lapsed requeue uncounted: requeue up to 100 jobs whose leases expired, without counting a stall (protocol §5).
 -- Workers run lapsed_requeue_or_dead.lua instead.
 -- KEYS[1] -> active   KEYS[2] -> pending
 -- ARGV[1] -> base
--- returns how many
+-- returns the number of jobs requeued
 -- @include job_place
 -- @include make_pending
 -- @include each_lapsed_lease

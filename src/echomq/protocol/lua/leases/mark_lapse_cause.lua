@@ -1,6 +1,7 @@
 #!lua flags=allow-oom
--- mark lapse cause: write into the row's `run` field what a lapse of the current run would mean (protocol §12.5). Nothing
--- replaces `stopping`. `alone` is refused once the lease has expired, and `crashed` ends the lease.
+-- mark lapse cause: record in the row's `run` field how to interpret an expiry of the current run's lease (protocol
+-- §12.5). The mark `stopping` is never overwritten, `alone` is refused once the lease has expired, and `crashed`
+-- expires the lease at once.
 -- KEYS[1] -> active
 -- ARGV[1] -> alone | crashed | stopping   then id, token per job
 -- returns the ids that were not marked: stale, not active or gone; ERR arity

@@ -1,9 +1,9 @@
 #!lua flags=allow-oom
--- put off: delay.lua for a job that has not started or is in an ordered lane (protocol §5, §6).
+-- put off: like delay.lua, for a job that has not started or is in an ordered lane (protocol §5, §6).
 -- KEYS[1] -> row   KEYS[2] -> active   KEYS[3] -> schedule
 -- ARGV[1] -> id    ARGV[2] -> token    ARGV[3] -> in | at   ARGV[4] -> ms
--- ARGV[5] -> 1 if its lane, if it has one, is to wait for it, else 0   ARGV[6] -> the hours that it waits for, or ''
--- ARGV[7] -> optional: the time of its claim   ARGV[8] -> optional: 1 if it has not started, and spends no rate
+-- ARGV[5] -> 1 if the job's lane must wait for it, else 0   ARGV[6] -> the allowed hours that the job waits for, or ''
+-- ARGV[7] -> optional: the job's claim time   ARGV[8] -> optional: 1 to refund the rate limit for an unstarted job
 -- returns as delay.lua
 -- @include parse_due
 -- @include delay_job
@@ -13,7 +13,7 @@ local due, refused = parse_due('delay', ARGV[3], ARGV[4])
 if not due then return refused end
 local group = best_effort('HGET', KEYS[1], 'group')
 if ARGV[5] == '1' and group then
-  -- Included here so that other jobs do not create these functions.
+  -- Included inside this block so that other jobs avoid the cost of defining these functions.
   -- @include keep_place
   check_rule_types()
   local reply, _, opened = hand_back('delay', id, token, 'pending')

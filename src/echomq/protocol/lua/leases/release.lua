@@ -4,7 +4,7 @@
 -- release_parent.lua and release_schedule.lua are unrelated: they end the wait of a parent and of a schedule.
 -- KEYS[1] -> row   KEYS[2] -> active   KEYS[3] -> pending
 -- ARGV[1] -> id    ARGV[2] -> token    ARGV[3] -> base
--- ARGV[4] -> optional: the time of its claim, if the job has not started and is to spend no rate
+-- ARGV[4] -> optional: the job's claim time, to refund the rate limit for a job that has not started
 -- returns 1; dead: it was cancelled; EMQSTALE job gone; EMQSTALE release token mismatch; EMQSTATE release not active
 -- @include hand_back
 -- @include make_pending
@@ -12,9 +12,9 @@ local reply, group, opened = hand_back('release', ARGV[1], ARGV[2], 'pending')
 if reply then return reply end
 wake_freed(1, opened + make_pending(ARGV[1], group))
 if ARGV[4] then
-  -- Included here so that other jobs do not create these functions.
+  -- Included inside this block so that other jobs avoid the cost of defining these functions.
   -- @include refund_rate expiry
-  -- A job that had expired at its claim has spent nothing.
+  -- A job that had already expired when it was claimed did not count against the rate limit, so it gets no refund.
   local expiry = tonumber(expiry_of(redis.call('HGET', KEYS[1], 'payload')) or nil)
   if not expiry or expiry >= tonumber(ARGV[4]) then refund_rate(ARGV[4], group) end
 end

@@ -3,11 +3,10 @@
 -- (protocol §2, §3, §7).
 -- Workers use this. extend.lua and extend_many.lua only move the deadlines.
 -- KEYS[1] -> active
--- ARGV[1] -> base   ARGV[2] -> lease ms   ARGV[3] -> field: the row's `lock` field too, where the server knows
---   hash-field
--- TTL; or ''
+-- ARGV[1] -> base   ARGV[2] -> lease ms
+-- ARGV[3] -> field, to also set the row's `lock` field if the server supports hash-field TTL; or ''
 -- then id, token per job
--- returns {ids that were not extended: stale, not active or gone}, {id, reason of each that is to be cancelled};
+-- returns {ids that were not extended: stale, not active or gone}, {id, reason of each job with a cancel request};
 --   ERR lease, ERR arity, before the first write
 -- @include lease
 -- @include check_shape

@@ -6,10 +6,10 @@
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> delay ms   ARGV[4] -> max   ARGV[5] -> error   ARGV[6] -> base
 -- ARGV[7] -> id of the on_failure callback   ARGV[8] -> its payload   ARGV[9] -> its options   ARGV[10...] -> the same
 --   for on_dead; these six optional, an empty id for none
--- ARGV[13] -> optional, 1 or the time of its claim: if it has a lane, it is pending again at once, and the lane waits
---   for it (protocol §6)
+-- ARGV[13] -> optional, 1 or the job's claim time: if the job has a lane, it becomes pending at once, and the lane
+--   waits for the delay (protocol §6)
 -- returns scheduled (attempts < max, not cancelled) or dead; EMQSTALE job gone; EMQSTALE retry token mismatch;
---   EMQSTATE retry not active; ERR arity, ERR for a delay or max that is no integer; EMQKIND for a callback
+--   EMQSTATE retry not active; ERR arity, ERR if delay or max is not an integer; EMQKIND for a callback
 -- @include check_shape
 -- @include check_token
 -- @include job_place
@@ -43,7 +43,7 @@ if again and row[4] then
 end
 local stay_in_lane
 if again and group and ARGV[13] then
-  -- Included here so that other jobs do not create these functions.
+  -- Included inside this block so that other jobs avoid the cost of defining these functions.
   -- @include keep_place
   check_rule_types()
   stay_in_lane = keep_place
@@ -53,7 +53,8 @@ local opened = leave_place(id, group, place)
 local failures = string.format('%.0f', (tonumber(row[3] or nil) or 0) + 1)
 redis.call('HSET', row_of(id), 'failures', failures)
 if row[6] then
-  -- It failed before it loaded its memo (protocol §15). Included here so that other jobs do not create the functions.
+  -- The run failed before it loaded its memo, so its wait is still open (protocol §15).
+  -- Included inside this block so that other jobs avoid the cost of defining the functions.
   -- @include memo
   close_wait(id, row[6])
 end
@@ -66,7 +67,7 @@ elseif again then
   redis.call('ZADD', base .. 'schedule', now + delay, id)
   record_failing(id, now + delay)
 else
-  -- A job that expired between two attempts keeps the error that made it wait.
+  -- If a job expired while waiting for a retry, keep the previous attempt's error in the reason.
   local before = string.find(ARGV[5], '^expired: ') and redis.call('HGET', row_of(id), 'last_error')
   local reason = before and ARGV[5] .. '; before that it failed with ' .. before or ARGV[5]
   move_to_dead(id, cancel_reason or reason, has_parent, (ARGV[10] or '') ~= '')

@@ -7,7 +7,7 @@ local function check_types(...)
   for _, name in ipairs({ ... }) do redis.call('ZCARD', base .. name) end
 end
 
--- Returns lane_claimable, which it has to read anyway.
+-- check_lane_types checks a lane's keys, and returns lane_claimable since it has to compute that anyway.
 local ring_checked, settings_checked
 
 local function check_lane_types(group)

@@ -1,6 +1,6 @@
 #!lua flags=no-writes
--- check ceiling: whether a claim would pass the concurrency ceiling (protocol §7).
--- This only reads. A claim applies the limit in rate_ceiling_pause.lua, and ceiling.lua counts the room.
+-- check ceiling: check whether the queue's concurrency limit would allow another claim (protocol §7).
+-- This only reads. A claim applies the limit in rate_ceiling_pause.lua, and ceiling.lua computes the free capacity.
 -- KEYS[1] -> meta   KEYS[2] -> active
 -- returns 0; EMQRATE at concurrency ceiling
 -- @include ceiling

@@ -1,6 +1,6 @@
 #!lua flags=no-writes
--- copy compare: check that this server has the parts that copy_read.lua has read on another (protocol §7). A key that
--- has expired here is no difference.
+-- copy compare: check that this server has the parts that copy_read.lua read from another server (protocol §7). A key
+-- that has expired here does not count as a difference.
 -- KEYS[1] -> any key of the queue
 -- ARGV[1] -> the parts
 -- returns the first key that differs, or ''
@@ -17,7 +17,7 @@ local function has_items(key, kind, cursor, items)
     if kind == 'list' and listed[i] ~= items[i] then return false end
     if kind == 'set' and redis.call('SISMEMBER', key, items[i]) == 0 then return false end
     if kind == 'hash' and redis.call('HGET', key, items[i]) ~= items[i + 1] then return false end
-    -- Servers write the same score in different ways.
+    -- Compare scores as numbers, because different servers format the same score differently.
     if kind == 'zset' and tonumber(redis.call('ZSCORE', key, items[i]) or nil) ~= tonumber(items[i + 1]) then return false end
   end
   return true

@@ -1,9 +1,9 @@
 #!lua flags=no-writes
 -- copy read: read keys of a queue by their data type, for copy_write.lua or copy_compare.lua (protocol §7). It stops
--- after about 1 MiB or 2,000 items, and within a large key. Keys that are gone are left out.
+-- after about 1 MiB or 2,000 items, even in the middle of a large key. Keys that no longer exist are skipped.
 -- KEYS[1] -> any key of the queue
--- ARGV[1] -> where to go on in the first key, or 0   ARGV[2...] -> names of keys, without their base
--- returns how many keys are finished; where to go on in the next; a MessagePack array of parts, each {name, type,
+-- ARGV[1] -> the cursor in the first key, or 0   ARGV[2...] -> names of keys, without their base
+-- returns how many keys are finished; the cursor in the next key; a MessagePack array of parts, each {name, type,
 --   expiry in Unix ms or -1, size, cursor, items}. The items of a sorted set are member, score ...
 -- @include collect_garbage
 -- @include key_prefix

@@ -1,6 +1,6 @@
 #!lua
--- copy write: store the parts that copy_read.lua has read on another server (protocol §7). A key's first part replaces
--- the key, since a scan may name it twice.
+-- copy write: store the parts that copy_read.lua read from another server (protocol §7). A key's first part replaces
+-- the key, since a scan may return the same key twice.
 -- KEYS[1] -> any key of the queue
 -- ARGV[1] -> the parts
 -- returns 1

@@ -4,7 +4,8 @@
 -- For a lane's jobs, see lane_drain.lua.
 -- KEYS[1] -> base key of the queue (any key of it)   KEYS[2] -> pending   KEYS[3] -> schedule, optional
 -- ARGV[1] -> limit
--- returns how many; fewer than the limit once nothing is left to delete, including parents that the drain released
+-- returns the number deleted, which is below the limit once nothing is left to delete, not even parents that the drain
+--   released
 -- @include collect_garbage
 -- @include delete_waiting
 -- @include check_types

@@ -3,7 +3,7 @@
 -- schedules per call (protocol §7). Lane counts stay correct between calls. A child of a parent in another queue leaves
 -- a notice of its death.
 -- KEYS[1] -> meta    KEYS[2] -> base key of the queue (any key of it)
--- ARGV[1] -> force or ''   ARGV[2] -> budget   ARGV[3] -> hold: `meta` stays, and with it the pause; optional
+-- ARGV[1] -> force or ''   ARGV[2] -> budget   ARGV[3] -> hold, optional: keep `meta`, so that the queue stays paused
 -- returns 0 done; 1 more; 2 more, once the outbox is delivered and the flows being added across queues are finished;
 --   EMQSTATE not paused; EMQSTATE active jobs present
 -- @include collect_garbage
@@ -15,7 +15,7 @@ if refused then return refused end
 local left = tonumber(ARGV[2])
 delete_wrong_types()
 
--- Delete a job, its result and the waiting parents above it, which are in no set.
+-- Delete a job, its result and its waiting ancestors, which are not listed in any set.
 local function erase(id, is_active)
   local link = read_row(id, 'parent', 'parent_queue', 'group')
   obliterate_job(id)

@@ -1,11 +1,11 @@
 #!lua flags=allow-oom
 -- obliterate rest: delete the keys of a paused queue that only SCAN finds: parents waiting for children in other
 -- queues, subkeys of finished parents, stored results, orphaned deduplication keys (protocol §7). Anything reachable,
--- such as a job enqueued during the scan, is left to obliterate.lua, which deletes a set and its rows together. An
--- unlisted lane is put where that script finds it.
+-- such as a job enqueued during the scan, is left to obliterate.lua, which deletes a set and its rows together. A lane
+-- that is not listed anywhere is added to the ring, so that obliterate.lua finds it.
 -- KEYS[1] -> meta
 -- ARGV[1] -> force or ''   then the names of keys, without their base
--- returns how many; EMQSTATE not paused; EMQSTATE active jobs present
+-- returns the number of keys deleted; EMQSTATE not paused; EMQSTATE active jobs present
 -- @include collect_garbage
 -- @include obliterate_steps
 -- @include obliterate_guard
@@ -26,7 +26,7 @@ local function placed(id, group)
   return group and best_effort('ZSCORE', lane_of(group), id)
 end
 
--- Whether a key is left to obliterate.lua.
+-- Whether to skip a key because obliterate.lua will delete it.
 local function stays(name)
   if reached[name] then return true end
   local lane = string.match(name, '^g:(.+):pending$')

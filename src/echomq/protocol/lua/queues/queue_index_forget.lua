@@ -1,4 +1,5 @@
--- queue index forget: remove queues that no longer exist, unless a sender may still believe them listed (protocol §2).
+-- queue index forget: remove queues that no longer exist from the index (protocol §2). A recently renewed entry stays,
+-- because its sender may still assume that the queue is listed.
 -- Like queue_index_add, it has no `#!lua` line.
 -- KEYS[1] -> {emq}:queues
 -- ARGV[1] -> how many ms an entry stays after it was renewed   then the names

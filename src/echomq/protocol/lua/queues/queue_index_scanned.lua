@@ -1,7 +1,7 @@
--- queue index scanned: record how far the search for unlisted queues has come (protocol §2). Like queue_index_add, it
--- has no `#!lua` line.
+-- queue index scanned: record the progress of the scan for queues that are missing from the index (protocol §2). Like
+-- queue_index_add, it has no `#!lua` line.
 -- KEYS[1] -> {emq}:queues:scan
--- ARGV[1] -> the cursor to go on from   ARGV[2] -> on which primary; both are 0 after the last key
+-- ARGV[1] -> the cursor to continue from   ARGV[2] -> the index of its primary; both are 0 after the last key
 -- ARGV[3] -> the number of primaries
 -- returns 1; 0 if the server or the user cannot write
 local function record()

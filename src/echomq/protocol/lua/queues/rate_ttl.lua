@@ -1,7 +1,7 @@
 #!lua flags=no-writes
 -- rate ttl: how long until the rate limit allows claims again (protocol §7).
 -- KEYS[1] -> limiter   KEYS[2] -> meta
--- ARGV[1] -> max, 0 for meta's
+-- ARGV[1] -> max, or 0 to use the max in meta
 -- returns PTTL of the limiter when it is at max or above, else 0
 -- @include key_prefix
 local max = tonumber(ARGV[1])

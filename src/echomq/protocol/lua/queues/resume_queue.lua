@@ -1,5 +1,5 @@
 #!lua flags=allow-oom
--- resume queue: claims are served again (protocol §7).
+-- resume queue: unpause a queue, so that its jobs can be claimed again (protocol §7).
 -- KEYS[1] -> meta
 -- returns 1
 -- @include rate_ceiling_pause

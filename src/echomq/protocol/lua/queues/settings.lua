@@ -1,6 +1,7 @@
 #!lua flags=allow-oom
--- settings: set the queue's pause, ceiling, rate and retention in `meta`; an empty value removes a field (protocol §7).
--- An open rate window is cut to the new period, and a wake is then pushed for workers that sleep until its old end.
+-- settings: set the queue's pause, concurrency limit, rate limit and retention in `meta`; an empty value removes a
+-- field (protocol §7). The current rate window is shortened to the new period if necessary, and a wake is then pushed
+-- for workers that sleep until its old end.
 -- KEYS[1] -> meta
 -- ARGV -> field, value ...
 -- returns 1

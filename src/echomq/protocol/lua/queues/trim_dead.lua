@@ -1,11 +1,11 @@
 #!lua flags=allow-oom
 -- trim dead: delete dead jobs beyond the queue's `dead_max` and `dead_age_ms`, in bounded steps (protocol §7).
--- Skips up to 1,000 jobs whose parent has a key of the wrong type. It also trims the list of completed jobs, which
--- otherwise only a completion does.
+-- Skips up to 1,000 jobs whose parent has a key of the wrong type. It also trims the list of completed jobs, which is
+-- otherwise trimmed only when a job completes.
 -- For deleting dead jobs by id, see purge_dead.lua.
 -- KEYS[1] -> dead   KEYS[2] -> meta
--- ARGV[1] -> the id after which to look, or ''   ARGV[2] -> budget
--- returns {how many were purged, the id to go on after, or '' at the end, how many completed jobs were trimmed}
+-- ARGV[1] -> the id to start after, or ''   ARGV[2] -> budget
+-- returns {how many were purged, the id to continue after or '' at the end, how many completed jobs were trimmed}
 -- @include now
 -- @include delete_dead_job
 -- @include trim_completed

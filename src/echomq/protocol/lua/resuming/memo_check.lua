@@ -1,6 +1,6 @@
 #!lua flags=allow-oom
--- memo check: before a step, tell a run how long its lease lasts, whether its worker is stopping, and whether its job
--- was cancelled (protocol §15). These three are the run's standing: see run_standing.lua.
+-- memo check: before a step, report how long the run's lease has left, whether its worker is stopping, and whether its
+-- job was cancelled (protocol §15). These three values are called the run's standing: see run_standing.lua.
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> token
 -- returns the run's standing; EMQSTALE job gone, EMQSTALE step token mismatch

@@ -1,11 +1,11 @@
 #!lua flags=allow-oom
--- memo load: read a job's memo, once in each run (protocol §15). If the job was waiting, its claim shows that the wait
--- is over, so this records that. If the payload has been replaced, the entries belong to other arguments, so this
--- deletes them, except the signals that have arrived. Safe to repeat.
+-- memo load: read a job's memo, once per run (protocol §15). If the job was in a wait, the wait is recorded as over,
+-- since the job has been claimed again. If the payload has been replaced, the entries belong to the old arguments and
+-- are deleted, except for signals that have arrived. Safe to repeat.
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> the digest of the payload   ARGV[4] -> ms since the run began
--- returns {the run's standing, the memo's fields, their values}, or only the first if the memo is too large for one step;
---   EMQSTALE job gone, EMQSTALE step token mismatch, EMQSTALE step not active
+-- returns {the run's standing, the memo's fields, their values}, or only the standing if the memo is too large for one
+--   call; EMQSTALE job gone, EMQSTALE step token mismatch, EMQSTALE step not active
 -- @include run_standing
 -- @include memo
 -- @include note_run_times

@@ -3,7 +3,7 @@
 -- safe to repeat. The token is checked but not the lease: finished work is worth recording until another worker claims
 -- the job.
 -- KEYS[1] -> row
--- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> entry   ARGV[4] -> value   ARGV[5] -> the most bytes of all values
+-- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> entry   ARGV[4] -> value   ARGV[5] -> maximum total bytes of values
 -- ARGV[6] -> for a gather, the number of its children; else 0   ARGV[7] -> for a step, the ms that it took; else ''
 -- returns {the run's standing, 1 if the entry was there before}; EMQSTALE job gone, EMQSTALE step token mismatch;
 --   EMQSTATE memo is full
@@ -22,6 +22,7 @@ if ARGV[6] ~= '0' then
   redis.call('SET', KEYS[1] .. ':dependencies', ARGV[6])
   redis.call('HSETNX', KEYS[1], 'child_news', '0')
 end
--- The job has stalled before, but has now made progress. Lower its counts, so that it stays isolated but does not die.
+-- The job has stalled before, but has now made progress. Lower its stall counts so that it still runs in isolation but
+-- does not die.
 if advances then redis.call('HSET', KEYS[1], 'stalled', math.min(stalled, 2), 'stalled_alone', '0') end
 return { standing, 0 }

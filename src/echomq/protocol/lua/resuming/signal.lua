@@ -1,9 +1,10 @@
 #!lua
--- signal: store a value for a job, and make the job due if it waits for it (protocol §15).
+-- signal: store a signal's value for a job, and make the job due if it is waiting for that signal (protocol §15).
 -- For a second wait after a timeout, see signal_again.lua.
 -- KEYS[1] -> row
--- ARGV[1] -> id   ARGV[2] -> entry   ARGV[3] -> value   ARGV[4] -> the most bytes of all values   ARGV[5] -> most names
--- returns 1; 0 if the job is gone, has this signal already or has gone on without it; EMQSTATE memo is full
+-- ARGV[1] -> id   ARGV[2] -> entry   ARGV[3] -> value   ARGV[4] -> maximum total bytes of values
+-- ARGV[5] -> maximum number of entries
+-- returns 1; 0 if the job is gone, already has this signal, or timed out waiting for it; EMQSTATE memo is full
 -- @include memo
 -- @include end_wait
 local id, entry, most_names = ARGV[1], ARGV[2], tonumber(ARGV[5])

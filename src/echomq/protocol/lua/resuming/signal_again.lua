@@ -1,7 +1,7 @@
 #!lua flags=allow-oom
--- signal again: let a job wait a second time for a signal that has timed out (protocol §15). The timeout is an empty
--- value in the signal's entry, which makes signal.lua refuse senders. So move it to an entry of its own. Safe to
--- repeat.
+-- signal again: let a job wait a second time for a signal that has timed out (protocol §15). The timeout is stored as
+-- an empty value in the signal's entry, which makes signal.lua refuse senders, so this moves the timeout to a separate
+-- entry. Safe to repeat.
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> token   ARGV[3] -> the signal's entry   ARGV[4] -> the entry for the timeout
 -- returns the run's standing; EMQSTALE job gone, EMQSTALE step token mismatch

@@ -1,6 +1,7 @@
 #!lua flags=allow-oom
--- suspend: end a run that waits for a sleep, a signal or a gather: schedule the job, and note in `waits` what it waits
--- for (protocol §15). If that happened while the run was ending, the job is due at once. See also delay.lua.
+-- suspend: end a run that waits for a sleep, a signal or a gather. Schedules the job, and records the awaited entry in
+-- `waits` (protocol §15). If the signal or the children's outcome arrived while the run was ending, the job is due at
+-- once. See also delay.lua.
 -- KEYS[1] -> row   KEYS[2] -> active   KEYS[3] -> schedule
 -- ARGV[1] -> id    ARGV[2] -> token    ARGV[3] -> in | at   ARGV[4] -> ms   ARGV[5] -> entry
 -- returns as delay.lua

@@ -2,7 +2,7 @@
 -- cron due: list the due schedules of all registries with their records, oldest first (protocol §9). Names
 -- without a record are removed, as are those in `plans` that an older client has replaced.
 -- KEYS[1] -> repeat   KEYS[2] -> cron
--- ARGV[1] -> now ms   ARGV[2] -> limit, of each   ARGV[3] -> 1: nothing is due in a paused queue
+-- ARGV[1] -> now ms   ARGV[2] -> limit per registry   ARGV[3] -> 1 to return nothing if the queue is paused
 -- returns the reply of repeat_due.lua, and {{name, registry, schedule_record} ...}
 -- @include collect_garbage
 -- @include due_schedules

@@ -5,7 +5,7 @@
 -- KEYS[1] -> cron   KEYS[2] -> its record
 -- ARGV[1] -> name   ARGV[2] -> the stamp that was read   ARGV[3] -> its next slot, ms, or ''
 -- ARGV[4] -> its next run, ms, or inf   ARGV[5] -> the zone's offset at that slot, ms, or ''
--- ARGV[6] -> how many further slots overlap skips
+-- ARGV[6] -> how many additional slots are skipped because of `overlap`
 -- ARGV[7...] -> fresh id, slot ms, due ms, payload of each occurrence, slots rising
 -- returns {fired, next ms or -1, enqueued ids}; {lost, ..} if the record is unreadable, or it or its score changed
 --   since it was read; {early, ..} if not due on the server's clock; {duplicate, ..} if an id is taken; EMQKIND

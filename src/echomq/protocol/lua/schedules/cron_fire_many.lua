@@ -1,6 +1,7 @@
 #!lua
--- cron fire many: fire several schedules with one occurrence each, unless the queue is paused (protocol §9). One
--- that has changed, is not due or fails is left to cron_fire.lua, which says why.
+-- cron fire many: fire several schedules with one occurrence each, unless the queue is paused (protocol §9). A schedule
+-- that has changed, is not due or raises an error is skipped; the client then calls cron_fire.lua, which reports the
+-- reason.
 -- KEYS[1] -> cron
 -- ARGV -> the ten arguments of cron_fire.lua for each, with the unsorted stamp of cron_coming.lua
 -- returns how many advanced, the enqueued ids; EMQKIND
@@ -18,7 +19,7 @@ local scores = redis.call('ZMSCORE', KEYS[1], unpack(names))
 for n, name in ipairs(names) do
   local kind = scores[n] and 'cron' or registry_of(name)
   local score = scores[n] or best_effort('ZSCORE', base .. kind, name)
-  -- Without reading the record, so that losing to another worker is cheap.
+  -- Check the score before reading the record, so that losing the race to another worker is cheap.
   if score and tonumber(score) <= now then
     local _, verdict = pcall(fire_schedule, kind, score, n * 10 - 9, n * 10, ids, true)
     if verdict == 'fired' then advanced = advanced + 1 end

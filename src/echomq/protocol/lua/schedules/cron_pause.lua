@@ -1,9 +1,9 @@
 #!lua flags=allow-oom
--- cron pause: pause a schedule until it is put again, keeping its next slot (protocol §9). One in `repeat` moves
--- to `cron`, because only those records have a `paused` field.
+-- cron pause: pause a schedule until cron_put.lua next writes it, keeping its next slot (protocol §9). A schedule in
+-- `repeat` moves to `cron`, because `repeat` records have no `paused` field.
 -- KEYS[1] -> cron   KEYS[2] -> its record
 -- ARGV[1] -> name
--- returns 1 paused; 2 it was paused already; 0 there is none, or none whose record can be read
+-- returns 1 paused; 2 already paused; 0 the schedule does not exist, or its record is unreadable
 -- invariant: the name is in one registry.
 -- @include schedule_record
 -- @include check_period

@@ -2,7 +2,7 @@
 -- cron put: write a schedule to one registry and remove it from the others, unless it changed since it was read
 -- (protocol §9).
 -- KEYS[1] -> cron     KEYS[2] -> its record
--- ARGV[1] -> name     ARGV[2] -> the stamp in repeat that was read, or ''   ARGV[3] -> that in cron or plans, or ''
+-- ARGV[1] -> name     ARGV[2] -> the stamp read from repeat, or ''   ARGV[3] -> the stamp from cron or plans, or ''
 -- ARGV[4] -> the registry it goes to   ARGV[5] -> next run ms, or inf   ARGV[6...] -> field, value ... of its
 --   record; an empty value removes the field, except for the template
 -- returns 1; 0 when the name has changed since it was read, nothing written

@@ -1,10 +1,10 @@
 #!lua flags=allow-oom
--- cron scan: go through some of a queue's schedules, and list those whose next run may be outdated by new time-zone
--- data or a clock that went back (protocol §9). Removes from `plans` what an older client has replaced.
+-- cron scan: scan a page of a queue's schedules, and list those whose next run may be wrong because the time-zone data
+-- changed or the clock went back (protocol §9). Also removes schedules from `plans` that an older client has replaced.
 -- KEYS[1] -> cron
 -- ARGV[1] -> the registry, 1 to 3   ARGV[2] -> its cursor   ARGV[3] -> the latest plausible time in a record, from now
--- returns the next registry or 0, its cursor, then {name, tz, slot ms, offset ms} of each; all but the name are '' where
---   the record itself must be read
+-- returns the next registry or 0, its cursor, then {name, tz, slot ms, offset ms} per schedule; all but the name are ''
+--   if the client must read the record itself
 -- @include collect_garbage
 -- @include now
 -- @include best_effort

@@ -1,5 +1,5 @@
 #!lua flags=no-writes
--- declared scan: go through some of a queue's schedules, and list those that are declared in code (protocol §9).
+-- declared scan: scan a page of a queue's schedules, and list those that are declared in code (protocol §9).
 -- KEYS[1] -> cron
 -- ARGV[1] -> cron | plans   ARGV[2] -> its cursor
 -- returns now ms, the next cursor, then {name, schedule_record} of each

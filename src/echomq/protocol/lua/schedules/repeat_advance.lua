@@ -1,8 +1,9 @@
 #!lua flags=allow-oom
--- repeat advance: set a schedule's next run, as the original's pump does (protocol §9). Ours uses repeat_fire.lua.
+-- repeat advance: set a schedule's next run, as the original client's pump does (protocol §9). This client's pump uses
+-- repeat_fire.lua instead.
 -- KEYS[1] -> repeat   KEYS[2] -> record
 -- ARGV[1] -> name     ARGV[2] -> next run ms
--- returns 1; 0, and the stray member swept, when the record is gone; ERR next
+-- returns 1; 0 if the record is gone, in which case the name is removed from `repeat`; ERR next
 -- @include key_prefix
 -- @include parse_number
 if not parse_number(ARGV[2]) then return redis.error_reply('ERR advance next must be a non-negative integer') end

@@ -3,7 +3,7 @@
 -- removed.
 -- KEYS[1] -> repeat
 -- ARGV[1] -> now ms, on the client's clock   ARGV[2] -> limit
--- returns name, score, every ms, template, first interval or '' of each; every ms is 0 for a record that cannot be
---   read: fire drops it
+-- returns name, score, every ms, template, first interval or '' per schedule; every ms is 0 for an unreadable record,
+--   which repeat_fire.lua then removes from `repeat`
 -- @include due_schedules
 return due_repeats(KEYS[1], ARGV[1], ARGV[2])

@@ -3,12 +3,13 @@
 -- For a schedule with a cron line or options, see cron_fire.lua.
 -- KEYS[1] -> repeat   KEYS[2] -> record   KEYS[3] -> row   KEYS[4] -> pending
 -- ARGV[1] -> name     ARGV[2] -> the score that was read   ARGV[3] -> fresh job id
--- ARGV[4] -> payload, ARGV[5] -> SHA-1 of the template that it was made of; both optional: else the template is admitted
+-- ARGV[4] -> payload   ARGV[5] -> SHA-1 of the template that it was built from; both optional, and by default the
+--   template is the payload
 -- returns {fired, next ms}; {lost, score or -1} when another pump was first, the name is gone or has another template;
 --   {early, score} before its time by the server's clock; {duplicate, score} when the id is taken;
 --   {unreadable, -1} for a record without a period or a template: its member is dropped, so that it cannot stay due
 --   for ever; EMQKIND
--- invariant: one slot, one occurrence; the grid is score + k x period, the next slot lies after now.
+-- invariant: each slot has one occurrence; slots are at score + k x period, and the next slot is after now.
 -- @include now
 -- @include check_period
 -- @include check_job_id

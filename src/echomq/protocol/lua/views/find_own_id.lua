@@ -1,6 +1,6 @@
 #!lua flags=no-writes
--- find own id: the job that has an own id (protocol §7).
+-- find own id: look up a job by its own id (protocol §7).
 -- KEYS[1] -> id:<text>
--- returns its id, or nil
+-- returns the job's id, or nil
 -- @include own_id
 return own_id_holder(KEYS[1])

@@ -1,7 +1,7 @@
 #!lua flags=no-writes
 -- job statuses: read the state or outcome of many jobs (protocol §2).
 -- KEYS[1] -> pending, which pins the slot
--- ARGV -> ids, at most 1,000; then the bytes of results after which the other jobs are left out, or 0
+-- ARGV -> ids, at most 1,000; then a byte budget for results, beyond which the remaining jobs are omitted, or 0
 -- returns per job, in order: {completed, result}, {dead, last error, failures, stalled}, {state} or {absent}. A
 --   completed job is absent if its result was not stored or has expired.
 -- @include read_row

@@ -1,8 +1,8 @@
 #!lua flags=no-writes
--- view blocked: list the schedules that one unfinished job has kept from running for long (protocol §9).
+-- view blocked: list the schedules that an unfinished job has been blocking for a long time (protocol §9).
 -- KEYS[1] -> metrics:blocked
 -- ARGV[1] -> the most entries to check
--- returns now ms, then {name, the job's id, its state} of each, the one that was blocked first at the start
+-- returns now ms, then {name, the job's id, its state} per schedule, in the order in which they became blocked
 -- @include now
 -- @include best_effort
 -- @include read_row

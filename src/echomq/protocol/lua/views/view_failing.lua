@@ -2,7 +2,7 @@
 -- view failing: list the jobs that have failed and have neither completed nor died since (protocol §2).
 -- KEYS[1] -> metrics:failing
 -- ARGV[1] -> the most entries to check
--- returns id, failures of each, the one that is retried last first
+-- returns id, failures per job, latest retry time first
 -- @include read_row
 -- @include best_effort
 local out = {}

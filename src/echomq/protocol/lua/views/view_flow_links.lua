@@ -1,13 +1,13 @@
 #!lua flags=no-writes
 -- view flow links: read the parents and children of some jobs, to draw their flow (protocol §8). It reads no payload.
--- For what a retry has to know, see view_relatives.lua.
+-- For the links that are needed to retry a flow, see view_relatives.lua.
 -- KEYS[1] -> any key of the queue
--- ARGV[1] -> a child that is to be listed, however many its parent has   ARGV[2] -> how many others of each kind
+-- ARGV[1] -> a child that must always be listed   ARGV[2] -> the maximum number of other children per outcome
 -- ARGV[3] ... -> ids
--- returns for each job that has left anything: id; state; parent, parent_queue and also, or nil; 1 if it has gathered
---   children (protocol §15), or 0; children outstanding, or nil; and if it has that count, for processed, failed and
---   unsuccessful a list: how many, some ids. If there are too many to list, only a call for one job gives others than
---   ARGV[1]
+-- returns for each job that still has any key: id; state; parent, parent_queue and also, or nil; 1 if it has gathered
+--   children (protocol §15), or 0; the number of outstanding children, or nil; and if it has that number, a list
+--   {count, some ids} for each of processed, failed and unsuccessful. A list over the maximum has only ARGV[1], unless
+--   the call is for a single job.
 -- @include collect_garbage
 -- @include read_row
 -- @include values_key
@@ -15,7 +15,7 @@ local function ended(key)
   local most, found = tonumber(ARGV[2]), { redis.call('HLEN', key) }
   if found[1] == 0 then return found end
   if found[1] <= most then return { found[1], unpack(redis.call('HKEYS', key)) } end
-  -- A scan brings the values too, and results may be large.
+  -- HSCAN also returns the values, and results may be large, so scan `processed` with the smallest count.
   local count = string.sub(key, -9) == 'processed' and 1 or most
   local page = #ARGV == 3 and redis.call('HSCAN', key, 0, 'COUNT', count)[2] or {}
   for i = 1, math.min(#page / 2, most) do found[i + 1] = page[2 * i - 1] end

@@ -1,14 +1,14 @@
 #!lua flags=no-writes
 -- view job: read everything about one job atomically, truncating long values (protocol §3, §7).
--- A completed job's `:info` stands in for its row.
+-- A completed job is read from its `:info` instead of its row.
 -- For the rows of a listing, see view_jobs.lua.
 -- KEYS[1] -> row
 -- ARGV[1] -> id   ARGV[2] -> how many bytes of a long value to return   ARGV[3] -> how many log lines
--- ARGV[4] -> about how many children of each kind
+-- ARGV[4] -> the approximate number of children to list per outcome
 -- returns now ms; state; score on active or schedule or ''; TTL in ms of the lock, of the stored result, -2 for none;
 --   bytes of the result, result; children outstanding or nil; a list of field, bytes, value ... of the row; how many
 --   log lines; a list of the last; then for processed, failed and unsuccessful a list: how many, child, value ...;
---   the fields of its memo, whose values can be too much for one step; its kept options as a JSON object, or nil
+--   its memo's field names, without the values, which may be too large; its stored options as a JSON object, or nil
 -- @include now
 -- @include describe_job
 -- @include values_key

@@ -1,17 +1,17 @@
 #!lua flags=no-writes
--- view jobs after: the jobs that follow a position in a place, even if the job at it has left (protocol §7).
--- KEYS[1] -> the place, or completed
+-- view jobs after: read the jobs after a position in a set, even if the job at that position is gone (protocol §7).
+-- KEYS[1] -> the set of one job state, or completed
 -- ARGV[1], ARGV[2] -> how many bytes of a long value, and of the error, to return   ARGV[3] -> the most jobs
 -- ARGV[4] -> `reverse` or ''   ARGV[5], ARGV[6] -> score and id of the position; '' for the beginning
--- returns now ms, 1 if more follow or 0, then for each job its score and what describe_job gives. It stops early once
---   it has read a megabyte
+-- returns now ms, 1 if more follow or 0, then each job's score and its describe_job result. It stops early once it has
+--   read a megabyte
 -- @include now
 -- @include describe_job
 -- @include collect_garbage
 local place, reverse, score, id = KEYS[1], ARGV[4] == 'reverse', ARGV[5], ARGV[6]
 local size = redis.call('ZCARD', place)
 
--- Lua's own comparison follows the server's locale; a sorted set's does not.
+-- Compare byte by byte as a sorted set does, because Lua's string comparison depends on the server's locale.
 local function is_below(member)
   for i = 1, math.max(#member, #id) do
     local a, b = string.byte(member, i) or -1, string.byte(id, i) or -1

@@ -1,6 +1,6 @@
 #!lua flags=no-writes
--- view lane depths: view_lanes for a summary, at a third of its cost. Leaves out empty lanes, weights, names and
--- rates, of which it sees only the rests (protocol §6).
+-- view lane depths: a reduced view_lanes for summaries, at a third of the cost (protocol §6). It omits empty lanes,
+-- weights, names and rates, but does report when a lane is resting because of its rate.
 -- KEYS[1] -> any key of the queue
 -- ARGV -> group ...
 -- returns a list per lane that has pending jobs, as view_lanes does up to the head_times

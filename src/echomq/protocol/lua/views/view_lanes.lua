@@ -3,9 +3,9 @@
 -- KEYS[1] -> any key of the queue
 -- ARGV -> group ...
 -- returns a list per lane: group, depth, its oldest id or '', active, limit, weight, text (nil when absent), 1 paused or
---   0, how many could be claimed now, when it opens or nil, its `:pause` if that is the end of one, its
+--   0, how many could be claimed now, when it opens or nil, its `:pause` field if it opens because a pause ends, its
 --   head_times, its rate's n and period ms, and who has set its limit and its rate: code or operator (nil if absent)
--- A rest that is over does not count, so that the jobs are seen to wait for a worker.
+-- A rest whose time is over is ignored, so that the lane's jobs are shown as waiting for a worker.
 -- @include lane_rules
 -- @include lane_rate
 -- @include head_times

@@ -1,15 +1,17 @@
 #!lua flags=no-writes
 -- view queue: read a queue's counts, earliest entries and settings atomically (protocol §7).
 -- KEYS[1] -> any key of the queue
--- ARGV[1] -> ms since its last heartbeat in which a worker counts as alive
--- ARGV[2] -> ms in which it does so whatever its lease   ARGV[3] -> lease ms for workers that report none
--- returns now ms; how many are pending (flat), active, schedule, dead, repeat, cron; completed, failed; in flow:outbox,
---   flow:rejected; entries of lanes that can hold claimable jobs; workers alive, known; leases that have lapsed;
---   jobs that the rate has let start and the ms until its window ends; the oldest flat id and the earliest scheduled
---   id or ''; the first score of active, schedule, repeat, cron or ''; entries of metrics:failing; head_times of pending; 1 if
---   every live worker is stuck; entries of flow:parents; those of completed:ends that have not expired; how many
---   were cancelled; due entries of metrics:blocked; due jobs and schedules; flows and callbacks that a worker must
---   finish; then field, value ... of meta. Here cron includes plans.
+-- ARGV[1] -> for how many ms after its last heartbeat a worker counts as alive
+-- ARGV[2] -> for how many ms it counts as alive regardless of its lease
+-- ARGV[3] -> lease ms for workers that report none
+-- returns now ms; the sizes of pending (flat), active, schedule, dead, repeat, cron; the completed and failed counts;
+--   the lengths of flow:outbox, flow:rejected; the total entries of ring, paused and glimit; the numbers of live and of
+--   registered workers; the number of expired leases; the jobs started in the current rate window, and the ms until it
+--   ends; the oldest flat id and the earliest scheduled id or ''; the first score of active, schedule, repeat, cron or
+--   ''; the size of metrics:failing; head_times of pending; 1 if every live worker is stuck; the size of flow:parents;
+--   the unexpired entries of completed:ends; the cancelled count; the due entries of metrics:blocked; the number of due
+--   jobs and schedules; the number of flows and callbacks that a worker must finish; then field, value ... of meta.
+--   Here cron includes plans.
 -- @include now
 -- @include key_prefix
 -- @include best_effort
@@ -27,8 +29,8 @@ for _, name in ipairs({ 'completed', 'failed' }) do
 end
 for _, name in ipairs({ 'outbox', 'rejected' }) do add(redis.call('LLEN', base .. 'flow:' .. name)) end
 add(redis.call('LLEN', base .. 'ring') + redis.call('SCARD', base .. 'paused') + redis.call('HLEN', base .. 'glimit'))
--- A worker with active jobs that has been silent for longer than a lease is not alive: others may take its jobs. Nor is
--- an entry that another client left with a score in the future.
+-- A worker with active jobs and no heartbeat for longer than a lease does not count as alive, since other workers may
+-- take its jobs. Neither does an entry that another client left with a score far in the future.
 local alive = redis.call('ZCOUNT', base .. 'workers', now - tonumber(ARGV[1]), now + tonumber(ARGV[1]))
 local quiet = { base .. 'workers', now - tonumber(ARGV[1]), now - tonumber(ARGV[2]), 'BYSCORE', 'WITHSCORES' }
 local found = tonumber(ARGV[1]) > tonumber(ARGV[2]) and redis.call('ZRANGE', unpack(quiet)) or {}
@@ -41,7 +43,8 @@ for i = 1, #found, 2 do
 end
 add(alive)
 
--- Stops at the first live worker that can run a job. Few heartbeats mention `stuck`, so few are decoded.
+-- Whether every live worker is stuck. Stops at the first one that is not, and decodes only the few heartbeats that
+-- mention `stuck`.
 local function all_stuck()
   if alive < 1 then return false end
   local recent = redis.call('ZRANGE', base .. 'workers', now - tonumber(ARGV[1]), now + tonumber(ARGV[1]), 'BYSCORE')

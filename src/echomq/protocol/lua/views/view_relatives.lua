@@ -1,5 +1,5 @@
 #!lua flags=no-writes
--- view relatives: read what ties some jobs to their flows, to retry those as a whole (protocol §8).
+-- view relatives: read the links between some jobs and their flows, so that whole flows can be retried (protocol §8).
 -- KEYS[1] -> dead
 -- ARGV -> ids
 -- returns for each job with a row: id; 1 if dead or 0; the start of its error; parent, parent_queue, parent_policy and

@@ -1,11 +1,11 @@
 #!lua flags=no-writes
--- view schedules: a page of schedules with their records, the next one first (protocol §9).
--- KEYS[1] -> repeat, or cron, which stands for plans too
+-- view schedules: read a page of schedules with their records, ordered by next run (protocol §9).
+-- KEYS[1] -> repeat, or cron, which also covers plans
 -- ARGV[1] -> how many bytes of a long value to return
--- ARGV[2] -> how the page is chosen: `rank` by ARGV[3] the first and ARGV[4] how many, `name` by ARGV[3] the name
--- ARGV[5] -> 1: of each record, only the template
--- returns now ms, how many there are, then a list per schedule: name, score, bytes of the template, template, then
---   field, value ... of what else its record holds
+-- ARGV[2...] -> how to select: `rank`, the first rank (ARGV[3]) and a count (ARGV[4]); or `name` and the name (ARGV[3])
+-- ARGV[5] -> 1 to return only the template of each record
+-- returns now ms, the total number of schedules, then a list per schedule: name, score, bytes of the template,
+--   template, then field, value ... for the record's other fields
 -- @include collect_garbage
 -- @include best_effort
 -- @include now
@@ -43,7 +43,7 @@ local function range(registry, first, count) return redis.call('ZRANGE', registr
 
 local function goes_first(score, other) return score and (not other or tonumber(score) <= tonumber(other)) end
 
--- Bisect for how many of the schedules before the page are in `plans`, then merge the two sets from there.
+-- Binary search for how many of the schedules before this page are in `plans`, then merge the two sets from there.
 local first, count = tonumber(ARGV[3]), tonumber(ARGV[4])
 local low, high = 0, math.min(first, in_plans)
 while low < high do

@@ -1,6 +1,7 @@
 #!lua flags=allow-oom
--- announce upkeep: tell like workers that a beat has left nothing to do, unless another just has (protocol §12.2).
--- The key spares the server a message from every worker to every other when all beat at once, as after an outage.
+-- announce upkeep: notify workers of the same kind that an upkeep pass left nothing to do, unless another worker has
+-- just done so (protocol §12.2). The key prevents every worker from messaging every other when all of them run upkeep
+-- at once, as after an outage.
 -- KEYS[1] -> upkeep:<kind>, which also names the channel
 -- ARGV[1] -> the worker's name   ARGV[2] -> for how many ms no other announcement is published
 -- returns nothing

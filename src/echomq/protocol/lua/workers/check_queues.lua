@@ -1,8 +1,8 @@
 #!lua flags=allow-oom
 -- check queues: find which of many queues need a worker's attention, and renew its heartbeat in them (protocol §12.2).
--- A queue that cannot be read needs a beat.
+-- A queue that cannot be read is reported as needing a beat.
 -- KEYS -> `pending` of each queue
--- ARGV[1] -> the worker's name   ARGV[2] -> forget ms, or '' to leave the heartbeats   ARGV[3] -> '1' to check retention
+-- ARGV[1] -> the worker's name   ARGV[2] -> forget ms, or '' to skip the heartbeats   ARGV[3] -> '1' to check retention
 -- returns pairs of a queue's index, from 0, and what it needs: claim, beat, heartbeat or retention
 -- @include now
 local found, forget, now_text = {}, tonumber(ARGV[2]), string.format('%.0f', now)
@@ -23,7 +23,7 @@ local function check(index, base)
     end
   end
   local dead = ARGV[3] == '1' and redis.call('ZCARD', base .. 'dead') or 0
-  -- 1000 is queue_view.MANY_DEAD, from which the worker warns.
+  -- 1000 is queue_view.MANY_DEAD, the number of dead jobs at which the worker logs a warning.
   if dead >= 1000 or (dead > 0 and redis.call('EXISTS', base .. 'meta') == 1) then needs(index, 'retention') end
   local pending, ring = base .. 'pending', base .. 'ring'
   local outbox, owed, adding = base .. 'flow:outbox', base .. 'owed', base .. 'flow:adding'

@@ -1,11 +1,11 @@
 #!lua flags=allow-oom
--- record run info: record who runs these jobs and since when (protocol §3). Sent just before a settlement, it also
--- records a failed attempt, or copies the row to `:info` and lists the job as completed. A job that is settled or
--- claimed again is skipped.
+-- record run info: record which worker runs these jobs and since when (protocol §3). When sent just before a job is
+-- settled, it also records a failed attempt, or copies the row to `:info` and lists the job as completed. A job that is
+-- already settled or was claimed again is skipped.
 -- KEYS[1] -> active
 -- ARGV[1] -> worker   then id, token, ms since the start, error or '', its class or '', its step or '',
 --   TTL ms of the copy or 0, per job
--- returns how many were noted; ERR arity
+-- returns how many jobs were recorded; ERR arity
 -- @include check_shape
 -- @include best_effort
 -- @include failed_attempts
@@ -15,7 +15,7 @@ if wrong then return wrong end
 local now_text, by_finish, by_end = string.format('%.0f', now), {}, {}
 local last_ttl, ends, last_end
 
--- The row is about to go, so only the copy is told of the run's start.
+-- Copy a job's row to `:info`. The row is about to be deleted, so the run's start time is written only to the copy.
 local function keep_info(id, group, ttl, started)
   if ttl ~= last_ttl then
     last_ttl, ends = ttl, string.format('%.0f', now + ttl)

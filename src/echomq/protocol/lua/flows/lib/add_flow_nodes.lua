@@ -1,6 +1,7 @@
--- add_flow_nodes adds nodes as flow_arguments gives them, with the replies of flow_add.lua (protocol §8). With
--- `accepted` they are one part of a large flow, which can no longer be refused: leaves wait in `flow:held`, and a node
--- whose id another job has taken since the check counts as dead. A leaf with a lane or a time is never held.
+-- add_flow_nodes adds the nodes that flow_arguments parsed, and returns the replies of flow_add.lua (protocol §8). With
+-- `accepted`, the nodes are one part of a large flow that can no longer be refused: leaves are held in `flow:held`, and
+-- a node whose id another job has taken since the check counts as dead. A leaf with a lane or a run-at time is never
+-- held.
 -- @include id_is_taken
 -- @include make_pending
 -- @include new_job
@@ -25,7 +26,8 @@ local function settled(parent, id)
   return counted(row, id) or redis.call('HEXISTS', row .. ':failed', id) == 1
 end
 
--- Read the keys that count_at_once will write, up through the parents that this call will create.
+-- Check the types of the keys that count_at_once will write, including those above the parents that this call will
+-- create.
 local links = {}
 
 local function check_count_types(id, parent, queue)
@@ -53,7 +55,7 @@ local LEFT, THERE, NEW, TAKEN = 1, 2, 3, 4
 local function add_flow_nodes(args, options, accepted)
   local waiting_parents, plan, fresh, check, admit = {}, {}, {}, nil, nil
   if next(options) then
-    -- Included here so that a flow without options does not create these functions.
+    -- Included inside this block so that a flow without options avoids the cost of defining these functions.
     -- @include admit_job
     function check(own)
       local due, refused = due_of(own)
@@ -84,7 +86,8 @@ local function add_flow_nodes(args, options, accepted)
       end
     end
   end
-  -- An existing parent was added together with its children here. If all of these are new, it waits for different ones.
+  -- An existing parent was added together with its children in this queue. So if all of the given children are new, the
+  -- parent is waiting for different children.
   for i = 1, #args, 5 do
     local children = tonumber(args[i + 4])
     if plan[i] == THERE and children > 0 and fresh[args[i]] == children and not accepted then
@@ -111,7 +114,8 @@ local function add_flow_nodes(args, options, accepted)
         fields[5], fields[6] = 'parent_queue', queue
       end
       if own and (children > 0 or own.group or own['in'] or own.at) then
-        -- Only the first node has a key, so nothing has been written if another job holds it.
+        -- Only the first node can have a deduplication key, so nothing has been written yet if another job holds the
+        -- key.
         local holder, _, sharer = admit(id, payload, own, children > 0)
         if holder ~= 1 then return held_by(holder, sharer) end
       else

@@ -6,7 +6,8 @@ local function deleted_child(id, named, last_error)
   -- Older versions name a deleted child only in the error.
   local killer, reason = string.match(last_error or '', '^child (%w+) failed: (%l+)$')
   local deleted = named or (is_deletion(reason) and killer)
-  -- The row names only the last such child, so it proves nothing about the others if that one has been counted since.
+  -- The row names only the last deleted child. Even if that child has been counted since, others may be missing, so
+  -- check the number of outstanding children.
   if not deleted or redis.call('EXISTS', row_of(deleted)) == 1 then return nil end
   return (tonumber(redis.call('GET', row_of(id) .. ':dependencies') or nil) or 0) > 0 and deleted or nil
 end

@@ -1,6 +1,6 @@
--- Keep a finished parent's subkeys for a day, to guard against redelivery (protocol §8). If it is an app's job, its
--- children's values stay no longer than its own result, and their ids for the day. A job that has gathered
--- leaves none (protocol §15). Call before deleting the row.
+-- Keep a finished parent's subkeys for a day, to guard against redelivered notices (protocol §8). If the parent is an
+-- app's job, its children's results expire no later than its own result, and only their ids are kept for the day. The
+-- subkeys of a job that used gather are deleted at once (protocol §15). Call before deleting the row.
 local GUARD_MS = 86400000
 
 local function is_envelope(payload) return string.find(payload or '', '^%s*{%s*"v"%s*:%s*1%s*,%s*"job"%s*:') end
@@ -11,7 +11,7 @@ local function expire_values(row, ttl)
   if ttl == '0' then redis.call('UNLINK', ids) else redis.call('PEXPIRE', row .. ':processed', ttl) end
   for first = 1, #children, 1000 do
     local fields = {}
-    -- Not left empty: a stalled run of the parent would take that for a result of None.
+    -- Store a marker, because a stalled run of the parent would read an empty string as a result of None.
     for i = first, math.min(first + 999, #children) do fields[#fields + 1], fields[#fields + 2] = children[i], '!expired' end
     best_effort('HSET', ids, unpack(fields))
   end

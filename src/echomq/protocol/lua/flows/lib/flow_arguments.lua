@@ -1,5 +1,5 @@
--- Split the arguments of flow_add.lua, from ARGV[first] on, into the five of each node and the options by id and name
--- (protocol §8).
+-- Parse the arguments of flow_add.lua, starting at ARGV[first] (protocol §8). Returns a flat list with five values per
+-- node, and a table of options by node id and option name.
 local function flow_arguments(first)
   local last, options = first - 1, {}
   while ARGV[last + 1] and ARGV[last + 1] ~= '' do last = last + 5 end

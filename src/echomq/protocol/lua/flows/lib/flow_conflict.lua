@@ -1,5 +1,5 @@
--- flow_conflict returns why the existing row under a node's id is not that node's, or nil (protocol §8): it would
--- never notify this parent, it is not a parent, or it has a different number of children.
+-- flow_conflict returns why the existing job with a node's id conflicts with that node, or nil (protocol §8): the job
+-- would never notify this parent, is not a parent, or has a different number of children.
 -- `parent` is '' for a root; `queue` is '' for a parent in this queue.
 -- @include read_row
 local THIS_QUEUE = string.sub(base, 6, -3)

@@ -1,5 +1,5 @@
--- A parent's last child has ended: its delay and its expiry count from now (protocol §8).
--- For giving an active job back, see release.lua.
+-- Make a parent pending or scheduled once its last child has ended. Its delay and expiry count from now (protocol §8).
+-- To return an active job to its queue, see release.lua.
 -- @include now
 -- @include make_pending
 -- @include wake
@@ -10,7 +10,7 @@ local function release_parent(id)
     unpack(redis.call('HMGET', row, 'state', 'priority', 'group', 'in', 'at', 'expires_in', 'behind'))
   if state ~= 'awaiting_children' then return end
   local due = math.min(math.max(now + (tonumber(delay or nil) or 0), tonumber(at or nil) or 0), 2 ^ 53 - 1)
-  -- It reaches a lane through `schedule`, because the caller may be halfway through the ring.
+  -- A parent with a lane goes through `schedule`, because the caller may be in the middle of rotating the ring.
   local is_scheduled = due > now or group or behind
   redis.call('HSET', row, 'state', is_scheduled and 'scheduled' or 'pending', 'due_ms', string.format('%.0f', due))
   if is_scheduled then redis.call('ZADD', base .. 'schedule', due, id) else add_pending(id, nil, priority) end
@@ -19,7 +19,8 @@ local function release_parent(id)
     restart_expiry(id, due)
   end
   wake(1)
-  -- Older versions leave their parents in `flow:parents`, so each release checks two others.
+  -- Older versions do not remove parents from `flow:parents`, so each release checks two random entries and removes
+  -- stale ones.
   local parents = base .. 'flow:parents'
   best_effort('ZREM', parents, id)
   for _, other in ipairs(best_effort('ZRANDMEMBER', parents, 2) or {}) do

@@ -1,6 +1,6 @@
--- Tell a flow's parent that a child ended (protocol §8). A parent in this queue is updated in the same step, one in
--- another queue through the outbox, as are all its further parents. Each child counts once, and a notice for a parent
--- that is gone is dropped.
+-- Notify a flow's parent that a child has ended (protocol §8). A parent in this queue is updated in the same step. A
+-- parent in another queue, and any additional parents of the child, are notified through the outbox. Each child counts
+-- once, and a notice for a parent that no longer exists is dropped.
 -- @include read_row
 -- @include now
 -- @include make_pending
@@ -16,7 +16,7 @@ local function mark_dead(id, reason, has_callback)
   local row = row_of(id)
   redis.call('ZADD', base .. 'dead', 0, id)
   redis.call('HSET', row, 'state', 'dead', 'last_error', reason, 'died_ms', string.format('%.0f', now))
-  -- Included here so that completions do not create the function.
+  -- Included inside this block so that completions avoid the cost of defining the function.
   -- @include count_death
   count_death(id, reason)
   free_dedup_key(id, redis.call('HGET', row, 'dedup'))
@@ -32,11 +32,12 @@ local function parent_state(parent)
   return nil
 end
 
--- Wake a job that gathers. If it is running, its suspend finds the news (protocol §15).
+-- Wake a job that is waiting in a gather. If the job is running, it sees `child_news` when it next suspends (protocol
+-- §15).
 local function tell_gatherer(parent)
   local row = redis.call('HMGET', row_of(parent), 'child_news', 'waits')
   if not row[1] then return end
-  -- Included here so that flows do not create the function.
+  -- Included inside this block so that flows avoid the cost of defining the function.
   -- @include end_wait
   redis.call('HSET', row_of(parent), 'child_news', '1')
   if string.sub(row[2] or '', 1, 7) == 'gather:' then end_wait(parent) end
@@ -45,12 +46,12 @@ end
 local function count_down(parent)
   local row = row_of(parent)
   local left = (tonumber(redis.call('GET', row .. ':dependencies') or nil) or 0) - 1
-  -- The children of an abandoned gather may have used up the count of the next.
+  -- The count may already be zero, because the children of an abandoned gather also decrement the next gather's count.
   if left <= 0 then tell_gatherer(parent) end
   if left < 0 then return end
   redis.call('SET', row .. ':dependencies', string.format('%.0f', left), 'KEEPTTL')
   if left == 0 then
-    -- Included here so that only the last child creates the function.
+    -- Included inside this block so that only the last child pays the cost of defining the function.
     -- @include release_parent
     release_parent(parent)
   end
@@ -84,13 +85,13 @@ local function child_done(parent, child, result)
   count_down(parent)
 end
 
--- Whether a child's death is its deletion. A notice has only its reason to tell by.
+-- Whether a child's death reason means that the child was deleted. A notice has no other field that shows this.
 local function is_deletion(reason)
   return reason == 'removed' or reason == 'drained' or reason == 'purged' or reason == 'obliterated'
 end
 
--- Record a child's death and return true if it killed the parent. The first death stays on record unless a later one
--- kills the parent again.
+-- Record a child's death and return true if it killed the parent. If the child dies more than once, the first reason is
+-- kept, unless a later death kills the parent again.
 local function child_dead(parent, child, policy, reason)
   local row = row_of(parent)
   local state = parent_awaiting(parent, child)
@@ -117,7 +118,7 @@ end
 -- Iterate over the queue and id of each parent in a row's `also`.
 local function further_parents(also) return string.gmatch(also or '', '([^%z]+)%z([^%z]+)') end
 
--- Returns whether it left a notice in the outbox.
+-- Notify a job's parents that it has completed. Returns whether a notice was added to the outbox.
 local function tell_parent_done(id, parent, queue, result)
   local function leave_notice(its_queue, its_id)
     redis.call('RPUSH', base .. 'flow:outbox', table.concat({ its_queue, its_id, id, result }, '\0'))
@@ -129,8 +130,9 @@ local function tell_parent_done(id, parent, queue, result)
   return queue or also
 end
 
--- Read every key that a death would write, at every level, so that a wrong type fails before any write. `link` is
--- {parent, policy, queue or false, also}; `fresh` has the links of parents that this call has yet to create.
+-- Read every key that a job's death would write, at every level of its flow, so that a wrong type fails before any
+-- write. `link` is {parent, policy, queue or false, also}; `fresh` has the links of parents that this call has yet to
+-- create.
 local function check_ancestor_types(id, link, fresh)
   local seen = {}
   while link and link[1] do
@@ -146,7 +148,7 @@ local function check_ancestor_types(id, link, fresh)
   end
 end
 
--- Run that check for a job about to die, and return whether it has a parent.
+-- Run check_ancestor_types for a job that is about to die, and return whether the job has a parent.
 local function check_parent_types(id)
   local link = read_row(id, 'parent', 'parent_policy', 'parent_queue', 'also')
   if not link or not link[1] then return false end
@@ -167,7 +169,7 @@ local function leave_death(id, queue, parent, policy, reason)
   return entry
 end
 
--- Pass a death up through every level. Call before deleting the row. Returns the last outbox entry that it left, if any.
+-- Propagate a job's death to its ancestors. Call before deleting the row. Returns the last outbox entry added, if any.
 local function tell_parent_dead(id, reason)
   local entry
   while true do

@@ -1,8 +1,9 @@
--- Add one job by all its options, and wake a worker (protocol §5 to §8). Sends, flows, callbacks and schedules all come
--- here. The options are those of admit.lua, or a schedule's record, which has the same names; an empty one is unset.
--- `due` is a run-at time or nil. A parent gets its key, its row and its lane's limits now, and its place later.
--- Returns 1 and the job's time, or the id of the job that holds the deduplication key or the own id and nil; then the
--- name of another function that has used either. The caller has checked the id.
+-- Add one job with any options, and wake a worker (protocol §5 to §8). Sends, flows, callbacks and schedules all use
+-- this function. The options are those of admit.lua, or a schedule's record, which uses the same names; an empty option
+-- counts as unset. `due` is a run-at time or nil. A flow parent gets its deduplication key, its row and its lane's
+-- limits now, but joins a set only when its children have ended. The caller has checked the id.
+-- Returns 1 and the job's due time; or, for a duplicate, the id of the job that holds the deduplication key or the own
+-- id, and nil. The third value is the name of a different function that has used the same key or own id, if any.
 -- @include make_pending
 -- @include new_job
 -- @include now
@@ -17,7 +18,7 @@ local function admit_job(id, payload, options, due, is_parent)
   local claimable = check_admission(options, due)
   local wait_behind, sharer, apply_rule
   if group and options.lane_rule then
-    -- Included here so that a send without a rule does not create these functions.
+    -- Included inside this block so that a send without a rule avoids the cost of defining these functions.
     -- @include lane_rules
     apply_rule = function() return take_rule(group, options.lane_rule) end
   end
@@ -28,14 +29,14 @@ local function admit_job(id, payload, options, due, is_parent)
     take_own_id(id, options.own_id)
   end
   if key then
-    -- Included here so that a send without a key does not create these functions.
+    -- Included inside this block so that a send without a key avoids the cost of defining these functions.
     -- @include dedup_debounce_throttle key_sharer
     sharer = key_sharer(key, payload)
     local sent, holder, before = payload, nil, nil
     holder, payload, due, before = take_dedup_key(id, payload, due, key, options.dedup_ms or '0', way)
     if way == 'throttle_replace' or (way == 'throttle' and not holder) then note_throttler(key, sent) end
     if holder then
-      -- A rule goes with the lane's last job, so a lane without one gets none.
+      -- A lane's rule is deleted with its last job, so do not store a rule for a lane that has no jobs.
       if apply_rule and best_effort('HEXISTS', base .. 'lanes:jobs', group) == 1 then wake(apply_rule()) end
       return holder, nil, sharer
     end

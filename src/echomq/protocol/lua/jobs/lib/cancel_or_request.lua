@@ -1,5 +1,6 @@
--- Make a job dead as cancelled, or ask its worker to. For the replies, see cancel_job.lua.
--- Workers listen on `cancels` alone, which gets the event only if one of them has to act (protocol §10).
+-- Make a job dead as cancelled, or ask its worker to cancel it. For the replies, see cancel_job.lua.
+-- Workers subscribe only to `cancels`, so the event is also published there if a worker has to act on it (protocol
+-- §10).
 -- @include job_place
 -- @include check_types
 -- @include move_to_dead

@@ -1,4 +1,4 @@
--- What comes before the first write of an admission (protocol §5). The options are those of admit.lua.
+-- The checks that run before the first write when a job is added (protocol §5). The options are those of admit.lua.
 -- @include check_types
 
 -- Return the job's run-at time or nil; or nil and a refusal.
@@ -9,8 +9,8 @@ local function due_of(options)
   return parse_due('EMQ.SCHEDULE', mode, options[mode])
 end
 
--- Read the keys that admitting it will write, so that one of the wrong type fails the call. Returns its lane's
--- lane_claimable.
+-- Read the keys that adding the job will write, so that a key of the wrong type fails the call before any write.
+-- Returns lane_claimable for the job's lane.
 local rules_checked
 
 local function check_admission(options, due)

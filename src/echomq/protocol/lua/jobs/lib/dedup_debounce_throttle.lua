@@ -1,5 +1,6 @@
--- Decide what a send under a deduplication key does (protocol §7). `way` is keep or replace, with `span` as the key's
--- window; debounce, with the longest wait; or throttle or throttle_replace, with the window. A span of '0' is none.
+-- Handle a send that has a deduplication key (protocol §7). The meaning of `span` depends on `way`: for keep and
+-- replace it is the key's lifetime, for debounce the maximum wait, and for throttle and throttle_replace the throttle
+-- window. A span of '0' means none.
 -- @include dedup_key_holder
 -- @include dedup_follower
 -- @include make_pending
@@ -8,19 +9,20 @@
 
 local function ms_text(ms) return string.format('%.0f', ms) end
 
--- Limit a debounced time to the job's longest wait, which the first send that gives one fixes.
+-- Cap a debounced job's due time at its deadline. The first send that has a `max_wait` sets that deadline.
 local function debounced(id, due, max_wait)
   if max_wait ~= '0' then redis.call('HSETNX', row_of(id), 'latest', ms_text(now + max_wait)) end
   return math.min(due, tonumber(redis.call('HGET', row_of(id), 'latest') or nil) or due)
 end
 
--- `expires` counts from the due time, so it moves with a job that a throttle puts off.
+-- `expires` counts from the due time, so when a throttle postpones a job, its expiry moves by the same amount.
 local function expiring_later(payload, by)
   local digits = expiry_of(payload)
   return digits and expiring_at(payload, digits + by) or payload
 end
 
--- Give a waiting job the new payload and the earlier time. A debounce sets the new time; a throttled job keeps its own.
+-- Give a waiting job the new payload, and the earlier of its old and new due times. A debounced job always takes the
+-- new time, and a throttled job keeps its old time.
 local function update_waiting(id, payload, due, max_wait, throttled)
   local row = read_row(id, 'state', 'group', 'attempts', 'due')
   local pending, group = row[1] == 'pending', row[2]
@@ -29,7 +31,7 @@ local function update_waiting(id, payload, due, max_wait, throttled)
   local was = awaited == id and wait_ends or tonumber(row[4] or redis.call('ZSCORE', base .. 'schedule', id) or nil) or now
   replace_payload(id, throttled and expiring_later(payload, was - due) or payload)
   if row[4] then hold_expiry(id, payload, due) end
-  -- A worker whose lease lapsed could still complete the job, having run the old payload. Make its token stale.
+  -- A worker whose lease expired could still complete the job after running the old payload, so invalidate its token.
   if pending and row[3] ~= '0' then best_effort('HINCRBY', row_of(id), 'attempts', 1) end
   due = throttled and was or max_wait and debounced(id, due, max_wait) or math.min(due, was)
   if awaited == id then return move_lane_wait(group, id, due) end
@@ -50,14 +52,15 @@ local function update_waiting(id, payload, due, max_wait, throttled)
   end
 end
 
--- Return the id of the job that stands for this send. Or give `id` the key and return nil, the new job's payload, its
--- time (nil for now), and the job that it must follow, if any.
+-- If the send is merged into an existing job, return that job's id. Otherwise give the key to `id`, and return nil, the
+-- new job's payload, its due time (nil for now), and the running job that it must wait for, if any.
 local function take_dedup_key(id, payload, due, key, span, way)
   local name, replaces = base .. 'de:' .. key, way ~= 'keep' and way ~= 'throttle'
   local holder, state, window = dedup_key_holder(key)
   if holder and not replaces and (window or state ~= 'cancelling') then return holder end
   if way == 'throttle_replace' and not state then
-    -- The last job may outlive its window. A second one beside it could run first, and the old arguments last.
+    -- The previous job may outlive its throttle window. Reuse it, because a second job could overtake it, and then the
+    -- old arguments would run last.
     local last, last_state = dedup_key_holder(key, 'last:')
     if last then holder, state = last, last_state end
     if last and not window then redis.call('SET', name, last .. ':' .. span, 'PX', span) end

@@ -1,25 +1,26 @@
--- A follower is the one more run for a change that was sent while the key's job ran (protocol §7). It waits in
--- `schedule` with `behind` (that job) and `due` (its own time), and that job's row names it in `follower`.
--- free_dedup_key releases it. Older clients do not, so its score is a time to look again.
+-- A follower is a job that was sent while the holder of its deduplication key was running, and that runs after the
+-- holder ends (protocol §7). It waits in `schedule` with the fields `behind` (the running job) and `due` (its own due
+-- time), and the running job's row names it in `follower`. free_dedup_key releases it. Older clients do not, so its
+-- score is the time at which to check again.
 -- @include read_row
 -- @include dedup_follower_time
 -- @include restart_expiry
 
--- Note how long after `due` a follower's payload expires, since that counts from its release.
+-- Store the time from `due` to the payload's expiry, because a follower's expiry counts from when it is released.
 local function hold_expiry(id, payload, due)
   local expiry = expiry_of(payload)
   if expiry then redis.call('HSET', row_of(id), 'expires_in', string.format('%.0f', expiry - due)) end
 end
 
--- Give a waiting job new arguments, which get their own attempts and their own longest wait.
+-- Give a waiting job new arguments. If the job has failed before, reset its failure count and its debounce deadline.
 local function replace_payload(id, payload)
   redis.call('HSET', row_of(id), 'payload', payload)
   if redis.call('HDEL', row_of(id), 'failures') == 1 then redis.call('HDEL', row_of(id), 'latest') end
 end
 
--- Keep a follower waiting and return true, unless the job before it has ended. If that job waits for a retry, it gets
--- the newer arguments and the earlier time, so that old arguments that keep failing do not hold up the new ones.
--- One that has begun (protocol §15), and a flow's parent, keep their own.
+-- Keep a follower waiting and return true, unless its predecessor has ended. If the predecessor is waiting for a retry,
+-- it gets the follower's arguments and the earlier due time, so that old arguments that keep failing do not hold up the
+-- new ones. A flow's parent, or a job that has recorded a step or wait (protocol §15), keeps its own arguments.
 local function hold_follower(id)
   local own = read_row(id, 'behind', 'due')
   if not own or not own[1] then return false end
@@ -30,12 +31,12 @@ local function hold_follower(id)
     restart_expiry(id, math.max(due, now))
     return false
   end
-  -- Included here so that other jobs do not create these functions.
+  -- Included inside this block so that other jobs avoid the cost of defining these functions.
   -- @include lane_wait
   local awaited, wait_ends = lane_wait(row[4])
   local waits = row[1] == 'scheduled' or awaited == before
   local takes_over = waits and not row[3] and redis.call('EXISTS', row_of(before) .. ':dependencies') == 0
-  -- Once for each send, and for equal arguments too: they may name something that has changed.
+  -- Pass the arguments on once per send, even if they are equal, because they may refer to data that has changed.
   if takes_over and redis.call('HEXISTS', row_of(id), 'payload') == 1 and redis.call('HSETNX', row_of(id), 'passed', '1') == 1 then
     restart_expiry(id, math.max(due, now))
     replace_payload(before, redis.call('HGET', row_of(id), 'payload'))

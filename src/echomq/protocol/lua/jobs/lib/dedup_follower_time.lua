@@ -1,4 +1,5 @@
--- Set when a follower is next looked at (protocol §7). If it holds a throttle key, the key's window counts from then.
+-- Set the time at which a follower is next checked (protocol §7). If the follower holds a throttle key, the key's
+-- window starts at that time.
 -- @include now
 -- @include key_prefix
 -- @include best_effort

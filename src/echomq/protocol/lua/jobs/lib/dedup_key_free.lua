@@ -1,5 +1,6 @@
--- Free a deduplication key if this job still holds it, and release the job's follower (protocol §7). A follower that
--- ends first gives the key back. Also releases the schedule that waits for the job (protocol §9).
+-- Free a deduplication key if this job still holds it, and release the job's follower (protocol §7). If a follower ends
+-- before its predecessor, the key returns to the predecessor. Also releases a schedule that is waiting for the job
+-- (protocol §9).
 -- Call before deleting the row.
 -- @include read_row
 -- @include best_effort
@@ -9,7 +10,7 @@ local function free_dedup_key(id, key)
   if not key then return end
   local follower, before, latest, schedule = unpack(read_row(id, 'follower', 'behind', 'latest', 'awaited_by') or {})
   if schedule then
-    -- Included here so that other jobs do not create the function.
+    -- Included inside this block so that other jobs avoid the cost of defining the function.
     -- @include release_schedule
     redis.call('HDEL', row_of(id), 'awaited_by')
     if key == '' then redis.call('HDEL', row_of(id), 'dedup') end

@@ -3,9 +3,10 @@
 -- @include now
 -- @include expiry
 
--- Return the state of a job that runs or may still run, with 'cancelling' for an active job that was asked to stop.
--- One that has begun (protocol §15) counts as active, and so does a flow's parent: neither takes new arguments.
--- Otherwise return nil, whether it expired without having run, and the job that it was to follow.
+-- Return the state of a job that is running or may still run, with 'cancelling' for an active job that was asked to
+-- stop. A flow's parent, or a job that has recorded a step or wait (protocol §15), counts as active because it cannot
+-- take new arguments. For any other job, return nil, whether it expired without having run, and its predecessor if it
+-- is a follower.
 local function live_state(id)
   local row = read_row(id, 'state', 'cancel', 'payload', 'failures', 'last_error', 'behind', 'due', 'reached', 'expires_in')
   if not row then return nil end
@@ -19,9 +20,9 @@ local function live_state(id)
   return redis.call('EXISTS', row_of(id) .. ':dependencies') == 1 and 'active' or row[1] or 'pending'
 end
 
--- Return the holder's id and live state, or nil if the key is free. A throttle key, `<id>:<window ms>`, outlasts its
--- job: it gives the window as well, and no state once the job has ended. With the prefix `last:`, find the newest
--- job of a throttle with replace instead, which may outlast the window.
+-- Return the holder's id and live state, or nil if the key is free. A throttle key, `<id>:<window ms>`, outlives its
+-- job: the third value is then the window, and the state is nil once the job has ended. With the prefix `last:`, return
+-- the newest job of a throttle_replace key instead, which may outlive the window.
 local function dedup_key_holder(key, prefix)
   local value = redis.call('GET', base .. (prefix or 'de:') .. key)
   if not value then return nil end

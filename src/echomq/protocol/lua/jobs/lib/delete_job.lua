@@ -1,6 +1,6 @@
 -- Delete a job's row, subkeys and deduplication key (protocol §7, §8). The caller has removed it from its set.
--- With a reason, its parent is told that it died. Pass one only if check_parent_types returned true before the first
--- write.
+-- If `reason` is given, the job's parent is notified that the job died. Pass a reason only if check_parent_types
+-- returned true before the first write.
 -- @include tell_parent
 -- @include dedup_key_free
 -- @include lane_names

@@ -1,4 +1,4 @@
--- Take the expiry off a job's payload (protocol §13).
+-- Remove the expiry from a job's payload (protocol §13).
 -- @include read_row
 
 local function drop_expiry(id)

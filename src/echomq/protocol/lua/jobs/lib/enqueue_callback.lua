@@ -1,6 +1,7 @@
--- Callbacks are admitted in the step that settles their job (protocol §5). Each is an id, a payload, and the options of
--- admit.lua as a JSON object or ''. One whose id is taken is skipped, and an empty id means no callback.
--- Call check_callbacks before the first write: it returns a refusal if one in ARGV has a bad id or time.
+-- Callbacks are added in the step that settles their job (protocol §5). A callback is three arguments: an id, a
+-- payload, and the options of admit.lua as a JSON object or ''. A callback whose id is taken is skipped, and an empty
+-- id means no callback. Call check_callbacks before the first write: it returns a refusal if a callback has an invalid
+-- id or time.
 -- @include check_job_id
 -- @include id_is_taken
 local admit_callback = {}
@@ -8,7 +9,7 @@ local admit_callback = {}
 local function check_callbacks(first, last)
   for i = first, last, 3 do
     if ARGV[i] and ARGV[i] ~= '' then
-      -- Included here so that a job without a callback does not create these functions.
+      -- Included inside this block so that a job without a callback avoids the cost of defining these functions.
       -- @include admit_job
       local options = (ARGV[i + 2] or '') == '' and {} or cjson.decode(ARGV[i + 2])
       local due, refused = due_of(options)

@@ -1,8 +1,8 @@
--- An envelope's `expires_ms` is written last, so that scripts can read and move it (protocol §13).
--- Return its digits, or nil.
+-- `expires_ms` is the last field of an envelope, so that scripts can read and change it (protocol §13).
+-- Return a payload's expiry as a string of digits, or nil.
 local function expiry_of(payload) return string.match(string.sub(payload or '', -40), '"expires_ms": ?(%d+)}$') end
 
--- Return the payload with its expiry moved to `at`, if it has an earlier one.
+-- Return the payload with its expiry postponed to `at`. It is unchanged if it has no expiry or a later one.
 local function expiring_at(payload, at)
   local digits = expiry_of(payload)
   if not digits or at <= tonumber(digits) then return payload end

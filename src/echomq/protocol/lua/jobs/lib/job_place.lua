@@ -3,7 +3,8 @@
 -- @include lane_counts
 -- @include lock
 
--- Return 'active', 'pending' (flat, in its lane, or held until its flow is built), or nil if it is anywhere else.
+-- Return 'active', 'pending' (flat, in its lane, or held until its flow is built), or nil if the job is in neither
+-- state.
 local function place_of(id, group)
   if redis.call('ZSCORE', base .. 'active', id) then return 'active' end
   if redis.call('ZSCORE', base .. 'pending', id) then return 'pending' end
@@ -23,7 +24,7 @@ local function leave_place(id, group, place)
     if redis.call('ZREM', base .. 'pending', id) == 0 and not group then best_effort('ZREM', base .. 'flow:held', id) end
     if group then
       redis.call('ZREM', lane_of(group), id)
-      -- Included here so that other jobs do not create these functions.
+      -- Included inside this block so that other jobs avoid the cost of defining these functions.
       -- @include lane_wait
       end_wait_for_gone_job(group)
     end

@@ -1,2 +1,2 @@
--- The options that stay in a job's row under their own names, and that a copy of the job gets too (protocol §3).
+-- The options that are stored as fields of a job's row, and that a copy of the job inherits (protocol §3).
 local KEPT = { 'group', 'priority' }

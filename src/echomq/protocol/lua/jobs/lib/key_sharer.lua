@@ -1,4 +1,4 @@
--- Find another function that uses a deduplication key (protocol §7).
+-- Return the function name of the job that holds a deduplication key, if it differs from the payload's (protocol §7).
 -- @include dedup_key_holder
 -- @include other_function
 

@@ -1,9 +1,9 @@
--- The one way into `pending`, a lane or `flow:held` (protocol §5, §6). A job's score there is minus its priority, so
--- jobs go by priority and then by id. The caller pushes the wakes.
+-- The functions that add a job to `pending`, a lane or `flow:held` (protocol §5, §6). A job's score is its negated
+-- priority, so jobs sort by priority and then by id. The caller pushes the wakes.
 -- @include read_row
 -- @include lane_counts
 
--- Turn a priority into a score, or a score into a priority. What is absent or unreadable counts as 0.
+-- Convert a priority to a score, or a score to a priority. A missing or invalid value counts as 0.
 local function negated(text)
   if type(text) ~= 'string' then return '0' end
   local sign, digits = string.match(text, '^(%-?)([1-9]%d?%d?)$')
@@ -20,8 +20,8 @@ local function add_pending(id, group, priority, before)
   return update_ring(group, before)
 end
 
--- Add up to 1,000 ids to a set, beginning with ids[first]. For a lane, the caller updates the ring. `priorities` has
--- those that are not 0, by id; without it, they are read from the rows.
+-- Add up to 1,000 ids to a set, beginning with ids[first]. For a lane, the caller updates the ring. `priorities` maps
+-- ids to their non-zero priorities; if it is nil, the priorities are read from the rows.
 local function add_all_pending(set, ids, first, priorities)
   local members, n = {}, 0
   for i = first or 1, #ids do
@@ -33,14 +33,15 @@ local function add_all_pending(set, ids, first, priorities)
   if n > 0 then redis.call('ZADD', set, unpack(members)) end
 end
 
--- add_pending for up to 1,000 new ids. A lane without a limit that was open needs no second look.
+-- Like add_pending, for up to 1,000 new ids. The ring needs no update if the lane was open and no lane has a limit.
 local function add_many_pending(ids, group, priorities, before)
   add_all_pending(group and lane_of(group) or base .. 'pending', ids, 1, priorities)
   if not group or (before > 0 and not any_limit) then return #ids end
   return update_ring(group, before)
 end
 
--- add_pending for a job that had another state. Its priority is read, unless the caller has that, or false for none.
+-- Like add_pending, for an existing job in another state. If `priority` is nil it is read from the row; false means
+-- none.
 local function make_pending(id, group, priority)
   if priority == nil then priority = redis.call('HGET', row_of(id), 'priority') end
   redis.call('HSET', row_of(id), 'state', 'pending')

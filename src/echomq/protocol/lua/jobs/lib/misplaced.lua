@@ -1,5 +1,5 @@
--- Whether an id found in `from` is also in the set that its state names. Another client left it behind, and whichever
--- script finds it drops it (protocol §12.1).
+-- Whether an id found in the set `from` is also in the set that matches the job's state. If so, the entry in `from` is
+-- a leftover from another client, and any script that finds it removes it (protocol §12.1).
 -- @include key_prefix
 -- @include best_effort
 local places = { active = 'active', scheduled = 'schedule', dead = 'dead' }

@@ -1,5 +1,5 @@
--- Make a job dead and notify its parent (protocol §3, §5, §8). The caller has removed it from its set, and got
--- `has_parent` from check_parent_types before its first write. For `has_callback`, see mark_dead.
+-- Make a job dead and notify its parent (protocol §3, §5, §8). The caller has removed the job from its set, and got
+-- `has_parent` from check_parent_types before the first write. For `has_callback`, see mark_dead.
 -- @include tell_parent
 
 local function move_to_dead(id, reason, has_parent, has_callback)

@@ -1,8 +1,9 @@
--- The one place that creates a job's row (protocol §3, §5). `options` has values by name, or is nil. The caller has
--- checked the id, and pushes the wakes.
+-- The functions that create a job's row (protocol §3, §5). `options` is a table of values by name, or nil. The caller
+-- has checked the id, and pushes the wakes.
 -- @include read_row
 
--- Return field, value ... of the options that the row keeps. A child keeps its link, and a parent its times.
+-- Return the options to store in the row, as field, value ... A child also stores the link to its parent, and a parent
+-- stores its delay, run-at time and expiry.
 local function row_options(options, is_parent)
   -- @include kept_options
   if options.parent then KEPT = { 'parent', 'parent_policy', 'parent_queue', 'also', unpack(KEPT) } end
@@ -15,20 +16,20 @@ local function row_options(options, is_parent)
   return fields
 end
 
--- For a job that is in no set, or that the caller adds to one. `fields` is from row_options, or nil.
+-- Create only the row; the caller adds the job to a set if it needs one. `fields` comes from row_options, or is nil.
 local function new_row(id, payload, state, fields)
   if fields then return redis.call('HSET', row_of(id), 'state', state, 'attempts', '0', 'payload', payload, unpack(fields)) end
   redis.call('HSET', row_of(id), 'state', state, 'attempts', '0', 'payload', payload)
 end
 
--- A pending job, or one scheduled for `due`. Returns how many jobs became claimable. The set comes first, so that one
--- of the wrong type leaves no row. For `before`, see add_pending.
+-- Create a pending job, or a job scheduled for `due`. Returns how many jobs became claimable. The set is written first,
+-- so that no row is left behind if the set has the wrong type. For `before`, see add_pending.
 local function new_job(id, payload, options, due, before)
   local claimable = 0
   if due then
     redis.call('ZADD', base .. 'schedule', due, id)
   else
-    -- Included here so that scheduling a job does not create the functions of lanes.
+    -- Included inside this block so that scheduling a job avoids the cost of defining the lane functions.
     -- @include make_pending
     claimable = add_pending(id, options and options.group, options and options.priority, before)
   end

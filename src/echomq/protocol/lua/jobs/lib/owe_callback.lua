@@ -1,12 +1,14 @@
--- Note in `owed` that an app's job has died, for a worker to enqueue its on_dead callback (protocol §5). The entry is id,
--- attempts, failures, stalled, time of death and length of the reason, each followed by NUL, then the reason and the
--- payload. If that names no callback, the worker's code still may, and the job's name is enough to find out.
+-- Record in `owed` that an app's job has died, so that a worker enqueues its on_dead callback (protocol §5). The entry
+-- is id, attempts, failures, stalled, time of death and length of the reason, each followed by NUL, then the reason and
+-- the payload. If the payload names no callback, only the job's name is stored, which lets the worker check whether its
+-- code defines one.
 -- @include read_row
 -- @include now
 -- @include best_effort
 
--- Return the job's name as JSON, or nil unless the payload is an envelope (protocol §13). No worker would remove the
--- entry of any other payload. An envelope that begins as ours do, in any version, need not be decoded.
+-- Return the job's name as JSON, or nil if the payload is not an envelope (protocol §13). No worker would ever remove
+-- the entry of such a payload. An envelope of any version that starts with this client's usual prefix is matched
+-- without decoding it.
 local function name_in_envelope(payload)
   local name = string.match(payload, '^{"v":%d+,"job":("[^"\\]*")')
   if name or not string.find(payload, '"v"', 1, true) then return name end

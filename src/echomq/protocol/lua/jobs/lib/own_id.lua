@@ -1,4 +1,5 @@
--- A job's own id (protocol §7). `id:<text>` names the job, and counts only while that has a row or a result.
+-- Own ids, which senders choose (protocol §7). `id:<text>` stores the job's id, and is valid only while that job has a
+-- row or a result.
 -- @include id_is_taken
 -- @include other_function
 
@@ -7,13 +8,13 @@ local function own_id_holder(key)
   return id and id_is_taken(id) and id
 end
 
--- The empty `dedup` makes every way of ending the job, the native module's too, look at its keys.
+-- Setting an empty `dedup` field makes every code path that ends the job, including the native module, check its keys.
 local function take_own_id(id, text)
   redis.call('SET', base .. 'id:' .. text, id)
   redis.call('HSET', row_of(id), 'own_id', text, 'dedup', '')
 end
 
--- Let the key last as long as the job's result; a `ttl` of '0' deletes it. Call before deleting the row.
+-- Make the own id's key expire with the job's result; a `ttl` of '0' deletes the key. Call before deleting the row.
 local function release_own_id(id, ttl)
   local text, payload = unpack(redis.call('HMGET', row_of(id), 'own_id', 'payload'))
   if not text or best_effort('GET', base .. 'id:' .. text) ~= id then return end

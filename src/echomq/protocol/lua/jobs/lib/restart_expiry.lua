@@ -1,5 +1,5 @@
--- A job that its children or its key held back is now due at `due`, and its `expires_in` counts from there
--- (protocol §7, §8).
+-- Set a job's expiry to `due` plus its `expires_in`. Used when a job that was waiting for its children or its
+-- deduplication key becomes due (protocol §7, §8).
 -- @include read_row
 -- @include expiry
 

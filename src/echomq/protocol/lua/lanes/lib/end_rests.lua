@@ -1,4 +1,4 @@
--- End the rests of up to 1,000 lanes, whether pauses or spent rates (protocol §6).
+-- End the rests of up to 1,000 lanes, whether they rest for a timed pause or an exhausted rate limit (protocol §6).
 -- @include lane_names
 -- @include lane_rules
 

@@ -7,18 +7,19 @@
 
 local function lane_of(group) return base .. 'g:' .. group .. ':pending' end
 
--- For a script that reads many lanes: after this, a setting that no lane has is not read. What writes one sets its flag.
+-- An optimization for scripts that read many lanes: after skip_absent_settings, a kind of setting that no lane has is
+-- not read again. Code that writes such a setting must set its flag.
 local any_paused, any_limit, any_resting = true, true, true
 
 local function skip_absent_settings()
-  -- A key counts as often as it is named.
+  -- EXISTS counts a key once per mention, so naming `glimit` twice shows which of the two keys exist.
   local found = redis.call('EXISTS', base .. 'paused', base .. 'glimit', base .. 'glimit')
   any_paused, any_limit = found % 2 == 1, found >= 2
   any_resting = any_limit and redis.call('EXISTS', base .. 'resting') == 1
 end
 
--- Return how many of a lane's jobs could be claimed now, were it not for its rate. It never reads the clock, because
--- update_ring trusts an earlier answer: a rest lasts until `promote` ends it. Every resting lane is in `glimit`.
+-- Return how many of a lane's jobs could be claimed now, ignoring its rate limit. This never reads the clock, because
+-- update_ring relies on an earlier result: a rest lasts until `promote` ends it. Every resting lane is in `glimit`.
 local function lane_claimable(group)
   local depth = redis.call('ZCARD', lane_of(group))
   if depth == 0 or (any_paused and redis.call('SISMEMBER', base .. 'paused', group) == 1) then return 0 end
@@ -54,13 +55,14 @@ local function update_ring(group, before)
     redis.call('RPUSH', ring, group)
     stale.write(group, (stale.read(group)), stale.head() + length)
   elseif served > 0 and redis.call('LINDEX', ring, -1) ~= group then
-    -- The last entry is this lane's if a claim is just serving it.
+    -- The last entry may already be this lane's, if a claim is serving the lane right now.
     redis.call('RPUSH', ring, group)
   end
   return math.max(served - (before or 0), 0)
 end
 
--- For one job, or n. Call update_ring afterwards, once the lane's contents are final.
+-- Lower a lane's count of active jobs by n (default 1). Call update_ring afterwards, once the lane's contents are
+-- final.
 local function decrement_lane_active(group, n)
   local left = best_effort('HINCRBY', base .. 'gactive', group, (n or 1) == 1 and '-1' or -n) or 0
   if left <= 0 then best_effort('HDEL', base .. 'gactive', group) end

@@ -1,9 +1,10 @@
 -- A lane's name stays in `lanes` while the lane has a job, in any state, or a setting (protocol §6).
--- `lanes:jobs` counts the jobs of named lanes, because scheduled and dead ones and waiting parents cannot be found by lane. Older versions
--- don't count, so a name that they stored, or whose jobs they deleted, may stay until `audit` mends the queue.
+-- `lanes:jobs` counts the jobs of each named lane, because scheduled jobs, dead jobs and waiting parents cannot be
+-- looked up by lane. Older versions don't update the count, so if they stored a name or deleted its jobs, the name may
+-- stay until `audit` repairs the queue.
 -- @include lane_counts
 
--- `is_listed` spares the look at `glimit`.
+-- Whether a lane has a limit, a weight or a pause. Pass `is_listed`, if known, to avoid the lookup in `glimit`.
 local function lane_has_setting(group, is_listed)
   return (is_listed or (is_listed == nil and any_limit and best_effort('HEXISTS', base .. 'glimit', group) ~= 0))
     or best_effort('HEXISTS', base .. 'gweight', group) ~= 0
@@ -15,17 +16,17 @@ local function lane_idle(group)
   return redis.call('EXISTS', lane_of(group)) == 0 and best_effort('HEXISTS', base .. 'gactive', group) == 0
 end
 
--- Whether the queue has no job at all outside its lanes and `active`, whatever the counts say.
+-- Whether the queue has no scheduled job, dead job or waiting parent, regardless of the counts in `lanes:jobs`.
 local function no_job_elsewhere()
   return redis.call('EXISTS', base .. 'schedule', base .. 'dead', base .. 'flow:parents') == 0
 end
 
--- Store a name, unless it is nil or ''. Returns whether it is new.
+-- Store a lane's name, unless it is nil or ''. Returns whether the name is new.
 local function name_lane(group, name)
   return name and name ~= '' and best_effort('HSETNX', base .. 'lanes', group, name) == 1
 end
 
--- Call when a row gets a group, or once for n of them.
+-- Count n new jobs (default 1) in a lane. Call when a row gets a group.
 local function count_lane_job(group, name, n)
   if name_lane(group, name) or best_effort('HEXISTS', base .. 'lanes:jobs', group) == 1
     or (best_effort('HEXISTS', base .. 'lanes', group) == 1 and lane_has_setting(group)) then
@@ -33,12 +34,12 @@ local function count_lane_job(group, name, n)
   end
 end
 
--- Call when a lane has no job left. The rule that its jobs brought goes too.
+-- Delete the job count and the sent rule of a lane that has no jobs left, and its name unless it has a setting.
 local function forget_lane(group)
   best_effort('HDEL', base .. 'lanes:jobs', group)
   local is_listed = any_limit and best_effort('HEXISTS', base .. 'glimit', group) ~= 0
   if is_listed then
-    -- Included here so that other lanes do not create these functions.
+    -- Included inside this block so that other lanes avoid the cost of defining these functions.
     -- @include lane_rules
     local is_sound, stays = pcall(write_rule, group, group, nil)
     is_listed = stays or not is_sound
@@ -51,8 +52,8 @@ local function forget_lane_if_unused(group)
   if best_effort('HEXISTS', base .. 'lanes:jobs', group) == 0 or no_job_elsewhere() then forget_lane(group) end
 end
 
--- Call when a row with a group is deleted or gets another, after it has left its set; or once for n of them.
--- `is_open` spares the look at a lane that is known to have pending jobs.
+-- Subtract n jobs (default 1) from a lane's count. Call when a job is deleted or changes lanes, after it has left its
+-- set. Pass `is_open` if the lane is known to have pending jobs, to skip that check.
 local function uncount_lane_job(group, n, is_open)
   local left = best_effort('HINCRBY', base .. 'lanes:jobs', group, (n or 1) == 1 and '-1' or -n) or -1
   if left <= 0 then best_effort('HDEL', base .. 'lanes:jobs', group) end

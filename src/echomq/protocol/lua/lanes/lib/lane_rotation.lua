@@ -1,13 +1,13 @@
--- Who is served next: lanes take turns with each other and with flat jobs, those without a lane (protocol §6, §12.3).
--- With L lanes on the ring, the flat set counts as one more, so nobody waits for more than L other turns. The `turn`
--- key counts the lanes' turns left before the next flat job. A turn is as many jobs as the lane's weight.
+-- Round-robin claiming: lanes take turns with each other and with flat jobs, which have no lane (protocol §6, §12.3).
+-- The flat set counts as one more lane, so with L lanes on the ring, none waits for more than L other turns. The `turn`
+-- key counts the lane turns left before the next flat job. In one turn a lane gets as many jobs as its weight.
 -- @include activate_job
 -- @include claim_flat
 -- @include lane_counts
 local ring = base .. 'ring'
--- Whether `pending` was found empty. Only a job that dies here can fill it again, by releasing a parent.
+-- Whether `pending` was found empty. During a claim it can only refill if a job dies and releases its parent.
 local no_flat = false
--- `read_lane` returns lane_claimable and, if the lane has one, its rate. `rated` has the functions for rates.
+-- `read_lane` returns lane_claimable and the lane's rate, if any. `rated` holds the rate limit functions, once loaded.
 local read_lane, rated, has_stale, has_weights = lane_claimable, nil, false, false
 
 local function read_settings()
@@ -19,7 +19,7 @@ local function read_settings()
   has_stale, has_weights = found % 2 == 1, found >= 2
   skip_absent_settings()
   if not any_limit or redis.call('EXISTS', base .. 'lanes:rules') == 0 then return end
-  -- Included here so that a queue without rules does not create these functions.
+  -- Included inside this block so that a queue without rules avoids the cost of defining these functions.
   -- @include spend_lane_rate
   rated = { count_start = count_start, rest_if_spent = rest_if_spent }
   read_lane = function(group)
@@ -47,9 +47,9 @@ local function from_lane(group, claimable, share, rate)
 end
 
 -- Rotate the ring to the next lane that has work and take up to `share(group)` jobs from it. A lane with a key of the
--- wrong type is skipped and noted in `lane_error`. If nothing is found, the ring keeps its order, minus closed lanes.
--- A claim drops a limited number of entries, then sets `more_lanes` and leaves the rest to the next claim.
--- `lanes` is the length of the ring, which is read once and then kept true.
+-- wrong type is skipped and noted in `lane_error`. If no job is found, the ring keeps its order, minus closed lanes. A
+-- claim drops a limited number of ring entries, then sets `more_lanes` and leaves the others to the next claim. `lanes`
+-- is the length of the ring, which is read once and then kept up to date.
 local drops_left, lanes, weighted = 100, nil, nil
 
 local function from_lanes(share)
@@ -92,7 +92,7 @@ local function serve_in_rotation(want, ring_length, default_weight)
   local turn = tonumber(best_effort('GET', base .. 'turn') or nil) or 0
   read_settings()
   if has_weights or default_weight > 1 then
-    -- Included here so that a queue without weights does not create these functions.
+    -- Included inside this block so that a queue without weights avoids the cost of defining these functions.
     -- @include weighted_turns
     weighted = weighted_turns
   end
@@ -103,7 +103,7 @@ local function serve_in_rotation(want, ring_length, default_weight)
     end
     turn = math.min(turn, lanes)
     if weighted and weighted.continue(want - taken) then
-      -- The last lane's turn has gone on.
+      -- The previous lane has continued its weighted turn, so there is nothing more to do here.
     elseif turn > 0 and from_lanes(one) then
       turn = turn - 1
     else

@@ -1,10 +1,10 @@
--- What the code and operators say about a lane's limit and rate (protocol §6). The fields of `lanes:rules`:
+-- A lane's concurrency and rate limits, as set in code or by an operator (protocol §6). The fields of `lanes:rules`:
 --   <group>          the rule of the newest send: '<limit> <n> <period ms>', with 0 for none
 --   <group>:by_code  the number that this rule has put into `glimit`. Any other number there is an operator's
 --   <group>:rate     an operator's '<n> <period ms>', with 0 for none
---   <group>:pause    the lane's entry in `resting` is a pause with an end, and not a spent rate
--- `glimit` has the limit in force, and so lists every lane that can be held back: as 'none' if it only has a rate or a
--- rest, and as 'exempt' if an operator has lifted the code's limit.
+--   <group>:pause    present if the lane's entry in `resting` is a timed pause rather than an exhausted rate limit
+-- `glimit` has the effective concurrency limit, and lists every lane that can be restricted. The value is 'none' if the
+-- lane only has a rate or a rest, and 'exempt' if an operator has lifted the limit set in code.
 -- @include lane_counts
 local rules = base .. 'lanes:rules'
 
@@ -15,7 +15,7 @@ end
 
 local function is_operators(limit, by_code) return limit and limit ~= 'none' and limit ~= by_code end
 
--- Bring `glimit` in line with the lane's fields. Returns whether the lane is still listed there.
+-- Update `glimit` to match the lane's fields in `lanes:rules`. Returns whether the lane is still listed in `glimit`.
 local function list_lane(group)
   local said = redis.call('HMGET', rules, group, group .. ':by_code', group .. ':rate', group .. ':pause')
   local stays = is_operators(redis.call('HGET', base .. 'glimit', group), said[2])
@@ -35,14 +35,15 @@ local function list_lane(group)
   return true
 end
 
--- Set or delete a field that has a rate. A rest under the former rate ends: the next claim judges the lane anew.
+-- Set or delete a `lanes:rules` field that contains a rate. This ends any rest caused by the old rate, and the next
+-- claim checks the lane against the new one.
 local function write_rule(group, field, value)
   if value then redis.call('HSET', rules, field, value) else redis.call('HDEL', rules, field) end
   if redis.call('HEXISTS', rules, group .. ':pause') == 0 then redis.call('ZREM', base .. 'resting', group) end
   return list_lane(group)
 end
 
--- Take the rule of a send. Returns how many jobs became claimable.
+-- Store the rule that came with a sent job. Returns how many jobs became claimable.
 local function take_rule(group, rule)
   if redis.call('HGET', rules, group) == rule and redis.call('HEXISTS', base .. 'glimit', group) == 1 then return 0 end
   local before = lane_claimable(group)

@@ -1,6 +1,6 @@
--- An ordered lane waits for a job that is to run again (protocol §6). The job is pending, and the lane has a pause
--- whose field is `<id> <ms that the job adds to any other pause>`, and then ` retry` if the job has failed.
--- pause_lane.lua begins such a wait.
+-- An ordered lane waits for a job that must run again (protocol §6). The job is pending, and the lane has a timed
+-- pause. The pause's field is `<id> <ms that the wait adds to any other pause>`, followed by ` retry` if the job has
+-- failed. pause_lane.lua starts such a wait.
 -- @include now
 -- @include key_prefix
 -- @include best_effort
@@ -21,8 +21,8 @@ local function write_pause(group, ends, id, added, kind)
   wake_if_first(base .. 'resting', group)
 end
 
--- If the lane waits for this job, let it wait until `due` instead, and return true. Another pause keeps its end.
--- As after any pause, it is `promote` that opens the lane.
+-- If the lane is waiting for this job, move the end of the wait to `due` and return true. Any other pause of the lane
+-- still lasts until its own end. As after any pause, `promote` reopens the lane.
 local function move_lane_wait(group, id, due)
   local awaited, ends, added, kind = lane_wait(group)
   if awaited ~= id then return false end
@@ -32,7 +32,7 @@ local function move_lane_wait(group, id, due)
   return true
 end
 
--- Call when jobs have left a lane: it does not wait for one that is gone.
+-- End a lane's wait if the job that it waits for is no longer in the lane. Call after removing jobs from a lane.
 local function end_wait_for_gone_job(group)
   local id, ends, added = lane_wait(group)
   if id and not redis.call('ZSCORE', base .. 'g:' .. group .. ':pending', id) then write_pause(group, ends - added) end

@@ -1,5 +1,6 @@
--- The lanes' part in completing up to 1,000 jobs (protocol §6): as leave_place and uncount_lane_job would for each.
--- Lanes join the ring in the order in which they open, so closed lanes are updated job by job, and open ones together.
+-- Update the lanes of up to 1,000 completed jobs, as leave_place and uncount_lane_job would for each job (protocol §6).
+-- Lanes must join the ring in the order in which they open, so closed lanes are updated job by job, and open lanes in
+-- bulk.
 -- The caller removes the jobs from `active`.
 -- @include check_types
 -- @include lane_names
@@ -15,7 +16,7 @@ local function is_writable(group)
   return readable
 end
 
--- Note a job that is completed. `pending_id` is its id if it is not active.
+-- Record a completed job for leave_lanes. `pending_id` is the job's id if it was pending rather than active.
 local function note_leaving(group, pending_id)
   if pending_id or claimable[group] == 0 then
     in_order[#in_order + 1] = { group, pending_id }
@@ -25,7 +26,7 @@ local function note_leaving(group, pending_id)
   end
 end
 
--- Call after a lane's count has gone down by n. Returns how many of its jobs became claimable.
+-- Call after lowering a lane's active count by n. Returns how many of the lane's jobs became claimable.
 local function after_leaving(group, n)
   local before = claimable[group]
   local opened = (before == 0 or any_limit) and update_ring(group, before) or 0

@@ -1,12 +1,12 @@
--- Stop claims from a lane until a time (protocol §6). Of two such pauses, the later end counts. The caller has called
--- check_lane_types and check_rule_types. For a pause without an end, see lane_pause.lua.
+-- Stop claims from a lane until a given time (protocol §6). If two such pauses overlap, the later end wins. The caller
+-- has called check_lane_types and check_rule_types. For an indefinite pause, see lane_pause.lua.
 -- @include lane_rules
 -- @include lane_wait
 
 -- With an `id` and a `kind`, the lane waits for that job, as lane_wait.lua describes.
 local function pause_lane(group, ends, id, kind)
   local before = lane_claimable(group)
-  -- The first pause replaces the rest of a spent rate, which the next claim finds again.
+  -- A pause overwrites a rest caused by the rate limit. That is safe, because the next claim checks the rate again.
   local is_paused = redis.call('HEXISTS', rules, group .. ':pause') == 1
   local was = math.max(is_paused and tonumber(redis.call('ZSCORE', base .. 'resting', group) or nil) or 0, now)
   if ends > was then

@@ -1,10 +1,11 @@
--- The claim's part in lane rates (protocol §6). Only a claim judges a rate, so it is safe to open a lane too early.
+-- Enforce lane rate limits during a claim (protocol §6). Every claim checks the rate, so it is safe to open a lane
+-- early.
 -- For how a rate is defined and stored, see lane_rate.lua; for the rate of a whole queue, rate_ceiling_pause.lua.
 -- @include lane_rate
 -- @include lane_counts
 local rates, now_text, resting_checked = {}, string.format('%.0f', now), false
 
--- Return a lane's rate, or false. It is read once a claim, and a key of the wrong type fails this, before any write.
+-- Return a lane's rate, or false; cached for the claim. A key of the wrong type raises here, before any write.
 local function rate_of(group)
   if rates[group] ~= nil then return rates[group] end
   local rate = rate_in_force(group, unpack(redis.call('HMGET', base .. 'lanes:rules', group .. ':rate', group)))
@@ -23,7 +24,7 @@ local function count_start(rate)
   if count >= rate.most then rate.opens = nil end -- to be read again
 end
 
--- If the rate is spent, let the lane rest and return true. The caller takes it off the ring.
+-- If the lane has reached its rate limit, start a rest and return true. The caller removes the lane from the ring.
 local function rest_if_spent(group, rate)
   if rate.opens == nil then rate.opens = spent_until(rate) end
   if not rate.opens then return false end

@@ -1,8 +1,10 @@
--- Removing an entry from the middle of a long ring would take a search. So when a lane closes out of turn, its entry
--- stays until a claim reaches it, and if the lane opens again first, it gets another at the end (protocol §6).
--- `ring:stale` holds, per such lane, how many of its entries are stale and the position of its newest one. Positions
--- include the field ':head', which counts the entries that have left the head meanwhile.
--- These notes are hints, because older versions change the ring without them. The functions are created on first use.
+-- Removing an entry from the middle of a long ring would need a linear search. So when a lane closes outside its turn,
+-- its entry stays until a claim reaches it. If the lane reopens before that, it gets a second entry at the end
+-- (protocol §6). For each such lane, `ring:stale` holds the number of stale entries and the position of the newest
+-- entry. Positions are offset by the field ':head', which counts the entries that have been removed from the head of
+-- the ring.
+-- This data is only a hint, because older versions change the ring without updating it. The functions are created on
+-- first use.
 -- @include key_prefix
 -- @include best_effort
 local SHORT_RING, stale_functions = 128, nil
@@ -34,8 +36,9 @@ local function stale_entries()
       stale.write(group, stale.read(group) + 1, 0)
     end
   end
-  -- Call when a claim has moved a lane's entry from the head to the end. Returns whether it was stale and is now gone,
-  -- and the cost, counted in dropped entries. An open lane loses an entry only if another one is seen.
+  -- Call after a claim has rotated a lane's entry from the head to the end. Returns whether the entry was stale and has
+  -- been dropped, and the cost of this call in units of dropped entries. An open lane's entry is dropped only if the
+  -- lane is confirmed to have another.
   function stale.drop(group, open)
     stale.head_left()
     local count, newest = stale.read(group)

@@ -1,14 +1,14 @@
--- The part of lane_rotation.lua for a queue with weights: a lane's turn goes on after its first job, and `turn:lane`
--- carries the rest of it to the next claim. A lane that closes forfeits that rest (protocol §6).
+-- The part of lane_rotation.lua for a queue with weights. A lane's turn continues after its first job, and `turn:lane`
+-- carries the remainder of the turn over to the next claim. A lane that closes loses that remainder (protocol §6).
 -- @include lane_weight
 local weighted_turns = {}
 local owed_lane, owed = string.match(best_effort('GETDEL', base .. 'turn:lane') or '', '^(%w+) (%d+)$')
 owed = tonumber(owed) or 0
 
--- Call when a lane has had its first job and is still open.
+-- Start a lane's weighted turn. Call after claiming the turn's first job, if the lane is still open.
 function weighted_turns.begin(group) owed_lane, owed = group, weight_of(group, default_weight) - 1 end
 
--- Take up to n jobs that a lane is owed. Returns false if none is.
+-- Claim up to n more jobs from the lane whose turn is unfinished. Returns false if there is no such lane.
 function weighted_turns.continue(n)
   if owed == 0 then return false end
   local readable, claimable, rate = pcall(read_lane, owed_lane)

@@ -1,6 +1,7 @@
 -- Make one job active once claim_flat.lua or lane_rotation.lua has picked it (protocol §5, §6).
--- Ids without a row and misplaced ids are dropped; unrunnable and cancelled jobs become dead. Neither counts as a
--- claim. If such a job's parent cannot be notified, the job is `stuck`: up to 1,000 are skipped and then put back.
+-- Ids without a row and misplaced ids are dropped, and unrunnable or cancelled jobs become dead. None of these counts
+-- as a claim. If such a job's parent cannot be notified, the job goes into `stuck`: up to 1,000 are skipped and then
+-- put back.
 -- `jobs` collects the reply: three entries that claim_reply.lua fills, then six per job.
 -- @include now
 -- @include parse_number
@@ -12,18 +13,19 @@ local taken, touched, lane_error, more_lanes, spent_lane_rate = 0, false, nil, f
 local stuck, reading_id, reading_lane = {}, nil, nil
 local deadline
 
--- Read the sets that a claim writes, so that a wrong type fails it before a job has left its own.
+-- Read the sets that a claim writes, so that a wrong type fails the claim before any job is removed from its set.
 local function check_claim_types()
   redis.call('ZCARD', base .. 'active')
   redis.call('ZCARD', base .. 'dead')
 end
 
--- Make room for the first n jobs of a claim, at most 1,000.
+-- Preallocate the reply for the first n jobs of a claim, at most 1,000.
 local function expect_jobs(n)
   if taken == 0 then jobs = new_list(3 + 6 * n) end
 end
 
--- The last job goes first: the server searches a small set from its start for the place of each new member.
+-- Add the claimed jobs to `active`. Reverse order is faster, because the server finds each new member's position in a
+-- small set by searching from the start.
 local function write_leases()
   if leased == taken then return end
   local members = new_list(2 * (taken - leased))
@@ -32,8 +34,8 @@ local function write_leases()
   leased = taken
 end
 
--- Return why a job can never run, or nil. A malformed id counts because clients validate the whole id, so none could
--- settle the job (protocol §1).
+-- Return why a job can never run, or nil. A malformed id is one such reason: clients validate the whole id, so no
+-- client could settle the job (protocol §1).
 local function why_unrunnable(id, row)
   if not row[1] then return 'payload missing' end
   if row[2] ~= '0' then
@@ -95,13 +97,15 @@ local function activate_job(id, served)
   return true
 end
 
--- Whether the claim's nth job has expired. Its worker will not start it, so it spends no rate (protocol §6).
+-- Whether the claim's nth job has expired. Its worker will not start it, so it is exempt from rate limits (protocol
+-- §6).
 local function has_expired(n)
   -- @include expiry
   return (tonumber(expiry_of(jobs[6 * n - 1]) or nil) or now) < now
 end
 
--- Return the error of a broken lane if the claim met one, took nothing and wrote nothing.
+-- Return the error from a lane with a key of the wrong type, if the claim hit such a lane, took no job and wrote
+-- nothing.
 local function only_broken_lanes() return taken == 0 and not touched and lane_error end
 
 -- Put back jobs that left their set but did not become active. Call at the end of every claim, even a failed one.

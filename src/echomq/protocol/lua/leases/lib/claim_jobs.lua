@@ -1,4 +1,4 @@
--- The whole of a claim: apply the queue's limits, take jobs in rotation, build the reply (protocol §6, §12.3).
+-- Run a whole claim: apply the queue's limits, take jobs in rotation, and build the reply (protocol §6, §12.3).
 -- Call parse_claim_args before the first write: it reads the lease in ms and n from ARGV, or returns a refusal.
 -- @include lease
 -- @include claim_flat
@@ -18,7 +18,7 @@ end
 local function serve(want, default_weight)
   local length = redis.call('LLEN', base .. 'ring')
   if length == 0 then return from_flat(want) end
-  -- Included here so that a queue without lanes does not create these functions.
+  -- Included inside this block so that a queue without lanes avoids the cost of defining these functions.
   -- @include lane_rotation
   serve_in_rotation(want, length, default_weight)
 end

@@ -1,9 +1,10 @@
 -- Build a claim's reply (protocol §12.2): {now ms, why, next ms or -1, then per job: id, payload, attempts, failures,
--- stalled, group or '', then 'rated' if a job has spent a lane's rate}. `next` is the earliest scheduled job, schedule,
--- end of a lane's rest or end of a rate window.
--- A claim that found nothing deletes `wake`, unless flat jobs are pending after all: a lane claim ignores them, and a
--- death can release a parent. Jobs are already active by now, so a set of the wrong type is treated as empty.
--- If it stopped among stale ring entries, `why` is '': the caller should claim again.
+-- stalled, group or '', then 'rated' if a job counted against a lane's rate limit}. `next` is the earliest time at
+-- which a scheduled job or a schedule is due, or a lane's rest or a rate window ends.
+-- A claim that found nothing deletes `wake`, unless flat jobs are pending. That can happen because a lane claim ignores
+-- flat jobs, and a job's death can release a parent. The jobs are already active at this point, so a set of the wrong
+-- type is treated as empty.
+-- If the claim stopped early because of stale ring entries, `why` is '' and the caller should claim again.
 -- @include activate_job
 -- @include rate_ceiling_pause
 -- @include best_effort

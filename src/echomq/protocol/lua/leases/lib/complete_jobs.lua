@@ -1,7 +1,7 @@
 -- Complete jobs, each given as id, token, result, ttl (protocol §5, §8). This deletes the row, logs and lock, counts
 -- the completion, frees the deduplication key and notifies the parent. Unless ttl (a canonical decimal) is 0, the
--- result is stored and waiting clients are notified. A job that is pending again after a lapsed lease can be completed
--- too.
+-- result is stored and waiting clients are notified. A job that is pending again after its lease expired can be
+-- completed too.
 -- One answer per job, in order: 1 completed, 2 completed with a parent notice in the outbox, 0 gone, or a refusal's
 -- text. Works in batches of 1,000.
 -- @include best_effort
@@ -15,7 +15,7 @@
 local lane_wakes = 0
 
 local function new_lane_batch()
-  -- Included here so that jobs without a lane do not create these functions.
+  -- Included inside this block so that jobs without a lane avoid the cost of defining these functions.
   -- @include leave_lanes
   return { is_writable = is_writable, note_leaving = note_leaving, leave = leave_lanes }
 end
@@ -76,7 +76,7 @@ local function complete_batch(args, first, last, answers)
   if completed == 0 then return end
   local opened = lanes and lanes.leave() or 0
   if redis.call('EXISTS', unpack(parent_keys)) > 0 then
-    -- Included here so that other jobs do not create these functions.
+    -- Included inside this block so that other jobs avoid the cost of defining these functions.
     -- @include expire_parent_keys
     for i = 1, n do
       local answer = answers[before + i]

@@ -1,4 +1,4 @@
--- Schedule an active job for `due` (protocol §5). Returns nil, or the call's reply as hand_back gives it.
+-- Schedule an active job for `due` (protocol §5). Returns nil on success, or else the reply from hand_back.
 -- @include now
 -- @include hand_back
 

@@ -1,5 +1,6 @@
--- Add a failed attempt to the row's `tries`, which keeps the first and the latest ones (protocol §3). A run has one
--- entry however often it is reported. Without a `reason` its lease has lapsed, which replaces no earlier report.
+-- Add a failed attempt to the row's `tries`, which keeps the first attempt and the most recent ones (protocol §3). A
+-- run has one entry, however often it is reported. A nil `reason` means that the lease expired, and never replaces an
+-- earlier report for the run.
 -- `step` is the step that raised, as run_notes.py writes it.
 -- @include now
 -- @include read_row

@@ -1,5 +1,6 @@
--- Take an active job from its worker, for the caller to put into `set` (protocol §5). Returns nil, its group and how
--- many of its lane's jobs became claimable; or the call's reply: a refusal, or 'dead' if it was cancelled meanwhile.
+-- Remove a job from `active`, so that the caller can add it to `set` (protocol §5). On success, returns nil, the job's
+-- group and how many of its lane's jobs became claimable. Otherwise returns the script's reply: a refusal, or 'dead' if
+-- the job was cancelled in the meantime.
 -- @include check_token
 -- @include job_place
 -- @include check_types

@@ -1,5 +1,5 @@
--- Note a job that has failed and will be retried at `due`, for the commands to show (protocol §2). It is only a hint:
--- a job that ends does not remove its entry, so that completions pay nothing, and readers check each row.
+-- Record that a job has failed and will be retried at `due`, for the CLI to show (protocol §2). The entry is only a
+-- hint. To keep completions cheap, it is not removed when the job ends, so readers check each job's row.
 -- @include now
 -- @include read_row
 -- @include best_effort

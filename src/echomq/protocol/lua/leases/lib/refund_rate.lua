@@ -1,6 +1,6 @@
--- Give back what the claim at `claimed` spent for a job that has not started (protocol §6, §7). Only the window that
--- was charged gets it back, so real starts never exceed a rate. Call it once, when the job has left `active`.
--- For the spending, see rate_ceiling_pause.lua and spend_lane_rate.lua.
+-- Refund the rate limit for a job that was claimed at `claimed` but never started (protocol §6, §7). Only the window
+-- that was charged is refunded, so actual starts never exceed the rate. Call once, after the job has left `active`.
+-- For how a claim is charged, see rate_ceiling_pause.lua and spend_lane_rate.lua.
 -- @include lane_counts
 -- @include wake
 
@@ -20,7 +20,7 @@ local function refund_lane_rate(claimed, group)
   if not is_paused and redis.call('ZREM', base .. 'resting', group) == 1 then wake(update_ring(group, 0)) end
 end
 
--- The job has already moved, so a key of the wrong type only costs the refund.
+-- The job has already moved, so ignore errors: a key of the wrong type only means that the refund is lost.
 local function refund_rate(claimed, group)
   pcall(refund_queue_rate, claimed)
   if group then pcall(refund_lane_rate, claimed, group) end

@@ -1,6 +1,6 @@
 -- allowed_claims returns how many jobs may be claimed now and, if fewer than wanted, why: paused, ceiling or rate
--- (protocol §7). spend_rate counts a claim's jobs against the rate limit, and returns whether some had expired and did
--- not count. A window starts with its first job.
+-- (protocol §7). spend_rate counts a claim's jobs against the rate limit, and returns whether any were exempt because
+-- they had expired. A rate window starts when its first job is claimed.
 -- These are the limits of a whole queue. For a lane's, see spend_lane_rate.lua and lane_counts.lua.
 -- @include now
 -- @include ceiling
@@ -17,7 +17,7 @@ local function allowed_claims(want)
   if most then
     local left = most - (tonumber(redis.call('GET', base .. 'limiter') or nil) or 0)
     if left < 1 and redis.call('PTTL', base .. 'limiter') == -1 then
-      -- Another client left it without an expiry, which would block the queue forever.
+      -- Another client left the limiter key without an expiry, which would block the queue forever.
       redis.call('DEL', base .. 'limiter')
       left = most
     end
@@ -33,13 +33,13 @@ local function spend_rate(claimed, has_expired)
   if n == 0 then return claimed > 0 end
   local spent = best_effort('INCRBY', base .. 'limiter', n)
   if not spent then redis.call('SET', base .. 'limiter', n) end
-  -- Counted from `now`, so that refund_rate.lua can tell when the window began.
+  -- Set the expiry relative to `now`, so that refund_rate.lua can compute when the window began.
   if not spent or spent == n then redis.call('PEXPIREAT', base .. 'limiter', string.format('%.0f', now + period)) end
   return n < claimed
 end
 
--- Count claimable jobs, up to 64, to decide how many wakes to push. Returns 0 if a claim would fail, and all that the
--- limits allow if a key of the wrong type prevents counting.
+-- Count claimable jobs, up to 64, to decide how many wakes to push. Returns 0 if a claim would fail. If a key of the
+-- wrong type prevents counting, returns the maximum that the limits allow.
 local function claimable()
   local gated, room = pcall(allowed_claims, 64)
   if not gated then return 0 end
@@ -47,8 +47,8 @@ local function claimable()
   return counted and waiting or room
 end
 
--- When the rate window ends, on the server's clock. A key lives through the millisecond in which it expires.
--- Not `now` + PTTL: on Redis 7.0 the clock runs on during a script.
+-- Return when the rate window ends, on the server's clock. Adds 1 ms because a key still exists in the millisecond of
+-- its expiry. `now` + PTTL would be wrong, because on Redis 7.0 the clock keeps running during a script.
 local function window_end()
   local expires = redis.call('PEXPIRETIME', base .. 'limiter')
   return expires < 0 and now or math.max(expires, now) + 1

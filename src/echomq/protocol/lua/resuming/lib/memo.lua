@@ -21,7 +21,7 @@ local function close_wait(id, entry)
   redis.call('HDEL', row_of(id), 'waits')
 end
 
--- Write an entry and return true, unless the values would then be over `most` bytes.
+-- Write a memo entry and return true, unless the total size of the memo's values would then exceed `most` bytes.
 local function put_entry(id, entry, value, most, took)
   local row, field = row_of(id), 'm:' .. entry
   local size = (tonumber(redis.call('HGET', row, 'memo_size') or nil) or 0) + #value - value_size(id, field)

@@ -1,5 +1,5 @@
--- Store a job's latest entry in `reached` (protocol §15). The first one also removes the payload's expiry, because a
--- job that has begun must not expire halfway.
+-- Store the name of a job's latest memo entry in `reached` (protocol §15). The first call also removes the payload's
+-- expiry, because a job that has started must not expire halfway through.
 -- @include drop_expiry
 
 local function note_reached(id, entry)

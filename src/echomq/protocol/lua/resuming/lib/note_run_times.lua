@@ -1,5 +1,6 @@
--- Add to the row's `runs`, which says when a job that resumes was due, began a run, and began a wait (protocol §15).
--- Takes a letter and a time for each event. An event without a time, or from before the last one, is left out.
+-- Append events to the row's `runs`, the timeline of when a resumable job was due, began a run, and began a wait
+-- (protocol §15). Takes a letter and a time for each event. An event is skipped if it has no time, or is earlier than
+-- the last recorded event.
 -- @include read_row
 local function base36(number)
   local digit = number % 36

@@ -1,6 +1,6 @@
 -- Check the token of a run that uses its memo (protocol §15). On success, return the row, whose named fields begin at
--- index 4, and the run's standing: {ms left of its lease, 1 if its worker is stopping, a cancel request or ''}.
--- Otherwise return nil and a refusal.
+-- index 4, and the run's standing (its status): {ms left of its lease, 1 if its worker is stopping, a cancel request or
+-- ''}. Otherwise return nil and a refusal.
 -- @include check_token
 -- @include now
 

@@ -1,5 +1,6 @@
--- What a schedule remembers in case the server's clock has leapt ahead and comes back (protocol §9).
--- Note that the slots from `from` until before `to` were passed over. A hiccup just after a leap does not replace it.
+-- Records that let a schedule recover if the server's clock jumps ahead and is later corrected (protocol §9).
+-- note_gap records that the slots from `from` up to but excluding `to` were skipped. A shorter gap within a minute of
+-- the recorded gap does not overwrite it.
 local function note_gap(record, from, to)
   if to <= from then return end
   local first, last = string.match(redis.call('HGET', record, 'gap') or '', '^(%d+) (%d+)$')
@@ -7,7 +8,7 @@ local function note_gap(record, from, to)
   redis.call('HSET', record, 'gap', string.format('%.0f %.0f', from, to))
 end
 
--- Whether a slot ran while the clock was ahead. `spans` is the record's `ran_ahead`.
+-- Whether a slot already ran while the server's clock was wrongly ahead. `spans` is the record's `ran_ahead`.
 local function ran_ahead(spans, slot)
   for first, last in string.gmatch(spans or '', '(%d+) (%d+)') do
     if slot >= tonumber(first) and slot <= tonumber(last) then return true end

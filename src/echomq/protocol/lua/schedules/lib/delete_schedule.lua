@@ -1,4 +1,4 @@
--- Delete a name from one registry, and return whether it was there (protocol §9).
+-- Delete a schedule from one registry, and return whether it was there (protocol §9).
 -- @include key_prefix
 -- @include best_effort
 

@@ -10,8 +10,9 @@
 -- @include note_blocked
 local now_text, owed_wakes = string.format('%.0f', now), 0
 
--- Rest until a job ends. Every ending frees a job's deduplication key, so an empty key has that step release the
--- schedule, at no cost to other jobs. Older clients do not, so the score is a time to look again, ever more rarely.
+-- Make a schedule wait until a job ends. Every path that ends a job frees its deduplication key, so an empty `dedup`
+-- field makes that step release the schedule, at no cost to other jobs. Older clients do not release it, so the
+-- schedule's score is a time to check again, with increasing intervals.
 local function wait_for(id, name, record, age)
   local target = base .. 'plans:' .. name
   if id ~= record.left_id then
@@ -24,12 +25,14 @@ local function wait_for(id, name, record, age)
   return 'fired'
 end
 
--- An occurrence that a move left in another queue counts for as long as workers confirm it.
+-- Return the id of an unfinished earlier occurrence, if any. An occurrence left in another queue when the schedule
+-- moved counts as unfinished for as long as workers keep confirming that it is.
 local function former(record, last)
   return unfinished_runs(record, last)[1] or ((tonumber(record.left_until_ms) or 0) > now and record.left_id)
 end
 
--- A paused lane collects one occurrence, unless every missed slot is wanted. An ordered lane that waits takes all.
+-- Whether to skip an occurrence because the last one is still pending in a paused lane. Nothing is skipped if the
+-- schedule catches up on all missed slots, or if an ordered lane is only waiting for a job.
 local function is_held_in_lane(record, last)
   if not last or not record.group or string.find(record.catch_up or '', '^all') then return false end
   if not best_effort('ZSCORE', lane_of(record.group), last) then return false end
@@ -37,10 +40,10 @@ local function is_held_in_lane(record, last)
     or best_effort('HGET', base .. 'lanes:rules', record.group .. ':pause') == '1'
 end
 
--- Returns 1, or the job that holds the deduplication key.
+-- Enqueue one occurrence. Returns 1, or the id of the job that holds the deduplication key.
 local function admit(id, payload, record)
   if record.expires_in_ms and (record.waits_for or record.ended_ms) then
-    -- It has waited for the run before it, so its expiry counts from the end of that.
+    -- This run has waited for the previous run, so its expiry counts from when the previous run ended.
     -- @include expiry
     payload = expiring_at(payload, (tonumber(record.ended_ms) or now) + (tonumber(record.expires_in_ms) or 0))
   end
@@ -54,8 +57,8 @@ local function admit(id, payload, record)
   return 1
 end
 
--- Its arguments are ARGV[from] to ARGV[to]. Appends to `ids`, and returns the verdict and the next run, if there is
--- one. The caller has checked the ids, and pushes `owed_wakes`.
+-- Fire the schedule whose arguments are ARGV[from] to ARGV[to]. Appends the enqueued ids to `ids`, and returns the
+-- outcome and the time of the next run, if any. The caller has checked the ids, and pushes `owed_wakes`.
 local function fire_schedule(kind, score, from, to, ids, unsorted)
   local name, stamp, next_slot, next_run, offset, skipped, first_id, first_slot = unpack(ARGV, from, math.min(from + 7, to))
   local target = base .. kind .. ':' .. name
@@ -71,7 +74,7 @@ local function fire_schedule(kind, score, from, to, ids, unsorted)
   local gap_ms = first_id and not record.after_end and next_slot ~= '' and next_slot - ARGV[to - 2] or math.huge
   if record.overlap or record.after_end then check_types('active', 'pending', 'schedule') end
   if record.overlap == 'cancel' and first_id and former(record, last) then
-    -- Included here so that other schedules do not create these functions.
+    -- Included inside this block so that other schedules avoid the cost of defining these functions.
     -- @include cancel_or_request
     check_lane_types(record.group ~= '' and record.group)
     for _, id in ipairs(unfinished_runs(record, last)) do cancel_or_request(id, 'cancelled: its schedule is due again') end

@@ -1,5 +1,6 @@
--- Note that the job `id` keeps a schedule from running a slot (protocol §9). Unless the job ends first, the schedule
--- counts as blocked three gaps between slots from now, and at the latest in an hour. It is only a hint: readers check.
+-- Record that the job `id` prevents a schedule from running a slot (protocol §9). Unless the job ends first, the
+-- schedule counts as blocked after three of its intervals, or after an hour if that is sooner. The entry is only a
+-- hint, which readers verify.
 -- @include now
 -- @include key_prefix
 -- @include best_effort

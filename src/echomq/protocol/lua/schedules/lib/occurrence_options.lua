@@ -1,5 +1,5 @@
--- Return the options of a schedule's occurrences for admit_job (protocol §9). The first ones are fields of its record, and
--- any others are in its field `options`, as a JSON object.
+-- Return the options of a schedule's occurrences for admit_job (protocol §9). Some options are separate fields of the
+-- record, and the others are a JSON object in its field `options`.
 local function occurrence_options(record)
   local readable, more = pcall(cjson.decode, record.options or '{}')
   for name, value in pairs(readable and type(more) == 'table' and more or {}) do

@@ -1,5 +1,6 @@
--- A job has ended: make the schedule that waits for it due, at once or with `after_end` a period later (protocol §9).
--- For giving an active job back, see release.lua.
+-- Release a schedule that was waiting for a job to end. It is due at once, or with `after_end` one period later
+-- (protocol §9).
+-- To return an active job to its queue, see release.lua.
 -- @include now
 -- @include best_effort
 -- @include wake

@@ -1,8 +1,8 @@
 -- A schedule's stamp is a hash of its score and all its fields, so it reveals any change (protocol §9).
 -- @include key_prefix
 
--- Return a record's fields by name (false if it is no hash), its stamp, and field, value ... An `unsorted` stamp is
--- cheaper, but also changes if the server merely rearranges the hash.
+-- Return a record's fields by name (false if it is not a hash), its stamp, and its fields as a flat list. An `unsorted`
+-- stamp is cheaper, but also changes if the server merely reorders the hash.
 local function stamped_fields(key, score, unsorted)
   local flat, values = redis.pcall('HGETALL', key), {}
   local is_hash = #flat > 0
@@ -34,8 +34,8 @@ local function stamp_of(kind, name) return schedule_record(kind, name)[2] or '' 
 
 local function is_record(key) return redis.call('TYPE', key).ok == 'hash' end
 
--- Where to look for a name besides `repeat`. An older client registers a name without removing it from `plans`, so a
--- record there counts only while it is the only one.
+-- Return the registry other than `repeat` that may hold a schedule: `cron` or `plans`. An older client can register a
+-- name without removing it from `plans`, so a record in `plans` counts only if the name has no other record.
 local function registry_of(name)
   if redis.call('EXISTS', base .. 'plans:' .. name) == 0 then return 'cron' end
   return redis.call('EXISTS', base .. 'repeat:' .. name, base .. 'cron:' .. name) == 0 and 'plans' or 'cron'

@@ -1,4 +1,4 @@
--- Which of a schedule's occurrences have yet to end (protocol §9). Dead and deleted jobs have ended.
+-- Find the occurrences of a schedule that have not ended yet (protocol §9). Dead and deleted jobs count as ended.
 -- @include job_place
 
 local function unfinished(id)
@@ -7,7 +7,8 @@ local function unfinished(id)
   if place_of(id, row[2]) or redis.call('ZSCORE', base .. 'schedule', id) or row[1] == 'awaiting_children' then return id end
 end
 
--- Return their ids, the oldest first: the last one, and those that were unfinished when an extra one came after them.
+-- Return the ids of a schedule's unfinished occurrences, oldest first. The candidates are the last occurrence, and any
+-- that were still unfinished when cron_run.lua added an extra one.
 local function unfinished_runs(record, last)
   local ids = {}
   for id in string.gmatch(table.concat({ record.former_id or '', record.other_ids or '', last or '' }, ' '), '%w+') do

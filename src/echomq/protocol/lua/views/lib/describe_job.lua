@@ -3,7 +3,8 @@
 -- @include kept_options
 -- @include lane_wait
 
--- A pending job has a time only while its ordered lane waits for it.
+-- Return a job's state and the time that goes with it. A pending job has a time only while its ordered lane waits for
+-- it.
 local function state_of(id, group, stored)
   local at = redis.call('ZSCORE', base .. 'active', id)
   if at then return 'active', at end
@@ -37,9 +38,10 @@ local function options_in(row)
   return options and cjson.encode(options)
 end
 
--- Return id, state, score on active or schedule or '', bytes of the payload, then field, value ... of the listed fields
--- that the row has, and of `options`. The error is cut at `error_cap` bytes, and other values at `cap`. The second
--- result is its weight in bytes. A payload that is cut also gives `payload_end`, where a schedule's run has its slot.
+-- Return a list for one job: id, state, score on active or schedule or '', payload size, then field, value ... for the
+-- LISTED fields that the row has, and for `options`. The error is truncated at `error_cap` bytes, and other values at
+-- `cap`. A truncated payload adds `payload_end`, because a schedule's run stores its slot there. The second return
+-- value is the approximate number of bytes read.
 -- A `completed` job is read from its `:info`, and also has `result` and `result_bytes`. Without a result it is absent.
 local function describe_job(id, cap, error_cap, completed)
   local row = read_row(completed and id .. ':info' or id, unpack(LISTED))

@@ -1,6 +1,6 @@
--- Say when the first jobs of a pending set were due (protocol §7): id, due ms, delay ms of each, 0 where unknown. In each
--- priority it stops at a job that was due when it was minted, since all later ids are younger. One call reads 1 MiB of
--- payloads. The second result is the oldest id or ''.
+-- Return when the first jobs of a pending set were due: {id, due ms, delay ms} per job, with 0 where unknown (protocol
+-- §7). Within each priority it stops at the first job that was due as soon as it was created, since all later ids are
+-- younger. One call reads at most 1 MiB of payloads. The second return value is the oldest id or ''.
 -- @include priority_runs
 -- @include read_row
 -- @include best_effort

@@ -1,5 +1,6 @@
--- Take up to `most` jobs off the list of completed jobs, and return how many: first those whose copy has expired, then
--- those beyond the queue's `completed_max` that are closest to expiry, with their copies. Results stay (protocol §3).
+-- Remove up to `most` jobs from the list of completed jobs, and return how many (protocol §3). First go the jobs whose
+-- `:info` copy has expired. Then, while the list is over the queue's `completed_max`, the jobs closest to expiry are
+-- removed with their copies. Results stay.
 -- @include now
 -- @include read_row
 -- @include best_effort

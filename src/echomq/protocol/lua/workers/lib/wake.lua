@@ -1,7 +1,8 @@
 -- wake pushes n wakes for idle consumers, keeping at most 64 in the list (protocol §12.2), and returns how many it has
 -- pushed, if any. wake_if_first pushes one if the member is now the earliest in its set. Wakes are hints: if the list
 -- has the wrong type, nothing fails.
--- On a cluster, where KEYS has a guard, the first wake in the list is also announced, for workers on many queues.
+-- On a cluster, where KEYS has a guard key, a wake pushed to an empty list is also published, for workers that serve
+-- many queues.
 -- @include key_prefix
 -- @include best_effort
 
