@@ -327,7 +327,7 @@ def parent(it: Any, x: Any) -> Any:
 
 def heavy(x: Any) -> Any:
     """A call whose flow has to be uploaded in parts."""
-    return x.job.s("x" * flows._STEP_BYTES)
+    return x.job.s("x" * flows._BYTES_PER_CALL)
 
 
 def callback(option: str) -> Callable[[Cell, str], Any]:

@@ -87,7 +87,7 @@ MOST_SHARING = 1_000
 
 _NODES_PER_CALL = 100
 """The most nodes in one call."""
-_STEP_BYTES = 256 * 1024
+_BYTES_PER_CALL = 256 * 1024
 """The most bytes of payloads or results in one call, unless a single one is larger."""
 
 _ADD = script("flow_add")
@@ -247,7 +247,7 @@ def _parts(nodes: Iterable[_NodeAndParent]) -> Iterator[list[_NodeAndParent]]:
     total = 0
     for placed in nodes:
         size = len(payload_of(placed[0].payload))
-        if part and (len(part) == _NODES_PER_CALL or total + size > _STEP_BYTES):
+        if part and (len(part) == _NODES_PER_CALL or total + size > _BYTES_PER_CALL):
             yield part
             part, total = [], 0
         part.append(placed)
@@ -629,7 +629,7 @@ def record_in_steps(
     while cursor != b"0":
         cursor, page = yield scan_pairs(f"flow {kind}", "HSCAN", name, cursor, count, job_id)
         found.update((as_text(child), value) for child, value in page)
-        count = min(1 + _STEP_BYTES * len(page) // (1 + sum(len(value) for _, value in page)), 500)
+        count = min(1 + _BYTES_PER_CALL * len(page) // (1 + sum(len(value) for _, value in page)), 500)
     return found
 
 
