@@ -1,4 +1,4 @@
-"""A relay between a client and its server, or all nodes of a cluster, that counts their round trips."""
+"""A proxy that counts the round trips between a client and its server, or all the nodes of a cluster."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from echomq.wire.sockets import open_socket
 from echomq.wire.url import Target
 
 _CHUNK: Final = 1 << 16
-_STEP_MS: Final = 100
+_POLL_MS: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
 class _RelayedTarget(Target):
-    """Keeps the other nodes of a cluster behind the relay too."""
+    """A target that routes connections to a cluster's other nodes through the relay too."""
 
     through_relay: Callable[[Target], Target] = field(kw_only=True, compare=False)
 
@@ -35,7 +35,11 @@ class _RelayedTarget(Target):
 
 
 class CountingRelay:
-    """An `echomq.wire.Source` for one connector, which reaches it without TLS, over a Unix socket or else loopback."""
+    """A proxy that counts round trips, and serves as the `echomq.wire.Source` of one connector.
+
+    The connector reaches the proxy without TLS, over a Unix socket if the platform has them and otherwise over
+    loopback.
+    """
 
     def __init__(self, where: str | Source | None, tls: ssl.SSLContext | None) -> None:
         self._source = resolve(where)
@@ -44,19 +48,19 @@ class CountingRelay:
         self._ended = threading.Event()
         self._threads: list[threading.Thread] = []
         self._places: dict[str, dict[str, Any]] = {}
-        """By the address of each server, the fields of a `Target` that lead to it through the relay."""
+        """Maps each server's address to the `Target` fields (path, or host and port) of the relay's listener for it."""
         self.trips = 0
-        """How many times the client has sent data for the first time or after a reply."""
+        """The number of round trips. One starts when the client sends its first data, or sends data after a reply."""
 
     def prepare(self) -> Target:
-        """Return the server's address on the relay."""
+        """Return a target that connects to the server through the relay."""
         return self._relayed(self._source.prepare())
 
     def _relayed(self, target: Target) -> Target:
-        if (place := self._places.get(target.address)) is None:
-            place = self._places[target.address] = self._listen(target)
-        settings = {each.name: getattr(target, each.name) for each in fields(Target)}
-        settings.update(place, service=None)
+        if (listener := self._places.get(target.address)) is None:
+            listener = self._places[target.address] = self._listen(target)
+        settings = {target_field.name: getattr(target, target_field.name) for target_field in fields(Target)}
+        settings.update(listener, service=None)
         return _RelayedTarget(**settings, through_relay=self._relayed)
 
     def _listen(self, target: Target) -> dict[str, Any]:
@@ -84,7 +88,7 @@ class CountingRelay:
     def _accept(self, listener: socket.socket, target: Target) -> None:
         with listener, suppress(OSError):
             while not self._ended.is_set():
-                if select.select((listener,), (), (), _STEP_MS / 1_000)[0]:
+                if select.select((listener,), (), (), _POLL_MS / 1_000)[0]:
                     self._start(self._serve, listener.accept()[0], target)
 
     def _serve(self, client: socket.socket, target: Target) -> None:
@@ -105,7 +109,7 @@ class CountingRelay:
                 answered = True
                 client.sendall(reply)
             if not request and not reply:
-                select.select((client, server), (), (), _STEP_MS / 1_000)
+                select.select((client, server), (), (), _POLL_MS / 1_000)
 
 
 def _read_now(sock: socket.socket) -> bytes | None:

@@ -21,7 +21,7 @@ ExecuteAll = Callable[[list[tuple[Arg, ...]]], list[Any]]
 MAX_WAKES: Final = 64
 
 HELD: Final = b"awaiting_children"
-"""The state of a parent that waits for its children, and is therefore in no set."""
+"""The state of a parent that is waiting for its children. A job in this state is in none of the queue's sets."""
 
 _STATE_OF: Final = {"pending": b"pending", "active": b"active", "schedule": b"scheduled", "dead": b"dead"}
 _COMPLETED: Final = ("completed", "completed:ends")
@@ -71,8 +71,8 @@ def read(queue: str, ids: Iterable[str], groups: Iterable[str], execute_all: Exe
                 ("HGETALL", base + "ring:stale"),
                 ("ZRANGE", base + "resting", 0, -1, "WITHSCORES"),
                 ("HGETALL", base + "lanes:rules"),
-                # One command compares them, because both sets may expire between two.
-                *(("ZDIFF", 2, base + one, base + other) for one, other in (_COMPLETED, _COMPLETED[::-1])),
+                # Compare the two sets in a single command, because both may expire between two separate reads.
+                *(("ZDIFF", 2, base + first, base + second) for first, second in (_COMPLETED, _COMPLETED[::-1])),
             ]
         )
     )
@@ -111,7 +111,7 @@ def _texts(reply: Any) -> list[str]:
 
 
 def breaches_in_queue(scene: ScenarioQueue) -> list[str]:
-    """Return every breach in the scenario's queue, including jobs and lanes that the scenario did not track."""
+    """Return every invariant violation in the scenario's queue, even in jobs and lanes that it did not track."""
     while True:
         snapshot = read(scene.queue, scene.ids, scene.groups, scene.target.execute_all)
         groups = {*snapshot.ring, *snapshot.glimit, *snapshot.gactive} - scene.groups.keys()
@@ -124,7 +124,7 @@ def breaches_in_queue(scene: ScenarioQueue) -> list[str]:
 
 
 def breaches(snapshot: Snapshot) -> list[str]:
-    """Return one sentence for each breach of protocol §12.1 in the snapshot."""
+    """Return a description of each invariant of protocol §12.1 that the snapshot violates."""
     out = _place_breaches(snapshot) + _score_breaches(snapshot) + _count_breaches(snapshot) + _lane_breaches(snapshot)
     out += _rule_breaches(snapshot) + _memo_breaches(snapshot)
     out += [f"{job_id} is in only one of completed and completed:ends" for job_id in snapshot.half_listed]
@@ -173,10 +173,10 @@ def _score_breaches(snapshot: Snapshot) -> list[str]:
     ordered = {"pending": snapshot.places["pending"], "dead": snapshot.places["dead"]}
     ordered |= {f"lane {group}": members for group, members in snapshot.lanes.items()}
     out = [
-        f"{job_id} has score {score!r} in {name}, not {right}"
+        f"{job_id} has score {score!r} in {name}, not {expected}"
         for name, members in ordered.items()
         for job_id, score in members.items()
-        if score != (right := 0 if name == "dead" else -priority_in(snapshot.rows.get(job_id, {}).get("priority")))
+        if score != (expected := 0 if name == "dead" else -priority_in(snapshot.rows.get(job_id, {}).get("priority")))
     ]
     for name in ("active", "schedule"):
         out += [
@@ -213,11 +213,11 @@ def _memo_breaches(snapshot: Snapshot) -> list[str]:
 
 
 def _rule_breaches(snapshot: Snapshot) -> list[str]:
-    ruled = {name.partition(":")[0] for name in snapshot.rules}
+    lanes_with_rules = {name.partition(":")[0] for name in snapshot.rules}
     in_use = {row["group"].decode(errors="replace") for row in snapshot.rows.values() if "group" in row}
-    unlisted = sorted((ruled | snapshot.resting.keys()) - snapshot.glimit.keys())
+    unlisted = sorted((lanes_with_rules | snapshot.resting.keys()) - snapshot.glimit.keys())
     out = [f"lane {group} has a rule or rests, and is not in glimit" for group in unlisted]
-    for group in sorted(ruled):
+    for group in sorted(lanes_with_rules):
         if group in snapshot.rules and group not in in_use:
             out.append(f"lane {group} has the rule of a send, and no job")
         if f"{group}:pause" in snapshot.rules and group not in snapshot.resting:
@@ -225,7 +225,9 @@ def _rule_breaches(snapshot: Snapshot) -> list[str]:
         awaited, waits, _ = snapshot.rules.get(f"{group}:pause", b"").decode(errors="replace").partition(" ")
         if waits and awaited not in snapshot.lanes.get(group, ()):
             out.append(f"lane {group} waits for {awaited}, which is not pending in it")
-    idle = sorted(group for group, limit in snapshot.glimit.items() if limit == b"none" and group not in ruled)
+    idle = sorted(
+        group for group, limit in snapshot.glimit.items() if limit == b"none" and group not in lanes_with_rules
+    )
     return out + [f"lane {group} is in glimit without a limit, a rule or a pause" for group in idle]
 
 

@@ -1,6 +1,6 @@
 """Checks before a run that the suite can work at all on this server and as this user.
 
-A missing permission or a full server would fail every scenario without saying anything about the contract.
+A missing permission or a full server would fail every scenario, whether or not the server follows the protocol.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ def check(scene: ScenarioQueue) -> None:
     `WireError` if it does not answer. Any other problem is left for the scenarios to report.
     """
     try:
-        for act in _probes(scene):
+        for probe in _probes(scene):
             try:
-                act()
+                probe()
             except ServerFullError as error:
                 raise ServerFullError(
                     f"this server is full and admits no job, so nothing can be tried on it: free memory or raise its "

@@ -73,7 +73,7 @@ def text_of(value: Reply) -> str:
 
 
 class QueueReader:
-    """Reads one queue. It tracks every key named through `key`, `row` or `lane`, for dumps and cleanup."""
+    """Reads one queue, and tracks the keys, jobs and lanes that are used, so that they can be dumped and deleted."""
 
     def __init__(self, target: ServerUnderTest, queue: str) -> None:
         self.target = target
@@ -100,7 +100,10 @@ class QueueReader:
         return self.keys.job(job_id) + subkey
 
     def row(self, job_id: str) -> dict[str, bytes]:
-        """Return the fields of a job's row, if it has one, except `due_ms`: a hint that a module need not write."""
+        """Return the fields of a job's row, or an empty dict if there is no row.
+
+        `due_ms` is left out, because it is only a hint and a native module need not write it.
+        """
         return {name: value for name, value in self.hash(self.row_key(job_id)).items() if name != "due_ms"}
 
     def field(self, job_id: str, name: str) -> bytes | None:
@@ -139,15 +142,15 @@ class QueueReader:
         return int(self.raw("LLEN", self.keys.wake))
 
     def now_ms(self) -> int:
-        """Return the time of the server that has the queue."""
+        """Return the current time on the server that stores the queue, in milliseconds."""
         return self.target.conn.run(clock(self.queue))
 
     def places(self, job_id: str) -> list[str]:
         """Return the sets that contain a job: pending, active, schedule, dead, and `lane` for each lane."""
         sets = {name: self.keys.base + name for name in ("pending", "active", "schedule", "dead")}
         names = [*sets, *("lane" for _ in self.groups)]
-        where = [*sets.values(), *(self.keys.lane(group) for group in self.groups)]
-        scores = self.target.execute_all([("ZSCORE", key, job_id) for key in where])
+        set_keys = [*sets.values(), *(self.keys.lane(group) for group in self.groups)]
+        scores = self.target.execute_all([("ZSCORE", key, job_id) for key in set_keys])
         return [name for name, score in zip(names, scores, strict=True) if score is not None]
 
     def possible_keys(self) -> list[str]:
@@ -163,8 +166,8 @@ class QueueReader:
     def existing_keys(self) -> list[str]:
         """Return the queue's existing keys, without their common prefix."""
         names = list(dict.fromkeys(self.possible_keys()))
-        there = self.target.execute_all([("EXISTS", name) for name in names])
-        return [name.removeprefix(self.keys.base) for name, found in zip(names, there, strict=True) if found]
+        exists = self.target.execute_all([("EXISTS", name) for name in names])
+        return [name.removeprefix(self.keys.base) for name, found in zip(names, exists, strict=True) if found]
 
     def dump(self) -> dict[str, bytes]:
         """Return the DUMP of each existing key of the queue."""

@@ -62,37 +62,39 @@ class Scenario:
     strays: bool = False
 
 
-_known: dict[str, Scenario] = {}
+_registry: dict[str, Scenario] = {}
 
 
 def scenario(
     name: str, contract: str, *, strays: bool = False
 ) -> Callable[[Callable[[ScenarioQueue], None]], Callable[[ScenarioQueue], None]]:
-    """Register a function as a scenario. It fails by raising, usually `ContractBrokenError`."""
+    """Return a decorator that registers a scenario. A scenario fails by raising, usually `ContractBrokenError`."""
 
-    def keep(act: Callable[[ScenarioQueue], None]) -> Callable[[ScenarioQueue], None]:
-        if name in _known:
+    def register(act: Callable[[ScenarioQueue], None]) -> Callable[[ScenarioQueue], None]:
+        if name in _registry:
             raise InvalidInputError(f"there are two scenarios named {name!r}")
-        _known[name] = Scenario(name, contract, act, strays)
+        _registry[name] = Scenario(name, contract, act, strays)
         return act
 
-    return keep
+    return register
 
 
 def every() -> tuple[Scenario, ...]:
-    """Return all scenarios, family by family."""
+    """Return all scenarios, ordered by module as in `FAMILIES`."""
     for family in FAMILIES:
         import_module(f"echomq.conformance.scenarios.{family}")
     # Sort, so that the order does not depend on which module was imported first.
-    return tuple(sorted(_known.values(), key=lambda each: FAMILIES.index(each.act.__module__.rpartition(".")[2])))
+    return tuple(
+        sorted(_registry.values(), key=lambda registered: FAMILIES.index(registered.act.__module__.rpartition(".")[2]))
+    )
 
 
 def choose(names: Sequence[str]) -> tuple[Scenario, ...]:
     """Return the named scenarios in suite order, or all of them if `names` is empty."""
-    known = {each.name: each for each in every()}
+    known = {registered.name: registered for registered in every()}
     for name in names:
         if name not in known:
             close = get_close_matches(name, known, n=3, cutoff=0.4)
             hint = f"the nearest: {', '.join(close)}" if close else f"there are {len(known)}, such as claim"
             raise InvalidInputError(f"no scenario is named {name!r}; {hint}")
-    return tuple(each for each in known.values() if not names or each.name in names)
+    return tuple(registered for registered in known.values() if not names or registered.name in names)

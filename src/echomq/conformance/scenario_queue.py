@@ -29,10 +29,10 @@ FAR_MS = 3_600_000
 """A delay longer than any scenario runs."""
 
 WAIT_S = 5.0
-"""How long a scenario waits for something that must happen."""
+"""How long a scenario waits for an expected event before it fails."""
 
 PLAN_S = 20.0
-"""The time limit for a plan of several calls. An audit scans every key on the server."""
+"""The time limit for a plan of several calls. It is long because an audit scans every key on the server."""
 
 
 def _short_repr(value: object) -> str:
@@ -53,15 +53,15 @@ class ScenarioQueue(QueueReader):
     def run(self, work: Call[T] | Plan[T]) -> T:
         """Run a call or plan and return its result. Raise if it is refused, or if a plan exceeds `PLAN_S`."""
         if isinstance(work, Call):
-            return self._one(work)
+            return self._run_call(work)
         end = time.monotonic() + PLAN_S
 
-        def within(call: Call[Any]) -> Any:
+        def run_before_deadline(call: Call[Any]) -> Any:
             if time.monotonic() > end:
                 raise ContractBrokenError(f"{call.verb} was not done after {PLAN_S:g} s of calls")
-            return self._one(call)
+            return self._run_call(call)
 
-        return run_plan_blocking(work, within)
+        return run_plan_blocking(work, run_before_deadline)
 
     def next_call(self, plan: Plan[Any], answer: object = None) -> Call[Any]:
         """Advance a plan that makes one call at a time, and return that call without running it."""
@@ -88,14 +88,14 @@ class ScenarioQueue(QueueReader):
             except EchoMQError as error:
                 verdicts.append(str(error))
 
-        racers = [Thread(target=run, args=each) for each in zip(connectors, calls, strict=True)]
+        racers = [Thread(target=run, args=args) for args in zip(connectors, calls, strict=True)]
         for racer in racers:
             racer.start()
         for racer in racers:
             racer.join()
         return sorted(verdicts)
 
-    def _one(self, call: Call[T]) -> T:
+    def _run_call(self, call: Call[T]) -> T:
         with skip_if_denied():
             return self.target.conn.run(call)
 
@@ -104,13 +104,13 @@ class ScenarioQueue(QueueReader):
         return self.mint_many(1)[0]
 
     def mint_many(self, n: int) -> list[str]:
-        """Return new job ids in mint order and track them."""
+        """Generate `n` job ids, track them, and return them in ascending order."""
         ids = self.target.minter.mint_many(n)
         self.ids.update(dict.fromkeys(ids))
         return ids
 
     def lane(self, text: str) -> str:
-        """Return the lane id for a text and track it."""
+        """Return the lane id for a lane name, and track the lane."""
         group = lanes.lane_id(text)
         self.groups[group] = None
         return group
@@ -135,7 +135,7 @@ class ScenarioQueue(QueueReader):
         return job_id
 
     def jobs(self, n: int, payload: bytes | str = b"p", *, group: str = "") -> list[str]:
-        """Enqueue `n` pending jobs and return their ids in mint order."""
+        """Enqueue `n` pending jobs and return their ids in ascending order."""
         ids = self.mint_many(n)
         if group:
             self.groups[group] = None
@@ -173,7 +173,7 @@ class ScenarioQueue(QueueReader):
         self._rescore(self.keys.schedule, job_ids)
 
     def stall(self, *job_ids: str, max_stalled: int = 9) -> Sweep:
-        """Make these jobs' leases expire, and sweep."""
+        """Make these jobs' leases expire, then run the sweep that recovers stalled jobs."""
         self.expire_leases(*job_ids)
         return self.run(jobs.sweep(self.queue, max_stalled=max_stalled))
 

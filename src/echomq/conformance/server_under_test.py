@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 PATIENCE_S = 2.0
 CALL_TIMEOUT_S = 10.0
-"""The timeout for each call, so that a script that never ends is reported too."""
+"""The timeout for each call, so that a script that never finishes is reported instead of hanging the suite."""
 
 
 class ServerUnderTest:
@@ -60,11 +60,11 @@ class ServerUnderTest:
         """Run `act` in its own thread for at most `seconds`. See `time_limit.run_within`."""
         limit = TimeLimit()
 
-        def go() -> None:
+        def run_limited() -> None:
             self._thread_state.limit = limit
             act()
 
-        run_within(limit, seconds, go)
+        run_within(limit, seconds, run_limited)
 
     def run_async(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in a new event loop, and cancel it if the scenario runs out of time."""
@@ -118,11 +118,14 @@ class ServerUnderTest:
         return replies
 
     def primaries(self) -> tuple[str, ...]:
-        """Return one key of each primary."""
+        """Return one key for each primary node, by which a command can be routed to that node."""
         return self.conn.run(primaries())
 
     def administer(self, home: str, *command: Arg) -> Any:
-        """Run a command that no client needs, on the primary of the key `home`. Skip the scenario if it is withheld."""
+        """Run an administrative command on the primary that stores the key `home`.
+
+        Ordinary clients need no such commands, so the scenario is skipped if the server lacks or denies the command.
+        """
         try:
             with skip_if_denied():
                 return self.conn.run(replace(raw(*command), home=home))
@@ -158,10 +161,10 @@ class ServerUnderTest:
         for key in keys:
             by_tag.setdefault(key.partition("}")[0], []).append(key.encode("utf-8", "surrogateescape"))
         refusal: ServerError | None = None
-        for of_queue in by_tag.values():
-            for start in range(0, len(of_queue), 1_000):
+        for queue_keys in by_tag.values():
+            for start in range(0, len(queue_keys), 1_000):
                 try:
-                    self.conn.execute("UNLINK", *of_queue[start : start + 1_000])
+                    self.conn.execute("UNLINK", *queue_keys[start : start + 1_000])
                 except ServerError as error:
                     refusal = refusal or error
         if refusal is not None:

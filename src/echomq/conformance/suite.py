@@ -46,8 +46,8 @@ def run(bench: ServerUnderTest, scenarios: Iterable[Scenario]) -> Generator[Scen
     began, failed = time.perf_counter(), ""
     try:
         preconditions.check(ScenarioQueue(bench, f"{bench.prefix}-trial"))
-        for each in scenarios:
-            yield _run_scenario(bench, each)
+        for scenario in scenarios:
+            yield _run_scenario(bench, scenario)
             began = time.perf_counter()
     finally:
         failed = _cleanup_error(bench, lambda: bench.delete(bench.scan("emq:{" + bench.prefix)))
@@ -75,7 +75,7 @@ def _run_scenario(target: ServerUnderTest, scenario: Scenario) -> ScenarioResult
     def act() -> None:
         scenario.act(scene)
         if not scenario.strays:
-            found = [breach for each in scene.with_neighbours() for breach in invariants.breaches_in_queue(each)]
+            found = [breach for queue in scene.with_neighbours() for breach in invariants.breaches_in_queue(queue)]
             if found:
                 raise ContractBrokenError("afterwards " + "; ".join(found[:3]))
 

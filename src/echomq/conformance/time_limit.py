@@ -42,7 +42,7 @@ class TimeLimit:
     def run_async(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in a new event loop, and cancel it when time is up."""
 
-        async def watched() -> T:
+        async def run_cancellable() -> T:
             task, loop = asyncio.current_task(), asyncio.get_running_loop()
             assert task is not None
             with self._lock:
@@ -55,7 +55,7 @@ class TimeLimit:
                 with self._lock:
                     self._cancel = None
 
-        return asyncio.run(watched())
+        return asyncio.run(run_cancellable())
 
     def end(self) -> None:
         with self._lock:
@@ -72,7 +72,7 @@ def run_within(limit: TimeLimit, seconds: float, act: Callable[[], None]) -> Non
     ended = threading.Event()
     raised: list[BaseException] = []
 
-    def go() -> None:
+    def run_and_capture() -> None:
         try:
             act()
         except BaseException as error:  # noqa: BLE001  (re-raised in the waiting thread)
@@ -80,7 +80,7 @@ def run_within(limit: TimeLimit, seconds: float, act: Callable[[], None]) -> Non
         finally:
             ended.set()
 
-    thread = threading.Thread(target=go, name="echomq conformance", daemon=True)
+    thread = threading.Thread(target=run_and_capture, name="echomq conformance", daemon=True)
     in_time = False
     try:
         thread.start()  # this waits too, so a signal can arrive here

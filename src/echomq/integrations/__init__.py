@@ -1,1 +1,4 @@
-"""What joins EchoMQ to other libraries, each an optional extra. Users import the modules right in `echomq`."""
+"""Integrations with other libraries, each an optional extra.
+
+Users import them from top-level modules such as `echomq.sentry`, not from this package.
+"""

@@ -1,4 +1,4 @@
-"""Says what to install when an integration's library is missing."""
+"""Tells the user which package to install when an integration's library is missing."""
 
 from __future__ import annotations
 
@@ -13,12 +13,16 @@ _LIBRARIES: Final = {
     "prometheus": "prometheus-client",
     "sentry": "sentry-sdk",
 }
-"""What each extra installs. EchoMQ is on no index, so pip finds the extras themselves only in its clone."""
+"""The packages that each extra installs.
+
+Error messages name these packages instead of the extra, because EchoMQ is not on a package index and pip can install
+its extras only from a clone.
+"""
 
 
 @contextmanager
 def needs(extra: str) -> Generator[None]:
-    """Wrap the imports of the libraries that this extra brings."""
+    """Wrap the imports of an extra's libraries, and add the install command to any `ModuleNotFoundError`."""
     try:
         yield
     except ModuleNotFoundError as error:

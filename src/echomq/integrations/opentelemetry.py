@@ -29,9 +29,9 @@ with needs("opentelemetry"):
 _META: Final = "otel"
 _SCHEMA: Final = "https://opentelemetry.io/schemas/1.44.0"
 _BUCKETS_S: Final = (0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10, 30, 60, 120, 300, 900)
-"""The convention's buckets, which end at 10 seconds, and some more."""
-_MOST_LINKS: Final = 128
-"""As many as the SDK keeps by default."""
+"""The histogram buckets of the semantic conventions, which end at 10 seconds, plus larger ones for long jobs."""
+_MAX_LINKS: Final = 128
+"""The maximum number of links per span. It equals the SDK's default limit."""
 
 _IN_RUN: Final = context.create_key("echomq-run")
 
@@ -40,9 +40,9 @@ class OpenTelemetry:
     """Middleware that gives each send and each attempt a span, and records waiting and run times.
 
     Args:
-        parent: Make an attempt's span a child of its send's. With False, the two are only linked.
-        tracer_provider: Where spans go. Default: the global provider, which may be set later.
-        meter_provider: Where the times go. Default: the global provider, which may be set later.
+        parent: Make an attempt's span a child of the span that enqueued the job. With False, the two are only linked.
+        tracer_provider: The provider for spans. Default: the global provider, which may be set later.
+        meter_provider: The provider for metrics. Default: the global provider, which may be set later.
     """
 
     def __init__(
@@ -66,12 +66,13 @@ class OpenTelemetry:
         self._consumed = counter("messaging.client.consumed.messages", description="Runs that have begun.")
 
     def before_enqueue(self, sending: Sending) -> None:
-        """Make an instant span for the job, and put its context in `meta`, unless the caller has put one there."""
+        """Create a zero-length span for the job and store its context in `meta`, unless one is already there."""
         if _META in sending.meta:
             return
         queue, outer = sending.queue, context.get_current()
         if sending.args and isinstance(ended := sending.args[0], Success | Failure) and not context.get_value(_IN_RUN):
-            outer = _sender(ended.meta or {})  # the callback of a job that has ended in another process or thread
+            # This is the callback of a job that ended in another process or thread, so continue that job's trace.
+            outer = _sender_context(ended.meta or {})
         attributes = _attributes("enqueue", "create", queue, sending.name, sending._mq)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
         span = self._tracer.start_span(f"enqueue {queue}", outer, trace.SpanKind.PRODUCER, attributes)
         span.end()
@@ -81,22 +82,28 @@ class OpenTelemetry:
             sending.meta[_META] = carrier
 
     def _after_send(self, send: WatchedSend) -> None:
-        """Make the span of a call to the server. Only now are all the jobs of a bulk send known."""
+        """Record the span and metrics of a send. This runs afterwards, when all the jobs of a bulk send are known."""
         ended_ns, outcomes = time.time_ns(), list(send.outcomes())
-        metas = (job.options.meta for job, _ in outcomes[:_MOST_LINKS])
-        made = [trace.get_current_span(_sender(msgspec.json.decode(meta))) for meta in metas if meta is not None]
-        links = [trace.Link(each.get_span_context()) for each in made if each.get_span_context().is_valid]
-        queue, name = _shared({job.queue for job, _ in outcomes}), _shared({job.name for job, _ in outcomes})
+        metas = (job.options.meta for job, _ in outcomes[:_MAX_LINKS])
+        enqueue_spans = [
+            trace.get_current_span(_sender_context(msgspec.json.decode(meta))) for meta in metas if meta is not None
+        ]
+        links = [
+            trace.Link(enqueue_span.get_span_context())
+            for enqueue_span in enqueue_spans
+            if enqueue_span.get_span_context().is_valid
+        ]
+        queue, name = _only_value({job.queue for job, _ in outcomes}), _only_value({job.name for job, _ in outcomes})
         attributes = _attributes("send", "send", queue, name, send.mq)
-        what: dict[str, Any] = {} if send.id is None else {"messaging.message.id": send.id}
+        message_attributes: dict[str, Any] = {} if send.id is None else {"messaging.message.id": send.id}
         if len(outcomes) > 1:
-            what["messaging.batch.message_count"] = len(outcomes)
-        is_alone = made and not trace.get_current_span().get_span_context().is_valid
+            message_attributes["messaging.batch.message_count"] = len(outcomes)
+        needs_parent = enqueue_spans and not trace.get_current_span().get_span_context().is_valid
         span = self._tracer.start_span(
             "send" if queue is None else f"send {queue}",
-            trace.set_span_in_context(made[0]) if is_alone else None,
+            trace.set_span_in_context(enqueue_spans[0]) if needs_parent else None,
             trace.SpanKind.CLIENT,
-            {**attributes, **what},
+            {**attributes, **message_attributes},
             links,
             send.began_ns,
         )
@@ -104,14 +111,16 @@ class OpenTelemetry:
         failed = {} if failure is None else _mark_as_failed(span, failure)
         span.end(ended_ns)
         self._sends.record(max(0, ended_ns - send.began_ns) / 1e9, attributes | failed)
-        counts = Counter((job.queue, job.name, None if why is None else _error_type(why)) for job, why in outcomes)
+        counts = Counter(
+            (job.queue, job.name, None if error is None else _error_type(error)) for job, error in outcomes
+        )
         for (queue, name, kind), count in counts.items():
             failed = {} if kind is None else {"error.type": kind}
             self._sent.add(count, _attributes("send", "send", queue, name, send.mq) | failed)
 
     def around(self, job: JobContext) -> AbstractContextManager[object]:
-        """Start the attempt's span, which is the current one until the returned block ends."""
-        sender = _sender(job.meta)
+        """Start the attempt's span, which stays the current span until the returned context manager exits."""
+        sender = _sender_context(job.meta)
         attributes = _attributes("process", "process", job.queue, job.name, job._mq)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
         self._consumed.add(1, attributes)
         if (wait_s := waited_s(job)) is not None:
@@ -134,7 +143,8 @@ class OpenTelemetry:
             self._runs.record(time.perf_counter() - began, attributes | error)
             span.end()
 
-        # Not a generator: `contextmanager` writes to the job's exception, which a frozen one refuses.
+        # Avoid `contextmanager`, which assigns to an attribute of the job's exception. That fails if the exception is
+        # frozen.
         block = ExitStack()
         inside = context.set_value(_IN_RUN, True, trace.set_span_in_context(span, sender))
         block.callback(context.detach, context.attach(inside))
@@ -156,20 +166,23 @@ def _attributes(operation: str, kind: str, queue: str | None, name: str | None, 
     return {key: value for key, value in known.items() if value is not None}
 
 
-def _shared(values: set[str]) -> str | None:
+def _only_value(values: set[str]) -> str | None:
     return values.pop() if len(values) == 1 else None
 
 
-def _sender(meta: Mapping[str, object]) -> Context:
-    """Return the context that a job was sent with. It is empty if there is none, or one that cannot be read."""
+def _sender_context(meta: Mapping[str, object]) -> Context:
+    """Return the trace context that a job was sent with, or an empty context if it is missing or unreadable."""
     sent = meta.get(_META)
     fields = cast("dict[str, object]", sent) if isinstance(sent, dict) else {}
     return propagate.extract({key: value for key, value in fields.items() if isinstance(value, str)}, Context())
 
 
 def _mark_as_failed(span: trace.Span, failure: BaseException) -> dict[str, str]:
-    """Record the error as the job's row has it, without the passwords of URLs. Return its attribute."""
-    # Imported here: a program that only sends needs no runtime.
+    """Record the error on the span, and return its `error.type` attribute.
+
+    The error text is the same as in the job's row, with passwords removed from URLs.
+    """
+    # Imported here, so that a program that only sends jobs does not load the runtime package.
     from echomq.runtime.error_text import failure_text
 
     kind = _error_type(failure)

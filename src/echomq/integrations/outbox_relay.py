@@ -1,7 +1,8 @@
-"""Moves jobs from an outbox's table to the server, whichever library reaches the database (protocol §14).
+"""Moves jobs from an outbox table to the server, independently of the database library (protocol §14).
 
-It reads, sends and deletes without locks. Several processes may send one row: the server takes its id once.
-Each of them sends the rows of an ordered lane oldest first, so those arrive in order whoever sends them.
+The relay reads, sends and deletes rows without locks. Several processes may send the same row, but the server accepts
+each job id only once. Every process sends the rows of an ordered lane oldest first, so these jobs arrive in order no
+matter which process sends them.
 """
 
 from __future__ import annotations
@@ -37,49 +38,58 @@ BATCH_SIZE: Final = 100
 SCHEMA_OF_TABLE: Final = (
     "(pg_identify_object_as_address('pg_class'::regclass, 'echomq_outbox'::regclass, 0)).object_names[1]"
 )
-"""Where PostgreSQL's search_path finds the table. An INSERT can return this, which saves a round trip."""
+"""An SQL expression for the schema in which PostgreSQL's search_path finds the outbox table.
+
+An INSERT can return this value, which saves a round trip.
+"""
 BYTE_ORDER: Final = {"postgresql": "C", "sqlite": "BINARY"}
 """For each supported database, the collation that sorts ids by age."""
-_REMIND_S: Final = 60.0
+_WARNING_INTERVAL_S: Final = 60.0
 _IDS_PER_SORT: Final = 20_000
 _IDS_PER_COMMIT: Final = 1_000
-"""A commit does not look for older rows in a larger backlog."""
+"""If the table holds this many rows from other transactions, a commit does not search them for older rows.
+
+Its jobs for ordered lanes then stay in the table until the next flush.
+"""
 
 Calls: TypeAlias = dict[str, tuple[Send, bytes]]
-"""The job and the payload of each row by its id, oldest first."""
+"""Maps each row's id to its job and payload, oldest row first."""
 
 
 class Table(ABC):
-    """The committed rows of `echomq_outbox`. No connection is held from one call to the next."""
+    """Access to the committed rows of `echomq_outbox`. No database connection is held between method calls."""
 
     @abstractmethod
     def ids_after(self, job_id: str, limit: int) -> Sequence[str]:
-        """Return the next ids, in the database's own order."""
+        """Return up to `limit` ids that follow `job_id` in the database's own sort order."""
 
     @abstractmethod
     def oldest_ids(self, limit: int) -> Sequence[str]:
-        """Return the first ids in `BYTE_ORDER`. The table's index may not have that order, so this can be slow."""
+        """Return the `limit` oldest ids, sorted by `BYTE_ORDER`.
+
+        This can be slow, because the table's index may use another collation.
+        """
 
     @abstractmethod
     def read(self, ids: Sequence[str]) -> dict[str, str]:
-        """Return the stored calls of those that are there."""
+        """Return the serialized call of each row, by id. Ids that are not in the table are left out."""
 
     @abstractmethod
     def delete(self, ids: Sequence[str]) -> None:
         """Delete these rows, and commit."""
 
     def send(self, mq: App, chunks: list[Chunk], record: Callable[[Sent], None]) -> None:
-        """Send batches. A table that is awaited awaits this too."""
+        """Send batches of jobs to the server. An async table overrides this to send them asynchronously."""
         send_batches(mq, chunks, record)
 
 
 class Relay:
-    """Makes the rows of an app's outbox, and sends those that were committed."""
+    """Builds the rows for an app's outbox, and sends the committed rows to the server."""
 
     def __init__(self, mq: App) -> None:
         self._mq = mq
         self._refused = set[str]()
-        """The rows that have been logged."""
+        """The ids of the rows that could not be sent and whose error has been logged."""
         self._warned = set[str]()
         self._remind_at = 0.0
 
@@ -90,26 +100,30 @@ class Relay:
             log.warning(message)
 
     def row_of(self, call: CallOrFlow[R]) -> tuple[Job[R], str, bool]:
-        """Return the handle and the stored text of a call or a flow, and whether its id is a new one."""
-        each = as_one("outbox", call, self._mq)
-        job, text = store_call(each.job, each.payload)
-        return Job(job.options.id or "", job.name, job.queue, False, self._mq), text, each.job.options.id is None
+        """Return the job handle and serialized text of a call or flow, and whether its id was newly generated."""
+        outgoing = as_one("outbox", call, self._mq)
+        job, text = store_call(outgoing.job, outgoing.payload)
+        return Job(job.options.id or "", job.name, job.queue, False, self._mq), text, outgoing.job.options.id is None
 
     def flush(self, table: Table) -> int:
-        """Send every row, and return how many were sent. Raises if the database or the server is away."""
+        """Send every row, and return how many were sent. Raises if the database or the server is down."""
         count, last = 0, ""
-        # Every pass starts over: rows appear in the order of their commits, not of their ids.
+        # Every flush starts from the first id, because rows become visible in commit order, not in id order.
         while ids := table.ids_after(last, BATCH_SIZE):
             calls = self._load(table.read(ids))
             if _lanes_of(calls):
                 return count + self._flush_in_order(table)
             count, last = count + self._send(table, calls), ids[-1]
-            if len(ids) < BATCH_SIZE:  # or busy senders could keep it going for ever
+            if len(ids) < BATCH_SIZE:  # stop at a partial page, or busy senders could keep this loop going forever
                 break
         return count
 
     def _flush_in_order(self, table: Table) -> int:
-        """Every query starts over, because one that went on could find a row without an earlier commit's."""
+        """Send every row, oldest first, and return how many were sent.
+
+        Every query starts again from the oldest id. A query that continued after the previous page could return a row
+        but miss an older row from an earlier commit.
+        """
         count, tried = 0, set[str]()
         while True:
             oldest = table.oldest_ids(_IDS_PER_SORT + len(self._refused))
@@ -120,18 +134,21 @@ class Relay:
                 return count
 
     def sweep(self, table: Table) -> None:
-        """Flush for a worker, which goes on whatever happens."""
+        """Flush on behalf of a worker. Errors are logged instead of raised, so that the worker keeps running."""
         with self._logging_errors():
             self.flush(table)
 
     def send_committed(self, table: Table, ids: Sequence[str]) -> None:
-        """Send what an ended transaction has added. The table knows what was rolled back, also by a savepoint."""
-        # In eager mode an error is a job's, which the test has asked for.
+        """Send the rows that a finished transaction added.
+
+        The rows are read back from the table, which skips any that were rolled back, including by a savepoint.
+        """
+        # In eager mode, sending runs the job, so an error comes from the job and must reach the test.
         with nullcontext() if self._mq.backend.eager else self._logging_errors():
             ordered: Calls = {}
             for page in _pages(ids):
                 calls = self._load(table.read(page))
-                # A test's database may be the real one, whose older rows it must not take.
+                # A test may be using the real database, so it must not send older rows that it did not add.
                 if self._mq.backend.test is None and self._mq.backend.eager is None:
                     ordered |= {job_id: calls.pop(job_id) for job_id in list(calls) if ordered_lanes(calls[job_id][0])}
                 self._send(table, calls)
@@ -140,16 +157,22 @@ class Relay:
                     self._send(table, {job_id: ordered[job_id] for job_id in page})
 
     def _send_older(self, table: Table, own: Calls) -> bool:
-        """Send at most one page of the rows that must go before a commit's own. Return whether none is left."""
+        """Send at most one page of the older rows that must precede a commit's own rows (`own`).
+
+        Return whether the commit's own rows can be sent now, which is false if older rows may remain.
+        """
         limit, newest = _IDS_PER_COMMIT + len(own) + len(self._refused), max(own)
         if len(ids := table.ids_after("", limit)) == limit:
             return False
-        older = sorted(each for each in ids if each < newest and each not in own and each not in self._refused)
-        calls, is_all = self._load(table.read(older[:BATCH_SIZE]) if older else {}), len(older) <= BATCH_SIZE
-        # A few rows of other lanes are usually those that other commits are sending right now.
-        if not is_all or _lanes_of(calls) & _lanes_of(own):
+        older = sorted(
+            job_id for job_id in ids if job_id < newest and job_id not in own and job_id not in self._refused
+        )
+        calls, fits_in_page = self._load(table.read(older[:BATCH_SIZE]) if older else {}), len(older) <= BATCH_SIZE
+        # If there are only a few older rows and they belong to other lanes, skip them. Usually other commits are
+        # sending them right now.
+        if not fits_in_page or _lanes_of(calls) & _lanes_of(own):
             self._send(table, calls)
-        return is_all
+        return fits_in_page
 
     def _send(self, table: Table, calls: Calls) -> int:
         if self._mq.backend.eager:  # sending runs the job, which may raise
@@ -160,10 +183,11 @@ class Relay:
         sent: list[str] = []
         outages: dict[str, EchoMQError] = {}
         while ready := {job_id: calls[job_id] for job_id in _first_in_their_lanes(calls) if job_id not in outages}:
-            for job_id, answer in zip(ready, self._answers(table, ready), strict=True):
+            for job_id, answer in zip(ready, self._send_and_collect_replies(table, ready), strict=True):
                 if not isinstance(answer, EchoMQError):
                     sent.append(job_id)
-                elif isinstance(answer, WireError | ServerFullError) or is_outage(answer):  # no fault of this row
+                # These errors mean that the server is down or full, not that the row is invalid.
+                elif isinstance(answer, WireError | ServerFullError) or is_outage(answer):
                     outages[job_id] = answer
                 else:
                     self._log_refusal(job_id, answer)
@@ -174,7 +198,7 @@ class Relay:
             raise next(iter(outages.values()))
         return len(sent)
 
-    def _answers(self, table: Table, calls: Calls) -> list[Answer]:
+    def _send_and_collect_replies(self, table: Table, calls: Calls) -> list[Answer]:
         batches: list[Sent] = []
         chunk = [job for job, _ in calls.values()], [payload for _, payload in calls.values()]
         table.send(self._mq, [chunk], batches.append)
@@ -185,19 +209,21 @@ class Relay:
         for job_id, text in sorted(rows.items()):
             try:
                 job, payload = load_call(text)
-                calls[job_id] = self._in_own_queues(job), payload
+                calls[job_id] = self._with_full_queue_names(job), payload
             except InvalidInputError as error:
                 self._log_refusal(job_id, error)
         return calls
 
-    def _in_own_queues(self, job: Send) -> Send:
-        children = tuple(replace(each, job=self._in_own_queues(each.job)) for each in job.children)
+    def _with_full_queue_names(self, job: Send) -> Send:
+        children = tuple(replace(child, job=self._with_full_queue_names(child.job)) for child in job.children)
         return replace(job, queue=self._mq.full_queue_name(job.queue), children=children)
 
     def _log_refusal(self, job_id: str, error: EchoMQError) -> None:
         if job_id not in self._refused:
             self._refused.add(job_id)
-            log.error("%s stays in echomq_outbox until it can be sent or you delete it: %s", job_id, _line(error))
+            log.error(
+                "%s stays in echomq_outbox until it can be sent or you delete it: %s", job_id, _error_summary(error)
+            )
 
     @contextmanager
     def _logging_errors(self) -> Generator[None]:
@@ -205,8 +231,8 @@ class Relay:
             yield
         except Exception as error:  # noqa: BLE001  (of any database driver)
             if time.monotonic() >= self._remind_at:
-                self._remind_at = time.monotonic() + _REMIND_S
-                log.warning("the outbox cannot be emptied now, and workers will try again: %s", _line(error))
+                self._remind_at = time.monotonic() + _WARNING_INTERVAL_S
+                log.warning("the outbox cannot be emptied now, and workers will try again: %s", _error_summary(error))
 
 
 def _pages(ids: Sequence[str]) -> Iterator[Sequence[str]]:
@@ -218,7 +244,11 @@ def _lanes_of(calls: Calls) -> Lanes:
 
 
 def _first_in_their_lanes(calls: Calls) -> Iterator[str]:
-    """Yield the rows that may share a round trip. A server that is full may refuse one of them and take the next."""
+    """Yield the ids of the rows that can be sent in one round trip: only the first row of each ordered lane.
+
+    Rows outside ordered lanes are all included. Two rows of one ordered lane can't be sent together, because a full
+    server may refuse the first and accept the second.
+    """
     seen: Lanes = set()
     for job_id, (job, _) in calls.items():
         if seen.isdisjoint(lanes := ordered_lanes(job)):
@@ -226,19 +256,19 @@ def _first_in_their_lanes(calls: Calls) -> Iterator[str]:
         seen |= lanes
 
 
-def _line(error: Exception) -> str:
-    """A database's error goes on with the statement."""
+def _error_summary(error: Exception) -> str:
+    """Summarize an error in one line. The later lines of a database error contain the SQL statement."""
     return cut(f"{type(error).__name__}: {error}".partition("\n")[0], 500)
 
 
 def check_database(kind: str) -> None:
-    """Refuse a database that the outbox was not made for."""
+    """Raise `InvalidInputError` unless the outbox supports this kind of database."""
     if kind not in BYTE_ORDER:
         raise InvalidInputError(f"the outbox works with PostgreSQL and SQLite, not with {kind}")
 
 
 def once_key(key: str) -> str:
-    """Check a key of `once`."""
+    """Validate and return a key that was passed to `once`."""
     return new_name("the key of once", key, MAX_ONCE_KEY)
 
 

@@ -30,7 +30,7 @@ log: Final = logging.getLogger("echomq.prometheus")
 NameTotals: TypeAlias = tuple[str, str, history.Totals]
 """A queue, a job name, and its running totals."""
 Problems: TypeAlias = Mapping[str, Sequence[QueueProblem]]
-"""What `echomq health` finds, by queue. A server that has no queue goes by the empty name."""
+"""The problems that `echomq health` finds, by queue. If the server has no queues, its problems are under the key ""."""
 
 _Family: TypeAlias = type[GaugeMetricFamily | CounterMetricFamily]
 
@@ -66,8 +66,9 @@ _BY_QUEUE: Final[tuple[tuple[_Family, str, str, Callable[[QueueOverview], float]
 class Collector(registry.Collector):
     """Reads an app's queues at each scrape: `REGISTRY.register(Collector(mq))`.
 
-    Register it in one process, not in every worker. Each scrape has a connection of its own, so it neither delays the
-    app's sends nor waits out its `patience`. If the server cannot be read, it reports only `echomq_up 0`.
+    Register it in one process, not in every worker. Each scrape opens a separate connection, so it neither delays the
+    app's sends nor waits for the app's `patience` when the server is down. If the server cannot be read, the collector
+    reports only `echomq_up 0`.
 
     Args:
         mq: The app. The metrics cover the queues that have its prefix.
@@ -81,11 +82,11 @@ class Collector(registry.Collector):
         self._unreadable: set[str] = set()
 
     def describe(self) -> Iterable[Metric]:
-        """Name the metrics, without asking the server."""
+        """Return the metric families without values. This does not contact the server."""
         return [_up(None), _problems({}), *_by_queue(()), *_by_name(())]
 
     def collect(self) -> Iterable[Metric]:
-        """Read the server. If that fails, give only `echomq_up 0`."""
+        """Read the metrics from the server. If that fails, return only `echomq_up 0`."""
         try:
             with self._connector() as conn:
                 queues, found, names = conn.run(self._read())
@@ -108,16 +109,25 @@ class Collector(registry.Collector):
         queues, refusals = yield from overviews((yield from all_queues(*self._mq.scope())))
         if refusals and not queues:
             raise EchoMQError(refusals[0][1])
-        for queue, why in refusals:
+        for queue, reason in refusals:
             if queue not in self._unreadable:
-                log.warning("queue %s is left out until it can be read: %s", queue, why)
+                log.warning("queue %s is left out until it can be read: %s", queue, reason)
         self._unreadable = {queue for queue, _ in refusals}
-        found = {each.queue: problems(each) for each in queues}
+        found = {overview.queue: problems(overview) for overview in queues}
         found |= {queue: (QueueProblem.UNREADABLE,) for queue, _ in refusals}
         if not found and (yield from any_is_full()):
             found[""] = (QueueProblem.SERVER_FULL,)
-        names = yield from together(or_refusal(_running_totals(each.queue)) for each in queues)
-        return queues, found, [each for some in names if not isinstance(some, ServerError) for each in some]
+        names = yield from together(or_refusal(_running_totals(overview.queue)) for overview in queues)
+        return (
+            queues,
+            found,
+            [
+                name_totals
+                for queue_totals in names
+                if not isinstance(queue_totals, ServerError)
+                for name_totals in queue_totals
+            ],
+        )
 
 
 def _running_totals(queue: str) -> Plan[list[NameTotals]]:
@@ -132,24 +142,24 @@ def _up(value: int | None) -> Metric:
 
 def _problems(found: Problems) -> Metric:
     family = GaugeMetricFamily("echomq_problem", "1 for each that `echomq health` finds.", labels=["queue", "problem"])
-    for queue, its_problems in found.items():
-        for problem in its_problems:
+    for queue, queue_problems in found.items():
+        for problem in queue_problems:
             family.add_metric([queue, problem.value], 1)
     return family
 
 
 def _by_queue(queues: Sequence[QueueOverview]) -> Iterator[Metric]:
     jobs = GaugeMetricFamily("echomq_jobs", "Jobs by state.", labels=["queue", "state"])
-    for each in queues:
-        seen = each.seen
-        counts = {"pending": each.pending, "active": seen.active, "scheduled": seen.scheduled, "dead": seen.dead}
+    for overview in queues:
+        seen = overview.seen
+        counts = {"pending": overview.pending, "active": seen.active, "scheduled": seen.scheduled, "dead": seen.dead}
         for state, count in counts.items():
-            jobs.add_metric([each.queue, state], count)
+            jobs.add_metric([overview.queue, state], count)
     yield jobs
     for kind, name, meaning, value in _BY_QUEUE:
         family = kind(f"echomq_{name}", meaning, labels=["queue"])
-        for each in queues:
-            family.add_metric([each.queue], float(value(each)))
+        for overview in queues:
+            family.add_metric([overview.queue], float(value(overview)))
         yield family
     yield _blocked_schedules(queues)
 
@@ -164,7 +174,7 @@ def _blocked_schedules(queues: Sequence[QueueOverview]) -> Metric:
 
 
 def _by_name(names: Sequence[NameTotals]) -> Iterator[Metric]:
-    labels = ["queue", "name"]  # `job` is Prometheus' own
+    labels = ["queue", "name"]  # not `job`, a label that Prometheus sets itself
     failed = CounterMetricFamily("echomq_failed_attempts_total", "Attempts that have failed.", labels=labels)
     runs = SummaryMetricFamily("echomq_run_seconds", "How long completed and failed runs took.", labels=labels)
     waits = SummaryMetricFamily("echomq_wait_seconds", "From when a job was due to its first start.", labels=labels)

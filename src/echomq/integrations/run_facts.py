@@ -1,4 +1,4 @@
-"""What tracers and error trackers report of a run: how long it waited, whether it failed, and in which span."""
+"""Facts about a job's run for tracers and error trackers: its waiting time, its failure and its span."""
 
 from __future__ import annotations
 
@@ -19,12 +19,15 @@ _spans: Final[WeakValueDictionary[str | None, UseSpan]] = WeakValueDictionary()
 
 
 def keep_span(job: JobContext, use: UseSpan) -> None:
-    """Keep a way back into a run's span. It lasts as long as the run's state, which is until its end is logged."""
+    """Store a function that makes the run's span current again, for `in_span_of`.
+
+    The function lives as long as the run's `state`, which is until the end of the run has been logged.
+    """
     _spans[job.id] = job.state["echomq.span"] = use
 
 
 def in_span_of(job_id: str | None) -> AbstractContextManager[object]:
-    """Make the span of a job's run the current one again, if it has run in this process with a span."""
+    """Return a context manager that makes a job's span current again. It does nothing if this process has none."""
     return _spans.get(job_id, nullcontext)()
 
 
@@ -35,12 +38,15 @@ def waited_s(job: JobContext) -> float | None:
 
 
 def failure_of(job: JobContext, raised: BaseException | None) -> BaseException | None:
-    """Return the error that a run which has just ended failed with. A snooze, wait, cancel or shutdown is none."""
-    if job.cancelled and (late := timeout_of(job)) is not None:
-        return late  # the worker has failed it while it still ran
+    """Return the error that a finished run failed with, or None if it did not fail.
+
+    A snooze, a wait, a cancellation or a shutdown is not a failure.
+    """
+    if job.cancelled and (timeout := timeout_of(job)) is not None:
+        return timeout  # the worker failed the job with a timeout while it was still running
     kind = type(raised)  # not isinstance(): an exception can override `__class__`
     if raised is None or issubclass(kind, Snooze | Suspended | Cancelled | JobCancelledError):
         return None
     if issubclass(kind, asyncio.CancelledError) and is_interruption(job, kind):
         return None
-    return raised if (again := retry_in(raised)) is None else again.about
+    return raised if (retry := retry_in(raised)) is None else retry.about

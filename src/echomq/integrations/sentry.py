@@ -1,7 +1,7 @@
-"""The Sentry middleware, for versions 2 and 3 of its SDK. Each job that dies is reported once, by one of two ways.
+"""The Sentry middleware, for versions 2 and 3 of the Sentry SDK. Each dead job is reported once, in one of two ways.
 
-An exception that leaves a traceback is reported from inside the run. Every other death, such as a thread's timeout or a
-stall, has only the worker for a witness, and is reported from its log line.
+An exception with a traceback is reported from inside the run. Any other cause of death, such as a thread's timeout or a
+stall, is known only to the worker, and is reported from the worker's log record.
 """
 
 from __future__ import annotations
@@ -25,38 +25,41 @@ if TYPE_CHECKING:
 
 
 class Sentry:
-    """Middleware that gives each run a Sentry scope of its own, and reports a job's last failure.
+    """Middleware that gives each run a separate Sentry scope, and reports a job's last failure.
 
     Register it first, so that it sees the errors of other middleware. It does nothing until `sentry_sdk.init()`.
     """
 
     def __init__(self) -> None:
-        _watch_the_log()
+        _install_log_hooks()
 
     def around(self, job: JobContext) -> AbstractContextManager[object]:
-        """Open the run's scope, which lasts until the returned block ends."""
+        """Open the run's Sentry scope, which lasts until the returned context manager exits."""
         block, scope = own_scope()
-        block.push(partial(_report_if_last, job))
+        block.push(partial(_report_if_final_failure, job))
         wait_s = waited_s(job)
-        _describe(scope, job.name, job.id, job.queue, job.attempt, None if wait_s is None else round(wait_s * 1_000))
+        _set_up_scope(
+            scope, job.name, job.id, job.queue, job.attempt, None if wait_s is None else round(wait_s * 1_000)
+        )
         return block
 
 
 def own_scope() -> tuple[ExitStack, sentry_sdk.Scope]:
-    """Open an isolation scope, which lasts until the returned block ends."""
-    # Not a generator: `contextmanager` writes to the job's exception, which a frozen one refuses.
+    """Open an isolation scope. Return an `ExitStack` that closes the scope, and the scope itself."""
+    # Avoid `contextmanager`, which assigns to an attribute of the job's exception. That fails if the exception is
+    # frozen.
     block, isolation = ExitStack(), sentry_sdk.isolation_scope()
     scope = isolation.__enter__()
     block.callback(isolation.__exit__, None, None, None)
     return block, scope
 
 
-def _describe(
+def _set_up_scope(
     scope: sentry_sdk.Scope, name: str | None, job_id: str | None, queue: str, attempt: int | None, wait_ms: int | None
 ) -> None:
-    """Turn a new isolation scope into a job's: with its facts, a trace id of its own and no breadcrumbs."""
+    """Set up a new isolation scope for a job: add the job's details, start a new trace and clear the breadcrumbs."""
     scope.clear_breadcrumbs()
-    sentry_sdk.get_current_scope().clear_breadcrumbs()  # older SDKs keep some there
+    sentry_sdk.get_current_scope().clear_breadcrumbs()  # older SDKs also keep breadcrumbs in the current scope
     scope.set_new_propagation_context()
     facts = {"name": name, "id": job_id, "queue": queue, "attempt": attempt, "wait_ms": wait_ms}
     known = {key: value for key, value in facts.items() if value is not None}
@@ -64,49 +67,55 @@ def _describe(
     scope.set_tags({f"echomq.{key}": known[key] for key in ("name", "id", "queue") if key in known})
     if name is not None:
         scope.set_transaction_name(name, source="task")
-        scope.add_event_processor(partial(_named, name))
+        scope.add_event_processor(partial(_set_transaction_name, name))
 
 
-def _named(name: str, event: Event, _: Hint) -> Event:
-    """Keep the job's name on its errors. Version 3 would give them that of the last span, such as a query's."""
+def _set_transaction_name(name: str, event: Event, _: Hint) -> Event:
+    """Set an error event's transaction to the job's name.
+
+    Otherwise version 3 of the SDK would use the name of the last span, such as a database query.
+    """
     if event.get("type") is None:
         event["transaction"] = name
         event["transaction_info"] = {"source": "task"}
     return event
 
 
-def _report_if_last(job: JobContext, _: object, raised: BaseException | None, __: object) -> None:
-    if raised is None or job.cancelled or job.will_retry(raised):  # if `cancelled`, the worker has decided how it ends
+def _report_if_final_failure(job: JobContext, _: object, raised: BaseException | None, __: object) -> None:
+    # If the job is `cancelled`, the worker has already decided its outcome.
+    if raised is None or job.cancelled or job.will_retry(raised):
         return
-    if issubclass(type(raised), Discard) and raised.__cause__ is None:  # it leaves no traceback
+    # A `Discard` without a cause has no traceback to report.
+    if issubclass(type(raised), Discard) and raised.__cause__ is None:
         return
     if (failure := failure_of(job, raised)) is not None:
         with in_span_of(job.id), sentry_sdk.new_scope() as scope:
-            scope.add_event_processor(_as_unhandled)
+            scope.add_event_processor(_mark_unhandled)
             scope.capture_exception(failure)
 
 
-def _as_unhandled(event: Event, _: Hint) -> Event:
-    for each in event.get("exception", {}).get("values", [])[-1:]:
-        each["mechanism"] = (each.get("mechanism") or {}) | {"type": "echomq", "handled": False}
+def _mark_unhandled(event: Event, _: Hint) -> Event:
+    for exception in event.get("exception", {}).get("values", [])[-1:]:
+        exception["mechanism"] = (exception.get("mechanism") or {}) | {"type": "echomq", "handled": False}
     return event
 
 
 @cache
-def _watch_the_log() -> None:
+def _install_log_hooks() -> None:
     for name in ("echomq.worker.jobs", "echomq.runtime"):
         logging.getLogger(name).addFilter(_report_death)
-    # First, or the SDK would note a line's exception, and drop the report of it as a duplicate.
-    global_event_processors.insert(0, _unless_about_a_job)
+    # This processor must run first. Otherwise the SDK would remember the exception in a log record, and drop our own
+    # report of that exception as a duplicate.
+    global_event_processors.insert(0, _drop_job_log_events)
 
 
 def _report_death(record: logging.LogRecord) -> bool:
-    """A log filter that lets every record pass."""
+    """Report a dead job to Sentry if its log record has no traceback. As a log filter, this lets every record pass."""
     line: dict[str, Any] = vars(record)
     if line.get("outcome") == "dead" and "traceback" not in line:
         name, error = line.get("job_name"), line["error"]
         with in_span_of(line.get("job_id")), sentry_sdk.isolation_scope() as scope:
-            _describe(scope, name, line.get("job_id"), line["queue"], line.get("attempt"), line.get("lateness_ms"))
+            _set_up_scope(scope, name, line.get("job_id"), line["queue"], line.get("attempt"), line.get("lateness_ms"))
             sentry_sdk.capture_message(
                 record.getMessage() if name is None else f"{name} is dead: {error}",
                 "error",
@@ -115,13 +124,14 @@ def _report_death(record: logging.LogRecord) -> bool:
     return True
 
 
-def _unless_about_a_job(event: Event, hint: Hint) -> Event | None:
-    """Drop what Sentry's logging integration makes of the worker's and Django's lines about a job's failure."""
+def _drop_job_log_events(event: Event, hint: Hint) -> Event | None:
+    """Drop the events that Sentry's logging integration creates from worker and Django logs about a failed job."""
     record: logging.LogRecord | None = hint.get("log_record")
     if record is None:
         return event
     if record.name in {"django.tasks", "django_tasks"}:
-        # Django names the task's id first. Another id is that of another backend's task, which nothing else reports.
+        # The first argument of Django's log record is the task's id. If that is not the running job's id, the task
+        # belongs to another backend, and this event is the only report of its failure.
         running = event.get("contexts", {}).get("echomq", {}).get("id")
         return None if isinstance(record.args, tuple) and record.args[:1] == (running,) else event
     is_ours = record.name.startswith("echomq.")

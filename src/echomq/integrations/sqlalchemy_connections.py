@@ -1,4 +1,4 @@
-"""Which of a session's connections the outbox writes on, and how its relay sees only what has been committed."""
+"""Chooses the session connection that the outbox writes on, and lets the relay read only committed rows."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ Bind = sa.Engine | sa.Connection
 
 def binds_for(session: Session, insert: sa.Insert) -> list[Bind]:
     """Return the bind that the session would choose for a write, if it has one, and then its other binds."""
-    inside: Any = session
+    untyped_session: Any = session
     # `binds` is private before SQLAlchemy 2.1.
     named: dict[object, Bind] = getattr(session, "_Session__binds", None) or getattr(session, "binds", {})
     others = [] if insert.table in named else list(named.values())
     # The router in SQLAlchemy's manual sends an INSERT to a replica unless `_flushing` is set.
-    was_flushing, inside._flushing = getattr(session, "_flushing", False), True  # noqa: SLF001
+    was_flushing, untyped_session._flushing = getattr(session, "_flushing", False), True  # noqa: SLF001
     try:
         return [session.get_bind(clause=insert), *others]
     except UnboundExecutionError:
@@ -28,40 +28,53 @@ def binds_for(session: Session, insert: sa.Insert) -> list[Bind]:
             raise
         return others
     finally:
-        inside._flushing = was_flushing  # noqa: SLF001
+        untyped_session._flushing = was_flushing  # noqa: SLF001
 
 
 def nearest(binds: list[Bind], url: sa.URL) -> list[Bind]:
-    """Return the binds whose address is most like `url`. A database may have several, such as that of its pooler."""
+    """Return the binds whose URL is most similar to `url`.
 
-    def likeness(bind: Bind) -> tuple[bool, ...]:
-        its = bind.engine.url
-        return its.database == url.database, its.host == url.host, its.port == url.port, its.query == url.query
+    An exact match is not required, because a database may have several addresses, such as that of its connection
+    pooler.
+    """
 
-    best = max(map(likeness, binds))
-    return [bind for bind in dict.fromkeys(binds) if likeness(bind) == best]
+    def similarity(bind: Bind) -> tuple[bool, ...]:
+        bind_url = bind.engine.url
+        return (
+            bind_url.database == url.database,
+            bind_url.host == url.host,
+            bind_url.port == url.port,
+            bind_url.query == url.query,
+        )
+
+    best = max(map(similarity, binds))
+    return [bind for bind in dict.fromkeys(binds) if similarity(bind) == best]
 
 
 def autocommits(db: sa.Connection) -> bool:
-    """Return whether the driver has committed by itself what was written. For SQLite, ask after a write."""
+    """Return whether the driver commits writes automatically. For SQLite, call this after a write."""
     if db.dialect.name == "sqlite":
         return not getattr(db.connection.driver_connection, "in_transaction", True)
     return bool(getattr(db.connection.dbapi_connection, "autocommit", False))
 
 
 def shares_open_transaction(pool: sa.Pool) -> bool:
-    """Return whether the pool would hand out a connection on which somebody else's transaction is open."""
+    """Return whether the pool would hand out a shared connection that already has an open transaction."""
     held: Any = None
     if isinstance(pool, sa.StaticPool) and pool.connection.in_use:
         held = pool.connection
-    elif in_this_thread := getattr(getattr(pool, "_fairy", None), "current", None):  # of a SingletonThreadPool
+    # A SingletonThreadPool keeps the current thread's connection in `_fairy`.
+    elif in_this_thread := getattr(getattr(pool, "_fairy", None), "current", None):
         held = in_this_thread()
     return held is not None and getattr(held.driver_connection, "in_transaction", True)
 
 
 @contextmanager
 def reading_committed(bind: Bind) -> Generator[sa.Connection]:
-    """Yield a connection whose transaction sees only committed rows, or one that is in a test's own transaction."""
+    """Yield a connection whose transaction sees only committed rows.
+
+    If `bind` is a connection that is already in a transaction, as in a test, it is yielded unchanged.
+    """
     if isinstance(bind, sa.Connection) and bind.in_transaction():
         yield bind
         return
@@ -74,7 +87,8 @@ def reading_committed(bind: Bind) -> Generator[sa.Connection]:
             with db.begin(), _without_dirty_reads(db):
                 yield db
             return
-        # At a higher level, two that delete rows at once would fail each other, and could fail a user's commit.
+        # At a stricter isolation level, two relays that delete the same rows at once would get serialization errors,
+        # and could make a user's commit fail too.
         level = db.get_execution_options().get("isolation_level", db.default_isolation_level)
         if is_engine and level != "READ COMMITTED" and not autocommits(db):
             db.execution_options(isolation_level="READ COMMITTED")
@@ -84,7 +98,10 @@ def reading_committed(bind: Bind) -> Generator[sa.Connection]:
 
 @contextmanager
 def _without_dirty_reads(db: sa.Connection) -> Generator[None]:
-    """Not by `isolation_level`, which would also change when the driver sends BEGIN."""
+    """Turn off SQLite's `read_uncommitted` for the duration of the block.
+
+    This uses a PRAGMA, because setting `isolation_level` would also change when the driver sends BEGIN.
+    """
     if is_dirty := db.get_isolation_level() == "READ UNCOMMITTED":
         db.exec_driver_sql("PRAGMA read_uncommitted = 0")
     try:

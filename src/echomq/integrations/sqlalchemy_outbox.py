@@ -1,6 +1,6 @@
 """The outbox and `once` for SQLAlchemy.
 
-All of it is written as blocking code. For an async engine it runs in SQLAlchemy's greenlet, as the ORM itself does.
+The implementation is blocking code. For an async engine it runs in SQLAlchemy's greenlet, as the ORM itself does.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ from echomq.protocol.limits import MAX_ONCE_KEY
 R = TypeVar("R")
 
 metadata: Final = sa.MetaData()
-"""The two tables, for Alembic's `target_metadata`."""
+"""The metadata of the tables `echomq_outbox` and `echomq_once`, for Alembic's `target_metadata`."""
 
 _OUTBOX: Final = sa.Table(
     "echomq_outbox",
@@ -65,9 +65,9 @@ _ONCE: Final = sa.Table(
 _INSERT: Final = _OUTBOX.insert()
 _SCHEMAS: Final = sa.literal_column(SCHEMA_OF_TABLE, sa.Text), sa.func.current_schema()
 _CREATE_LOCK: Final = int.from_bytes(b"echomq")
-_WRITTEN_ON: Final = f"{__name__} connections"
+_WRITTEN_CONNECTIONS_KEY: Final = f"{__name__} connections"
 
-_CHOOSE: Final = 'choose with binds={echomq.outbox.metadata.tables["echomq_outbox"]: engine}'
+_CHOOSE_BIND_HINT: Final = 'choose with binds={echomq.outbox.metadata.tables["echomq_outbox"]: engine}'
 _AUTOCOMMIT: Final = "with AUTOCOMMIT, a rollback takes back neither a job nor a key of once: turn it off"
 _SAVEPOINT: Final = (
     "SQLite has committed a job or a key of once with its savepoint, because the driver sent no BEGIN: "
@@ -89,8 +89,8 @@ class Outbox:
 
     Args:
         mq: The app.
-        engine: The engine, plain or async, with which the app's workers send what a sender has left behind. Sessions
-            may use any engine for the same database.
+        engine: The engine, sync or async, that the app's workers use to send any jobs left in the outbox. Sessions may
+            use any engine for the same database.
 
     Raises:
         InvalidInputError: The database is neither PostgreSQL nor SQLite.
@@ -135,17 +135,20 @@ class Outbox:
     def once(self, session: Session | scoped_session[Any], key: str) -> bool:
         """Record `key` in the session's transaction. Return False if a committed transaction has recorded it already.
 
-        While another transaction has recorded it and is still open, this waits. Raises `InvalidInputError` unless
-        `key` is printable text of up to 200 characters.
+        If another open transaction has recorded the same key, this waits for that transaction to end. Raises
+        `InvalidInputError` unless `key` is printable text of up to 200 characters.
         """
         row = {"key": once_key(key), "added_at": datetime.now(UTC)}
         session = _blocking_session("once", session)
         binds = binds_for(session, _INSERT)
-        # Keys stay in the database and the schema that the session chooses, or those that it has would not count.
+        # Write the key to the database and schema that the session chooses. Otherwise the keys that are already
+        # recorded there would be ignored.
         db = _connection(session, binds[0])
         if binds[0] not in nearest(binds, self._engine.url):
             if _has_table(db, _ONCE, db.schema_for_object(_ONCE)):
-                self._relay.warn(f"once writes in the session's default database, which is not the outbox's: {_CHOOSE}")
+                self._relay.warn(
+                    f"once writes in the session's default database, which is not the outbox's: {_CHOOSE_BIND_HINT}"
+                )
             else:
                 db = _connection(session, self._bind_among(binds))
         is_new = db.execute(_insert_if_new(db, _ONCE).returning(_ONCE.c.key), row).first() is not None
@@ -165,9 +168,9 @@ class Outbox:
         await self._arun(self._create_tables)
 
     def flush(self) -> int:
-        """Send all that is in the outbox now, as workers do every five seconds. Return the number of rows sent.
+        """Send every job in the outbox now, as workers do every five seconds. Return the number of rows sent.
 
-        Raises the error of the database or the server if one of them is away.
+        If the database or the server is down, its error is raised.
         """
         return self._run("flush", partial(self._relay.flush, self._rows))
 
@@ -193,10 +196,10 @@ class Outbox:
 
     def _create_tables(self) -> None:
         with self._engine.begin() as db:
-            if db.dialect.name == "postgresql":  # where IF NOT EXISTS fails if two processes start at once
+            if db.dialect.name == "postgresql":  # in PostgreSQL, IF NOT EXISTS fails if two processes start at once
                 db.execute(sa.select(sa.func.pg_advisory_xact_lock(_CREATE_LOCK)))
             for table in metadata.sorted_tables:
-                if not _has_table(db, table, self._schema):  # asking needs no permission to create
+                if not _has_table(db, table, self._schema):  # this check needs no CREATE permission
                     db.execute(CreateTable(table, if_not_exists=True))
                     for index in table.indexes:
                         db.execute(CreateIndex(index, if_not_exists=True))
@@ -207,15 +210,17 @@ class Outbox:
             return db.execute(_ONCE.delete().where(_ONCE.c.added_at < before)).rowcount
 
     def _bind_among(self, binds: list[Bind]) -> Bind:
-        bind, *as_near = nearest(binds, self._engine.url)
-        if as_near:
-            self._relay.warn(f"a session has several binds for the outbox's database, which commit apart: {_CHOOSE}")
+        bind, *equally_near = nearest(binds, self._engine.url)
+        if equally_near:
+            self._relay.warn(
+                f"a session has several binds for the outbox's database, which commit apart: {_CHOOSE_BIND_HINT}"
+            )
         if bind.engine.url.database != self._engine.url.database and self._mq.backend.test is None:
             self._relay.warn("a session's bind names another database than the outbox's engine, where workers look")
         return bind
 
     def _write(self, db: sa.Connection, insert: sa.Insert, row: dict[str, Any]) -> str | None:
-        """Insert a row where workers look, and return the schema that it went to."""
+        """Insert a row into the table that workers read, if possible, and return the schema that it was written to."""
         schema = self._schema
         if not self._has_table and db.schema_for_object(_OUTBOX) != schema:
             self._has_table = _has_table(db, _OUTBOX, schema)
@@ -232,14 +237,15 @@ class Outbox:
         return schema
 
     def _watch(self, session: Session, db: sa.Connection) -> None:
-        """Warn if what has just been written is committed already, or later when a savepoint commits it."""
+        """Warn if the last write was autocommitted. On SQLite, track the connection in case a savepoint commits it."""
         if autocommits(db):
             self._relay.warn(_AUTOCOMMIT)
         elif db.dialect.name == "sqlite":
-            session.info.setdefault(_WRITTEN_ON, {})[db] = self._relay
+            session.info.setdefault(_WRITTEN_CONNECTIONS_KEY, {})[db] = self._relay
 
     def _send_committed(self, bind: Bind, schema: str | None, ids: Sequence[str]) -> None:
-        # A session may be part of a connection's transaction, which only a test never means to commit.
+        # The session may have joined an outer transaction that is still open on the connection. In that case, send the
+        # rows only in test mode, because a test never commits that transaction.
         if not (isinstance(bind, sa.Connection) and bind.in_transaction()) or self._mq.backend.test is not None:
             self._relay.send_committed(_Rows(bind, schema, self._relay), ids)
 
@@ -255,13 +261,13 @@ class _Rows(Table):
 
     def ids_after(self, job_id: str, limit: int) -> Sequence[str]:
         ids = _OUTBOX.c.id
-        return self._listed(sa.select(ids).where(ids > job_id).order_by(ids).limit(limit))
+        return self._select_ids(sa.select(ids).where(ids > job_id).order_by(ids).limit(limit))
 
     def oldest_ids(self, limit: int) -> Sequence[str]:
         ids = _OUTBOX.c.id
-        return self._listed(sa.select(ids).order_by(ids.collate(BYTE_ORDER[self._bind.dialect.name])).limit(limit))
+        return self._select_ids(sa.select(ids).order_by(ids.collate(BYTE_ORDER[self._bind.dialect.name])).limit(limit))
 
-    def _listed(self, query: sa.Executable) -> Sequence[str]:
+    def _select_ids(self, query: sa.Executable) -> Sequence[str]:
         if shares_open_transaction(self._bind.engine.pool):
             self._relay.warn(_SHARED_CONNECTION)
             return ()
@@ -281,12 +287,16 @@ class _Rows(Table):
 
 
 def _send_added(session: Session, transaction: SessionTransaction) -> None:
-    """Not `after_commit`, which also fires for a savepoint, and while the session still holds the pool's connection."""
-    for db, relay in session.info.get(_WRITTEN_ON, {}).items():
+    """When a session's outermost transaction ends, send the jobs that it added.
+
+    This listens to `after_transaction_end`, because `after_commit` also fires for a savepoint, and fires while the
+    session still holds its pooled connection.
+    """
+    for db, relay in session.info.get(_WRITTEN_CONNECTIONS_KEY, {}).items():
         if db.in_transaction() and not db.invalidated and autocommits(db):
             relay.warn(_SAVEPOINT)
     if transaction.parent is None:
-        session.info.pop(_WRITTEN_ON, None)
+        session.info.pop(_WRITTEN_CONNECTIONS_KEY, None)
         for (send, bind, schema), ids in session.info.pop(__name__, {}).items():
             send(bind, schema, ids)
 
@@ -295,12 +305,15 @@ event.listen(Session, "after_transaction_end", _send_added)
 
 
 def _connection(session: Session, bind: Bind) -> sa.Connection:
-    """Unlike `session.execute`, this does not flush the session, so it may be used during a flush."""
+    """Return the session's connection for `bind`.
+
+    Unlike `session.execute`, this does not flush the session, so it can be used during a flush.
+    """
     return session.connection(bind_arguments={"bind": bind})
 
 
 def _in_schema(schema: str | None) -> dict[str, Any]:
-    """The options of a statement, which replace the connection's own map."""
+    """Return execution options that run a statement in `schema`, overriding the connection's schema map."""
     return {"schema_translate_map": None if schema is None else {None: schema}}
 
 

@@ -1,1 +1,1 @@
-"""The scenarios, one file per family. Each states its rule in one sentence, without referring to our code."""
+"""The scenarios, one module per topic. Each states its rule in one sentence, without referring to our code."""

@@ -1,4 +1,4 @@
-"""Enqueueing (protocol §3, §5): what is written for a new job, and that it is written only once."""
+"""Enqueueing (protocol §3, §5): the data that is written for a new job, and the detection of duplicates."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def _duplicate(scene: ScenarioQueue) -> None:
     "mint_again",
     "An id is replaced only if it was generated and its first send finds it taken, never after a lost reply.",
 )
-def _mint_again(scene: ScenarioQueue) -> None:
+def _id_collision(scene: ScenarioQueue) -> None:
     taken = [scene.active_job(b"first").id, scene.job(b"second")]
     fresh = scene.mint()
     ids = iter([*taken, fresh])
@@ -64,14 +64,14 @@ def _mint_again(scene: ScenarioQueue) -> None:
     scene.expect("a given id", scene.run(jobs.enqueue(scene.queue, fresh, b"fourth")), Admission.DUPLICATE)
     dedup = admission.Dedup("key")
     scene.key("de:key")
-    living = scene.mint()
-    scene.run(admission.admit(scene.queue, living, b"p", dedup=dedup))
+    key_holder = scene.mint()
+    scene.run(admission.admit(scene.queue, key_holder, b"p", dedup=dedup))
     duplicate = scene.run(
         admission.admit_fresh(
             "the job", scene.mint, lambda job_id: admission.admit(scene.queue, job_id, b"p", dedup=dedup)
         )
     )
-    scene.expect("behind a key", duplicate, admission.Admitted(Admission.DUPLICATE, living))
+    scene.expect("behind a key", duplicate, admission.Admitted(Admission.DUPLICATE, key_holder))
     minted: list[str] = []
 
     def mint() -> str:
@@ -93,7 +93,7 @@ def _order(scene: ScenarioQueue) -> None:
     ids = scene.mint_many(5)
     for job_id in (ids[3], ids[0], ids[4], ids[1], ids[2]):
         scene.run(jobs.enqueue(scene.queue, job_id, b"p"))
-    newest_first = [each.decode() for each in scene.raw("ZRANGE", scene.keys.pending, "+", "-", "BYLEX", "REV")]
+    newest_first = [member.decode() for member in scene.raw("ZRANGE", scene.keys.pending, "+", "-", "BYLEX", "REV")]
     scene.expect("pending in reverse", newest_first, ids[::-1])
     scene.expect("browse", list(scene.run(jobs.browse(scene.queue, limit=2))), ids[:2:-1])
 
@@ -105,11 +105,11 @@ def _priority(scene: ScenarioQueue) -> None:
     scene.run(admission.admit(scene.queue, plain, b"p"))
     scene.run(admission.admit(scene.queue, high, b"p", priority=7, delay_ms=0))
     scene.run(jobs.promote(scene.queue))
-    scene.expect("the rows", [scene.field(each, "priority") for each in (low, plain, high)], [b"-3", None, b"7"])
+    scene.expect("the rows", [scene.field(job_id, "priority") for job_id in (low, plain, high)], [b"-3", None, b"7"])
     first = scene.claim()
     scene.expect("the first claim", first.id, high)
     scene.run(jobs.release(scene.queue, high, first.token))
-    scene.expect("the scores", [scene.score("pending", each) for each in (low, plain, high)], [3, 0, -7])
+    scene.expect("the scores", [scene.score("pending", job_id) for job_id in (low, plain, high)], [3, 0, -7])
 
 
 @scenario(
@@ -139,7 +139,7 @@ def _pool_order(scene: ScenarioQueue) -> None:
     scene.run(jobs.enqueue_many(scene.queue, [(job_id, job_id) for job_id in ids[::-1]]))
     scene.expect("the first", scene.claim().id, ids[0])
     rest = scene.run(jobs.claim_many(scene.queue, 20)).jobs
-    scene.expect("the rest", [(job.id, job.payload) for job in rest], [(each, each.encode()) for each in ids[1:]])
+    scene.expect("the rest", [(job.id, job.payload) for job in rest], [(job_id, job_id.encode()) for job_id in ids[1:]])
 
 
 @scenario("batch_slices", "A batch above 1,000 is admitted, claimed and completed in one call each.")
@@ -156,7 +156,7 @@ def _batch_slices(scene: ScenarioQueue) -> None:
 
 
 @scenario("receipt_after_completion", "An id whose result is still stored is a duplicate however it is enqueued.")
-def _receipt(scene: ScenarioQueue) -> None:
+def _duplicate_after_completion(scene: ScenarioQueue) -> None:
     job = scene.active_job()
     scene.run(jobs.complete(scene.queue, job.id, job.token, result=b"the result", result_ttl_ms=RESULT_MS))
     result = scene.row_key(job.id, ":result")
@@ -172,9 +172,11 @@ def _receipt(scene: ScenarioQueue) -> None:
             scene.run(admission.admit(scene.queue, job.id, b"p")).verdict,
         ]
         scene.expect("the verdicts", verdicts, [Admission.DUPLICATE] * 5)
-    silent = scene.active_job()
-    scene.run(jobs.complete(scene.queue, silent.id, silent.token, result_ttl_ms=RESULT_MS))
-    scene.expect("what a job without a result leaves", scene.raw("GET", scene.row_key(silent.id, ":result")), b"")
+    without_result = scene.active_job()
+    scene.run(jobs.complete(scene.queue, without_result.id, without_result.token, result_ttl_ms=RESULT_MS))
+    scene.expect(
+        "what a job without a result leaves", scene.raw("GET", scene.row_key(without_result.id, ":result")), b""
+    )
     scene.raw("DEL", result)
     scene.expect("once the result has gone", scene.run(jobs.enqueue(scene.queue, job.id, b"p")), Admission.ADMITTED)
 

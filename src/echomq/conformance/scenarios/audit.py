@@ -1,4 +1,4 @@
-"""The audit (protocol §12.1), and the registry of keys (§2, §12.6)."""
+"""The audit of a queue's consistency (protocol §12.1), and the list of keys that a queue may have (§2, §12.6)."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def _busy(scene: ScenarioQueue) -> None:
 @scenario(
     "audit_sound", "The audit finds nothing wrong with a queue that has jobs in every state, put there by our verbs."
 )
-def _audit_sound(scene: ScenarioQueue) -> None:
+def _audit_consistent_queue(scene: ScenarioQueue) -> None:
     _busy(scene)
     scene.expect("the breaches", scene.run(audit(scene.queue)), ())
 
@@ -73,13 +73,15 @@ def _audit(scene: ScenarioQueue) -> None:
     scene.clear_wakes()
     subjects = {breach.subject for breach in found}
     scene.expect("the jobs named", subjects - {scene.queue}, {ghost, stray, twice, wrong})
-    of_queue = [breach.what for breach in found if breach.subject == scene.queue]
+    queue_breaches = [breach.what for breach in found if breach.subject == scene.queue]
     scene.expect(
-        "the lanes named", {lane for lane in (group, idle) if any(lane in text for text in of_queue)}, {group, idle}
+        "the lanes named",
+        {lane for lane in (group, idle) if any(lane in text for text in queue_breaches)},
+        {group, idle},
     )
     scene.run(audit(scene.queue, mend=True))
-    left = {breach.subject for breach in scene.run(audit(scene.queue))}
-    scene.expect("named after mending", left, {ghost, stray, twice, wrong})
+    remaining = {breach.subject for breach in scene.run(audit(scene.queue))}
+    scene.expect("named after mending", remaining, {ghost, stray, twice, wrong})
     scene.expect("gactive and ring", (scene.hash(scene.keys.gactive), scene.ring()), ({group: b"1"}, [group]))
     scene.raw("ZREM", scene.keys.dead, ghost)
     scene.raw("DEL", scene.row_key(stray))
@@ -89,7 +91,7 @@ def _audit(scene: ScenarioQueue) -> None:
 
 
 @scenario("audit_held", "The audit reports a parent that waits for more children than exist in any queue.")
-def _audit_held(scene: ScenarioQueue) -> None:
+def _audit_waiting_parent(scene: ScenarioQueue) -> None:
     other = scene.neighbour()
     (near, far), parent = (scene.mint(), other.mint()), scene.mint()
     children = (Node(scene.queue, near, b"c"), Node(other.queue, far, b"c"))
@@ -142,11 +144,11 @@ def _own_keys(scene: ScenarioQueue) -> None:
             try:
                 answer = scene.target.conn.run(replace(call, keys=names))
             except ServerError as error:
-                # A server that itself refuses such keys, to everyone or to this user, also keeps the rule.
+                # It is also acceptable for the server itself to refuse such keys, for all users or only for this user.
                 if not (is_denied(error) or refusal_of(error) is Refusal.CROSS_SLOT):
                     wanted = "ERR EMQ.ENQUEUE first key must begin with emq:{queue}:"
                     scene.expect(f"the refusal under {base}", error.reply, wanted)
             else:
                 raise ContractBrokenError(f"keys under {base}: it answered {answer!r} instead of a refusal")
-        with suppress(NotSupportedError):  # a user who cannot read these keys has not written them
+        with suppress(NotSupportedError):  # if the user may not read these keys, the script cannot have written them
             scene.expect(f"keys under {base}", [name for name in names if scene.raw("EXISTS", name)], [])

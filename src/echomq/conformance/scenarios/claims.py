@@ -1,4 +1,4 @@
-"""Claiming one job or many, and what a claim must never return (protocol §5, §12.3)."""
+"""Claiming one job or many, and the invalid jobs that a claim must never return (protocol §5, §12.3)."""
 
 from __future__ import annotations
 
@@ -84,17 +84,20 @@ def _claim_payload(scene: ScenarioQueue) -> None:
 def _claim_batch(scene: ScenarioQueue) -> None:
     other = scene.neighbour()
     seen: list[list[tuple[str, str | None]]] = []
-    for each in (scene, other):
+    for current in (scene, other):
         names: dict[str, str] = {}
         for text in ("a", "b", "c"):
-            for i, job_id in enumerate(each.jobs(3, group=each.lane(text))):
+            for i, job_id in enumerate(current.jobs(3, group=current.lane(text))):
                 names[job_id] = f"{text}{i}"
-        names |= {job_id: f"flat{i}" for i, job_id in enumerate(each.jobs(4))}
-        if each is scene:
-            batch = [*each.run(jobs.claim_many(each.queue, 7)).jobs, *each.run(jobs.claim_many(each.queue, 9)).jobs]
-            scene.expect("distinct deadlines", len(set(each.zset(each.keys.active).values())) <= 2, True)
+        names |= {job_id: f"flat{i}" for i, job_id in enumerate(current.jobs(4))}
+        if current is scene:
+            batch = [
+                *current.run(jobs.claim_many(current.queue, 7)).jobs,
+                *current.run(jobs.claim_many(current.queue, 9)).jobs,
+            ]
+            scene.expect("distinct deadlines", len(set(current.zset(current.keys.active).values())) <= 2, True)
         else:
-            batch = [each.claim() for _ in range(13)]
+            batch = [current.claim() for _ in range(13)]
         seen.append([(names[job.id], job.group) for job in batch])
     scene.expect("the batch beside single claims", seen[0], seen[1])
 
@@ -107,6 +110,6 @@ def _turn(scene: ScenarioQueue) -> None:
     scene.jobs(6)
     served = [names.get(scene.claim().group or "", "flat") for _ in range(20)]
     for source in ("a", "b", "c", "flat"):
-        turns = [-1, *(i for i, each in enumerate(served) if each == source)]
+        turns = [-1, *(i for i, served_source in enumerate(served) if served_source == source)]
         gaps = [later - earlier for earlier, later in pairwise(turns)]
         scene.expect_between(f"claims until the turn of {source} came again, in {served}", max(gaps), 1, 4)

@@ -29,18 +29,18 @@ def _node_replaced(scene: ScenarioQueue) -> None:
     before = minter.node
     lease = NodeLease("conformance", beat_s=0)
 
-    def kept() -> str:
+    def renew() -> str:
         run_plan_blocking(lease.keep(), scene.target.conn.run)
         return f"{NODE_PREFIX}{lease.node}"
 
     taken: list[str] = []
     try:
-        taken.append(kept())
+        taken.append(renew())
         scene.raw("PEXPIRE", taken[0], LEASE_MS // 2)
-        scene.expect("the node, renewed", kept(), taken[0])
+        scene.expect("the node, renewed", renew(), taken[0])
         scene.expect_between("its PTTL", scene.raw("PTTL", taken[0]), LEASE_MS // 2 + 1, LEASE_MS)
         scene.raw("SET", taken[0], "another's", "PX", LEASE_MS)
-        taken.append(kept())
+        taken.append(renew())
         if taken[1] == taken[0]:
             raise ContractBrokenError(f"{taken[0]} is held although another has it")
         scene.expect("the node in the minter", f"{NODE_PREFIX}{minter.node}", taken[1])
@@ -62,12 +62,12 @@ def _run_silently(scene: ScenarioQueue, work: Coroutine[Any, Any, None]) -> None
         logger.setLevel(level)
 
 
-async def _soon(what: str, work: Awaitable[None]) -> None:
+async def _soon(description: str, work: Awaitable[None]) -> None:
     try:
         async with asyncio.timeout(WAIT_S):
             await work
     except TimeoutError:
-        raise ContractBrokenError(f"{what}: not within {WAIT_S:g} s") from None
+        raise ContractBrokenError(f"{description}: not within {WAIT_S:g} s") from None
 
 
 @asynccontextmanager
@@ -85,11 +85,11 @@ async def _consuming(
         await _soon("a consumer stops", consumer.stop(0))
 
 
-async def _until(what: str, condition: Callable[[], object]) -> None:
+async def _until(description: str, condition: Callable[[], object]) -> None:
     end = time.monotonic() + WAIT_S
     while not condition():
         if time.monotonic() > end:
-            raise ContractBrokenError(f"{what}: not within {WAIT_S:g} s")
+            raise ContractBrokenError(f"{description}: not within {WAIT_S:g} s")
         await asyncio.sleep(0.002)  # poll the condition
 
 
@@ -97,7 +97,7 @@ async def _until(what: str, condition: Callable[[], object]) -> None:
 def _parked_wakes(scene: ScenarioQueue) -> None:
     seen: list[str] = []
 
-    async def go() -> None:
+    async def consume() -> None:
         async with _consuming(scene, lambda job: seen.append(job.id), beat_ms=FAR_MS) as consumer:
             await _until("the consumer parks", lambda: consumer.parked.count)
             at_once = scene.job()
@@ -105,14 +105,14 @@ def _parked_wakes(scene: ScenarioQueue) -> None:
             later = scene.scheduled_job(delay_ms=_SHORT_MS)
             await _until("a job is started at its run-at", lambda: seen == [at_once, later])
 
-    _run_silently(scene, go())
+    _run_silently(scene, consume())
 
 
 @scenario("parked_beats", "A job enqueued without a wake, as the original client does, starts by the next poll.")
 def _parked_beats(scene: ScenarioQueue) -> None:
     seen: list[str] = []
 
-    async def go() -> None:
+    async def consume() -> None:
         async with _consuming(scene, lambda job: seen.append(job.id), beat_ms=_SHORT_MS) as consumer:
             await _until("the consumer parks", lambda: consumer.parked.count)
             job_id = scene.mint()
@@ -120,7 +120,7 @@ def _parked_beats(scene: ScenarioQueue) -> None:
             scene.raw("ZADD", scene.keys.pending, 0, job_id)
             await _until("a job without a wake is started", lambda: seen == [job_id])
 
-    _run_silently(scene, go())
+    _run_silently(scene, consume())
 
 
 @scenario(
@@ -131,17 +131,17 @@ def _loops_sweep(scene: ScenarioQueue) -> None:
     first = scene.active_job().id
     scene.expire_leases(first)
 
-    async def go(cap: int, ended: Callable[[], object]) -> None:
+    async def consume(cap: int, ended: Callable[[], object]) -> None:
         async with _consuming(
             scene, lambda job: seen.append((job.id, job.stalled)), beat_ms=_SHORT_MS, max_stalled=cap
         ):
             await _until(f"a lapse under a cap of {cap} is recovered", ended)
 
-    _run_silently(scene, go(2, lambda: seen))
+    _run_silently(scene, consume(2, lambda: seen))
     scene.expect("the claim after one lapse", seen, [(first, 1)])
     second = scene.active_job().id
     scene.expire_leases(second)
-    _run_silently(scene, go(1, lambda: scene.score("dead", second) is not None))
+    _run_silently(scene, consume(1, lambda: scene.score("dead", second) is not None))
     scene.expect_state(second, "dead", "dead")
     scene.expect("its error", scene.field(second, "last_error"), b"stalled")
 
@@ -156,12 +156,12 @@ def _budget(scene: ScenarioQueue) -> None:
         seen.append((job.attempts, job.failures))
         return Later(0) if len(seen) <= 2 else Retry("no")
 
-    async def go() -> None:
+    async def consume() -> None:
         options = {"max_attempts": 2, "retry_delay": Fixed(0), "beat_ms": _SHORT_MS}
         async with _consuming(scene, handler, **options):
             await _until("it is dead", lambda: scene.score("dead", job.id) is not None)
 
-    _run_silently(scene, go())
+    _run_silently(scene, consume())
     scene.expect("attempts and failures at each claim", seen, [(2, 0), (3, 0), (4, 0), (5, 1)])
     scene.expect_state(job.id, "dead", "dead")
     scene.expect("failures in the row", scene.field(job.id, "failures"), b"2")

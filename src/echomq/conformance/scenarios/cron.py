@@ -1,4 +1,7 @@
-"""Schedules in `cron` and `plans`, which have more than a period (protocol §2, §9). Each slot fires once."""
+"""Schedules that need more than a fixed period, stored in the keys `cron` and `plans` (protocol §2, §9).
+
+A schedule fires once for each scheduled time (slot).
+"""
 
 from __future__ import annotations
 
@@ -21,14 +24,14 @@ def _put(scene: ScenarioQueue, slot_ms: int, definition: ScheduleDefinition = _H
     scene.expect("the put", scene.run(call), True)
 
 
-def _entry(scene: ScenarioQueue) -> ScheduleRecord | None:
+def _read_record(scene: ScenarioQueue) -> ScheduleRecord | None:
     return scene.run(cron.look(scene.queue, "tick")).cron
 
 
 def _fire(
     scene: ScenarioQueue, *slots: int, entry: ScheduleRecord | None = None, next_ms: int | None = None
 ) -> CronFired:
-    read = entry or _entry(scene)
+    read = entry or _read_record(scene)
     if read is None:
         return CronFired(Firing.LOST, None)
     occurrences = tuple(Occurrence(scene.mint(), slot, slot, b"%d" % slot) for slot in slots)
@@ -40,7 +43,7 @@ def _fire(
 @scenario(
     "cron_fire", "Firing enqueues one occurrence per slot, in order, records the last slot and advances, atomically."
 )
-def _turn(scene: ScenarioQueue) -> None:
+def _cron_fire(scene: ScenarioQueue) -> None:
     first, following = scene.now_ms() - 10, scene.now_ms() + FAR_MS
     _put(scene, first)
     scene.clear_wakes()
@@ -55,15 +58,18 @@ def _turn(scene: ScenarioQueue) -> None:
 
 
 @scenario("cron_fire_once", "A cron slot fires once however many pumps race for it; the others learn that they lost.")
-def _once(scene: ScenarioQueue) -> None:
+def _fires_once(scene: ScenarioQueue) -> None:
     pumps = [scene.connector() for _ in range(4)]
     for period in range(5):
         slot = scene.now_ms() - 10 + period
         _put(scene, slot)
-        read = _entry(scene)
+        read = _read_record(scene)
         assert read is not None
         occurrences = (Occurrence(scene.mint(), slot, slot, b"x") for _ in pumps)
-        calls = [cron.fire(scene.queue, read, (each,), next_slot_ms=None, next_due_ms=None) for each in occurrences]
+        calls = [
+            cron.fire(scene.queue, read, (occurrence,), next_slot_ms=None, next_due_ms=None)
+            for occurrence in occurrences
+        ]
         scene.expect("the verdicts", scene.race(pumps, calls), ["fired", "lost", "lost", "lost"])
         scene.expect("the occurrences", scene.raw("ZCARD", scene.keys.pending), period + 1)
 
@@ -80,15 +86,15 @@ def _server_clock(scene: ScenarioQueue) -> None:
 
 
 @scenario("cron_as_read", "Fire, put and run write nothing if the schedule has changed since it was read.")
-def _as_read(scene: ScenarioQueue) -> None:
+def _changed_since_read(scene: ScenarioQueue) -> None:
     slot = scene.now_ms() - 10
-    nothing = scene.run(cron.look(scene.queue, "tick"))
+    before_put = scene.run(cron.look(scene.queue, "tick"))
     _put(scene, slot)
-    read = _entry(scene)
+    read = _read_record(scene)
     scene.raw("HSET", scene.key("cron:tick"), "template", "tock")
     with scene.expect_unchanged("verbs on what has changed"):
         scene.expect("the firing", _fire(scene, slot, entry=read).verdict, Firing.LOST)
-        put = cron.put(scene.queue, "tick", _HOURLY, nothing, slot_ms=5, due_ms=5)
+        put = cron.put(scene.queue, "tick", _HOURLY, before_put, slot_ms=5, due_ms=5)
         scene.expect("the put", scene.run(put), False)
         if read is not None:
             scene.expect(
@@ -103,43 +109,43 @@ def _overlap(scene: ScenarioQueue) -> None:
     _put(scene, scene.now_ms() - 1_000, replace(_HOURLY, overlap="skip"))
     slots = iter(range(scene.now_ms() - 900, scene.now_ms()))
 
-    def again() -> int:
+    def fire_next_slot() -> int:
         slot = next(slots)
         scene.raw("ZADD", scene.keys.cron, slot, "tick")
         return _fire(scene, slot).admitted
 
-    scene.expect("the first, and while it is pending", [again(), again()], [1, 0])
+    scene.expect("the first, and while it is pending", [fire_next_slot(), fire_next_slot()], [1, 0])
     job = scene.run(jobs.claim(scene.queue))
-    scene.expect("while it is active", again(), 0)
+    scene.expect("while it is active", fire_next_slot(), 0)
     last = "" if job is None else job.id
     scene.run(jobs.retry(scene.queue, last, 1, delay_ms=FAR_MS, max_attempts=3, error="e"))
-    scene.expect("while it is scheduled", again(), 0)
+    scene.expect("while it is scheduled", fire_next_slot(), 0)
     scene.run(jobs.reschedule(scene.queue, last, delay_ms=0))
     scene.run(jobs.promote(scene.queue))
     scene.run(jobs.claim(scene.queue))
     scene.run(jobs.retry(scene.queue, last, 2, delay_ms=0, max_attempts=2, error="e"))
     scene.expect_state(last, "dead", "dead")
-    scene.expect("when it is dead", again(), 1)
+    scene.expect("when it is dead", fire_next_slot(), 1)
     pending = scene.members(scene.keys.pending)
     scene.run(admin.remove_job(scene.queue, pending[0]))
-    scene.expect("when it is gone", again(), 1)
+    scene.expect("when it is gone", fire_next_slot(), 1)
 
 
 @scenario("cron_over", "A schedule with no runs left is kept, but no longer gives a claim a time to try again.")
-def _over(scene: ScenarioQueue) -> None:
+def _no_runs_left(scene: ScenarioQueue) -> None:
     slot = scene.now_ms() - 10
     _put(scene, slot, replace(_HOURLY, max_runs=2))
     fired = _fire(scene, slot, slot + 1, slot + 2)
     scene.expect("the firing", (fired.verdict, fired.next_ms, fired.admitted), (Firing.FIRED, None, 2))
     scene.expect("the next instant worth a claim", scene.run(jobs.claim_many(scene.queue, 9)).next_at_ms, None)
-    entry = _entry(scene)
+    entry = _read_record(scene)
     scene.expect("the entry", entry and (entry.next_ms, entry.history.runs), (None, 2))
 
 
 @scenario(
     "cron_kinds", "A name is in repeat or cron, never both: put and pause move it as needed, and cancel clears both."
 )
-def _kinds(scene: ScenarioQueue) -> None:
+def _repeat_or_cron(scene: ScenarioQueue) -> None:
     plain, slot = ScheduleDefinition(b"tick", every_ms=60_000), scene.now_ms() + FAR_MS
     scene.key("repeat:tick")
     scene.run(repeat.register(scene.queue, "tick", every_ms=60_000, template=b"tick", first_run_ms=slot))
@@ -149,7 +155,7 @@ def _kinds(scene: ScenarioQueue) -> None:
     scene.expect("moved back", (scene.zset(scene.keys.repeat), scene.zset(scene.keys.cron)), ({"tick": slot}, {}))
     scene.expect("its record", scene.hash(scene.key("repeat:tick")), {"every_ms": b"60000", "template": b"tick"})
     scene.expect("the pause", scene.run(cron.pause(scene.queue, "tick")), cron.Paused.PAUSED)
-    entry = _entry(scene)
+    entry = _read_record(scene)
     seen = entry and (entry.kind, entry.next_ms, entry.history.slot_ms, entry.history.paused)
     scene.expect("paused", seen, (ScheduleKind.CRON, None, slot, True))
     scene.expect("repeat then", scene.zset(scene.keys.repeat), {})
@@ -158,7 +164,7 @@ def _kinds(scene: ScenarioQueue) -> None:
 
 
 def _put_plan(scene: ScenarioQueue, definition: ScheduleDefinition) -> tuple[int, str]:
-    """Register a schedule in `plans` and fire it once, leaving it due. Return its next slot and the occurrence."""
+    """Register a schedule in `plans` and fire it once, leaving it due. Return its next slot and the new job's id."""
     scene.key("plans:tick")
     slot = scene.now_ms() - 10
     _put(scene, slot - 1, definition)
@@ -171,7 +177,7 @@ def _put_plan(scene: ScenarioQueue, definition: ScheduleDefinition) -> tuple[int
 def _plans_apart(scene: ScenarioQueue) -> None:
     slot, _ = _put_plan(scene, replace(_HOURLY, exclude="2030-12-24"))
     scene.expect("cron and plans", (scene.zset(scene.keys.cron), scene.zset(scene.key("plans"))), ({}, {"tick": slot}))
-    read = _entry(scene)
+    read = _read_record(scene)
     scene.raw("HSET", scene.key("repeat:tick"), "every_ms", 60_000, "template", "tick")
     scene.raw("ZADD", scene.keys.repeat, slot + FAR_MS, "tick")
     scene.expect("the firing", _fire(scene, slot, entry=read).verdict, Firing.LOST)

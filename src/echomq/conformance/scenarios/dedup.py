@@ -1,4 +1,4 @@
-"""Deduplication keys (protocol §7): one unfinished job per key, whatever its id."""
+"""Deduplication keys (protocol §7): each key allows only one unfinished job, regardless of job ids."""
 
 from __future__ import annotations
 

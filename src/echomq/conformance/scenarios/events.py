@@ -1,4 +1,4 @@
-"""Events and what an observer learns (protocol §10)."""
+"""Published events, and the job lifecycle that an observer can derive from replies (protocol §10)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from echomq.protocol.verbs.results import ids_in, statuses
 from echomq.wire import Subscription
 
 
-def _event(scene: ScenarioQueue, events: Subscription) -> dict[str, str]:
+def _next_event(scene: ScenarioQueue, events: Subscription) -> dict[str, str]:
     """Return the next event, checking that it is a JSON object with string values."""
     message = events.get(WAIT_S)
     if message is None:
@@ -38,7 +38,7 @@ def _update_progress(scene: ScenarioQueue) -> None:
         scene.expect("the row of none", scene.row(gone), {})
         scene.expect("with one", scene.run(admin.update_progress(scene.queue, job_id, '40% "done"')), True)
         scene.expect("the row", scene.field(job_id, "progress"), b'40% "done"')
-        event = _event(scene, events)
+        event = _next_event(scene, events)
     scene.expect("the event", event, {"event": "progress", "job": job_id, "progress": '40% "done"'})
 
 
@@ -49,23 +49,23 @@ def _events(scene: ScenarioQueue) -> None:
         scene.run(admin.update_progress(scene.queue, running, "1"))
         scene.run(admin.cancel_job(scene.queue, waiting))
         scene.run(admin.cancel_job(scene.queue, running))
-        seen = [_event(scene, events) for _ in range(3)]
+        seen = [_next_event(scene, events) for _ in range(3)]
     pairs = [(event["event"], event["job"]) for event in seen]
     scene.expect("the events", pairs, [("progress", running), ("cancelled", waiting), ("cancelled", running)])
 
 
 @scenario("results_told", "A job's id is published on the results channel when its result is stored or it is dead.")
-def _results_told(scene: ScenarioQueue) -> None:
+def _results_published(scene: ScenarioQueue) -> None:
     kept, unkept, dead = scene.active_job(), scene.active_job(), scene.active_job()
     with scene.target.conn.subscribe(scene.keys.results) as messages:
         done = [jobs.Finished(unkept.id, unkept.token, b"6"), jobs.Finished(kept.id, kept.token, b"7", FAR_MS)]
         scene.run(jobs.complete_many(scene.queue, done))
         scene.run(jobs.retry(scene.queue, dead.id, dead.token, delay_ms=0, max_attempts=0, error="no"))
         received = [messages.get(WAIT_S) for _ in range(2)]
-    scene.expect("the messages", [each and ids_in(each.data) for each in received], [[kept.id], [dead.id]])
+    scene.expect("the messages", [message and ids_in(message.data) for message in received], [[kept.id], [dead.id]])
     found = scene.run(statuses(scene.queue, (kept.id, unkept.id, dead.id)))
-    scene.expect("what became of them", [each.state for each in found], [State.ABSENT, State.ABSENT, State.DEAD])
-    scene.expect("what they left", [each.result for each in found], [b"7", None, None])
+    scene.expect("what became of them", [status.state for status in found], [State.ABSENT, State.ABSENT, State.DEAD])
+    scene.expect("what they left", [status.result for status in found], [b"7", None, None])
 
 
 @scenario("resubscribe", "A subscriber whose socket was killed reconnects and receives events again.")
@@ -74,24 +74,24 @@ def _resubscribe(scene: ScenarioQueue) -> None:
     job_id = scene.active_job().id
     with connector.subscribe(scene.keys.events) as events:
         scene.run(admin.update_progress(scene.queue, job_id, "before"))
-        scene.expect("before", _event(scene, events)["progress"], "before")
+        scene.expect("before", _next_event(scene, events)["progress"], "before")
         killed = [
             scene.target.administer(home, "CLIENT", "KILL", "ID", client)
             for home in scene.target.primaries()
             for client in _subscriber_ids(scene, home)
         ]
         scene.expect("sockets killed", killed, [1])
-        answered: list[str] = []
+        received: list[str] = []
 
-        def answers() -> bool:
+        def event_received() -> bool:
             scene.run(admin.update_progress(scene.queue, job_id, "after"))
-            # The new connection may be to a node of a cluster that the first event has only just reached.
+            # On a cluster, the new connection may be to a node that receives the "before" event late. Ignore it.
             if (message := events.get(0.02)) and (progress := json.loads(message.data)["progress"]) != "before":
-                answered.append(progress)
-            return bool(answered)
+                received.append(progress)
+            return bool(received)
 
-        scene.until("the channel answers again", answers)
-        scene.expect("after", answered, ["after"])
+        scene.until("the channel answers again", event_received)
+        scene.expect("after", received, ["after"])
         scene.expect("reconnects that the subscriber knows of", events.restored, 1)
 
 
@@ -101,7 +101,7 @@ def _subscriber_ids(scene: ScenarioQueue, home: str) -> list[str]:
         dict(word.partition("=")[::2] for word in line.split())
         for line in scene.target.administer(home, "CLIENT", "LIST", "TYPE", "pubsub").decode().splitlines()
     ]
-    return [each["id"] for each in clients if each["name"] == f"echomq:{scene.target.prefix}-subscriber"]
+    return [client["id"] for client in clients if client["name"] == f"echomq:{scene.target.prefix}-subscriber"]
 
 
 @scenario(
@@ -110,8 +110,8 @@ def _subscriber_ids(scene: ScenarioQueue, home: str) -> list[str]:
 def _telemetry(scene: ScenarioQueue) -> None:
     steps: list[tuple[str, object]] = []
 
-    def step(name: str, call: Call[Any], word: Callable[[Any], object]) -> None:
-        steps.append((name, word(scene.run(call))))
+    def step(name: str, call: Call[Any], summarize: Callable[[Any], object]) -> None:
+        steps.append((name, summarize(scene.run(call))))
 
     job_id = scene.mint()
     queue = scene.queue

@@ -48,7 +48,7 @@ def _fan_in(scene: ScenarioQueue) -> None:
 
 
 @scenario("holder_elsewhere", "Once a job is scheduled or dead, every verb of its old worker is refused.")
-def _elsewhere(scene: ScenarioQueue) -> None:
+def _scheduled_or_dead(scene: ScenarioQueue) -> None:
     for group in ("", scene.lane("holder")):
         scheduled = _stalled_job(scene, group)
         scene.run(by_holder(scene, scheduled)["retry"])

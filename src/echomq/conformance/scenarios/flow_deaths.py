@@ -53,12 +53,12 @@ def _flow_grandchild_fail(scene: ScenarioQueue) -> None:
     "flow_first_appearance",
     "A notice about a child already recorded as done, failed or ignored changes nothing.",
 )
-def _flow_first(scene: ScenarioQueue) -> None:
+def _flow_duplicate_notice(scene: ScenarioQueue) -> None:
     for record in (finish, fail_for_good, None):
         policy = OnDeath.IGNORE if record is None else OnDeath.FAIL_PARENT
         parent, (a, b) = add_family(scene, 2, on_death=policy)
         (record or fail_for_good)(scene, a)
-        signals = [f"\0fail\0{scene.queue}\0{parent}\0{a}\0{word}\0again" for word in ("fp", "id")]
+        signals = [f"\0fail\0{scene.queue}\0{parent}\0{a}\0{policy_code}\0again" for policy_code in ("fp", "id")]
         if record is not fail_for_good:
             signals.append(f"{scene.queue}\0{parent}\0{a}\0again")
         for signal in signals:
@@ -108,7 +108,7 @@ def _flow_parent_removed(scene: ScenarioQueue) -> None:
 
 
 @scenario("flow_another_life", "A reprocessed parent waits again, and a reprocessed child counts when it succeeds.")
-def _flow_another_life(scene: ScenarioQueue) -> None:
+def _flow_reprocessed(scene: ScenarioQueue) -> None:
     parent, (a, b) = add_family(scene, 2)
     fail_for_good(scene, a)
     scene.run(admin.reprocess_job(scene.queue, parent))

@@ -1,4 +1,4 @@
-"""Flows across queues (protocol §8): the outbox, its delivery, and what cannot be delivered."""
+"""Flows across queues (protocol §8): the outbox of parent notices, their delivery, and undeliverable entries."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from echomq.protocol.verbs.audit import audit
 from echomq.protocol.verbs.flows import Node, OnDeath
 
 
-def _across(
+def _add_cross_queue_flow(
     scene: ScenarioQueue, children: int = 1, *, on_death: OnDeath = OnDeath.FAIL_PARENT
 ) -> tuple[ScenarioQueue, Node, str, list[str]]:
     """Add a flow with the parent in this queue and its children in another."""
@@ -25,8 +25,8 @@ def _across(
     return other, flow, parent, ids
 
 
-def _pump(scene: ScenarioQueue) -> int:
-    """Deliver the queue's outbox as a pump would, and return the number of entries."""
+def _deliver_outbox(scene: ScenarioQueue) -> int:
+    """Deliver the parent notices in the queue's outbox, as a worker would, and return how many there were."""
     entries = scene.run(flows.outbox(scene.queue))
     for entry in entries:
         scene.run(flows.deliver(entry))
@@ -36,13 +36,13 @@ def _pump(scene: ScenarioQueue) -> int:
 
 @scenario("flow_cross_queue", "A child in another queue leaves a notice in its own outbox, which takes effect once.")
 def _flow_cross_queue(scene: ScenarioQueue) -> None:
-    other, _flow, parent, (child,) = _across(scene)
+    other, _flow, parent, (child,) = _add_cross_queue_flow(scene)
     scene.expect("the child's parent", other.field(child, "parent_queue"), scene.queue.encode())
     finish(other, child, b"a\0b\xff")
     entry = f"{scene.queue}\0{parent}\0{child}\0a\0b".encode() + b"\xff"
     scene.expect("the outbox", other.raw("LRANGE", other.keys.outbox, 0, -1), [entry])
     scene.expect_state(parent, "awaiting_children", "")
-    scene.expect("delivered", _pump(other), 1)
+    scene.expect("delivered", _deliver_outbox(other), 1)
     scene.expect_state(parent, "pending", "pending")
     scene.expect(":processed", scene.hash(scene.row_key(parent, ":processed")), {child: b"a\0b\xff"})
     with scene.expect_unchanged("a second delivery"):
@@ -54,16 +54,16 @@ def _flow_cross_queue(scene: ScenarioQueue) -> None:
     "flow_cross_death", "A dead child in another queue sends a notice with its policy, which is then applied upwards."
 )
 def _flow_cross_death(scene: ScenarioQueue) -> None:
-    other, _flow, parent, (child,) = _across(scene)
+    other, _flow, parent, (child,) = _add_cross_queue_flow(scene)
     fail_for_good(other, child, "lost\0it")
     entry = f"\0fail\0{scene.queue}\0{parent}\0{child}\0fp\0lost\0it".encode()
     scene.expect("the outbox", other.raw("LRANGE", other.keys.outbox, 0, -1), [entry])
-    _pump(other)
+    _deliver_outbox(other)
     scene.expect_state(parent, "dead", "dead")
     scene.expect(":failed", scene.hash(scene.row_key(parent, ":failed")), {child: b"lost\0it"})
-    third, _flow, ignoring, (ignored,) = _across(scene, on_death=OnDeath.IGNORE)
+    third, _flow, ignoring, (ignored,) = _add_cross_queue_flow(scene, on_death=OnDeath.IGNORE)
     fail_for_good(third, ignored)
-    _pump(third)
+    _deliver_outbox(third)
     scene.expect_state(ignoring, "pending", "pending")
 
 
@@ -75,10 +75,10 @@ def _flow_cross_levels(scene: ScenarioQueue) -> None:
         tree = Node(scene.queue, root, b"r", (Node(middle.queue, branch, b"m", (Node(low.queue, leaf, b"l"),)),))
         scene.run(flows.add(tree))
         (fail_for_good if dies else finish)(low, leaf)
-        _pump(low)
+        _deliver_outbox(low)
         if not dies:
             finish(middle, branch)
-        _pump(middle)
+        _deliver_outbox(middle)
         place = ("dead", "dead") if dies else ("pending", "pending")
         scene.expect_state(root, *place)
 
@@ -87,17 +87,17 @@ def _flow_cross_levels(scene: ScenarioQueue) -> None:
     "flow_cross_readd", "Adding a partly added cross-queue flow again adds the rest; finished children stay finished."
 )
 def _flow_cross_readd(scene: ScenarioQueue) -> None:
-    other, flow, parent, (a, b) = _across(scene, 2)
+    other, flow, parent, (a, b) = _add_cross_queue_flow(scene, 2)
     other.raw("DEL", other.row_key(b))
     other.raw("ZREM", other.keys.pending, b)
     finish(other, a)
-    _pump(other)
+    _deliver_outbox(other)
     verdicts = scene.run(flows.add(flow))
     old, new = Admission.DUPLICATE, Admission.ADMITTED
     scene.expect("the verdicts", verdicts, {parent: old, a: old, b: new})
     scene.expect("the parent's count", scene.run(flows.outstanding(scene.queue, parent)), 1)
     finish(other, b)
-    _pump(other)
+    _deliver_outbox(other)
     scene.expect_state(parent, "pending", "pending")
 
 
@@ -105,7 +105,7 @@ def _flow_cross_readd(scene: ScenarioQueue) -> None:
     "flow_cross_stranger",
     "A cross-queue flow that uses another job's id is refused before any write.",
 )
-def _flow_cross_stranger(scene: ScenarioQueue) -> None:
+def _flow_cross_id_taken(scene: ScenarioQueue) -> None:
     other = scene.neighbour()
     taken, free = other.job(), other.mint()
     root = Node(scene.queue, scene.mint(), b"p", (Node(other.queue, free, b"c"), Node(other.queue, taken, b"c")))
@@ -117,7 +117,7 @@ def _flow_cross_stranger(scene: ScenarioQueue) -> None:
     "flow_late_stranger",
     "If another job takes an id while a flow is being added, the parent waits; adding can resume once it is free.",
 )
-def _flow_late_stranger(scene: ScenarioQueue) -> None:
+def _flow_id_taken_during_add(scene: ScenarioQueue) -> None:
     other, parent = scene.neighbour(), scene.mint()
     a, b = other.mint_many(2)
     flow = Node(scene.queue, parent, b"p", (Node(other.queue, a, b"c"), Node(other.queue, b, b"c")))
@@ -135,13 +135,13 @@ def _flow_late_stranger(scene: ScenarioQueue) -> None:
     scene.expect("what it names then", scene.run(audit(scene.queue)), ())
     for child in (a, b):
         finish(other, child)
-    _pump(other)
+    _deliver_outbox(other)
     scene.expect_state(parent, "pending", "pending")
 
 
 @scenario("outbox_by_value", "Two pumps reading the same outbox lose no entry and release a parent once.")
 def _outbox_by_value(scene: ScenarioQueue) -> None:
-    other, _flow, parent, ids = _across(scene, 4)
+    other, _flow, parent, ids = _add_cross_queue_flow(scene, 4)
     for child in ids[:2]:
         finish(other, child)
     first, second = (list(other.run(flows.outbox(other.queue))) for _ in range(2))
@@ -155,7 +155,7 @@ def _outbox_by_value(scene: ScenarioQueue) -> None:
     scene.expect("the outbox keeps the rest", [text.split("\0")[2] for text in other.items(other.keys.outbox)], ids[2:])
     scene.expect_state(parent, "awaiting_children", "")
     scene.expect("the parent's count", scene.run(flows.outstanding(scene.queue, parent)), 2)
-    scene.expect("the rest", _pump(other), 2)
+    scene.expect("the rest", _deliver_outbox(other), 2)
     scene.expect_state(parent, "pending", "pending")
 
 
@@ -164,7 +164,7 @@ def _outbox_own_queue(scene: ScenarioQueue) -> None:
     parent, (child,) = add_family(scene)
     scene.raw("HSET", scene.row_key(child), "parent_queue", scene.queue)
     finish(scene, child)
-    scene.expect("delivered", _pump(scene), 1)
+    scene.expect("delivered", _deliver_outbox(scene), 1)
     scene.expect_state(parent, "pending", "pending")
 
 
@@ -172,7 +172,7 @@ def _outbox_own_queue(scene: ScenarioQueue) -> None:
     "outbox_rejected", "A malformed entry is set aside in flow:rejected, never blocks, and 1,000 are kept at most."
 )
 def _outbox_rejected(scene: ScenarioQueue) -> None:
-    other, _flow, parent, (child,) = _across(scene)
+    other, _flow, parent, (child,) = _add_cross_queue_flow(scene)
     junk = [b"", b"junk", b"q\0JOB", b"q\0ORD0KHTOWnGLuC\0x\0y", b"\0fail\0q\0x", b"a b\0%b\0%b\0r" % (b"J" * 14, b"J")]
     for entry in junk:
         other.raw("RPUSH", other.keys.outbox, entry)
@@ -206,19 +206,19 @@ def _outbox_parent_gone(scene: ScenarioQueue) -> None:
 
 @scenario("outbox_batch", "A batch of completions reports which jobs left a notice in the outbox.")
 def _outbox_batch(scene: ScenarioQueue) -> None:
-    other, _flow, _parent, (child,) = _across(scene)
+    other, _flow, _parent, (child,) = _add_cross_queue_flow(scene)
     other.claim()
     plain = other.active_job()
     answers = other.run(jobs.complete_many(other.queue, [(child, 1), (plain.id, 1)]))
     scene.expect("the answers", answers, (Completion.SIGNALLED, Completion.RETIRED))
     scene.expect("signals", other.raw("LLEN", other.keys.outbox), 1)
-    _pump(other)
+    _deliver_outbox(other)
 
 
 @scenario("flow_cross_obliterate", "Obliterate delivers the outbox, and a deleted child is dead to a parent elsewhere.")
 def _flow_cross_obliterate(scene: ScenarioQueue) -> None:
     for done in (True, False):
-        other, _flow, parent, (child,) = _across(scene)
+        other, _flow, parent, (child,) = _add_cross_queue_flow(scene)
         if done:
             finish(other, child, b"r")
         scene.run(admin.pause_queue(other.queue))

@@ -33,7 +33,7 @@ def finish(scene: ScenarioQueue, child: str, result: bytes = b"") -> None:
 
 
 def fail_for_good(scene: ScenarioQueue, child: str, error: str = "fatal") -> None:
-    """Claim the child, which must be next in line, and fail it for good."""
+    """Claim the child, which must be next in line, and fail it without a retry, so that it is dead."""
     job = scene.claim()
     scene.expect("the claimed child", job.id, child)
     scene.run(jobs.retry(scene.queue, child, job.token, delay_ms=0, max_attempts=job.attempts, error=error))
@@ -128,7 +128,9 @@ def _flow_shared_child(scene: ScenarioQueue) -> None:
     )
     finish(scene, child)
     scene.expect(
-        "what each waits for", [scene.run(flows.outstanding(scene.queue, each)) for each in (first, second)], [0, 1]
+        "what each waits for",
+        [scene.run(flows.outstanding(scene.queue, parent_id)) for parent_id in (first, second)],
+        [0, 1],
     )
     (notice,) = scene.run(flows.outbox(scene.queue))
     scene.run(flows.deliver(notice))
@@ -146,7 +148,7 @@ def _flow_add_bulk(scene: ScenarioQueue) -> None:
         for parent in parents
     ]
     verdicts = scene.run(flows.add_bulk(trees))
-    scene.expect("admitted", [set(each.values()) for each in verdicts], [{Admission.ADMITTED}] * 3)
+    scene.expect("admitted", [set(by_job.values()) for by_job in verdicts], [{Admission.ADMITTED}] * 3)
     counts = [scene.run(flows.outstanding(scene.queue, parent)) for parent in parents]
     scene.expect("what each waits for", counts, [2, 2, 2])
     big, ids = add_family(scene, 400)
@@ -178,7 +180,7 @@ def _flow_readd(scene: ScenarioQueue) -> None:
     "flow_stranger",
     "A flow that uses another job's id is refused before any write, and the error names the id.",
 )
-def _flow_stranger(scene: ScenarioQueue) -> None:
+def _flow_id_taken(scene: ScenarioQueue) -> None:
     alone, middle = scene.job(), scene.job()
     other, (foreign,) = add_family(scene)
     for taken in (alone, foreign, other):
@@ -198,8 +200,8 @@ def _flow_stranger(scene: ScenarioQueue) -> None:
 def _flow_other_children(scene: ScenarioQueue) -> None:
     parent, ids = add_family(scene, 2)
     fresh = [Node(scene.queue, job_id, b"c") for job_id in scene.mint_many(2)]
-    there = [Node(scene.queue, job_id, b"c") for job_id in ids]
-    for children in (fresh, fresh[:1], [*there, *fresh[:1]]):
+    existing = [Node(scene.queue, job_id, b"c") for job_id in ids]
+    for children in (fresh, fresh[:1], [*existing, *fresh[:1]]):
         root = Node(scene.queue, parent, b"p", tuple(children))
         scene.expect_refused(flows.add(root), f"EMQSTATE flow add {parent} has other children")
     other = scene.neighbour()
@@ -226,8 +228,8 @@ def _flow_guard(scene: ScenarioQueue) -> None:
     finish(scene, parent)
     scene.expect("the row", scene.row(parent), {})
     for subkey in (":processed", ":dependencies"):
-        left = scene.raw("PTTL", scene.row_key(parent, subkey))
-        scene.expect_between(f"the PTTL of {subkey}", left, _DAY_MS - 60_000, _DAY_MS)
+        ttl_ms = scene.raw("PTTL", scene.row_key(parent, subkey))
+        scene.expect_between(f"the PTTL of {subkey}", ttl_ms, _DAY_MS - 60_000, _DAY_MS)
     with scene.expect_unchanged("a redelivery to a finished parent"):
         scene.run(flows.deliver(f"{scene.queue}\0{parent}\0{child}\0again".encode()))
 

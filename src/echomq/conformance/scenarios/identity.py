@@ -1,4 +1,4 @@
-"""Ids, nodes and the fence (protocol §1, §11)."""
+"""Job ids, the node numbers in them, and the version check between clients (protocol §1, §11)."""
 
 from __future__ import annotations
 
@@ -50,27 +50,27 @@ def _vectors(scene: ScenarioQueue) -> None:
 @scenario("mint_order", "Ids rise strictly: over threads, beyond 4,096 a millisecond, and when the clock steps back.")
 def _mint_order(scene: ScenarioQueue) -> None:
     clock = [EPOCH_MS + 10]
-    still = Minter(node=3, clock_ms=lambda: clock[0])
-    ids = still.mint_many(5_000)
+    fixed_clock_minter = Minter(node=3, clock_ms=lambda: clock[0])
+    ids = fixed_clock_minter.mint_many(5_000)
     clock[0] -= 5
-    ids += [still.mint() for _ in range(10)]
+    ids += [fixed_clock_minter.mint() for _ in range(10)]
     scene.expect("the ids in byte order", sorted(set(ids)) == ids, True)
     shared = Minter()
-    made: list[list[str]] = []
-    threads = [Thread(target=lambda: made.append([shared.mint() for _ in range(500)])) for _ in range(4)]
+    minted: list[list[str]] = []
+    threads = [Thread(target=lambda: minted.append([shared.mint() for _ in range(500)])) for _ in range(4)]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join()
-    scene.expect("each thread's ids rise", all(part == sorted(part) for part in made), True)
-    scene.expect("distinct ids", len({each for part in made for each in part}), 2_000)
+    scene.expect("each thread's ids rise", all(part == sorted(part) for part in minted), True)
+    scene.expect("distinct ids", len({minted_id for part in minted for minted_id in part}), 2_000)
 
 
 @scenario("node_random", "Without a server a minter's node is random, and its ids carry it.")
 def _node_random(scene: ScenarioQueue) -> None:
     minters = [Minter() for _ in range(100)]
-    nodes = [unpack(id_format.parse(each.mint()).snowflake).node for each in minters]
-    scene.expect("the nodes in minted ids", nodes, [each.node for each in minters])
+    nodes = [unpack(id_format.parse(random_minter.mint()).snowflake).node for random_minter in minters]
+    scene.expect("the nodes in minted ids", nodes, [random_minter.node for random_minter in minters])
     scene.expect_between("different nodes of 100 minters", len(set(nodes)), 50, 100)
 
 

@@ -1,4 +1,7 @@
-"""A lane's active count drops however a job stops being active, and jobs return to their own lane (protocol §6)."""
+"""Active counts of lanes (protocol §6).
+
+A lane's count drops whenever one of its jobs stops being active, and a requeued job returns to its own lane.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,9 @@ def _slot_freed(scene: ScenarioQueue) -> None:
         "sweep at the cap": lambda i: _after_expiry(scene, i, jobs.sweep(scene.queue, max_stalled=1)),
         "remove": lambda i: admin.remove_job(scene.queue, i),
     }
-    scene.scheduled_job(delay_ms=FAR_MS // 2)  # keeps the jobs below from being the earliest, which pushes a wake
+    # Schedule an earlier job first. Otherwise a job that is retried or delayed below would become the earliest
+    # scheduled job, which pushes an extra wake.
+    scene.scheduled_job(delay_ms=FAR_MS // 2)
     for way, call in ways.items():
         group = scene.lane(way)
         scene.run(lanes.limit(scene.queue, group, 1))
@@ -53,23 +58,23 @@ def _back_to_lane(scene: ScenarioQueue) -> None:
     group = scene.lane("back")
     job_id = scene.job(group=group)
 
-    def back(way: str, call: Call[Any]) -> None:
+    def expect_back_in_lane(way: str, call: Call[Any]) -> None:
         scene.run(call)
         scene.expect(f"its place after {way}", scene.places(job_id), ["lane"])
         scene.expect_state(job_id, "pending", "lane")
         scene.expect(f"the ring after {way}", scene.ring(), [group])
 
-    back("release", jobs.release(scene.queue, job_id, scene.claim().token))
+    expect_back_in_lane("release", jobs.release(scene.queue, job_id, scene.claim().token))
     scene.run(jobs.retry(scene.queue, job_id, scene.claim().token, delay_ms=FAR_MS, max_attempts=9, error="e"))
     scene.make_due(job_id)
-    back("promote", jobs.promote(scene.queue))
+    expect_back_in_lane("promote", jobs.promote(scene.queue))
     scene.claim()
-    back("reap", _after_expiry(scene, job_id, jobs.reap(scene.queue)))
+    expect_back_in_lane("reap", _after_expiry(scene, job_id, jobs.reap(scene.queue)))
     scene.claim()
-    back("sweep", _after_expiry(scene, job_id, jobs.sweep(scene.queue, max_stalled=9)))
+    expect_back_in_lane("sweep", _after_expiry(scene, job_id, jobs.sweep(scene.queue, max_stalled=9)))
     scene.claim()
     scene.stall(job_id, max_stalled=1)
-    back("reprocessing", admin.reprocess_job(scene.queue, job_id))
+    expect_back_in_lane("reprocessing", admin.reprocess_job(scene.queue, job_id))
 
 
 @scenario("reassign", "A waiting job moves to another lane and counts against that lane's ceiling.")
@@ -101,12 +106,12 @@ def _lane_drain(scene: ScenarioQueue) -> None:
     running = scene.active_job(group=group).id
     ids = scene.jobs(3, group=group)
     scene.run(admin.add_log(scene.queue, ids[0], "a line"))
-    (beside,) = scene.jobs(1, group=sibling)
+    (sibling_job,) = scene.jobs(1, group=sibling)
     flat = scene.job()
     scene.expect("drained", scene.run(lanes.drain(scene.queue, group)), 3)
     scene.expect("their rows", [scene.row(job_id) for job_id in ids], [{}, {}, {}])
     scene.expect("their logs", scene.items(scene.row_key(ids[0], ":logs")), [])
     scene.expect_state(running, "active", "active")
-    scene.expect_state(beside, "pending", "lane")
+    scene.expect_state(sibling_job, "pending", "lane")
     scene.expect_state(flat, "pending", "pending")
     scene.expect("ring and gactive", (scene.ring(), scene.hash(scene.keys.gactive)), ([sibling], {group: b"1"}))

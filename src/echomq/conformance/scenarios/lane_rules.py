@@ -1,4 +1,4 @@
-"""A lane's rule, rate, rests, waits and turns (protocol §6)."""
+"""Lane limits and rates, timed pauses, waits for a retry in an ordered lane, and weighted turns (protocol §6)."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ def _lane_rule(scene: ScenarioQueue) -> None:
     scene.expect("claimed when exempt", _claimed(scene), 2)
     scene.run(lanes.limit(scene.queue, group, None))
     scene.run(jobs.complete_many(scene.queue, [(job_id, 1) for job_id in scene.members(scene.keys.active)]))
-    left = [scene.hash(key) for key in (scene.keys.lanes_rules, scene.keys.glimit, scene.keys.lanes)]
-    scene.expect("rules, limits and names after the last job", left, [{}, {}, {}])
+    remaining = [scene.hash(key) for key in (scene.keys.lanes_rules, scene.keys.glimit, scene.keys.lanes)]
+    scene.expect("rules, limits and names after the last job", remaining, [{}, {}, {}])
 
 
 @scenario("lane_rate", "A lane whose last n claims are inside its period rests off the ring until promote opens it.")

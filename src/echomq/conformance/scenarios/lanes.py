@@ -1,4 +1,4 @@
-"""Lanes (protocol §6): served in turn, paused, limited, weighted."""
+"""Lanes (protocol §6): round-robin order, pauses, concurrency limits and weights."""
 
 from __future__ import annotations
 
@@ -46,12 +46,12 @@ def _pause(scene: ScenarioQueue) -> None:
     group, other = scene.lane("pause"), scene.lane("other")
     ids = scene.jobs(2, group=group)
     scene.run(lanes.pause(scene.queue, group))
-    scene.expect("the paused set", [each.decode() for each in scene.raw("SMEMBERS", scene.keys.paused)], [group])
+    scene.expect("the paused set", [member.decode() for member in scene.raw("SMEMBERS", scene.keys.paused)], [group])
     scene.expect("a claim", scene.run(jobs.claim(scene.queue)), None)
     ids += scene.jobs(1, group=group)
     scene.expect("the backlog", scene.members(scene.keys.lane(group)), ids)
-    beside = scene.active_job(group=other)
-    scene.expect("its sibling is served", beside.group, other)
+    sibling_job = scene.active_job(group=other)
+    scene.expect("its sibling is served", sibling_job.group, other)
     scene.clear_wakes()
     scene.run(lanes.resume(scene.queue, group))
     scene.expect("ring and wakes", (scene.ring(), scene.wake_count()), ([group], 3))
@@ -105,9 +105,9 @@ def _weight(scene: ScenarioQueue) -> None:
     heavy, light = scene.lane("heavy"), scene.lane("light")
     scene.run(lanes.weight(scene.queue, heavy, 3))
     ids = scene.jobs(5, group=heavy)
-    (beside,) = scene.jobs(1, group=light)
+    (light_job,) = scene.jobs(1, group=light)
     turns = [[job.id for job in scene.run(lanes.claim_weighted(scene.queue)).jobs] for _ in range(4)]
-    scene.expect("the turns", turns, [ids[:3], [beside], ids[3:], []])
+    scene.expect("the turns", turns, [ids[:3], [light_job], ids[3:], []])
     scores = scene.zset(scene.keys.active)
     scene.expect("deadlines of a turn", len({scores[job_id] for job_id in ids[:3]}), 1)
     more = scene.jobs(4, group=heavy)

@@ -1,4 +1,4 @@
-"""Limits on claiming (protocol §7): pause, concurrency ceiling and rate."""
+"""Limits on claiming from a queue (protocol §7): the pause, the concurrency limit and the rate limit."""
 
 from __future__ import annotations
 

@@ -63,8 +63,8 @@ def _native_lock_field(scene: ScenarioQueue) -> None:
     job = scene.active_job()
     scene.run(workers.keep_leases(scene.queue, [(job.id, job.token)], lease_ms=_LEASE_MS, field=True))
     scene.expect("the field", scene.field(job.id, "lock"), b"1")
-    (left,) = scene.raw("HPTTL", scene.row_key(job.id), "FIELDS", 1, "lock")
-    scene.expect_between("its PTTL", left, _LEASE_MS, 2 * _LEASE_MS)
+    (ttl_ms,) = scene.raw("HPTTL", scene.row_key(job.id), "FIELDS", 1, "lock")
+    scene.expect_between("its PTTL", ttl_ms, _LEASE_MS, 2 * _LEASE_MS)
     scene.expect("the row's other fields", scene.row(job.id).keys() - {"lock"}, {"state", "attempts", "payload"})
 
 
@@ -82,7 +82,7 @@ def _native_lock_refuses(scene: ScenarioQueue) -> None:
 
 
 @scenario("lock_heals", "A job can be removed again once its lock key has expired.")
-def _lock_heals(scene: ScenarioQueue) -> None:
+def _lock_expires(scene: ScenarioQueue) -> None:
     job = scene.active_job()
     scene.run(workers.keep_leases(scene.queue, [(job.id, job.token)]))
     scene.expect_refused(admin.remove_job(scene.queue, job.id), "EMQLOCK job is locked")

@@ -1,4 +1,4 @@
-"""Jobs that resume (protocol §15): their memos, waits, signals and gathered children."""
+"""Jobs that resume (protocol §15): their recorded steps (memos), waits, signals and gathered children."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from echomq.protocol.verbs import admin, admission, jobs, lapses, memo
 from echomq.protocol.verbs.admission import Dedup
 from echomq.protocol.verbs.flows import OnDeath
 
-_ROOM: Final = 100
+_MAX_MEMO_BYTES: Final = 100
 _EXPIRING: Final = b'{"v":1,"job":"j","expires_ms":99999999999999}'
 
 
@@ -23,7 +23,7 @@ def _load(scene: ScenarioQueue, job: Claimed) -> dict[str, bytes]:
 def _put(
     scene: ScenarioQueue, job: Claimed, entry: str, value: bytes, children: int = 0
 ) -> Call[tuple[memo.Standing, bool]]:
-    return memo.put(scene.queue, job.id, job.attempts, entry, value, max_bytes=_ROOM, children=children)
+    return memo.put(scene.queue, job.id, job.attempts, entry, value, max_bytes=_MAX_MEMO_BYTES, children=children)
 
 
 def _suspend(scene: ScenarioQueue, job: Claimed, entry: str) -> None:
@@ -31,16 +31,16 @@ def _suspend(scene: ScenarioQueue, job: Claimed, entry: str) -> None:
 
 
 def _signal(scene: ScenarioQueue, job: Claimed, name: str, value: bytes = b"1") -> Call[bool]:
-    return memo.signal(scene.queue, job.id, name, value, max_bytes=_ROOM)
+    return memo.signal(scene.queue, job.id, name, value, max_bytes=_MAX_MEMO_BYTES)
 
 
-def _again(scene: ScenarioQueue, job: Claimed) -> Claimed:
+def _release_and_claim(scene: ScenarioQueue, job: Claimed) -> Claimed:
     scene.run(jobs.release(scene.queue, job.id, job.token))
     return scene.claim()
 
 
-def _expect_due(scene: ScenarioQueue, what: str, count: int) -> None:
-    scene.expect(f"the jobs that are due {what}", scene.run(jobs.promote(scene.queue)), count)
+def _expect_due(scene: ScenarioQueue, when: str, count: int) -> None:
+    scene.expect(f"the jobs that are due {when}", scene.run(jobs.promote(scene.queue)), count)
 
 
 def _gather(scene: ScenarioQueue, parent: Claimed, *policies: OnDeath) -> None:
@@ -57,9 +57,9 @@ def _memo(scene: ScenarioQueue) -> None:
     for value, was_there in ((b"first", False), (b"second", True)):
         scene.expect("whether it was there", scene.run(_put(scene, job, "step:a", value))[1], was_there)
         scene.run(_put(scene, job, "cursor:a", value))
-    job = _again(scene, job)
+    job = _release_and_claim(scene, job)
     scene.expect("the memo", _load(scene, job), {"step:a": b"first", "cursor:a": b"second"})
-    scene.expect_refused(_put(scene, job, "step:b", _ROOM * b"x"), "EMQSTATE memo is full")
+    scene.expect_refused(_put(scene, job, "step:b", _MAX_MEMO_BYTES * b"x"), "EMQSTATE memo is full")
     scene.run(jobs.complete(scene.queue, job.id, job.token))
     scene.expect("the row", scene.row(job.id), {})
 
@@ -67,7 +67,7 @@ def _memo(scene: ScenarioQueue) -> None:
 @scenario("memo_fence", "Only the holder of the token uses the memo, and it learns when to start no other step.")
 def _memo_fence(scene: ScenarioQueue) -> None:
     old = scene.active_job()
-    job = _again(scene, old)
+    job = _release_and_claim(scene, old)
     scene.expect_refused(_put(scene, old, "step:a", b""), "EMQSTALE step token mismatch")
     scene.expect_refused(memo.load(scene.queue, old.id, old.attempts, old.payload), "EMQSTALE step token mismatch")
     check = memo.check(scene.queue, job.id, job.attempts)
@@ -85,11 +85,11 @@ def _memo_payload(scene: ScenarioQueue) -> None:
     _load(scene, job)
     scene.run(_put(scene, job, "step:a", b"1"))
     scene.run(_signal(scene, job, "s"))
-    job = _again(scene, job)
+    job = _release_and_claim(scene, job)
     scene.expect("the payload", job.payload, b'{"v":1,"job":"j"}')
     scene.expect("the memo", _load(scene, job), {"step:a": b"1", "signal:s": b"1"})
     scene.run(admin.update_data(scene.queue, job.id, b"other"))
-    scene.expect("the memo for another payload", _load(scene, _again(scene, job)), {"signal:s": b"1"})
+    scene.expect("the memo for another payload", _load(scene, _release_and_claim(scene, job)), {"signal:s": b"1"})
 
 
 @scenario("suspend", "A waiting job is scheduled and takes no place in its lane. Its next run finds the wait over.")
@@ -129,7 +129,7 @@ def _signals(scene: ScenarioQueue) -> None:
     _expect_due(scene, "after the timeout", 1)
     scene.expect("the value of a timeout", _load(scene, job := scene.claim())["signal:late"], b"")
     scene.expect("a late signal", scene.run(_signal(scene, job, "late")), False)
-    scene.expect_refused(_signal(scene, job, "large", _ROOM * b"x"), "EMQSTATE memo is full")
+    scene.expect_refused(_signal(scene, job, "large", _MAX_MEMO_BYTES * b"x"), "EMQSTATE memo is full")
     scene.run(jobs.complete(scene.queue, job.id, job.token))
     with scene.expect_unchanged("a signal for a job that is gone"):
         scene.expect("its reply", scene.run(_signal(scene, job, "gone")), False)

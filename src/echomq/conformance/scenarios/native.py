@@ -19,10 +19,10 @@ from echomq.protocol.verbs import admin, admission, jobs
 from echomq.protocol.verbs.jobs import complete_and_claim
 
 _NEVER_MS = 2**52
-"""A run-at time that no server's clock will reach."""
+"""A due time that no server's clock will reach."""
 
 
-def _counts(scene: ScenarioQueue) -> dict[str, int]:
+def _command_counts(scene: ScenarioQueue) -> dict[str, int]:
     """Return how often the queue's server has run each command, across all clients."""
     counts: dict[str, int] = {}
     info = scene.target.administer(scene.keys.base, "INFO", "commandstats")
@@ -36,22 +36,24 @@ def _counts(scene: ScenarioQueue) -> dict[str, int]:
 
 
 @scenario("wire_spoken", "A verb with a native command is sent as that command on wire 6, and as a script on wire 4.")
-def _wire_spoken(scene: ScenarioQueue) -> None:
+def _wire_used(scene: ScenarioQueue) -> None:
     native = scene.target.wire == 6
     for script in twins():
         name = script.native.lower()
         if native and not scene.target.has_command(name):
             continue
-        call = _simple(scene, script.name)
+        call = _sample_call(scene, script.name)
         counted = name if native else "evalsha"
-        before = _counts(scene)
+        before = _command_counts(scene)
         scene.outcome(call)
         scene.expect(
-            f"calls of {counted} for {script.name}", _counts(scene).get(counted, 0) > before.get(counted, 0), True
+            f"calls of {counted} for {script.name}",
+            _command_counts(scene).get(counted, 0) > before.get(counted, 0),
+            True,
         )
 
 
-def _simple(scene: ScenarioQueue, name: str) -> Call[Any]:
+def _sample_call(scene: ScenarioQueue, name: str) -> Call[Any]:
     """Return a well-formed call of the named script."""
     job_id = scene.mint()
     calls: dict[str, Call[Any]] = {
@@ -82,7 +84,7 @@ def _refusal(scene: ScenarioQueue, *words: Arg) -> str:
 @scenario(
     "left_to_script", "When a native command cannot handle a call, the client falls back to the script transparently."
 )
-def _left_to_script(scene: ScenarioQueue) -> None:
+def _falls_back_to_script(scene: ScenarioQueue) -> None:
     group, job_id = scene.lane("left"), scene.mint()
     scene.run(admission.admit(scene.queue, job_id, b"p", at_ms=PAST, group=group))
     flat = scene.scheduled_job()
@@ -174,8 +176,8 @@ def _run_calls(
         content: dict[str, object] = {}
         for name in scene.existing_keys():
             key = scene.keys.base + name
-            look: Callable[[str], object] = scene.members if name == "active" else scene.zset
-            content[name] = readers.get(text_of(scene.raw("TYPE", key)), look)(key)
+            read_sorted_set: Callable[[str], object] = scene.members if name == "active" else scene.zset
+            content[name] = readers.get(text_of(scene.raw("TYPE", key)), read_sorted_set)(key)
         yield call.verb, (answer, content)
 
 
@@ -186,5 +188,5 @@ def _wires_agree(scene: ScenarioQueue) -> None:
     ids = scene.mint_many(6)
     scripted = _run_calls(scene.neighbour(), ids, _by_script)
     native = _run_calls(scene.neighbour(), ids, _by_command)
-    for step, (one, other) in enumerate(zip_longest(scripted, native), 1):
-        scene.expect(f"step {step}, a native {one[0]}", other, one)
+    for step, (script_step, native_step) in enumerate(zip_longest(scripted, native), 1):
+        scene.expect(f"step {step}, a native {script_step[0]}", native_step, script_step)

@@ -1,4 +1,4 @@
-"""The operator's reads and small verbs (protocol §7): counts, states, payload, progress, logs, cancellation."""
+"""Inspecting and managing jobs (protocol §7): counts, states, payload, progress, logs and cancellation."""
 
 from __future__ import annotations
 
@@ -186,7 +186,7 @@ def _cancel_survives(scene: ScenarioQueue) -> None:
     "cancel_minded",
     "Retry, delay, release and sweep make a job with a cancel request dead instead of running it again.",
 )
-def _cancel_minded(scene: ScenarioQueue) -> None:
+def _cancel_request_honoured(scene: ScenarioQueue) -> None:
     ways: dict[str, Callable[[Claimed], Call[Any]]] = {
         "retry": lambda job: jobs.retry(scene.queue, job.id, job.token, delay_ms=FAR_MS, max_attempts=9, error="e"),
         "delay": lambda job: jobs.delay(scene.queue, job.id, job.token, delay_ms=FAR_MS),
@@ -231,8 +231,8 @@ def _completed_list(scene: ScenarioQueue) -> None:
     scene.run(admin.set_completed_max(scene.queue, 1))
     scene.run(admin.retain(scene.queue))
     scene.expect("the list under a limit", scene.members(scene.keys.completed), ids[:1])
-    left = [scene.raw("EXISTS", scene.row_key(ids[1], subkey)) for subkey in (":info", ":result")]
-    scene.expect("the copy and the result of the other", left, [0, 1])
+    exists = [scene.raw("EXISTS", scene.row_key(ids[1], subkey)) for subkey in (":info", ":result")]
+    scene.expect("the copy and the result of the other", exists, [0, 1])
 
 
 @scenario("retention", "Dead jobs are purged by the count and age limits in meta, keeping the newest.")

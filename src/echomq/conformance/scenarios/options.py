@@ -1,4 +1,4 @@
-"""A job's options hold in a flow and in a callback; what expiry and death leave behind (protocol §5 to §8)."""
+"""Job options in flows and callbacks, and the effects of a job's expiry or death (protocol §5 to §8)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def _parent_options(scene: ScenarioQueue) -> None:
     options = {**options_of(delay_ms=FAR_MS, group=group, lane_text="l", lane_rule="1 0 0"), "expires_in": "7"}
     leaf = Node(scene.queue, child, b"c", options=options_of(group=scene.lane("leaf")))
     scene.run(flows.add(Node(scene.queue, parent, _EXPIRING % 1, (leaf,), options=options)))
-    scene.run(admin.remove_job(scene.queue, scene.job(group=group)))  # the parent is now its lane's only job
+    scene.run(admin.remove_job(scene.queue, scene.job(group=group)))  # leaves the parent as its lane's only job
     scene.expect_state(parent, "awaiting_children", "")
     scene.expect_state(child, "pending", "lane")
     sent_ms = scene.now_ms()
@@ -90,4 +90,6 @@ def _death_owed(scene: ScenarioQueue) -> None:
     for job_id in ids:
         scene.run(admin.cancel_job(scene.queue, job_id))
     owed = map(callbacks.OwedCallback.of, scene.run(callbacks.owed_callbacks(scene.queue)))
-    scene.expect("what is owed", [(each.id, each.payload) for each in owed], [(ids[0], whole), (ids[1], _NAMED)])
+    scene.expect(
+        "what is owed", [(callback.id, callback.payload) for callback in owed], [(ids[0], whole), (ids[1], _NAMED)]
+    )

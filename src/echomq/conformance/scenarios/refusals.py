@@ -1,4 +1,4 @@
-"""Every check comes before the first write, and in one order on both wires (protocol §5)."""
+"""Refused calls (protocol §5): all checks run before the first write, in the same order on both wire versions."""
 
 from __future__ import annotations
 
@@ -61,13 +61,16 @@ _ALLOWED_WHEN_FULL = (
 )
 
 
-def _with(call: Call[Any], at: int, value: Arg) -> Call[Any]:
-    """Return the call with an argument that its builder would reject."""
+def _with_arg(call: Call[Any], at: int, value: Arg) -> Call[Any]:
+    """Return a copy of the call with one argument replaced, bypassing the validation in the call's builder."""
     return replace(call, args=(*call.args[:at], value, *call.args[at + 1 :]))
 
 
-def _timed(scene: ScenarioQueue) -> list[tuple[str, int, Call[Any]]]:
-    """For each verb with a run-at, return its name in refusals, the index of its mode, and a valid call."""
+def _calls_with_due_time(scene: ScenarioQueue) -> list[tuple[str, int, Call[Any]]]:
+    """Return a tuple for each verb that takes a due time.
+
+    The tuple holds the verb's name in error messages, the index of its mode argument, and a valid call.
+    """
     running, later = scene.active_job(), scene.scheduled_job()
     return [
         ("SCHEDULE", 2, jobs.enqueue_in(scene.queue, scene.mint(), b"p", delay_ms=5)),
@@ -78,12 +81,13 @@ def _timed(scene: ScenarioQueue) -> list[tuple[str, int, Call[Any]]]:
 
 @scenario("mode_and_due", "An unknown mode, or a run-at that is not an integer from 0 to 2^53 - 1, is refused.")
 def _mode_and_due(scene: ScenarioQueue) -> None:
-    for name, at, call in _timed(scene):
+    for name, at, call in _calls_with_due_time(scene):
         for mode in ("on", "", "IN"):
-            scene.expect_refused(_with(call, at, mode), _MODE.format(name))
+            scene.expect_refused(_with_arg(call, at, mode), _MODE.format(name))
         for value in _BAD_TIMES:
-            scene.expect_refused(_with(call, at + 1, value), _DUE.format(name))
-        scene.expect_refused(_with(call, at + 1, 2**53 - 1), _DUE.format(name))  # in: too far once now is added
+            scene.expect_refused(_with_arg(call, at + 1, value), _DUE.format(name))
+        # In mode "in", adding the current time exceeds the maximum.
+        scene.expect_refused(_with_arg(call, at + 1, 2**53 - 1), _DUE.format(name))
 
 
 @scenario(
@@ -117,7 +121,7 @@ def _whole_numbers(scene: ScenarioQueue) -> None:
     for at, call in places:
         for value in _BAD_TIMES:
             with scene.expect_unchanged(f"{call.verb} with {value!r}"):
-                outcome = scene.outcome(_with(call, at, value))
+                outcome = scene.outcome(_with_arg(call, at, value))
                 if not isinstance(outcome, ServerError) or not outcome.reply.startswith("ERR"):
                     raise ContractBrokenError(f"{call.verb} took {value!r} for argument {at + 1}: {outcome!r}")
 
@@ -126,18 +130,18 @@ def _whole_numbers(scene: ScenarioQueue) -> None:
 def _promote_batch(scene: ScenarioQueue) -> None:
     scene.make_due(scene.scheduled_job())
     for value in ("0", "-1", "many", "1.5", ""):
-        call = _with(jobs.promote(scene.queue), 1, value)
+        call = _with_arg(jobs.promote(scene.queue), 1, value)
         scene.expect_refused(call, "ERR EMQ.PROMOTE batch must be a positive integer")
 
 
 @scenario("order_of_checks", "Refusals come in one order: arity, mode, due, kind; then row, token, place.")
 def _order_of_checks(scene: ScenarioQueue) -> None:
-    for name, at, call in _timed(scene):
+    for name, at, call in _calls_with_due_time(scene):
         short = replace(call, args=call.args[:-1])
         scene.expect_refused(short, f"ERR wrong number of arguments for 'emq.{name.lower()}' command")
-        order = _with(call, 0, "ORD0KHTOWnGLuC")
-        scene.expect_refused(_with(_with(order, at, "on"), at + 1, "-1"), _MODE.format(name))
-        scene.expect_refused(_with(order, at + 1, "-1"), _DUE.format(name))
+        order = _with_arg(call, 0, "ORD0KHTOWnGLuC")
+        scene.expect_refused(_with_arg(_with_arg(order, at, "on"), at + 1, "-1"), _MODE.format(name))
+        scene.expect_refused(_with_arg(order, at + 1, "-1"), _DUE.format(name))
         scene.expect_refused(order, "EMQKIND job id must be JOB-namespaced")
     gone, pending = scene.mint(), scene.job()
     scene.expect_refused(jobs.delay(scene.queue, gone, 7, delay_ms=5), "EMQSTALE job gone")
@@ -177,7 +181,7 @@ def _server_full(scene: ScenarioQueue) -> None:
     scene.expect("admissions that go on", [name for name in _ADMIT if allowed.get(name, False)], [])
     scene.expect("what would be refused", [name for name in _ALLOWED_WHEN_FULL if not allowed.get(name, True)], [])
     unflagged = [script.name for script in registered() if not script.source.startswith("#!lua")]
-    # The scripts of the queue index catch a refusal themselves, which flags would prevent.
+    # The queue index scripts catch a refused write themselves, which they could not do if they declared flags.
     scene.expect("scripts without flags", [name for name in unflagged if not name.startswith("queue_index_")], [])
 
 

@@ -174,13 +174,13 @@ def _fire_beside_original(scene: ScenarioQueue) -> None:
         original_pump(due)
         return [fired(due)]
 
-    def ours_after_its_death(due: Due) -> list[Firing]:
+    def ours_after_original_dies(due: Due) -> list[Firing]:
         original_pump(due, dies=True)
         return [fired(due), fired(due)]
 
     _register(scene, "tick", scene.now_ms() - 10)
     seen: list[tuple[list[Firing], int]] = []
-    for period in (ours_between, ours_after, ours_after_its_death):
+    for period in (ours_between, ours_after, ours_after_original_dies):
         scene.raw("ZADD", scene.keys.repeat, scene.now_ms() - 1, "tick")
         before = scene.raw("ZCARD", scene.keys.pending)
         (due,) = scene.run(repeat.due(scene.queue, now_ms=scene.now_ms()))

@@ -13,7 +13,7 @@ from echomq.protocol.verbs.flows import Node
 from echomq.protocol.verbs.jobs import Finished
 
 
-def _flat(scene: ScenarioQueue) -> Iterator[Call[Any] | Plan[Any]]:
+def _flat_calls(scene: ScenarioQueue) -> Iterator[Call[Any] | Plan[Any]]:
     q = scene.queue
     first, late, many = scene.mint_many(3)
     yield jobs.enqueue(q, first, b"p")
@@ -52,22 +52,22 @@ def _flat(scene: ScenarioQueue) -> Iterator[Call[Any] | Plan[Any]]:
     yield admin.rate_ttl(q)
 
 
-def _grouped(scene: ScenarioQueue) -> Iterator[Call[Any] | Plan[Any]]:
-    q, (here, there) = scene.queue, (scene.lane("here"), scene.lane("there"))
+def _lane_calls(scene: ScenarioQueue) -> Iterator[Call[Any] | Plan[Any]]:
+    q, (source_lane, target_lane) = scene.queue, (scene.lane("here"), scene.lane("there"))
     job_id = scene.mint()
-    yield lanes.enqueue(q, job_id, b"p", here)
-    yield lanes.reassign(q, job_id, there)
-    yield lanes.pause(q, there)
-    yield lanes.resume(q, there)
-    yield lanes.limit(q, there, 2)
-    yield lanes.weight(q, there, 2)
+    yield lanes.enqueue(q, job_id, b"p", source_lane)
+    yield lanes.reassign(q, job_id, target_lane)
+    yield lanes.pause(q, target_lane)
+    yield lanes.resume(q, target_lane)
+    yield lanes.limit(q, target_lane, 2)
+    yield lanes.weight(q, target_lane, 2)
     yield lanes.claim(q)
     yield lanes.claim_weighted(q)
-    yield lanes.reap(q, there)
-    yield lanes.depth(q, there)
+    yield lanes.reap(q, target_lane)
+    yield lanes.depth(q, target_lane)
 
 
-def _timed(scene: ScenarioQueue) -> Iterator[Call[Any] | Plan[Any]]:
+def _repeat_calls(scene: ScenarioQueue) -> Iterator[Call[Any] | Plan[Any]]:
     q, score = scene.queue, scene.now_ms() - 1
     scene.key("repeat:tick")
     yield repeat.register(q, "tick", every_ms=FAR_MS, template=b"p", first_run_ms=score)
@@ -78,7 +78,7 @@ def _timed(scene: ScenarioQueue) -> Iterator[Call[Any] | Plan[Any]]:
     yield repeat.cancel(q, "tick")
 
 
-def _flow(scene: ScenarioQueue) -> Iterator[Call[Any] | Plan[Any]]:
+def _flow_calls(scene: ScenarioQueue) -> Iterator[Call[Any] | Plan[Any]]:
     parent, child = scene.mint_many(2)
     yield flows.add(Node(scene.queue, parent, b"p", (Node(scene.queue, child, b"c"),)))
     yield flows.children_values(scene.queue, parent)
@@ -88,12 +88,12 @@ def _flow(scene: ScenarioQueue) -> Iterator[Call[Any] | Plan[Any]]:
 
 @scenario("one_round_trip", "A verb asks once and is answered once, a flow of one queue too.")
 def _one_round_trip(scene: ScenarioQueue) -> None:
-    families = (_flat, _grouped, _timed, _flow)
-    known = scene.neighbour()
+    families = (_flat_calls, _lane_calls, _repeat_calls, _flow_calls)
+    warm_up_queue = scene.neighbour()
     relay, conn = scene.target.relayed()
     try:
         for family in families:  # warm up: load every script and find out which commands can be used
-            for work in family(known):
+            for work in family(warm_up_queue):
                 conn.run(work)
         conn.run(jobs.pending_size(scene.queue))  # on a cluster, connect to this queue's primary too
         for family in families:

@@ -1,4 +1,4 @@
-"""Settling (protocol §3, §5): completion, failure, release, and the token that guards each."""
+"""Reporting how a run ended (protocol §3, §5): completion, failure and release, each guarded by the claim's token."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from echomq.protocol.verbs.jobs import complete_and_claim
 
 
 def by_holder(scene: ScenarioQueue, job_id: str) -> dict[str, Call[Any]]:
-    """Return each verb of the worker that claimed the job first."""
+    """Return, by verb, the calls that the job's first worker could make with its claim token (1)."""
     return {
         "complete": jobs.complete(scene.queue, job_id, 1),
         "retry": jobs.retry(scene.queue, job_id, 1, delay_ms=FAR_MS, max_attempts=9, error="e"),

@@ -1,4 +1,4 @@
-"""Recovering expired leases (protocol §5, §6): reap, and the sweep, which also counts stalls."""
+"""Recovering jobs with expired leases (protocol §5, §6): `reap` requeues them, and `sweep` also counts stalls."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from echomq.protocol.verbs import jobs, lanes
 
 @scenario("reap", "Reap makes a job with an expired lease pending without counting a stall; live leases stay.")
 def _reap(scene: ScenarioQueue) -> None:
-    lapsed, live = scene.active_job(), scene.active_job()
-    scene.expire_leases(lapsed.id)
+    expired, live = scene.active_job(), scene.active_job()
+    scene.expire_leases(expired.id)
     scene.expect("reaped", scene.run(jobs.reap(scene.queue)), 1)
-    scene.expect_state(lapsed.id, "pending", "pending")
+    scene.expect_state(expired.id, "pending", "pending")
     scene.expect_state(live.id, "active", "active")
-    scene.expect("lapses counted", scene.field(lapsed.id, "stalled"), None)
+    scene.expect("lapses counted", scene.field(expired.id, "stalled"), None)
     scene.expect("the next token", scene.claim().attempts, 2)
 
 

@@ -14,44 +14,44 @@ from echomq.protocol.verbs import admin, jobs, lanes, repeat
 def _wake_pushed(scene: ScenarioQueue) -> None:
     group = scene.lane("wake")
 
-    def pushed(what: str, n: int, act: Callable[[], object]) -> None:
+    def expect_wakes(what: str, n: int, act: Callable[[], object]) -> None:
         scene.clear_wakes()
         act()
         scene.expect(f"the wakes after {what}", scene.wake_count(), n)
         scene.expect("each wake", set(scene.items(scene.keys.wake)), {"1"} if n else set[str]())
 
-    def running(n: int) -> list[str]:
+    def active_jobs(n: int) -> list[str]:
         ids = scene.jobs(n)
         scene.run(jobs.claim_many(scene.queue, n))
         return ids
 
-    pushed("one admission", 1, scene.job)
-    pushed("a batch", 3, lambda: scene.jobs(3))
+    expect_wakes("one admission", 1, scene.job)
+    expect_wakes("a batch", 3, lambda: scene.jobs(3))
     scene.run(admin.drain(scene.queue))
-    pushed("two admissions to a lane", 2, lambda: scene.jobs(2, group=group))
+    expect_wakes("two admissions to a lane", 2, lambda: scene.jobs(2, group=group))
     scene.run(lanes.pause(scene.queue, group))
-    pushed("an admission to a paused lane", 0, lambda: scene.jobs(1, group=group))
-    pushed("resuming a lane of 3", 3, lambda: scene.run(lanes.resume(scene.queue, group)))
+    expect_wakes("an admission to a paused lane", 0, lambda: scene.jobs(1, group=group))
+    expect_wakes("resuming a lane of 3", 3, lambda: scene.run(lanes.resume(scene.queue, group)))
     scene.run(lanes.drain(scene.queue, group))
     later = [scene.scheduled_job() for _ in range(3)]
     scene.make_due(*later)
-    pushed("promoting 3", 3, lambda: scene.run(jobs.promote(scene.queue)))
+    expect_wakes("promoting 3", 3, lambda: scene.run(jobs.promote(scene.queue)))
     scene.run(admin.pause_queue(scene.queue))
-    pushed("resuming the queue", 3, lambda: scene.run(admin.resume_queue(scene.queue)))
+    expect_wakes("resuming the queue", 3, lambda: scene.run(admin.resume_queue(scene.queue)))
     scene.run(admin.drain(scene.queue))
-    (released,) = running(1)
-    pushed("a release", 1, lambda: scene.run(jobs.release(scene.queue, released, 1)))
+    (released,) = active_jobs(1)
+    expect_wakes("a release", 1, lambda: scene.run(jobs.release(scene.queue, released, 1)))
     scene.run(admin.drain(scene.queue))
-    scene.expire_leases(*running(2))
-    pushed("a reap of 2", 2, lambda: scene.run(jobs.reap(scene.queue)))
+    scene.expire_leases(*active_jobs(2))
+    expect_wakes("a reap of 2", 2, lambda: scene.run(jobs.reap(scene.queue)))
     scene.run(jobs.claim_many(scene.queue, 2))
     scene.expire_leases(*scene.members(scene.keys.active))
-    pushed("a sweep of 2", 2, lambda: scene.run(jobs.sweep(scene.queue, max_stalled=9)))
+    expect_wakes("a sweep of 2", 2, lambda: scene.run(jobs.sweep(scene.queue, max_stalled=9)))
     scene.run(admin.drain(scene.queue))
-    (dead,) = running(1)
-    bury = jobs.retry(scene.queue, dead, 1, delay_ms=0, max_attempts=1, error="e")
-    pushed("a final failure", 0, lambda: scene.run(bury))
-    pushed("reprocessing", 1, lambda: scene.run(admin.reprocess_job(scene.queue, dead)))
+    (dead,) = active_jobs(1)
+    final_failure = jobs.retry(scene.queue, dead, 1, delay_ms=0, max_attempts=1, error="e")
+    expect_wakes("a final failure", 0, lambda: scene.run(final_failure))
+    expect_wakes("reprocessing", 1, lambda: scene.run(admin.reprocess_job(scene.queue, dead)))
 
 
 @scenario("wake_ceiling", "Making room under the queue's ceiling pushes a wake for each job that now fits.")
@@ -87,30 +87,30 @@ def _wake_cap(scene: ScenarioQueue) -> None:
 
 @scenario("wake_earliest", "A schedule, retry or delay pushes one wake only if the job becomes the earliest scheduled.")
 def _wake_earliest(scene: ScenarioQueue) -> None:
-    def pushed(what: str, n: int) -> None:
+    def expect_wakes(what: str, n: int) -> None:
         scene.expect(f"the wakes after {what}", scene.wake_count(), n)
         scene.clear_wakes()
 
     middle = scene.scheduled_job(delay_ms=FAR_MS)
-    pushed("the first schedule", 1)
+    expect_wakes("the first schedule", 1)
     scene.scheduled_job(delay_ms=2 * FAR_MS)
-    pushed("a later one", 0)
+    expect_wakes("a later one", 0)
     scene.scheduled_job(delay_ms=FAR_MS // 2)
-    pushed("an earlier one", 1)
+    expect_wakes("an earlier one", 1)
     job = scene.active_job()
     scene.clear_wakes()
     scene.run(jobs.retry(scene.queue, job.id, 1, delay_ms=FAR_MS // 4, max_attempts=9, error="e"))
-    pushed("a retry that is earliest", 1)
+    expect_wakes("a retry that is earliest", 1)
     job = scene.active_job()
     scene.clear_wakes()
     scene.run(jobs.retry(scene.queue, job.id, 1, delay_ms=FAR_MS, max_attempts=9, error="e"))
-    pushed("a retry that is not", 0)
+    expect_wakes("a retry that is not", 0)
     job = scene.active_job()
     scene.clear_wakes()
     scene.run(jobs.delay(scene.queue, job.id, 1, delay_ms=FAR_MS // 6))
-    pushed("a delay that is earliest", 1)
+    expect_wakes("a delay that is earliest", 1)
     scene.run(jobs.reschedule(scene.queue, middle, delay_ms=FAR_MS // 8))
-    pushed("a reschedule to the front", 1)
+    expect_wakes("a reschedule to the front", 1)
 
 
 @scenario("wake_swept", "A claim that finds nothing deletes all wakes in the same call; one that finds a job does not.")
@@ -129,38 +129,38 @@ def _wake_swept(scene: ScenarioQueue) -> None:
 
 @scenario("claim_why", "A claim that returns fewer jobs than asked for says why: empty, paused, ceiling or rate.")
 def _claim_why(scene: ScenarioQueue) -> None:
-    def why() -> Idle | None:
+    def idle_reason() -> Idle | None:
         return scene.run(jobs.claim_many(scene.queue, 2)).idle
 
-    scene.expect("an empty queue", why(), Idle.EMPTY)
+    scene.expect("an empty queue", idle_reason(), Idle.EMPTY)
     scene.jobs(5)
-    scene.expect("all that was asked for", why(), None)
+    scene.expect("all that was asked for", idle_reason(), None)
     scene.run(admin.set_ceiling(scene.queue, 3))
-    scene.expect("at the ceiling", why(), Idle.CEILING)
+    scene.expect("at the ceiling", idle_reason(), Idle.CEILING)
     scene.run(admin.set_ceiling(scene.queue, None))
     scene.run(admin.set_rate(scene.queue, 1, period_ms=FAR_MS))
-    scene.expect("at the rate", why(), Idle.RATE)
+    scene.expect("at the rate", idle_reason(), Idle.RATE)
     scene.run(admin.pause_queue(scene.queue))
-    scene.expect("a paused queue", why(), Idle.PAUSED)
+    scene.expect("a paused queue", idle_reason(), Idle.PAUSED)
 
 
 @scenario("claim_next", "An empty claim says when to try again: the earliest time in schedule, repeat or cron.")
 def _claim_next(scene: ScenarioQueue) -> None:
-    def following() -> int | None:
+    def next_at_ms() -> int | None:
         claims = scene.run(jobs.claim_many(scene.queue, 1))
         scene.expect_between("the server's clock in it", claims.now_ms, before, scene.now_ms())
         return claims.next_at_ms
 
     before = scene.now_ms()
-    scene.expect("with nothing to come", following(), None)
+    scene.expect("with nothing to come", next_at_ms(), None)
     later = scene.scheduled_job()
     score = scene.score("schedule", later)
-    scene.expect("a schedule", following(), score)
+    scene.expect("a schedule", next_at_ms(), score)
     scene.key("repeat:tick")
     first = before + FAR_MS // 2
     scene.run(repeat.register(scene.queue, "tick", every_ms=1_000, template=b"t", first_run_ms=first))
-    scene.expect("an earlier repeat entry", following(), first)
+    scene.expect("an earlier repeat entry", next_at_ms(), first)
     scene.raw("ZADD", scene.keys.cron, first - 5, "tock")
-    scene.expect("an earlier cron entry", following(), first - 5)
+    scene.expect("an earlier cron entry", next_at_ms(), first - 5)
     scene.make_due(later)
-    scene.expect("something that is due now", following(), PAST)
+    scene.expect("something that is due now", next_at_ms(), PAST)
