@@ -1,7 +1,7 @@
-"""All that differs between operating systems. No other module asks which one it runs on.
+"""Code that differs between operating systems. No other module checks which system it runs on.
 
-`unix.py` (Linux and macOS) and `windows.py` define the same names, and the former says what each is for. Every process
-imports this early, so keep the imports light.
+`unix.py` (Linux and macOS) and `windows.py` define the same names, which `unix.py` documents. Every process imports
+this package early, so keep its imports light.
 """
 
 import sys

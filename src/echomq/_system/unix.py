@@ -23,18 +23,21 @@ _T = TypeVar("_T")
 
 NAME: Final[str] = sys.platform
 HAS_UNIX_SOCKETS: Final[bool] = True
-"""The embedded server needs them too."""
+"""Whether the system has Unix sockets, which the embedded server requires."""
 SOCKET_PATH_BYTES: Final = 107 if sys.platform == "linux" else 103
 REUSES_ADDRESS: Final[bool] = True
 """Whether a server should set `SO_REUSEADDR`, to get its port back at once after a restart."""
 CAN_EXEC: Final[bool] = True
-"""Whether a process can become another program and keep its id."""
+"""Whether a process can replace itself with another program (`exec`) and keep its pid."""
 
 _PR_SET_PDEATHSIG: Final = 1
 
 
 def use_utf8() -> None:
-    """Make the standard streams write UTF-8, unless the user has chosen an encoding. Here the locale is that choice."""
+    """Make the standard streams write UTF-8, unless the user has chosen an encoding.
+
+    This does nothing on Unix, where the locale is the user's choice.
+    """
 
 
 def is_broken_pipe(error: Exception) -> bool:
@@ -49,14 +52,14 @@ HANGUP: Final[signal.Signals | None] = signal.SIGHUP
 ALARM: Final[signal.Signals | None] = signal.SIGALRM
 KILL: Final[signal.Signals] = signal.SIGKILL
 OTHER_SIGNALS: Final[tuple[signal.Signals, ...]] = (signal.SIGCHLD, signal.SIGPIPE)
-"""Besides the stop signals, those whose handlers matter to a process that runs jobs."""
+"""The signals, other than the stop signals, whose handlers matter to a process that runs jobs."""
 TIMERS: Final[tuple[int, ...]] = (signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF)
 SIGNAL_POLL_S: Final[float] = 1.0
-"""How often a waiting main thread wakes, for a signal that went to another thread or came just before it slept."""
+"""How often a waiting main thread wakes to handle a signal that hit another thread or arrived just before the wait."""
 
 
 def add_signal_handler(loop: AbstractEventLoop, number: signal.Signals, call: Callable[[signal.Signals], None]) -> None:
-    """Have the loop run `call(number)` at each such signal."""
+    """Make the loop run `call(number)` whenever the signal `number` arrives."""
     loop.add_signal_handler(number, call, number)
 
 
@@ -85,24 +88,27 @@ def at_fork(**hooks: Callable[[], object]) -> None:
 
 
 def start_python(arguments: Sequence[str], folder: Path | None, sockets: Sequence[int]) -> subprocess.Popen[bytes]:
-    """Start this Python without input, out of reach of Ctrl-C. It can take `sockets` with `inherited_socket`."""
+    """Start a child Python process with no stdin, in its own process group so that Ctrl-C does not reach it.
+
+    The child can open `sockets` with `inherited_socket`.
+    """
     command = [sys.executable, *arguments]
     return subprocess.Popen(command, cwd=folder, stdin=subprocess.DEVNULL, pass_fds=sockets, process_group=0)
 
 
 def socket_pair() -> tuple[socket.socket, socket.socket]:
-    """Return two connected sockets that pass on each write at once."""
+    """Return two connected sockets that deliver each write immediately."""
     return socket.socketpair()
 
 
 def inherited_socket(fd: int) -> socket.socket:
-    """Return the socket that had this number in the parent. Subprocesses do not get it."""
+    """Return the socket that had the descriptor `fd` in the parent. Subprocesses do not inherit it."""
     os.set_inheritable(fd, False)
     return socket.socket(fileno=fd)
 
 
 def signal_at_parents_end(number: int) -> None:
-    """Ask for this signal when the thread that has started this process ends. Only Linux can do that."""
+    """Ask to be sent this signal when the thread that started this process exits. Only Linux supports this."""
     if (prctl := _prctl()) is not None:
         prctl(_PR_SET_PDEATHSIG, number, 0, 0, 0)
 
@@ -117,9 +123,10 @@ def _prctl() -> Any:
 
 
 class ProcessTree:
-    """A child from `start_python`, which has asked for `KILL` at its parent's end, and all that it starts.
+    """A child process from `start_python` and all its descendants.
 
-    The child ends with this process even if it runs no Python code. Raises `OSError` if that cannot be arranged.
+    The child must have asked to be sent `KILL` when its parent exits. It then dies with this process even while it is
+    not running Python code. Raises `OSError` if that cannot be arranged.
     """
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
@@ -127,19 +134,19 @@ class ProcessTree:
         self._reaping = threading.Lock()
         self._watcher: subprocess.Popen[bytes] | None = None
         if _prctl() is None:
-            # A shell in the child's group, whose input ends when we do.
+            # Start a shell in the child's process group. When we exit, its stdin closes and it kills the group.
             command = ["/bin/sh", "-c", "read _; kill -KILL 0"]
             self._watcher = subprocess.Popen(command, stdin=subprocess.PIPE, process_group=process.pid)
 
     def kill(self) -> bool:
-        """Kill them all. Return False if the child had ended already."""
+        """Kill the child and its descendants. Return False if the child had already exited."""
         with self._reaping:
             if is_running := self._process.returncode is None:
                 self._kill_unreaped()
         return is_running
 
     def wait(self) -> int:
-        """Wait for the child to end, kill what it has left, and return its exit code."""
+        """Wait for the child to exit, kill its remaining descendants, and return its exit code."""
         process = self._process
         if hasattr(os, "waitid"):
             with suppress(ChildProcessError):  # already reaped elsewhere
@@ -152,7 +159,8 @@ class ProcessTree:
                     process.wait()
         else:
             process.wait()
-            # An id is not reused while a group has it. So if some process has this one, nothing was left.
+            # A pid is not reused while a process group has that id. So if a process has this pid, the child's group is
+            # already empty.
             if not process_exists(process.pid):
                 with suppress(ProcessLookupError, PermissionError):
                     os.killpg(process.pid, signal.SIGKILL)
@@ -162,8 +170,8 @@ class ProcessTree:
         return process.wait()
 
     def _kill_unreaped(self) -> None:
-        """Until the child is reaped, its id cannot be reused, so this is still its group."""
-        for kill in (os.killpg, os.kill):  # it may have moved to another group
+        """Kill the child and its process group. This is safe until the child is reaped, as its pid cannot be reused."""
+        for kill in (os.killpg, os.kill):  # the child may have moved to another group
             with suppress(ProcessLookupError, PermissionError):
                 kill(self._process.pid, signal.SIGKILL)
 
@@ -192,7 +200,7 @@ def rss_bytes() -> int:
             import psutil
 
             return psutil.Process().memory_info().rss
-        import resource  # late, as a project may have a module of that name
+        import resource  # imported lazily: a project may have a module of that name
 
         peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
         return peak if sys.platform == "darwin" else peak * 1024

@@ -1,4 +1,4 @@
-"""Signals, child processes and memory on Windows. `unix.py` has the same names, and says what each is for."""
+"""Signals, child processes and memory on Windows. `unix.py` defines the same names and documents them."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _T = TypeVar("_T")
 NAME: Final[str] = sys.platform
 HAS_UNIX_SOCKETS: Final[bool] = False
 REUSES_ADDRESS: Final[bool] = False
-"""Here the option would let a second server take a port that is in use."""
+"""On Windows, `SO_REUSEADDR` would let a second server bind a port that is in use."""
 CAN_EXEC: Final[bool] = False
 
 _kernel: Final = ctypes.WinDLL("kernel32", use_last_error=True)
@@ -37,14 +37,14 @@ _kernel.CreateJobObjectW.restype = ctypes.c_void_p
 
 
 def use_utf8() -> None:
-    """A console takes any text, but for a pipe or a file Python would use a code page, such as cp1252."""
+    """Switch the standard streams to UTF-8. For a pipe or a file, Python would use a code page such as cp1252."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper) and not os.environ.get("PYTHONIOENCODING"):
             stream.reconfigure(encoding="utf-8", errors=stream.errors)
 
 
 def is_broken_pipe(error: Exception) -> bool:
-    """The C library reports it as an invalid argument."""
+    """On Windows, the C library reports a broken pipe as an invalid argument (`EINVAL`)."""
     return isinstance(error, OSError) and error.errno in (errno.EPIPE, errno.EINVAL) and error.filename is None
 
 
@@ -57,7 +57,7 @@ KILL: Final[signal.Signals] = signal.SIGTERM
 OTHER_SIGNALS: Final[tuple[signal.Signals, ...]] = ()
 TIMERS: Final[tuple[int, ...]] = ()
 SIGNAL_POLL_S: Final[float] = 0.05
-"""No signal interrupts a wait, and two that come during one count as one."""
+"""Short, because on Windows signals do not interrupt a wait, and two signals during one wait are merged."""
 
 
 def add_signal_handler(loop: AbstractEventLoop, number: signal.Signals, call: Callable[[signal.Signals], None]) -> None:
@@ -73,7 +73,7 @@ def replace_signal_handler(number: signal.Signals, handler: Callable[..., object
 
 
 def wake(fd: int, byte: bytes) -> None:
-    if fd >= 0:  # a selector loop sets none
+    if fd >= 0:  # a selector loop sets no wakeup descriptor
         with _borrowed(fd) as sock:
             sock.send(byte)
 
@@ -86,7 +86,7 @@ def result_of(future: Future[_T]) -> _T:
 
 
 def at_fork(**_: Callable[[], object]) -> None:
-    """Nothing forks."""
+    """Do nothing, because Windows has no `fork`."""
 
 
 @contextmanager
@@ -102,8 +102,9 @@ def _borrowed(fd: int) -> Generator[socket.socket, None, None]:
 
 
 def start_python(arguments: Sequence[str], folder: Path | None, sockets: Sequence[int]) -> subprocess.Popen[bytes]:
-    """A socket is shared with one process by its id, and described to it on its standard input."""
-    # A virtual environment's python.exe only starts the real one, under another id. `multiprocessing` does the same.
+    """Start a child Python process. Each socket is shared with the child's pid, and its data is sent on stdin."""
+    # A virtual environment's python.exe is only a launcher, and the real interpreter gets another pid. So start the
+    # real interpreter directly, as `multiprocessing` does.
     real: str = getattr(sys, "_base_executable", sys.executable)
     process = subprocess.Popen(
         [real, *arguments],
@@ -129,7 +130,7 @@ def _share(fd: int, pid: int) -> bytes:
 
 
 def socket_pair() -> tuple[socket.socket, socket.socket]:
-    """They use TCP, which by default holds back a small write that follows another."""
+    """On Windows the pair uses TCP, so disable Nagle's algorithm, which delays consecutive small writes."""
     pair = socket.socketpair()
     for sock in pair:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -149,7 +150,7 @@ def _shared() -> dict[int, bytes]:
 
 
 def signal_at_parents_end(_: int) -> None:
-    """There is no such signal: see `ProcessTree`."""
+    """Do nothing, because Windows has no such signal. `ProcessTree` kills the child instead."""
 
 
 class _Limits(ctypes.Structure):
@@ -171,7 +172,7 @@ _KILL_ON_CLOSE: Final = 0x2000
 
 
 class ProcessTree:
-    """A job object. Windows kills the processes in it when its handle is closed, as it is when we end."""
+    """A Windows job object. Windows kills its processes when its handle is closed, which happens when we exit."""
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self._process = process
@@ -220,4 +221,4 @@ def rss_bytes() -> int:
 
 
 def raise_oom_score() -> None:
-    """Windows kills no process when memory runs out: the allocation fails."""
+    """Do nothing. When memory runs out on Windows, the allocation fails and no process is killed."""

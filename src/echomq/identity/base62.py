@@ -9,7 +9,7 @@ from echomq.identity.errors import IdError
 ALPHABET: Final = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 WIDTH: Final = 11
 LIMIT: Final = 1 << 63
-"""The first number that is refused."""
+"""The smallest number that is too large to encode."""
 LAST: Final = "AzL8n0Y58m7"
 """The encoding of `LIMIT - 1`. A well-formed string is in range if it does not sort after this."""
 

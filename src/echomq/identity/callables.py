@@ -1,4 +1,4 @@
-"""Tells what calling a user's object will give, and whether a value has to be awaited."""
+"""Checks whether a user's callable is async, and whether a value must be awaited."""
 
 from __future__ import annotations
 

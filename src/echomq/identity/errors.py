@@ -9,8 +9,8 @@ class EchoMQError(Exception):
     """Anything that EchoMQ raises on purpose derives from this class."""
 
     def __init__(self, *args: object) -> None:
-        # Messages quote what they refuse, and a URL can be given in any wrong place.
-        super().__init__(*(without_passwords(each) if isinstance(each, str) else each for each in args))
+        # Messages quote the rejected value, and a URL with a password could be passed as any argument by mistake.
+        super().__init__(*(without_passwords(arg) if isinstance(arg, str) else arg for arg in args))
 
 
 class InvalidInputError(EchoMQError, ValueError):

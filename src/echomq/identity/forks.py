@@ -1,7 +1,7 @@
-"""Tells what belongs to one process, such as a connection or an id node, that it is in a forked child.
+"""Notifies per-process objects, such as connections and id nodes, that they are now in a forked child.
 
-`os.fork` says so at once. A host that forks in C, as uWSGI does, says nothing. So every way into such an object begins
-with `notice_fork`, which compares the pid.
+After `os.fork` they are notified immediately. A program that forks in C, as uWSGI does, runs no Python fork hooks. So
+every entry point of such an object first calls `notice_fork`, which compares the pid.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from weakref import WeakKeyDictionary
 T = TypeVar("T")
 
 _pid = getpid()
-"""The process to which everything belongs."""
+"""The pid of the process that owns the registered objects."""
 _locks: Final[dict[int, threading.RLock]] = {}
-"""By pid, because a lock that a child inherits may be held by a thread that it does not have."""
-_telling = 0
+"""One lock per pid, because an inherited lock may be held by a thread that does not exist in the child."""
+_notifying_pid = 0
 """The pid of the process that is calling the listeners."""
 _listeners: Final[WeakKeyDictionary[object, Callable[..., None]]] = WeakKeyDictionary()
 
@@ -31,31 +31,31 @@ def on_fork(owner: T, leave_to_parent: Callable[[T], None]) -> None:
 
 
 def notice_fork() -> None:
-    """Call the listeners if this is a child that has not yet done so. Its other threads wait for them."""
+    """Call the fork listeners if this is a forked child that has not called them yet. Other threads wait meanwhile."""
     if getpid() != _pid:
-        _tell_listeners()
+        _notify_listeners()
 
 
-def _tell_listeners() -> None:
-    global _pid, _telling
+def _notify_listeners() -> None:
+    global _pid, _notifying_pid
     pid = getpid()
     with _locks.setdefault(pid, threading.RLock()):
-        if pid in (_pid, _telling):
+        if pid in (_pid, _notifying_pid):
             return
-        _telling = pid
+        _notifying_pid = pid
         try:
             for owner, leave_to_parent in tuple(_listeners.items()):
                 leave_to_parent(owner)
             _pid = pid
         finally:
-            _telling = 0
+            _notifying_pid = 0
 
 
 def _after_fork_in_child() -> None:
     global _pid
-    _pid = 0  # in a new pid namespace, a child can have its parent's number
+    _pid = 0  # in a new pid namespace, a child can have the same pid as its parent
     _locks.clear()
-    _tell_listeners()
+    _notify_listeners()
 
 
 if hasattr(os, "register_at_fork"):

@@ -51,7 +51,7 @@ def encode(namespace: str, number: int) -> str:
     return check_namespace(namespace) + base62.encode(number)
 
 
-def _refusal(text: object, namespace: str = "") -> IdError:
+def _invalid_id_error(text: object, namespace: str = "") -> IdError:
     """Build the error that explains why `text` is not an id, or not one in `namespace`."""
     kind = f"{namespace} id" if namespace else "branded id"
     allowed = (
@@ -76,14 +76,14 @@ def check(text: str) -> str:
     """Return `text` if it is a valid id in any namespace, or raise `IdError`."""
     if isinstance(text, str) and _ANY(text) is not None and text[3:] <= base62.LAST:
         return text
-    raise _refusal(text)
+    raise _invalid_id_error(text)
 
 
 def check_job(text: str) -> str:
     """Return `text` if it is a valid job id, or raise `IdError`. Every verb calls this, so it must be fast."""
     if isinstance(text, str) and _JOB(text) is not None and text <= _LAST_JOB:
         return text
-    raise _refusal(text, JOB)
+    raise _invalid_id_error(text, JOB)
 
 
 def parse(text: str) -> BrandedId:

@@ -25,15 +25,16 @@ _FORMS: Final = (
 
 
 def is_span(text: str) -> bool:
-    """Whether a text is meant as a span of time, such as `90s` or `1d12h`, and not as an instant."""
+    """Whether `text` is a duration, such as `90s` or `1d12h`, rather than a point in time."""
     return re.fullmatch(r"(?:[0-9.]+(?:ms|[smhdw]))+", text) is not None
 
 
 def parse_instant(option: str, text: str, now: datetime, *, day_at: time = time.min, past: bool = False) -> datetime:
     """Read an instant in the zone of `now`, and return it in UTC.
 
-    A time alone or with a weekday is the next such time, or with `past` the latest. A day alone means `day_at`. A time
-    that the clocks skip or repeat raises `InvalidInputError`, like any unreadable text.
+    A time without a date, or with a weekday, means the next such time, or the most recent one if `past` is set. A day
+    without a time means `day_at` on that day. Raises `InvalidInputError` for invalid text, and for a time that a clock
+    change skips or repeats.
     """
     given, words = f"{option} {text!r:.100}", " ".join(text.lower().split())
     forms = _PAST_FORMS if past else _FORMS
@@ -49,16 +50,16 @@ def parse_instant(option: str, text: str, now: datetime, *, day_at: time = time.
         zone = clock.tzinfo or now.tzinfo
         days = _days(found["day"], now.astimezone(zone).date(), -1 if past else 1)
         choices = [datetime.combine(day, clock, zone) for day in days]
-        if past:  # a day alone has begun, even if its `day_at` is still to come
-            fitting = (each for each in choices if found["hour"] is None or min(_readings(each)) <= now)
+        if past:  # a day without a time counts as past once it starts, even before `day_at`
+            fitting = (choice for choice in choices if found["hour"] is None or min(_readings(choice)) <= now)
         else:
-            fitting = (each for each in choices if max(_readings(each)) > now)
+            fitting = (choice for choice in choices if max(_readings(choice)) > now)
         when = next(fitting, choices[-1])
         first, second = _readings(when)
     except (ValueError, OverflowError) as error:
         raise InvalidInputError(f"{given} is not a time ({error}): {forms}") from None
     if first != second and found["hour"] is not None:
-        earlier, later = (each.astimezone(zone).isoformat() for each in sorted((first, second)))
+        earlier, later = (reading.astimezone(zone).isoformat() for reading in sorted((first, second)))
         why = "comes twice" if first < second else "does not exist"
         raise InvalidInputError(f"{given} {why} in {zone}, where the clocks change then: write {earlier} or {later}")
     return first
@@ -91,7 +92,7 @@ def _days(word: str | None, today: date, step: int) -> list[date]:
 
 
 def _readings(when: datetime) -> tuple[datetime, datetime]:
-    """Return a wall time in UTC by the offsets before and after a clock change. They are equal at other times."""
+    """Convert a local time to UTC with the offsets before and after a clock change. Usually both results are equal."""
     return when.astimezone(UTC), when.replace(fold=1).astimezone(UTC)
 
 
@@ -99,6 +100,6 @@ def in_zone(when: datetime, zone: tzinfo) -> str:
     """Write an instant as `Mon 2027-01-04 09:00:00 CET`."""
     try:
         when = when.astimezone(zone)
-    except OverflowError:  # the calendar's last hours
+    except OverflowError:  # the last hours of the year 9999
         when = when.astimezone(UTC)
     return f"{when:%a %Y-%m-%d %H:%M:%S %Z}"

@@ -107,7 +107,7 @@ class Minter:
     def _begin_run(self, now_ms: int) -> str:
         """Reserve the next run, at `now_ms` or right after the last one, and return its first value."""
         floor = (now_ms - EPOCH_MS) << SEQUENCE_BITS
-        if self._is_random:  # another process may have drawn the same node, so begin anywhere in the millisecond
+        if self._is_random:  # another process may have the same random node, so start at a random sequence
             floor += int.from_bytes(os.urandom(2)) & MAX_SEQUENCE >> 1
         # Nothing is called between here and the store, so no signal handler can mint in between.
         tick = self._next_tick
@@ -146,7 +146,7 @@ class Minter:
 
 
 minter: Final = Minter()
-"""The process's own minter: connectors inject their leased node here."""
+"""The process-wide minter. Connectors set its node to the one they have leased."""
 
 mint: Final = minter.mint
 """Return a new job id, without contacting the server: `send.options(id=mint())`."""

@@ -1,4 +1,4 @@
-"""Text for people: cut to a length, made safe to print, counted. A payload can hold a name of any length and kind."""
+"""Helpers to truncate, escape and pluralize text for display. A name in a payload can be any string of any length."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def cut(text: str, limit: int = MAX_CHARS) -> str:
 
 
 def cut_to(text: str, limit: int) -> str:
-    """Return `text` in at most `limit` characters. A cut is marked with the full length."""
+    """Truncate `text` to at most `limit` characters, including a marker that gives the original length."""
     if len(text) <= limit:
         return text
     mark = f"... [cut from {len(text):,} characters]"
@@ -25,7 +25,7 @@ def cut_to(text: str, limit: int) -> str:
 
 
 def first_line(text: str | None) -> str:
-    """Return the first line that is not blank. Of an error, that is its type and message."""
+    """Return the first line that is not blank. For an error, that line has its type and message."""
     return (text or "").strip().partition("\n")[0].strip()
 
 
@@ -35,17 +35,17 @@ def counted(count: int, noun: str, plural: str = "") -> str:
 
 
 def escaped(text: str) -> str:
-    """Write the characters that steer a terminal or reorder a line as Python does. Newlines and tabs stay."""
+    """Escape terminal control and bidirectional formatting characters in Python style. Newlines and tabs are kept."""
     return text if text.isprintable() else _CONTROL.sub(lambda found: ascii(found[0])[1:-1], text)
 
 
 def escaped_json(document: str) -> str:
-    """Escape the control characters that JSON allows in strings. The document means the same."""
+    """Escape the control characters that JSON allows in strings, without changing the document's meaning."""
     return document if document.isprintable() else _CONTROL.sub(lambda found: f"\\u{ord(found[0]):04x}", document)
 
 
 def is_printable(text: str) -> bool:
-    """The rule for names and own ids: `str.isprintable`, and also the spaces, joiners and marks of other scripts."""
+    """Check a name or own id like `str.isprintable`, but also allow Unicode spaces, joiners and format marks."""
     if text.isprintable():
         return True
     from unicodedata import category
@@ -54,9 +54,9 @@ def is_printable(text: str) -> bool:
 
 
 def printable(text: str) -> str:
-    """Escape what is not printable or reorders a line, so that untrusted text stays on its line.
+    """Escape unprintable and bidirectional formatting characters, so that untrusted text stays on its line.
 
-    All else stays as it is, so that a name can be copied from the output into a command.
+    Other characters are unchanged, so that a name can be copied from the output into a command.
     """
     if text.isprintable():
         return text

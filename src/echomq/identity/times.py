@@ -1,4 +1,4 @@
-"""Milliseconds as datetimes and as text, and back: `2026-01-05 09:00:00 UTC`, `1h30m`, `10/s`."""
+"""Converts milliseconds to and from datetimes and text: `2026-01-05 09:00:00 UTC`, `1h30m`, `10/s`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 MS: Final = timedelta(milliseconds=1)
 
 MAX_MS: Final = 2**53 - 1
-"""Times are scores, and scores are doubles (protocol §4)."""
+"""The largest time or duration. Times are stored as sorted-set scores, which are doubles (protocol §4)."""
 
 MAX_PERIOD_MS: Final = 2**46
 """The longest rate period that every server accepts as an expiry. The scripts ignore a longer one in `meta`."""
@@ -24,7 +24,7 @@ _UNIT_WORD: Final = re.compile(r"(?<![a-z])(msec|millisecond|sec|second|min|minu
 
 
 def instant(ms: int | None) -> datetime | None:
-    """Convert Unix ms to UTC. None if it is unknown, or beyond the calendar."""
+    """Convert Unix ms to a UTC datetime. Return None if `ms` is None or out of range for a datetime."""
     try:
         return None if ms is None else EPOCH + ms * MS
     except OverflowError:
@@ -32,12 +32,12 @@ def instant(ms: int | None) -> datetime | None:
 
 
 def utc_datetime(ms: int) -> datetime:
-    """Convert Unix ms to UTC. What is beyond the calendar becomes its last moment."""
+    """Convert Unix ms to a UTC datetime. A value that is out of range becomes `datetime.max`."""
     return instant(ms) or datetime.max.replace(tzinfo=UTC)
 
 
 def span(ms: int | None) -> timedelta | None:
-    """Convert ms to a timedelta. None if it is unknown, or too long for one."""
+    """Convert ms to a timedelta. Return None if `ms` is None or too large for a timedelta."""
     try:
         return None if ms is None else ms * MS
     except OverflowError:
@@ -45,7 +45,7 @@ def span(ms: int | None) -> timedelta | None:
 
 
 def as_ms(time: datetime | timedelta | None) -> int | None:
-    """Undo `instant` or `span`."""
+    """Convert a datetime or a timedelta to milliseconds: the inverse of `instant` and `span`."""
     return None if time is None else (time - EPOCH if isinstance(time, datetime) else time) // MS
 
 
@@ -83,7 +83,7 @@ def parse_rate(text: str, what: str = "--rate") -> tuple[int, int] | None:
     if text == "none":
         return None
     given = f"{what} {text!r:.100}"
-    number, slash, written = (each.strip() for each in text.partition("/"))
+    number, slash, written = (part.strip() for part in text.partition("/"))
     if not slash or not (digits := re.fullmatch("0*([1-9][0-9]*)", number)):
         raise InvalidInputError(f"{given} is not a rate: write it as 10/s, 100/1m or 5000/1h, or none for no limit")
     if float(digits[1]) > MAX_MS:  # `int` refuses thousands of digits

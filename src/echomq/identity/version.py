@@ -13,10 +13,10 @@ OLDER_WORKERS: Final = (
 
 
 def is_before_0_4(stated: object) -> bool:
-    """Releases 0.1, 0.2 and 0.3 all call themselves 0.1.0."""
+    """Whether a reported version is older than 0.4. Releases 0.1, 0.2 and 0.3 all report 0.1.0."""
     return stated == "0.1.0"
 
 
 def shown_version(stated: str | None) -> str | None:
-    """Return a worker's version as people should read it."""
+    """Return a worker's reported version in the form to display."""
     return "before 0.4" if is_before_0_4(stated) else stated

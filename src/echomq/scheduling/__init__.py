@@ -1,1 +1,1 @@
-"""When a schedule runs next: arithmetic, without a server."""
+"""Calculates when a schedule runs next, without contacting a server."""

@@ -18,7 +18,7 @@ _FOLD: Final = re.compile(
     r"\r?\n[ \t](?![ \t]*(?:#|(?:RRULE|DTSTART|DTEND|EXDATE|FREQ|INTERVAL|COUNT|UNTIL|WKST|BY[A-Z]+) ?[:;=]))",
     re.IGNORECASE,
 )
-"""A line that begins with a blank continues the last one, unless it is a property or a part that was only indented."""
+"""Matches a line fold: a line that starts with whitespace, unless it is just an indented property or rule part."""
 _PARAMETERS: Final = r'((?:;[\w-]+=(?:"[^"]*"|[^";:]*))*)'
 _START: Final = re.compile(rf"DTSTART{_PARAMETERS}:", re.IGNORECASE)
 _EXDATE: Final = re.compile(rf"EXDATE{_PARAMETERS}[:=] ?([^\s;]*)", re.IGNORECASE)
@@ -29,7 +29,7 @@ _TIMING: Final = re.compile(r"(?:DTSTART|RRULE|EXDATE|EXRULE|RDATE)[:;]", re.IGN
 
 
 class CalendarRule(NamedTuple):
-    """A rule without parameters, the zone of its start, and its EXDATEs: days, wall times or instants."""
+    """A rule without its parameters, the zone of its start, and its EXDATEs (dates, local times or instants)."""
 
     line: str
     tz: str | None
@@ -37,11 +37,11 @@ class CalendarRule(NamedTuple):
 
 
 def unfolded(text: str) -> str:
-    """Join the folded lines of a rule. Of a whole event or calendar, keep only the lines that say when it repeats."""
+    """Join the folded lines of a rule. For a whole event or calendar, keep only the recurrence lines."""
     text = dedent(text.removeprefix("\N{BYTE ORDER MARK}").replace("\r\n", "\n"))
     if "BEGIN:VEVENT" not in text.upper():
         return _FOLD.sub("", text) if "FREQ" in _FOLD.sub("", text).upper() else text
-    # The calendar's VTIMEZONE has rules of its own.
+    # Read only the event, because the calendar's VTIMEZONE has RRULEs too.
     _, *events = re.split(r"(?im)^BEGIN:VEVENT\s*$", re.sub(r"\n[ \t]", "", text))
     if len(events) != 1:
         raise InvalidInputError(
@@ -55,7 +55,7 @@ def unfolded(text: str) -> str:
 
 
 def calendar_rule(line: str) -> CalendarRule:
-    """Take the zone and the EXDATEs out of a rule that stands on one line."""
+    """Extract the time zone and the EXDATEs from a single-line rule."""
     exdates = [_moment(text, _zone_in(match[1])) for match in _EXDATE.finditer(line) for text in match[2].split(",")]
     line = _END.sub("", _EXDATE.sub("", line))
     start = _START.search(line)
@@ -85,15 +85,17 @@ def _moment(text: str, tz: str | None) -> date:
 
 
 def days_off(rule: RecurrenceRule, tz: tzinfo, exdates: Iterable[date]) -> list[date]:
-    """Return the days that the EXDATEs leave out. As in a calendar, one that names no occurrence does nothing."""
+    """Return the days that the EXDATEs exclude. As in a calendar, an EXDATE that matches no occurrence is ignored."""
     days: list[date] = []
     named = defaultdict[int, set[int]](set)
-    for each in exdates:
-        if isinstance(each, datetime):
-            day, second = divmod(wall_of((each.astimezone(tz) if each.tzinfo else each).replace(tzinfo=None)), DAY)
+    for exdate in exdates:
+        if isinstance(exdate, datetime):
+            day, second = divmod(
+                wall_of((exdate.astimezone(tz) if exdate.tzinfo else exdate).replace(tzinfo=None)), DAY
+            )
             named[day].add(second)
         else:
-            days.append(each)
+            days.append(exdate)
     for day, seconds in named.items():
         if times := set(rule.times_on(day)):
             if times <= seconds:

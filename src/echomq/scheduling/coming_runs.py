@@ -1,4 +1,4 @@
-"""The coming runs of a registered schedule."""
+"""Lists the upcoming runs of a registered schedule."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from echomq.scheduling.outdated_slots import corrected, stored_slot
 
 
 def coming_runs(entry: ScheduleRecord, now_ms: int) -> Iterator[int]:
-    """Yield when each run is due, as far as that is known. However many it has missed, they count as one.
+    """Yield the due time of each upcoming run, as far as it is known. All missed runs count as one.
 
     Raises `InvalidInputError` if this host cannot read the timing.
     """

@@ -1,4 +1,4 @@
-"""Turns what people give to `cron(...)` into what is stored: lines or a period, and the zone."""
+"""Converts the argument of `cron(...)` to its stored form: cron lines or a period, and the time zone."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _QUOTES: Final = (
     "\"'`\N{LEFT SINGLE QUOTATION MARK}\N{RIGHT SINGLE QUOTATION MARK}"
     "\N{LEFT DOUBLE QUOTATION MARK}\N{RIGHT DOUBLE QUOTATION MARK}"
 )
-_COMMENT: Final = re.compile(r"(?:^|\s)#(?! *[1-5] *$).*", re.MULTILINE)  # "fri #3" has none
+_COMMENT: Final = re.compile(r"(?:^|\s)#(?! *[1-5] *$).*", re.MULTILINE)  # "fri #3" is not a comment
 _JOINER: Final = re.compile(r" ?([,;=/-]) ?")
 _NAMED_ZONE: Final = re.compile(r"^(?:CRON_)?TZ=(\S+) ", re.IGNORECASE)
 _UTC_START: Final = re.compile(r"(DTSTART[:=][0-9T]+)Z", re.IGNORECASE)
@@ -33,7 +33,7 @@ _SPAN_PART: Final = re.compile(r" ?([0-9]{1,15}(?:\.[0-9]+)?) ?(ms|[smhdw])")
 
 @dataclass(frozen=True, slots=True)
 class TypedLines:
-    """Tidied lines, the zone that they or `tz=` name, and the EXDATEs of a rule."""
+    """Normalized cron lines, the time zone given in them or by `tz=`, and the EXDATEs of a rule."""
 
     lines: tuple[str, ...]
     tz: str | None
@@ -56,8 +56,8 @@ class TypedLines:
 
     def stored(self, tz: str, start_ms: int | None) -> str:
         """Validate the lines and return their stored form. An RRULE without DTSTART counts from `start_ms`."""
-        each = (_stored_rule(n, zone(tz), start_ms) if is_rule(n) else parse_new_cron(n) for n in self.lines)
-        return SEPARATOR.join(dict.fromkeys(each))
+        stored_lines = (_stored_rule(n, zone(tz), start_ms) if is_rule(n) else parse_new_cron(n) for n in self.lines)
+        return SEPARATOR.join(dict.fromkeys(stored_lines))
 
     def days_off(self, stored: str, tz: str) -> list[date]:
         """Return the days that the EXDATEs leave out, given the stored form of the lines."""
@@ -72,23 +72,23 @@ class TypedLines:
 
 
 def typed_lines(given: object, tz: str | None) -> TypedLines:
-    """Tidy one line or a list of them. Raises `InvalidInputError` for anything else, or for two different zones."""
+    """Normalize a cron line or a list of lines. Raises `InvalidInputError` for other input or conflicting zones."""
     many = isinstance(given, Sequence) and not isinstance(given, (str, bytes))
     lines: list[str] = []
     exdates: list[date] = []
-    each_given = cast("Sequence[object]", given if many else [given])
-    within("cron line", "".join(each for each in each_given if isinstance(each, str)), MAX_CALENDAR)
-    for typed in each_given:
+    items = cast("Sequence[object]", given if many else [given])
+    within("cron line", "".join(item for item in items if isinstance(item, str)), MAX_CALENDAR)
+    for typed in items:
         if not isinstance(typed, str):
             raise InvalidInputError(
                 f"a cron line must be text such as '30 2 * * *', not {type(typed).__name__}: {typed!r:.80}"
             )
         text = unfolded(typed)
-        # Line breaks separate whole cron lines, but may also stand between the fields of one or the parts of a rule.
+        # A line break may separate whole cron lines, but also the fields of one line or the parts of a rule.
         rows = [row for row in map(tidied, text.splitlines()) if row] if "\n" in text else []
         are_lines = len(rows) > 1 and all(row.count(" ") >= 4 or row.startswith("@") for row in rows)
-        for each in rows if are_lines else tidied(text).split(SEPARATOR):
-            line, named, left_out = _without_zone(each)
+        for raw_line in rows if are_lines else tidied(text).split(SEPARATOR):
+            line, named, left_out = _without_zone(raw_line)
             if named and tz and named != tz:
                 raise InvalidInputError(
                     f"cron line {text!r:.200} names the zone {named}, but its schedule has {tz}: give one zone, as tz="
@@ -102,10 +102,11 @@ def typed_lines(given: object, tz: str | None) -> TypedLines:
 
 
 def tidied(text: str) -> str:
-    """Drop a comment, quotes and extra blanks, and make full-width characters and dashes plain."""
+    """Remove a comment, quotes and extra spaces, and convert full-width characters and en dashes to ASCII."""
     text = _COMMENT.sub("", unicodedata.normalize("NFKC", text).replace("\N{EN DASH}", "-"))
     line = " ".join(text.split()).strip(f" {_QUOTES}")
-    # In "0 9 -1 * * *" the blank is meant, so elsewhere only one beside a comma is dropped.
+    # In "0 9 -1 * * *" the space is significant. So outside an RRULE, drop spaces only beside a comma or on both sides
+    # of a dash.
     return (
         _JOINER.sub(r"\1", line)
         if "FREQ" in line.upper()
@@ -145,7 +146,7 @@ def _stored_rule(typed: str, tz: tzinfo, start_ms: int | None) -> str:
         if (following := slots.after(last_ms)) is None:
             break
         last_ms = following
-    # A wall time still holds when the zone's rules change, but cannot tell the two passes of an hour apart.
+    # A local time stays correct when the zone's rules change, but is ambiguous in an hour that a clock change repeats.
     until = f"{_rule_time(last_ms, UTC)}Z" if rule.follows_clock else _rule_time(last_ms, tz)
     return re.sub(r"COUNT=[^;]+", f"UNTIL={until}", line)
 

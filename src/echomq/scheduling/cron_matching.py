@@ -1,4 +1,4 @@
-"""The days and times of day that a stored cron line names."""
+"""Finds the days and times of day that match a stored cron line."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from echomq.scheduling.wall_clock import SEARCH_DAYS, date_of
 
 SECOND, MINUTE, HOUR, DAY_OF_MONTH, MONTH, WEEKDAY = range(6)
 QUARTZ_DAY: Final = re.compile(r"([1-9]|[12][0-9]|3[01])W|L-([1-9]|[12][0-9]|30)")
-"""`15W` is the workday nearest to the 15th, `L-3` the third day before the last. cronsim knows neither."""
+"""Quartz syntax that cronsim lacks: `15W` is the workday nearest the 15th, `L-3` the third day before the last."""
 
 _ANY_TIME: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MONTH_SHAPES: Final = [(first, length) for first in range(7) for length in range(28, 32)]
@@ -34,31 +34,31 @@ class CronLine:
     follows_clock: bool
 
     def first_day(self, day: int) -> int | None:
-        """Return the first day from `day` on that the line names."""
+        """Return the first day on or after `day` that matches the line."""
         last = day + SEARCH_DAYS
         while day < last:
             today = date_of(day)
             first, length = _month_shape(today.year, today.month)
             if today.month in self.months:
-                for each in _days_of_month(self.days, self.weekdays, first, length):
-                    if each >= today.day:
-                        return day + each - today.day
+                for day_of_month in _days_of_month(self.days, self.weekdays, first, length):
+                    if day_of_month >= today.day:
+                        return day + day_of_month - today.day
             day += length - today.day + 1
         return None
 
     def times_on(self, day: int) -> tuple[int, ...]:
-        """Return the seconds of that day that the line names, in order."""
+        """Return the matching times on `day` in ascending order, as seconds since midnight."""
         today = date_of(day)
         days = _days_of_month(self.days, self.weekdays, *_month_shape(today.year, today.month))
         return self.times if today.month in self.months and today.day in days else ()
 
     @property
     def meaning(self) -> object:
-        """A value that is equal for all spellings of these days and times."""
+        """A value that is equal for all cron lines that match the same days and times."""
         return self.times, self.months, tuple(self._days_by_shape())
 
     def has_days_of(self, other: CronLine) -> bool:
-        """Whether it names every day that `other` names."""
+        """Whether this line matches every day that `other` matches."""
         shapes = zip(self._days_by_shape(), other._days_by_shape(), strict=True)
         return self.months >= other.months and all(set(own).issuperset(theirs) for own, theirs in shapes)
 
@@ -84,20 +84,22 @@ def six_fields(line: str) -> list[str]:
 
 @lru_cache(maxsize=1_024)
 def field_values(index: int, field: str) -> frozenset[object]:
-    """Return what a field names, which is nothing if it is invalid."""
+    """Return the values that a cron field matches. The set is empty if the field is invalid."""
     if not re.fullmatch(r"[0-9A-Z*,/#-]{1,300}", field):
         return frozenset()
     terms = set(field.split(","))
-    own = {term for term in terms if index == DAY_OF_MONTH and QUARTZ_DAY.fullmatch(term)}
-    if own == terms:
-        return frozenset(own)
+    quartz_terms = {term for term in terms if index == DAY_OF_MONTH and QUARTZ_DAY.fullmatch(term)}
+    if quartz_terms == terms:
+        return frozenset(quartz_terms)
     alone = ["*"] * 6
-    alone[index] = ",".join(terms - own)
+    alone[index] = ",".join(terms - quartz_terms)
     try:
         read = CronSim(" ".join(alone), _ANY_TIME)
     except (CronSimError, ValueError, AssertionError):
         return frozenset()
-    return frozenset((*own, *(read.seconds, read.minutes, read.hours, read.days, read.months, read.weekdays)[index]))
+    return frozenset(
+        (*quartz_terms, *(read.seconds, read.minutes, read.hours, read.days, read.months, read.weekdays)[index])
+    )
 
 
 @lru_cache(maxsize=1_024)
@@ -111,7 +113,10 @@ _month_shape: Final = lru_cache(maxsize=1_024)(monthrange)
 
 @lru_cache(maxsize=4_096)
 def _days_of_month(days: str, weekdays: str, first: int, length: int) -> tuple[int, ...]:
-    """Return the days that two fields name in a month of `length` days that begins on weekday `first` (0: Monday)."""
+    """Return the days that match both day fields, in a month of `length` days that starts on weekday `first`.
+
+    Monday is 0. As in Debian's cron, matching one field is enough if neither starts with `*`.
+    """
     month = range(1, length + 1)
     named, named_weekdays = field_values(DAY_OF_MONTH, days), field_values(WEEKDAY, weekdays)
     workdays = [day for day in month if (first + day - 1) % 7 < 5]

@@ -1,6 +1,6 @@
 """Validates cron expressions as people type them, such as `30 2 * * *` and `@daily`, and gives their stored form.
 
-A line is stored with five fields exactly if every version of EchoMQ can read it. Any other has six.
+A line is stored with five fields if and only if every version of EchoMQ can read it. Other lines have six fields.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ _ALIASES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class _CronField:
-    """A field's name, values and names of values; for errors, what it allows and how to write a longer period."""
+    """A cron field's name, values and value names. `allowed` and `period` are hints for error messages."""
 
     name: str
     values: range
@@ -82,7 +82,7 @@ def parse_cron(text: str) -> str:
 
 @lru_cache(maxsize=4_096)
 def parse_new_cron(text: str) -> str:
-    """Like `parse_cron`, but for a new schedule: take more spellings, and reject a step that is larger than its field.
+    """Like `parse_cron`, but for a new schedule: accept more spellings, and reject a step larger than its field.
 
     Schedules already registered with such a step keep running.
     """
@@ -161,7 +161,7 @@ def _wrong_field(text: str, index: int) -> InvalidInputError:
 
 @lru_cache(maxsize=1_024)
 def _respelled(index: int, field: str) -> str:
-    """Rewrite what Debian's cron would not take, but has a plain meaning."""
+    """Rewrite syntax that Debian's cron rejects but whose meaning is clear, such as `?` and full month names."""
     if field == "?" and index in (DAY_OF_MONTH, WEEKDAY):
         return "*"
     field = re.sub(r"[A-Z]{3,}", lambda word: _short_name(index, word[0]), field)
@@ -178,7 +178,7 @@ def _short_name(index: int, word: str) -> str:
 
 
 def _respelled_range(index: int, term: str) -> str:
-    """Write out a range that goes past the end of its field, and end a weekday's open step at Saturday."""
+    """Expand a range that wraps around the end of its field, and make an open-ended weekday step stop at Saturday."""
     match = _RANGE.fullmatch(term)
     if match is None or (first := _number(index, match[1])) is None:
         return term

@@ -1,4 +1,4 @@
-"""Turns `exclude=` into stored text. Calendars and functions are kept apart, to be read at each registration."""
+"""Converts `exclude=` to its stored text. Calendars and functions stay separate, and are evaluated at registration."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _FORMS: Final = (
     "can say `day in it`, a function of a day, or a list of these"
 )
 _LISTS: Final[tuple[type, ...]] = (list, tuple, set, frozenset, dict)
-"""Exactly these types are taken apart: a subclass, such as a calendar of holidays, may know more days than it lists."""
+"""Only these exact types are iterated. A subclass, such as a holiday calendar, may contain more days than it lists."""
 
 
 def parse_exclude(given: object) -> tuple[str, tuple[Calendar, ...]]:
@@ -47,7 +47,10 @@ def parse_exclude(given: object) -> tuple[str, tuple[Calendar, ...]]:
 
 
 def with_calendars(stored: str, calendars: Sequence[Calendar], at_ms: int) -> str:
-    """Add what the calendars say from the month before `at_ms` on, so that the text stays the same for a month."""
+    """Append the days that the calendars exclude to the stored text.
+
+    The days start with the month before `at_ms`, so that the text stays the same for a whole month.
+    """
     this_month = day_of(date_of(at_ms // 1_000 // DAY).replace(day=1))
     first = date_of(this_month - 1).replace(day=1)
     ordinals = range(first.toordinal(), min(first.toordinal() + CALENDAR_DAYS, date.max.toordinal()))
@@ -70,7 +73,7 @@ def with_calendars(stored: str, calendars: Sequence[Calendar], at_ms: int) -> st
 
 @dataclass(frozen=True, slots=True)
 class _Holidays:
-    """A calendar of the `holidays` package, which lists a year's days once it has been asked about one."""
+    """A calendar from the `holidays` package, which fills in a year when any day of that year is looked up."""
 
     days: Collection[date]
 
@@ -80,14 +83,14 @@ class _Holidays:
 
 @lru_cache(maxsize=256)
 def _bits_of(days: tuple[date, ...], ordinals: range) -> int:
-    """Cached by the days themselves, because many schedules share a calendar, and it can change."""
+    """Return `days` as a bitmap. The cache key is the days, because many schedules share a calendar that can change."""
     return sum(1 << (at - ordinals.start) for at in map(date.toordinal, days) if at in ordinals)
 
 
 def _items(given: object) -> Iterator[object]:
     if type(given) in _LISTS and _span(given) is None:
-        for each in cast("Iterable[object]", given):
-            yield from _items(each)
+        for item in cast("Iterable[object]", given):
+            yield from _items(item)
     else:
         yield given
 
@@ -119,7 +122,7 @@ def _day(item: object) -> int | None:
 
 
 def _line(text: str) -> str:
-    """Return the line with its seconds: five fields leave out the whole minute."""
+    """Return an exclusion's cron line with a seconds field. A five-field line excludes the whole minute."""
     line = tidied(within("exclude", text, MAX_CALENDAR))
     if "=" in line or line.lower().startswith("@every") or not (" " in line or line.startswith("@")):
         raise InvalidInputError(f"exclude takes {_FORMS}, not {text!r:.80}")

@@ -1,6 +1,6 @@
-"""The days and times that a schedule leaves out, as they are stored.
+"""The stored form of the days and times that a schedule excludes.
 
-The stored text is a list of days (`2026-12-24`), spans of days (`2026-12-27..2026-12-31`), cron lines, and what was
+The stored text is a list of days (`2026-12-24`), ranges of days (`2026-12-27..2026-12-31`), cron lines, and bitmaps
 read from calendars (`2026-11-01:c183`, where bit n of the hexadecimal number is the nth day after that date).
 """
 
@@ -27,7 +27,7 @@ STORED_DAYS: Final = re.compile(r"(\d{4}-\d\d-\d\d)(?:\.\.(\d{4}-\d\d-\d\d)|:([0
 
 @dataclass(frozen=True, slots=True)
 class Exclusions:
-    """Spans of days in order, calendars as (first day, bits), and lines, each of which has its seconds."""
+    """Parsed exclusions: sorted ranges of days, calendars as (first day, bitmap), and cron lines with seconds."""
 
     spans: tuple[tuple[int, int], ...]
     calendars: tuple[tuple[int, int], ...]
@@ -43,14 +43,14 @@ class Exclusions:
         return None
 
     def is_day_off(self, day: int) -> bool:
-        begun = bisect_left(self.spans, (day + 1,))
-        if begun and day <= self.spans[begun - 1][1]:
+        started = bisect_left(self.spans, (day + 1,))
+        if started and day <= self.spans[started - 1][1]:
             return True
         return any(day >= first and bits >> (day - first) & 1 for first, bits in self.calendars)
 
     def cover(self, line: CronLine) -> bool:
-        """Whether the lines that hold on all the days of `line` exclude all its times."""
-        excluded = _excluded_seconds(tuple(each for each in self.lines if each.has_days_of(line)))
+        """Whether every time of `line` is excluded by the exclusion lines that apply on all of its days."""
+        excluded = _excluded_seconds(tuple(exclusion for exclusion in self.lines if exclusion.has_days_of(line)))
         return all(excluded[second] for second in line.times)
 
     def lines_on(self, day: int) -> tuple[CronLine, ...]:
@@ -97,7 +97,7 @@ def parse_day(text: str) -> int:
 
 
 def merged(spans: Iterable[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
-    """Sort spans of days, and join those that touch."""
+    """Sort ranges of days, and merge the ranges that overlap or are adjacent."""
     found: list[tuple[int, int]] = []
     for first, last in sorted(spans):
         if found and first <= found[-1][1] + 1:

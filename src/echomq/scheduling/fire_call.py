@@ -1,4 +1,4 @@
-"""Builds the call that fires a due schedule (protocol §9). All times are on the clock of its store."""
+"""Builds the call that fires a due schedule (protocol §9). All times are on the `ScheduleStore`'s clock."""
 
 from __future__ import annotations
 
@@ -22,9 +22,12 @@ _SLOTS_PER_CALL: Final = 25
 def fire_call(
     store: ScheduleStore, entry: ScheduleRecord, definition: ScheduleDefinition, now_ms: int, mint: Callable[[], str]
 ) -> Call[CronFired]:
-    """Return the call for a record in `cron` or `plans`. Raises `InvalidInputError` if this host lacks its zone."""
+    """Return the call that fires a schedule stored in the `cron` or `plans` set.
+
+    Raises `InvalidInputError` if this host lacks the schedule's time zone.
+    """
     stored_ms, due_ms = stored_slot(entry), entry.next_ms
-    if stored_ms is None or due_ms is None:  # it waits for a run to end, and the script looks whether that has
+    if stored_ms is None or due_ms is None:  # the script checks whether the previous run has finished
         return store.fire(entry, ())
     times = schedule_times(entry.name, definition, stored_ms)
     slot_ms = current_slot(times, stored_ms, entry.history.offset_ms, now_ms)
@@ -37,7 +40,7 @@ def fire_call(
             definition = replace(definition, catch_up="one", catch_up_limit=None)
         step = due_run(times, definition, slot_ms, due_ms, now_ms, entry.history.runs)
     slots, rest = step.slots[:_SLOTS_PER_CALL], step.slots[_SLOTS_PER_CALL:]
-    # The rest stays due, unless the first occurrence would overlap it anyway.
+    # The remaining slots stay due. If overlap is not allowed they are skipped, as they would overlap the first run.
     next_ms, skipped = (rest[0], 0) if rest and definition.overlap == "allow" else (step.next_ms, len(rest))
     occurrences: list[Occurrence] = []
     for slot in slots:

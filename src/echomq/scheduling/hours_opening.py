@@ -1,4 +1,4 @@
-"""Finds when hours are next open. They follow the local clock. For their stored text, see `hours_text.py`."""
+"""Finds when a job's hours next open, on the local clock. For their stored form, see `hours_text.py`."""
 
 from __future__ import annotations
 
@@ -17,13 +17,16 @@ _SEARCH_DAYS: Final = 2 * 366
 
 
 def opening_ms(stored: str, at_ms: int) -> int:
-    """Return `at_ms` if the hours are open then, and otherwise when they open. Raises `InvalidInputError`."""
+    """Return `at_ms` if the hours are open then, or else the time they next open. Raises `InvalidInputError`."""
     return max(at_ms, _opening(stored, at_ms // 1_000) * 1_000)
 
 
 @lru_cache(maxsize=1_024)
 def _opening(stored: str, at: int) -> int:
-    """Cached, because the jobs of a backlog share their hours and the second in which they are claimed."""
+    """Return the next open time in Unix seconds.
+
+    Cached, because the jobs in a backlog have the same hours and are claimed within the same second.
+    """
     hours, days, tz, days_off = parts_of(stored)
     spans, line = sorted(map(span_of, hours.split(","))), cron_line(parse_cron(f"0 0 * * {days}"))
     last_day = at // DAY + _SEARCH_DAYS

@@ -1,6 +1,6 @@
-"""Turns the hours and days that people type into stored text: `09:00-17:00;mon-fri;Europe/Berlin;<exclusions>`.
+"""Converts user-supplied hours and days to their stored form: `09:00-17:00;mon-fri;Europe/Berlin;<exclusions>`.
 
-`hours_opening.py` finds when they are open. For the class that users see, see `app/client/hours.py`.
+`hours_opening.py` finds when the hours are open. The public class is in `app/client/hours.py`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _DAY_NAMES: Final = {name[:2]: name for name in ("mon", "tue", "wed", "thu", "fr
 
 def stored_hours(hours: object, days: object, tz: object, exclude: object) -> str:
     """Check the arguments of `Hours`, and return their stored text. Raises `InvalidInputError`."""
-    from echomq.scheduling.exclude_option import parse_exclude, with_calendars  # not for workers that only read hours
+    from echomq.scheduling.exclude_option import parse_exclude, with_calendars  # lazy: reading hours doesn't need it
 
     if not isinstance(hours, str):
         raise InvalidInputError(f"hours must be a text such as '09:00-17:00', not {hours!r:.80}")
@@ -38,12 +38,12 @@ def stored_hours(hours: object, days: object, tz: object, exclude: object) -> st
 
 
 def parts_of(stored: str) -> list[str]:
-    """Return the hours, days, zone and exclusions of a stored text. What it lacks is empty."""
+    """Split stored text into its hours, days, zone and exclusions. A missing part is an empty string."""
     return [*stored.split(";", 3), "", "", ""][:4]
 
 
 def hours_words(stored: str) -> str:
-    """Write stored hours for people: `09:00-17:00 on mon-fri in Europe/Berlin`."""
+    """Format stored hours for display: `09:00-17:00 on mon-fri in Europe/Berlin`."""
     hours, days, tz, days_off = parts_of(stored)
     return f"{hours}{'' if days == '*' else f' on {days}'} in {tz}{', with exclusions' if days_off else ''}"
 
@@ -67,20 +67,25 @@ def _spans(typed: str) -> str:
     spans = {text: span_of(text) for text in _tidied(typed).split(",")}
     for text, (opens, closes) in spans.items():
         _refuse_twelve_hour_clock(text, opens, closes)
-    return ",".join(_written(*each) for each in sorted(set(spans.values())))
+    return ",".join(_format_span(*span) for span in sorted(set(spans.values())))
 
 
 def _refuse_twelve_hour_clock(text: str, opens: int, closes: int) -> None:
-    """Refuse `9:00-5:00` and `1:00-5:00`. Only a 24-hour clock has a zero before the hour, or an hour over 12."""
+    """Reject spans that look like 12-hour times, such as `9:00-5:00` and `1:00-5:00`.
+
+    A leading zero or an hour above 12 shows that the 24-hour clock is meant.
+    """
     first, last = (time.partition(":")[0] for time in text.split("-"))
     if not (1 <= int(first) <= 12 and 1 <= int(last) <= 12):
         return
     noon = 12 * _HOUR
     if closes > DAY and not last.startswith("0"):
-        by_day = _written(opens, closes - noon)
-        as_typed = _written(opens, closes) if int(last) < 10 else f"{_written(opens, DAY)},{_written(0, closes)}"
+        by_day = _format_span(opens, closes - noon)
+        as_typed = (
+            _format_span(opens, closes) if int(last) < 10 else f"{_format_span(opens, DAY)},{_format_span(0, closes)}"
+        )
     elif closes < DAY and opens < 7 * _HOUR and not first.startswith("0"):
-        by_day, as_typed = _written(opens + noon, closes + noon), _written(opens, closes)
+        by_day, as_typed = _format_span(opens + noon, closes + noon), _format_span(opens, closes)
     else:
         return
     raise InvalidInputError(
@@ -88,25 +93,25 @@ def _refuse_twelve_hour_clock(text: str, opens: int, closes: int) -> None:
     )
 
 
-def _written(opens: int, closes: int) -> str:
+def _format_span(opens: int, closes: int) -> str:
     ends = (opens, closes if closes == DAY else closes % DAY)
-    return "-".join(f"{each // _HOUR:02}:{each // 60 % 60:02}" for each in ends)
+    return "-".join(f"{seconds // _HOUR:02}:{seconds // 60 % 60:02}" for seconds in ends)
 
 
 @lru_cache(maxsize=1_024)
 def _days(typed: str) -> str:
-    # Workers of 0.4 read only names of three letters.
+    # Version 0.4 workers can read only three-letter day names.
     field = re.sub("[A-Za-z]+", lambda word: _DAY_NAMES.get(word[0].lower(), word[0]), _tidied(typed))
     try:
         if len(field.split()) == 1:
             return parse_new_cron(f"0 0 * * {field}").split()[-1].lower()
     except InvalidInputError:
-        pass  # its message is about a whole line
+        pass  # that error would describe a whole cron line
     raise InvalidInputError(
         f"days is {typed!r:.80}: write the weekday field of a cron line, as in 'mon-fri', 'sat,sun' or '*'"
     )
 
 
 def _tidied(typed: str) -> str:
-    """Make every dash a hyphen, and drop the blanks around hyphens and commas."""
+    """Replace every kind of dash with a hyphen, and remove the spaces around hyphens and commas."""
     return re.sub(" ?([-,]) ?", r"\1", " ".join(_DASHES.sub("-", typed).split()))

@@ -1,4 +1,4 @@
-"""Says a schedule's stored lines, period and exclusions in English."""
+"""Describes a schedule's stored lines, period and exclusions in English."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from echomq.scheduling.recurrence_rule import RecurrenceRule, RuleDays, RuleTime
 from echomq.scheduling.wall_clock import datetime_of
 
 _UNITS: Final = {"day": 86_400_000, "hour": 3_600_000, "minute": 60_000, "second": 1_000, "millisecond": 1}
-_MOST_LISTED: Final = 6
+_MAX_LISTED: Final = 6
 
 
 def span_words(span_ms: int) -> str:
-    """Say a span in the largest unit that divides it: `90 minutes`."""
+    """Format a duration in the largest unit that divides it evenly: `90 minutes`."""
     unit = next(unit for unit, size in _UNITS.items() if span_ms % size == 0)
     return counted(span_ms // _UNITS[unit], unit)
 
@@ -46,8 +46,8 @@ def exclusion_words(stored: str) -> str:
             others.append("on the days of a calendar")
         else:
             days.append(f"from {match[1]} to {match[2]}" if match[2] else f"on {match[1]}")
-    if len(days) > _MOST_LISTED:
-        days[_MOST_LISTED - 1 :] = [f"on {len(days) - _MOST_LISTED + 1} more dates"]
+    if len(days) > _MAX_LISTED:
+        days[_MAX_LISTED - 1 :] = [f"on {len(days) - _MAX_LISTED + 1} more dates"]
     return _listed(dict.fromkeys(days + others))
 
 
@@ -100,9 +100,9 @@ def _rule_day_words(days: RuleDays) -> list[str]:
 
 def _rule_time_words(times: RuleTimes) -> list[str]:
     hours, minutes, seconds = times
-    if 0 < len(hours) * len(minutes) * len(seconds) <= _MOST_LISTED:
-        each = (f"{h:02}:{m:02}:{s:02}".removesuffix(":00") for h in hours for m in minutes for s in seconds)
-        return [f"at {_listed(each)}"]
+    if 0 < len(hours) * len(minutes) * len(seconds) <= _MAX_LISTED:
+        clock_times = (f"{h:02}:{m:02}:{s:02}".removesuffix(":00") for h in hours for m in minutes for s in seconds)
+        return [f"at {_listed(clock_times)}"]
     parts = {"in hour": hours, "at minute": minutes, "at second": () if seconds == (0,) else seconds}
     return [f"{phrase} {_listed(map(str, values))}" for phrase, values in parts.items() if values]
 

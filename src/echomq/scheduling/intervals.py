@@ -1,4 +1,4 @@
-"""Where the interval of a schedule's run starts: at the slot before it, even if that was of other times."""
+"""Finds where a run's interval starts: at the previous slot, even if the schedule's times have changed since."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from echomq.scheduling.timetable import Timetable
 
 
 def slot_before(entry: ScheduleRecord, definition: ScheduleDefinition, table: Timetable, slot_ms: int) -> int:
-    """Return where a slot's interval starts. With `after_end` no slot is fixed, so it is that of the last run."""
+    """Return the start of a slot's interval. `after_end` has no fixed slots, so the last run's slot is used."""
     if (first := _coming_first_interval(entry)) and first[0] < slot_ms <= first[1]:
         return first[0]
     if not definition.after_end:
@@ -18,7 +18,7 @@ def slot_before(entry: ScheduleRecord, definition: ScheduleDefinition, table: Ti
 
 
 def first_interval_field(old: ScheduleRecord, new: ScheduleDefinition, slot_ms: int, now_ms: int) -> dict[str, str]:
-    """Return the `state` for `cron.put` that joins the interval of the next slot to those of the old times."""
+    """Return the `state` for `cron.put` that starts the next interval where the old timing's last one ended."""
     if old.definition is None or old.history.last_run_ms is None:
         return {}
     old_times, new_times = timetable_of(old, old.definition), Timetable.of(new, slot_ms)
@@ -30,7 +30,7 @@ def first_interval_field(old: ScheduleRecord, new: ScheduleDefinition, slot_ms: 
 
 
 def _covered_until(old: ScheduleRecord, definition: ScheduleDefinition, now_ms: int, *, skips: bool) -> int | None:
-    """Return where the next interval would have started. Slots that were left out on purpose keep their gap."""
+    """Return where the old timing's next interval would have started. Deliberately skipped slots remain a gap."""
     if definition.after_end:
         return old.history.last_slot_ms
     table, next_ms = timetable_of(old, definition), stored_slot(old)

@@ -17,14 +17,14 @@ _GRACE_MS: Final = 2_000
 """A slot handled within this time (two beats of the pump) never counts as missed."""
 
 _ON_TIME_MS: Final = 60_000
-"""A slot is missed if it is later than this, or than a tenth of the period if that is less."""
+"""A slot counts as missed if it is late by more than this, or by more than a tenth of the period."""
 
 _LOOK_BACK_MS: Final = 60_000
 
 
 @dataclass(frozen=True, slots=True)
 class ScheduleTimes:
-    """A schedule's slots between its start and end, and the jitter that delays each."""
+    """A schedule's slots between its start and end, and the jitter that delays each slot."""
 
     name: str
     slots: Timetable
@@ -32,7 +32,7 @@ class ScheduleTimes:
     end_ms: int | None = None
     jitter_ms: int = 0
     after_end: bool = False
-    """Whether any instant can be a slot, a period after a run has ended."""
+    """Whether each slot is one period after the previous run ends, and so can fall at any time."""
 
     def next_slot(self, after_ms: int) -> int | None:
         """Return the first slot after `after_ms`, or None if the schedule has ended."""
@@ -92,7 +92,10 @@ class DueRun:
 
 
 def schedule_times(name: str, definition: ScheduleDefinition, slot_ms: int) -> ScheduleTimes:
-    """Return the times of a schedule that is at `slot_ms`. Raises `InvalidInputError` if this host lacks its zone."""
+    """Return the `ScheduleTimes` of a schedule whose current slot is `slot_ms`.
+
+    Raises `InvalidInputError` if this host lacks the schedule's time zone.
+    """
     slots = Timetable.of(definition, slot_ms)
     return ScheduleTimes(
         name, slots, definition.start_ms, definition.end_ms, definition.jitter_ms, definition.after_end

@@ -20,7 +20,7 @@ from echomq.scheduling.recurrence_rule import RecurrenceRule, is_rule, recurrenc
 from echomq.scheduling.wall_clock import DAY, first_reading, instant_of, offset_at
 
 SEPARATOR: Final = " | "
-"""What stands between the lines of a schedule, and between its exclusions, where they are stored."""
+"""Separates a schedule's lines, and also its exclusions, in their stored form."""
 
 ParsedLine: TypeAlias = CronLine | RecurrenceRule
 
@@ -56,7 +56,7 @@ class CronSlots:
         return _slot_after(self.line, self.zone, at_ms // 1_000)
 
     def shortest_ms(self) -> int:
-        """Return the shortest gap between two slots, ignoring clock changes; 0 if there are no two."""
+        """Return the shortest gap between two slots, ignoring clock changes, or 0 if there are fewer than two slots."""
         return _shortest_ms(self.line)
 
 
@@ -69,7 +69,7 @@ def parsed_lines(stored: str) -> tuple[ParsedLine, ...]:
 
 @lru_cache(maxsize=256)
 def _slot_after(stored: str, tz: tzinfo, at: int) -> int | None:
-    """Cached, because many schedules with one line are registered or fired in the same second."""
+    """Return the first slot after `at`. Cached, because many schedules with the same line ask in the same second."""
     first = None
     for line in parsed_lines(stored):
         found = _next_instant(line, tz, at)
@@ -83,7 +83,7 @@ def _shortest_ms(stored: str) -> int:
     line, *others = parsed_lines(stored)
     if others or not isinstance(line, CronLine):
         return _shortest_sampled_ms(stored)
-    # Many schedules differ only in their times, so the days are sampled apart from those.
+    # Many schedules differ only in their times of day, so sample the days separately to share the cached result.
     between_days_ms = _shortest_sampled_ms(" ".join(["0", "0", *parse_cron(stored).split()[-3:]]))
     times = (*line.times, line.times[0] + between_days_ms // 1_000)
     return min(later - earlier for earlier, later in pairwise(times)) * 1_000
@@ -105,25 +105,25 @@ def _next_instant(line: ParsedLine, tz: tzinfo, at: int) -> int | None:
             found = first_reading(tz, at + 1, partial(_first_wall, line))
         else:
             found = _next_fixed(line, tz, at)
-        # Only what is near UNTIL is converted: rules often end with the calendar's last second.
+        # Convert UNTIL only when the slot is near it: rules often end in the last second of 9999, which could overflow.
         if isinstance(line, CronLine) or line.until is None or found is None or found < line.until - DAY:
             return found
         return found if found <= (line.until if line.until_in_utc else instant_of(tz, line.until)) else None
     except (OverflowError, ValueError):
-        return None  # beyond the calendar's last year
+        return None  # beyond the year 9999
 
 
 def _next_fixed(line: ParsedLine, tz: tzinfo, at: int) -> int | None:
     wall = _first_wall(line, at + offset_at(tz, at) + 1)
     while wall is not None:
-        if (found := instant_of(tz, wall)) > at:  # it is not while the clock repeats an hour
+        if (found := instant_of(tz, wall)) > at:  # can be false while the clock repeats an hour
             return found
         wall = _first_wall(line, wall + 1)
     return None
 
 
 def _first_wall(line: ParsedLine, wall: int) -> int | None:
-    """Return the first wall time from `wall` on that the line names."""
+    """Return the first wall time at or after `wall` that matches the line."""
     today, second = divmod(wall, DAY)
     times = line.times_on(today)
     if times and second <= times[-1]:

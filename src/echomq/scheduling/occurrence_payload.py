@@ -27,7 +27,7 @@ def payload_for_slot(
             return None
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return None
-    due = ',"at_ms":null,"delay_ms":0' if backfilled else ""  # it is due when it is sent, and not at its slot
+    due = ',"at_ms":null,"delay_ms":0' if backfilled else ""  # due when it is sent, not at its slot
     since = "" if since_ms is None else f',"since_ms":{since_ms}'
     expires = "" if expires_in_ms is None else f',"expires_ms":{slot_ms + expires_in_ms}'
     # Append at the end, because the last of two duplicate JSON keys wins.

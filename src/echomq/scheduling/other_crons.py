@@ -1,4 +1,4 @@
-"""Knows the lines that mean something else in EventBridge, Quartz or Spring, and says what to write here."""
+"""Detects cron lines that mean something else in EventBridge, Quartz or Spring, and suggests what to write instead."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _USE_NAMES: Final = "write the weekday's name, as in MON-FRI, FRI#3 or FRIL"
 
 
 def refuse_eventbridge(text: str) -> None:
-    """Refuse six fields that end with the year. They always have a `?`, at a place where ours cannot."""
+    """Reject an EventBridge line: six fields that end with the year, with a `?` where EchoMQ allows none."""
     fields = re.sub(r"^CRON\((.*)\)$", r"\1", text.strip().upper()).split()
     if len(fields) != 6 or "?" not in (fields[2], fields[4]):
         return
@@ -35,7 +35,7 @@ def _named_from_sunday(number: re.Match[str]) -> str:
 
 
 def check_meaning(text: str, fields: list[str]) -> None:
-    """Refuse or warn of a valid line that was probably written for another cron. `fields` are in capitals."""
+    """Reject or warn about a valid line that was probably written for another cron dialect. `fields` are uppercase."""
     day, _, weekday = fields[-3:]
     if "?" in fields and _WEEKDAY_NUMBER.search(weekday):
         other = "Quartz" if len(fields) == 6 else "EventBridge"

@@ -1,4 +1,4 @@
-"""Corrects a stored next slot that new time-zone data, or a server clock that leapt ahead and came back, made wrong."""
+"""Corrects a stored next slot after the time zone data has changed, or the server's clock has jumped ahead and back."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from echomq.scheduling.time_zones import zone
 from echomq.scheduling.timetable import Timetable
 
 CLOCK_SLACK_MS: Final = 2_000
-"""A clock that goes back by less than this is simply waited for."""
+"""If the clock goes back by less than this, nothing is corrected: the schedule waits for it to catch up."""
 
-_LONGEST_SHIFT_MS: Final = 3 * 3_600_000
-_MOST_SPANS: Final = 16
+_MAX_SHIFT_MS: Final = 3 * 3_600_000
+_MAX_SPANS: Final = 16
 
 
 def utc_offset_ms(tz: str, slot_ms: int | None) -> int | None:
-    """Return a zone's offset at a slot by this host's data, or None where no new data can change it."""
+    """Return a zone's UTC offset at a slot according to this host's data, or None for UTC or if there is no slot."""
     if tz in ("", "UTC") or slot_ms is None:
         return None
     try:
@@ -30,9 +30,10 @@ def utc_offset_ms(tz: str, slot_ms: int | None) -> int | None:
 
 
 def current_slot(times: ScheduleTimes, slot_ms: int, offset_ms: int | None, now_ms: int) -> int | None:
-    """Return what a stored slot stands for on this host. `offset_ms` is the zone's offset that it was computed with.
+    """Adjust a stored slot to this host's time zone data. `offset_ms` is the UTC offset that it was computed with.
 
-    It keeps its time on the wall clock, so hosts with different data agree on which run is next, if not on when.
+    The slot keeps its wall-clock time, so hosts with different data agree on which run is next, even if they disagree
+    on its instant.
     """
     table = times.slots
     if times.after_end:
@@ -48,19 +49,20 @@ def current_slot(times: ScheduleTimes, slot_ms: int, offset_ms: int | None, now_
         if (table.after(slot_ms) or 0) - slot_ms < step_ms or all(
             table.is_slot(slot_ms + n * step_ms) for n in range(1, 24)
         ):
-            return times.next_slot(min(slot_ms - 1, now_ms))  # a frequent line just goes on, as when clocks change
-    # Take the nearest slot, because older clients store no offset, and a slot in a skipped hour is off its time.
+            return times.next_slot(min(slot_ms - 1, now_ms))  # a frequent line continues, as in a clock change
+    # Take the nearest slot, because older clients store no offset, and a slot in a skipped hour was moved from its
+    # nominal time.
     wanted_ms = slot_ms + shift_ms
     later_ms = times.next_slot(wanted_ms - 1)
-    reach_ms = _LONGEST_SHIFT_MS if later_ms is None else min(later_ms - wanted_ms, _LONGEST_SHIFT_MS)
+    reach_ms = _MAX_SHIFT_MS if later_ms is None else min(later_ms - wanted_ms, _MAX_SHIFT_MS)
     nearest_ms = times.next_slot(wanted_ms - max(reach_ms, 1))
-    if offset_ms is None and (slot_ms % 60_000 or nearest_ms is None or nearest_ms > slot_ms + _LONGEST_SHIFT_MS):
-        return slot_ms  # no change of a zone explains it, so it was put there on purpose
+    if offset_ms is None and (slot_ms % 60_000 or nearest_ms is None or nearest_ms > slot_ms + _MAX_SHIFT_MS):
+        return slot_ms  # no zone change explains this slot, so it was set deliberately
     return nearest_ms
 
 
 def stored_slot(entry: ScheduleRecord) -> int | None:
-    """Return a record's next slot. For a plain period, and once an `after_end` run has ended, that is its score."""
+    """Return a record's next slot. For a plain interval, or after an `after_end` run has ended, this is its score."""
     history = entry.history
     if entry.kind is ScheduleKind.REPEAT or (history.slot_ms is None and not history.waits_for):
         return entry.next_ms
@@ -68,16 +70,19 @@ def stored_slot(entry: ScheduleRecord) -> int | None:
 
 
 def timetable_of(entry: ScheduleRecord, definition: ScheduleDefinition) -> Timetable:
-    """Return a record's timetable, even if it has no next slot for a period to be counted from."""
+    """Return a record's timetable, even if the record has no next slot to count its interval from."""
     return Timetable.of(definition, stored_slot(entry) or entry.history.last_slot_ms or definition.start_ms or 0)
 
 
 def corrected(entry: ScheduleRecord, now_ms: int) -> ScheduleRecord:
-    """Return the record as it should be, or `entry` itself. Raises `InvalidInputError` if this host cannot tell."""
+    """Return the record with its next slot corrected, or `entry` itself if it is already correct.
+
+    Raises `InvalidInputError` if this host cannot evaluate the timing.
+    """
     definition, stored_ms = entry.definition, stored_slot(entry)
     if definition is None or (definition.max_runs is not None and entry.history.runs >= definition.max_runs):
         return entry
-    history = _before_the_leap(entry, definition, now_ms)
+    history = _history_before_clock_jump(entry, definition, now_ms)
     if history is None:
         if stored_ms is None:
             return entry
@@ -93,8 +98,14 @@ def corrected(entry: ScheduleRecord, now_ms: int) -> ScheduleRecord:
     return replace(entry, score=score, history=history)
 
 
-def _before_the_leap(entry: ScheduleRecord, definition: ScheduleDefinition, now_ms: int) -> ScheduleHistory | None:
-    """If slots were passed over that are now in the future, go back to them, and note those that have run since."""
+def _history_before_clock_jump(
+    entry: ScheduleRecord, definition: ScheduleDefinition, now_ms: int
+) -> ScheduleHistory | None:
+    """Rewind the history after the server's clock has jumped ahead and back. Return None if it has not.
+
+    The schedule returns to the skipped slots that are in the future again, and `ran_ahead` records the slots that have
+    already run.
+    """
     history, slot_ms = entry.history, stored_slot(entry)
     since_ms, gap, latest_ms = history.since_ms or 0, history.gap, now_ms + CLOCK_SLACK_MS
     if max(since_ms, gap[1] if gap else 0, history.ended_ms or 0) <= latest_ms:
@@ -107,7 +118,7 @@ def _before_the_leap(entry: ScheduleRecord, definition: ScheduleDefinition, now_
     elif since_ms > latest_ms:
         ran.append((since_ms, min(gap[0] - 1, last_ms) if gap else last_ms))
         floats = definition.every_ms is not None and definition.anchor_ms is None and definition.start_ms is None
-        # A period that has yet to start keeps its delay from the registration.
+        # An interval that has not started yet keeps its initial delay from the time of registration.
         slot_ms = slot_ms - since_ms + now_ms if floats and slot_ms and last_ms < 0 else times.next_slot(now_ms)
     elif gap:
         slot_ms = times.next_slot(gap[0] - 1)
@@ -119,12 +130,12 @@ def _before_the_leap(entry: ScheduleRecord, definition: ScheduleDefinition, now_
         ended_ms=None,
         since_ms=min(since_ms, now_ms),
         gap=None,
-        ran_ahead=tuple(spans[:_MOST_SPANS]),
+        ran_ahead=tuple(spans[:_MAX_SPANS]),
     )
 
 
 def state_fields(stored: ScheduleHistory, history: ScheduleHistory, tz: str, slot_ms: int | None) -> dict[str, str]:
-    """Return the `state` for `cron.put`: what was corrected in the history, and the offset of the next slot."""
+    """Return the `state` for `cron.put`: the corrected history fields, and the UTC offset of the next slot."""
     fields = {
         name: str(getattr(history, name) or "")
         for name in ("last_slot_ms", "ended_ms", "since_ms")

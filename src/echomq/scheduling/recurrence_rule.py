@@ -1,7 +1,7 @@
-"""The days and times of day that an RRULE (RFC 5545) names.
+"""Finds the days and times of day that match an RRULE (RFC 5545).
 
-dateutil says which days of a year pass the rule's filters. INTERVAL and BYSETPOS are counted here, because its iterator
-always walks from the rule's start, and up to the year 9999 for a rule that never comes.
+dateutil finds the days of a year that pass the rule's filters. INTERVAL and BYSETPOS are applied here, because
+dateutil's iterator always begins at the rule's start, and runs until the year 9999 if the rule never matches.
 """
 
 from __future__ import annotations
@@ -35,7 +35,10 @@ _PARTS: Final = ("FREQ", *_NUMBERS, "BYDAY", "WKST", "DTSTART", "UNTIL")
 
 
 class RuleDays(NamedTuple):
-    """The parts of a rule that filter days. A weekday is (0 for Monday, which one of them or 0 for each)."""
+    """The parts of a rule that filter days.
+
+    Each of `weekdays` is (weekday, n), with 0 for Monday. It matches the nth such weekday, or every one if n is 0.
+    """
 
     months: tuple[int, ...]
     weeks: tuple[int, ...]
@@ -46,7 +49,7 @@ class RuleDays(NamedTuple):
 
 
 class RuleTimes(NamedTuple):
-    """The parts of a rule that name times of day. Empty means each."""
+    """The parts of a rule that select times of day. An empty tuple matches every value."""
 
     hours: tuple[int, ...]
     minutes: tuple[int, ...]
@@ -55,9 +58,9 @@ class RuleTimes(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class RecurrenceRule:
-    """A parsed rule, with what it leaves to its start filled in. `start` and `until` are wall times.
+    """A parsed rule, with omitted parts filled in from its start. `start` and `until` are wall times.
 
-    `until` and `count` depend on the zone, so they are left to the caller.
+    `until` and `count` depend on the time zone, so the caller applies them.
     """
 
     frequency: str
@@ -72,7 +75,7 @@ class RecurrenceRule:
 
     @property
     def follows_clock(self) -> bool:
-        """Whether clock changes treat it like a cron line with `*` as its hour."""
+        """Whether the rule behaves during clock changes like a cron line with `*` as its hour."""
         return self.frequency in _SHORT_PERIODS
 
     @property
@@ -81,18 +84,18 @@ class RecurrenceRule:
         return self
 
     def first_day(self, day: int) -> int | None:
-        """Return the first day from `day` on that the rule names."""
+        """Return the first day on or after `day` that matches the rule."""
         day = max(day, self.start // DAY)
         first_year = date_of(day).year
         for year in range(first_year, first_year + SEARCH_DAYS // 366):
             days = _days_of_year(self.days, year)
-            for each in days[bisect_left(days, day) :]:
-                if self.times_on(each):
-                    return each
+            for candidate in days[bisect_left(days, day) :]:
+                if self.times_on(candidate):
+                    return candidate
         return None
 
     def times_on(self, day: int) -> tuple[int, ...]:
-        """Return the seconds of that day that the rule names, in order."""
+        """Return the matching times on `day` in ascending order, as seconds since midnight."""
         if not self._count_days(day, day + 1):
             return ()
         if unit := _SHORT_PERIODS.get(self.frequency):
@@ -104,12 +107,12 @@ class RecurrenceRule:
                 return ()
             times = _times(self.times, DAY, DAY, 0, ())
             if self.positions:
-                before, total = (self._count_days(first, each) * len(times) for each in (day, end))
+                before, total = (self._count_days(first, until) * len(times) for until in (day, end))
                 times = _at_positions(times, self.positions, before, total)
         return times[bisect_left(times, self.start - day * DAY) :]
 
     def _period_of(self, day: int) -> tuple[int, int, int]:
-        """Return the number of the year, month, week or day that `day` is in, its first day, and that of the next."""
+        """Return the number, first day and exclusive end of the year, month, week or day that contains `day`."""
         if self.frequency == "DAILY":
             return day, day, day + 1
         today = date_of(day)
@@ -136,8 +139,10 @@ def _days_of_year(days: RuleDays, year: int) -> tuple[int, ...]:
 
     weekdays = [rrule.weekday(weekday, nth or None) for weekday, nth in days.weekdays] or list(rrule.weekdays)
     found: set[datetime] = set()
-    # Given MO and 1FR at once, dateutil looks for days that are both.
-    for alike in filter(None, ([each for each in weekdays if each.n], [each for each in weekdays if not each.n])):
+    # Given both MO and 1FR, dateutil would require a day to match both, so query the two kinds separately.
+    for alike in filter(
+        None, ([weekday for weekday in weekdays if weekday.n], [weekday for weekday in weekdays if not weekday.n])
+    ):
         found.update(
             rrule.rrule(
                 rrule.YEARLY,
@@ -156,21 +161,21 @@ def _days_of_year(days: RuleDays, year: int) -> tuple[int, ...]:
 
 @lru_cache(maxsize=512)
 def _times(times: RuleTimes, unit: int, step: int, first: int, positions: tuple[int, ...]) -> tuple[int, ...]:
-    """Return the times in a day's periods, which are `unit` seconds long and begin at `first`, `step` apart."""
+    """Return the matching times in a day's periods, which last `unit` seconds and start every `step` from `first`."""
     periods = list(range(first, DAY, step))
     within: tuple[int, ...] = (0,)
     for size, values in zip((3_600, 60, 1), times, strict=True):
         if size < unit:
-            within = tuple(each + value * size for each in within for value in values)
+            within = tuple(offset + value * size for offset in within for value in values)
         elif values:
-            periods = [each for each in periods if each // size % 60 in values]
+            periods = [period for period in periods if period // size % 60 in values]
     if positions:
         within = _at_positions(within, positions, 0, len(within))
-    return tuple(period + each for period in periods for each in within)
+    return tuple(period + offset for period in periods for offset in within)
 
 
 def _at_positions(times: tuple[int, ...], positions: tuple[int, ...], before: int, total: int) -> tuple[int, ...]:
-    """Apply BYSETPOS to `times`, which follow `before` others in a period that has `total`."""
+    """Apply BYSETPOS to `times`. Their period has `total` occurrences, and `before` of them precede `times`."""
     indexes = {(position - 1 if position > 0 else total + position) - before for position in positions}
     return tuple(times[index] for index in sorted(indexes) if 0 <= index < len(times))
 

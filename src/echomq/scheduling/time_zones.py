@@ -1,4 +1,4 @@
-"""Looks up time zones by name or object, says what to write for an unknown one, and compares them by their data."""
+"""Looks up time zones by name or object, suggests names for an unknown zone, and compares zones by their offsets."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _ABBREVIATIONS: Final = {
     "Australia/Sydney": "AEST AEDT",
     "Pacific/Auckland": "NZST NZDT",
 }
-"""What people most likely mean. Other abbreviations are looked up in the zones' data."""
+"""The zones that common abbreviations most likely mean. Other abbreviations are looked up in the zone data."""
 
 
 def zone(name: str) -> tzinfo:
@@ -57,7 +57,8 @@ def zone_name(tz: object) -> str:
         name = getattr(tz, "key", None) or getattr(tz, "zone", None)  # zoneinfo, pytz
         if name is None and (offset := tz.utcoffset(None)) is not None:
             if offset:
-                # Often from datetime.now().astimezone(), which has lost the host's summer time.
+                # A fixed offset often comes from datetime.now().astimezone(), which drops the host's daylight saving
+                # rules.
                 raise InvalidInputError(_offset_message(tz, offset))
             name = "UTC"
     if not isinstance(name, str):
@@ -70,7 +71,7 @@ def zone_name(tz: object) -> str:
 
 
 def windows_zone(name: str) -> str | None:
-    """Return the IANA name for one of Windows, such as `Pacific Standard Time`, by the Unicode CLDR's table."""
+    """Return the IANA name for a Windows zone name such as `Pacific Standard Time`, using the Unicode CLDR table."""
     if _zone(name) is not None:
         return None
     from tzlocal.windows_tz import win_tz
@@ -80,7 +81,7 @@ def windows_zone(name: str) -> str | None:
 
 @lru_cache(maxsize=1_024)
 def offsets_of(tz: tzinfo) -> tuple[tuple[int, int], ...]:
-    """Return each UTC offset that a zone has in these decades, after the instant from which it holds."""
+    """Return a zone's UTC offsets during `_COMPARED_YEARS`, as (instant when the offset starts, offset) pairs."""
     first, last = (int(datetime(year, 1, 1, tzinfo=UTC).timestamp()) for year in _COMPARED_YEARS)
     changes = [first]
     while (at := next_clock_change(tz, changes[-1], last)) is not None:
@@ -106,30 +107,30 @@ def _zone(name: str) -> tzinfo | None:
 def _known_zones() -> tuple[str, ...]:
     from zoneinfo import available_timezones
 
-    return tuple(sorted(each for each in available_timezones() if _zone(each) is not None))
+    return tuple(sorted(name for name in available_timezones() if _zone(name) is not None))
 
 
 def _city_clocks() -> list[tuple[str, datetime]]:
-    """Return each city's zone with a time of this January, and with one of this July."""
+    """Return (zone name, datetime) pairs for every city zone, one in January and one in July of this year."""
     year = datetime.now(UTC).year
     cities = [name for name in _known_zones() if "/" in name and not name.startswith("Etc/")]
     return [(name, datetime(year, month, 15, tzinfo=zone(name))) for name in cities for month in (1, 7)]
 
 
 def _offset_message(given: object, offset: timedelta) -> str:
-    said = f"tz {given!r:.80} is an offset, not an IANA time zone: name a city"
+    problem = f"tz {given!r:.80} is an offset, not an IANA time zone: name a city"
     hours, rest = divmod(offset, timedelta(hours=1))
     if not offset:
-        return f"{said}, or write 'UTC'"
+        return f"{problem}, or write 'UTC'"
     if not rest and _zone(fixed := f"Etc/GMT{-hours:+d}"):
-        return f"{said}, as in 'Europe/Berlin', or write {fixed!r} for this offset all year (its sign is reversed)"
+        return f"{problem}, as in 'Europe/Berlin', or write {fixed!r} for this offset all year (its sign is reversed)"
     cities = list(dict.fromkeys(name for name, clock in _city_clocks() if clock.utcoffset() == offset))
-    return f"{said}, as in {', '.join(cities[:4]) or 'Europe/Berlin'}"
+    return f"{problem}, as in {', '.join(cities[:4]) or 'Europe/Berlin'}"
 
 
 @lru_cache(maxsize=64)
 def _unknown_zone_message(name: str) -> str:
-    known = {each.lower(): each for each in _known_zones()}
+    known = {zone_id.lower(): zone_id for zone_id in _known_zones()}
     if not known:
         return f"tz {name!r:.80} cannot be looked up: this machine has no time-zone data; pip install tzdata"
     word = name.strip()[:80].upper()
@@ -141,9 +142,9 @@ def _unknown_zone_message(name: str) -> str:
     asked = word.lower().replace(" ", "_")
     near = (
         [city for city, words in _ABBREVIATIONS.items() if word in words.split()]
-        or [each for key, each in known.items() if key.rsplit("/", 1)[-1] == asked.rsplit("/", 1)[-1]]
+        or [zone_id for key, zone_id in known.items() if key.rsplit("/", 1)[-1] == asked.rsplit("/", 1)[-1]]
         or [city for city, clock in _city_clocks() if clock.tzname() == word]
-        or [each for key, each in known.items() if _is_typo(asked, key)]
+        or [zone_id for key, zone_id in known.items() if _is_typo(asked, key)]
     )
     if not near:
         return f"tz {name!r:.80} is no IANA time zone: name the largest city that has your time, as in 'Europe/Berlin'"
@@ -151,7 +152,7 @@ def _unknown_zone_message(name: str) -> str:
 
 
 def _is_typo(asked: str, key: str) -> bool:
-    """Whether one slip turns `asked` into a city's zone. Names that merely look alike are hours apart."""
+    """Whether `asked` is one typo away from a city's zone. Looser matching would suggest zones that are hours apart."""
     if "/" not in key or key.startswith("etc/"):
         return False
     if "/" not in asked and len(asked) < len(key) - 1:

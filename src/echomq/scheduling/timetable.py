@@ -1,4 +1,4 @@
-"""`Timetable`: all the slots that a schedule's stored period or lines, zone and exclusions name."""
+"""`Timetable`: all the slots defined by a schedule's stored period or lines, time zone and exclusions."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _LOOK_BACK_MS: Final = 3_600_000
 class Timetable:
     """Slots in Unix ms, without a start, end or jitter. The fields are those of `ScheduleDefinition`.
 
-    Raises `InvalidInputError` if a text is unreadable or this host lacks the zone.
+    Raises `InvalidInputError` if `line` or `exclude` is invalid, or this host lacks the time zone.
     """
 
     line: str = ""
@@ -55,7 +55,7 @@ class Timetable:
 
     @property
     def is_plainly_empty(self) -> bool:
-        """Whether excluded lines cover all of its own, which `after` would search fifty years to find out."""
+        """Whether exclusion lines cover all the schedule's lines. `after` would search fifty years to find out."""
         return bool(self.exclude and self._lines) and all(
             isinstance(line, CronLine) and exclusions(self.exclude).cover(line) for line in self._lines
         )
@@ -63,7 +63,7 @@ class Timetable:
     def after(self, at_ms: int) -> int | None:
         """Return the first slot after `at_ms`, or None if there is none within fifty years."""
         slot_ms = self._slots.after(at_ms)
-        return self._past_exclusions(slot_ms) if self.exclude and slot_ms is not None else slot_ms
+        return self._skip_exclusions(slot_ms) if self.exclude and slot_ms is not None else slot_ms
 
     def before(self, at_ms: int) -> int:
         """Return the last slot before `at_ms`, or `at_ms` itself if there is none since 1970."""
@@ -76,14 +76,14 @@ class Timetable:
         return self._slots.after(at_ms - 1) == at_ms and self.first_allowed(at_ms) == at_ms
 
     def first_allowed(self, at_ms: int) -> int | None:
-        """Return the first instant from `at_ms` on that is not excluded, be it a slot or not."""
+        """Return the first instant at or after `at_ms` that is not excluded, whether or not it is a slot."""
         if not self.exclude:
             return at_ms
         at = _first_allowed(self.exclude, self.zone, at_ms // 1_000)
         return None if at is None else max(at_ms, at * 1_000)
 
     def local_datetime(self, at_ms: int) -> datetime:
-        """Return an instant as the zone's clock reads it. Its offset is fixed, so that it compares as an instant."""
+        """Return an instant as a local datetime, with a fixed UTC offset so that it compares as an instant."""
         at = utc_datetime(at_ms)
         if self.zone is at.tzinfo or at.year == MAXYEAR:
             return at
@@ -95,7 +95,7 @@ class Timetable:
         return self._slots.shortest_ms()
 
     def same_times(self, other: Timetable) -> bool:
-        """Return whether both name the same times, however lines and zones are spelled. Exclusions are ignored."""
+        """Return whether both timetables have the same times, however they are spelled. Exclusions are ignored."""
         if self.every_ms != other.every_ms:
             return False
         if self.every_ms is not None:
@@ -115,10 +115,10 @@ class Timetable:
     def _slots(self) -> PeriodSlots | CronSlots:
         return CronSlots(self.line, self.zone) if self.every_ms is None else PeriodSlots(self.every_ms, self.base_ms)
 
-    def _past_exclusions(self, first_ms: int) -> int | None:
+    def _skip_exclusions(self, first_ms: int) -> int | None:
         """Return the first slot from the slot `first_ms` on that is not excluded.
 
-        Slots and excluded lines can alternate for months, so a day is skipped if one just like it had no slot.
+        Slots can keep landing on excluded times for months, so skip a day if an equivalent day had no allowed slot.
         """
         slots, tz, excluded = self._slots, self.zone, exclusions(self.exclude)
         searched: dict[int, list[object]] = {}
@@ -144,7 +144,10 @@ class Timetable:
 
 @lru_cache(maxsize=256)
 def _slot_before(table: Timetable, at_ms: int) -> int:
-    """Look back in doubling steps, then halve what is left. Cached, because many schedules share a line and a slot."""
+    """Find the last slot before `at_ms` by stepping back in doubling steps, and then bisecting.
+
+    Cached, because many schedules share a line and a slot.
+    """
 
     def first_after(after_ms: int) -> int:
         return min(table.after(max(after_ms, 0)) or at_ms, at_ms)
@@ -164,11 +167,11 @@ def _slot_before(table: Timetable, at_ms: int) -> int:
 
 @lru_cache(maxsize=4_096)
 def _first_allowed(exclude: str, tz: tzinfo, at: int) -> int | None:
-    """Cached, because many schedules share their days off and their slots."""
+    """Return the first second that is not excluded. Cached, because many schedules share exclusions and slots."""
     try:
         return first_reading(tz, at, exclusions(exclude).first_allowed)
     except (OverflowError, ValueError):
-        return None  # beyond the calendar's last year
+        return None  # beyond the year 9999
 
 
 def is_readable(definition: ScheduleDefinition) -> bool:
@@ -181,7 +184,7 @@ def is_readable(definition: ScheduleDefinition) -> bool:
 
 
 def describe(definition: ScheduleDefinition) -> str:
-    """Say in words when a schedule runs. This needs no zone data, and takes unreadable lines too."""
+    """Describe in words when a schedule runs. This needs no time zone data, and also accepts invalid lines."""
     if not is_readable(definition):
         return f"Unreadable: {definition.line or definition.exclude!r:.200}"
     if definition.every_ms is None:

@@ -1,7 +1,7 @@
 """Converts between instants and the wall clock of a zone, across clock changes.
 
-An instant (`at`) is in Unix seconds. A wall time (`wall`) is the seconds from 1970-01-01 00:00 to what the clock reads,
-and a `day` is a wall time divided by `DAY`.
+An instant (`at`) is in Unix seconds. A wall time (`wall`) is the local clock's reading, in seconds since 1970-01-01
+00:00, and a `day` is a wall time divided by `DAY`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Final
 
 DAY: Final = 86_400
 SEARCH_DAYS: Final = 50 * 366
-"""What has not come within so many days never comes. A 29 February on a given weekday can take forty years."""
+"""How far to search before concluding that there is no match. 29 February on a given weekday can take forty years."""
 
 _REACH: Final = 2 * DAY
 """No clock change moves the clock this far."""
@@ -51,7 +51,7 @@ def _seconds(offset: timedelta | None) -> int:
 
 
 def instant_of(zone: tzinfo, wall: int) -> int:
-    """Return when the clock first reads `wall`, or jumps over it."""
+    """Return the instant at which the zone's clock first reads `wall`, or jumps over it."""
     if zone is UTC:
         return wall
     before = _seconds(zone.utcoffset(datetime_of(wall)))
@@ -61,7 +61,11 @@ def instant_of(zone: tzinfo, wall: int) -> int:
 
 
 def first_reading(zone: tzinfo, at: int, first_wall: Callable[[int], int | None]) -> int | None:
-    """Return the first instant from `at` on when the clock really reads a time that `first_wall` finds."""
+    """Return the first instant at or after `at` when the zone's clock shows a time that `first_wall` accepts.
+
+    `first_wall` maps a wall time to the first acceptable wall time at or after it. Times that the clock skips don't
+    count.
+    """
     while True:
         offset = offset_at(zone, at)
         wall = first_wall(at + offset)
@@ -71,7 +75,7 @@ def first_reading(zone: tzinfo, at: int, first_wall: Callable[[int], int | None]
         if (changed := next_clock_change(zone, at, min(found, at + 2 * _REACH))) is not None:
             at = changed
         elif found > at + 2 * _REACH:
-            at = found - _REACH  # changes far from both ends make no difference
+            at = found - _REACH  # clock changes far from both `at` and `found` make no difference
         else:
             return found
 

@@ -1,4 +1,4 @@
-"""Which slot a call is routed by, and which calls to a node may share a round trip."""
+"""Decides which hash slot a call is routed by, and which calls to a node may share a round trip."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from echomq.protocol.keys import VERSION, slot_of
 from echomq.wire.call_kinds import writes
 
 HOME_SLOT: Final = slot_of(VERSION)
-"""The slot of what belongs to all queues: the fence, the id node leases and the index of queues."""
+"""The hash slot of the keys that all queues share: the fence, the id node leases and the index of queues."""
 
-_LONGEST_KEY: Final = 1_024
+_MAX_KEY_LENGTH: Final = 1_024
 
 
 def slot_for(call: Call[object]) -> int:
@@ -20,7 +20,7 @@ def slot_for(call: Call[object]) -> int:
     if call.keys or call.home:
         return call.slot
     for word in call.args:
-        if isinstance(word, str | bytes) and len(word) <= _LONGEST_KEY:
+        if isinstance(word, str | bytes) and len(word) <= _MAX_KEY_LENGTH:
             text = word if isinstance(word, str) else word.decode("utf-8", "replace")
             if "{" in text and "}" in text:
                 return slot_of(text)
@@ -30,7 +30,7 @@ def slot_for(call: Call[object]) -> int:
 def first_to_wait(sent: Iterable[Call[object]], unsent: Iterable[tuple[Call[object], bool]]) -> int | None:
     """Return the index of the first ordered plain command that follows an unanswered writing script in its slot.
 
-    On a half-moved queue the script is refused, and the command, which has no guard key, would overtake it.
+    If the queue's slot is being migrated, the script is refused. The command has no guard key, so it would run first.
     """
     written: set[int] = set()
     earlier = iter(sent)
@@ -39,7 +39,7 @@ def first_to_wait(sent: Iterable[Call[object]], unsent: Iterable[tuple[Call[obje
         if call.script is not None:
             scripts.append(call)
         elif ordered:
-            written.update(each.slot for each in (*earlier, *scripts) if writes(each))
+            written.update(previous.slot for previous in (*earlier, *scripts) if writes(previous))
             scripts.clear()
             if written and slot_for(call) in written:
                 return index

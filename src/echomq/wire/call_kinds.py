@@ -1,4 +1,4 @@
-"""What a connector must know of a call before it repeats it or waits for it: is it its own, does it write."""
+"""Classifies calls as housekeeping, writing or read-only, so that a connector knows whether to retry or await them."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ KEEPALIVE: Final = Call("keepalive", (), (), ignored, command="PING")
 """Sent on a quiet subscribed connection, to find out whether it is dead."""
 
 NODE_KEEPALIVE: Final = Call("keepalive", (VERSION,), (), ignored, command="EXISTS")
-"""The same on a cluster. A node that is cut off or was removed gets no messages, and answers this with CLUSTERDOWN."""
+"""The keepalive for a cluster. A node that is cut off or removed gets no messages, and answers with CLUSTERDOWN."""
 
 IDLE_S: Final = 5.0
-"""A proxy may forget an idle connection without a word. After so many seconds, a ping goes before the next call."""
+"""After this many idle seconds, ping before the next call, because a proxy may have silently dropped the connection."""
 
 _READS: Final = frozenset(
     {
@@ -43,11 +43,11 @@ _READS: Final = frozenset(
         "ZSCAN",
     }
 )
-"""The plain commands by which verbs read."""
+"""The read-only plain commands that verbs use."""
 
 
 def is_housekeeping(call: Call[object]) -> bool:
-    """Return whether this is a connector's own call, which is never worth making its users wait for."""
+    """Return whether this is a connector's internal call (keepalive or node lease), not worth making users wait for."""
     return call is KEEPALIVE or (bool(call.keys) and call.keys[0].startswith(NODE_PREFIX))
 
 

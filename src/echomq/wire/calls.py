@@ -1,4 +1,4 @@
-"""Runs plans (generators that yield calls and receive their results) and validates what connectors are given."""
+"""Runs plans (generators that yield calls and receive their results) and validates the arguments of connectors."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ async def run_plan(
 ) -> T:
     """Run the plan's calls through `submit` and return its result. A call's `EchoMQError` is thrown into the plan.
 
-    A list of calls goes to `submit_many`, or without it to `submit`, one after the other. Connectors pass anything that
-    is not a `Call` here, so this raises `InvalidInputError` if it is not a plan either.
+    A list of calls goes to `submit_many` or, if that is None, to `submit` one call at a time. Connectors pass anything
+    that is not a `Call` here, so this raises `InvalidInputError` if it is not a plan either.
     """
     if not isinstance(plan, Generator):
         raise not_a_call(plan)
@@ -45,7 +45,7 @@ async def run_plan(
         while True:
             try:
                 if isinstance(trip, list):
-                    value = await (_in_turn(trip, submit) if submit_many is None else submit_many(trip))
+                    value = await (_submit_sequentially(trip, submit) if submit_many is None else submit_many(trip))
                 else:
                     value = await submit(trip)
             except EchoMQError as error:
@@ -59,7 +59,7 @@ async def run_plan(
         plan.close()
 
 
-async def _in_turn(calls: list[Call[Any]], submit: Callable[[Call[Any]], Awaitable[Any]]) -> list[Any]:
+async def _submit_sequentially(calls: list[Call[Any]], submit: Callable[[Call[Any]], Awaitable[Any]]) -> list[Any]:
     answers: list[Any] = []
     for call in calls:
         try:
@@ -74,14 +74,14 @@ def run_plan_blocking(
 ) -> T:
     """Like `run_plan`, but the functions return their results directly, so the coroutine never suspends."""
     try:
-        run_plan(plan, partial(_at_once, run), run_many and partial(_at_once, run_many)).send(None)
+        run_plan(plan, partial(_as_coroutine, run), run_many and partial(_as_coroutine, run_many)).send(None)
     except StopIteration as stop:
         result: T = stop.value
         return result
     raise AssertionError("a plan waited, though every answer was there")
 
 
-async def _at_once(run: Callable[[T], Any], trip: T) -> Any:
+async def _as_coroutine(run: Callable[[T], Any], trip: T) -> Any:
     return run(trip)
 
 

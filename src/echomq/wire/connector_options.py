@@ -34,7 +34,7 @@ class DefaultTimeout(Enum):
 
 
 DEFAULT: Final = DefaultTimeout.DEFAULT
-"""Saves an attribute lookup on every call."""
+"""A module-level alias, which saves an attribute lookup on every call."""
 
 Timeout: TypeAlias = float | DefaultTimeout | None
 """Seconds to wait for a reply, None for no limit, or `DEFAULT` for the connector's `call_timeout`."""
@@ -68,16 +68,16 @@ class ConnectorOptions:
 
     Args:
         fence: The version string that the deployment must have (protocol §11).
-        timeout: Seconds that each call waits for a server that is away, loading or busy.
-        patience: Replaces `timeout` with seconds that count from when the server went away, so that later calls fail
+        timeout: Seconds that each call waits for a server that is down, loading or busy.
+        patience: Replaces `timeout` with seconds that count from when the server went down, so that later calls fail
             after one try. It does not apply until a server has answered once.
         connect_timeout: Seconds of silence after which a connect fails. Default: the URL's, else `timeout` if you
             change that, else 2.
         call_timeout: Seconds of silence after which a connection with an unanswered call is dropped. The URL's replaces
             the default.
         primary_only: Refuse a replica from the start, instead of from the first write.
-        replicas: How many replicas must have a send or a completion before it returns. Default: the URL's.
-        replica_patience: Seconds that they are waited for once they fall behind. Default: `patience`, else `timeout`.
+        replicas: How many replicas must acknowledge a send or a completion before it returns. Default: the URL's.
+        replica_patience: Seconds to wait for the replicas once they fall behind. Default: `patience`, else `timeout`.
         max_pending: The number of unanswered calls above which the connector refuses new ones.
         name: Shown by CLIENT LIST after `echomq:`. Default: `python-` and the process id.
         lease_node: Whether to lease the minter's node from the server.
@@ -140,20 +140,20 @@ class ConnectorOptions:
     @property
     def replica_wait_s(self) -> float:
         """`replica_patience`, or its default."""
-        return next(each for each in (self.replica_patience, self.patience, self.timeout) if each is not None)
+        return next(seconds for seconds in (self.replica_patience, self.patience, self.timeout) if seconds is not None)
 
     @property
     def handshake_wait_s(self) -> float:
-        """How long one handshake waits for a server that is not ready. With `patience`, the connector does that."""
+        """How long a handshake waits for a server that is not ready. With `patience`, the connector waits instead."""
         return self.timeout if self.patience is None else 0.0
 
     @property
     def longest_call_s(self) -> float:
-        """How long a call may take that waits for the server to return, and then for a reply."""
+        """The longest a call can take: waiting for the server to come back, connecting, and waiting for the reply."""
         return (self.timeout if self.patience is None else self.patience) + self.connect_s + self.call_timeout
 
     def own_limit_s(self, seconds: float | None) -> float:
-        """Return a call's timeout if it is the caller's own, which then also limits its retries; else infinity."""
+        """Return the call's timeout if the caller set a custom one, which also limits retries, or else infinity."""
         return float("inf") if seconds is None or seconds == self.call_timeout else seconds
 
     def seconds(self, timeout: Timeout) -> float | None:
@@ -165,7 +165,7 @@ class ConnectorOptions:
 
 def check_patience(value: object) -> float:
     if value == float("inf"):
-        return 1e8  # three years: locks and timers take no infinity
+        return 1e8  # three years: locks and timers don't accept infinity
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 <= value < 1e9:
         raise InvalidInputError(
             f"patience={value!r:.200}: a number of seconds, 0 or more, is allowed, as in patience=10"

@@ -55,7 +55,7 @@ _OTHER_HOST: Final = (62, 64)
 _ONLY_IF_STRICT: Final = range(78, 95)
 
 _answer_without_tls: Final[set[str]] = set()
-"""The addresses that have done so in this process. If one falls silent, TLS is not the reason."""
+"""Addresses that have answered this process without TLS. If one stops answering, missing TLS is not the reason."""
 
 
 class ServerRefusedError(ConnectError):
@@ -71,11 +71,11 @@ class ReplicaError(NotReadyError):
 
 
 class FenceMovedError(NotReadyError):
-    """Another node of the cluster has the fence. The message is the server's MOVED."""
+    """The fence key is on another node of the cluster. The message is the server's MOVED reply."""
 
 
 class ClusterFoundError(Exception):
-    """The server is a cluster, so the connector has to go on with a router. This never reaches a caller."""
+    """The server is a cluster, so the connector must switch to a router. This never reaches a caller."""
 
 
 PERMANENT_ERRORS: Final = (ServerRefusedError, FenceError, EmbeddedServerError, InvalidInputError, NativeMissingError)
@@ -108,7 +108,7 @@ class AskPassword:
         self.target = target
 
     def run(self) -> None:
-        """Put the function's answer into `target`."""
+        """Call the password function and store the credentials in `target`."""
         target = self.target
         try:
             given: object = target.password_function and target.password_function()
@@ -161,7 +161,7 @@ def handshake(
     target = yield from _with_password(target)
     server = yield from _greet(target, name)
     is_primary = server.get(b"role", b"master") == b"master"
-    replica = not is_primary and not in_cluster  # in a cluster it answers MOVED, which shows the way
+    replica = not is_primary and not in_cluster  # a cluster's replica redirects with MOVED
     if replica and (primary_only or target.service):
         raise _replica_error(target)
     scripts = tuple(map(guarded_script, registered())) if in_cluster else registered()
@@ -229,7 +229,7 @@ def _ask(commands: Sequence[tuple[Arg, ...]]) -> Exchange[list[Outcome]]:
 
 
 def not_trusted(target: Target, error: ssl.SSLCertVerificationError) -> ServerRefusedError:
-    """Build the error for a certificate that was refused, with the option that helps."""
+    """Build the error for a rejected certificate, and suggest the URL option that would fix it."""
     advice = ""
     if error.verify_code in _ONLY_IF_STRICT:
         advice = "; that is the strict check, on from Python 3.13: renew the certificate, or add ssl_strict=false"
@@ -243,7 +243,7 @@ def not_trusted(target: Target, error: ssl.SSLCertVerificationError) -> ServerRe
 
 
 def tls_advice(target: Target, tls: ssl.SSLContext | None) -> str:
-    """Return what to append to the error for a server that has accepted a connection, but not answered the greeting."""
+    """Return a hint about TLS, to append to the error if a server accepts a connection but does not answer HELLO."""
     if target.path is not None or target.tls or tls or target.address in _answer_without_tls:
         return ""
     schemes = "valkeys:// or rediss://" if target.service is None else "valkeys+sentinel://"
@@ -305,7 +305,7 @@ def _check_greeting(target: Target, hello: Outcome) -> dict[Reply, Reply]:
         advice = f"the password for user {target.user or 'default'!r} is wrong, or the user is disabled"
         if target.user and not target.password:  # so the user may be a password
             advice = "the URL has a user but no password; if that is the password, write a colon first: :password@host"
-        if target.password_function is not None:  # its next token may be good
+        if target.password_function is not None:  # the function's next token may be valid
             raise ConnectError(f"{target.address} refuses what the password function gave: {advice}")
     elif refusal in {Refusal.BAD_PROTOCOL, Refusal.UNAUTHENTICATED, *UNKNOWN}:
         advice = f"it does not speak RESP3. {_REQUIREMENT}"
@@ -343,7 +343,7 @@ def _check_fence(target: Target, ours: str, seen: Outcome) -> Exchange[None]:
 
 
 def _fence_is_elsewhere(target: Target, ours: str, seen: Outcome) -> Exchange[None]:
-    if target.cluster_role == "node":  # it has been checked at the home
+    if target.cluster_role == "node":  # the fence was already checked on the home node
         return
     while isinstance(seen, ServerError) and refusal_of(seen) in {Refusal.ASK, *UNSERVED}:
         yield Sleep(_POLL_S, seen.reply)

@@ -57,7 +57,7 @@ def _renew(node: int, value: str, lease_ms: int) -> Call[bool]:
 
 
 class NodeLease:
-    """This process's node number on one server. The last connector to use it gives it back."""
+    """This process's lease of a node number on one server. The last connector that uses the lease releases it."""
 
     def __init__(self, address: str, *, beat_s: float = _BEAT_S) -> None:
         self._address = address
@@ -91,7 +91,7 @@ class NodeLease:
                 self._until = began + LEASE_MS / 1_000
         except EchoMQError as error:
             if self.node is not None and time.monotonic() >= self._until:
-                # Somebody else may hold it by now.
+                # The lease has expired, so another process may hold this node by now.
                 self.node = None
                 minter.node = _random.randrange(_NODES)
             _log.debug("%s: node lease not kept: %s", self._address, error)

@@ -41,18 +41,18 @@ _MAX_TRACKED: Final = 20_000
 
 
 class ListedQueues:
-    """The queues that one connection has listed."""
+    """The queues that one connection has added to the index."""
 
     __slots__ = ("is_left_to_router", "until")
 
     def __init__(self) -> None:
         self.until: dict[str, float] = {}
-        """When each queue has to be listed again, in monotonic seconds."""
+        """When each queue's index entry has to be renewed, in monotonic seconds."""
         self.is_left_to_router = False
-        """Set on a node of a cluster, where the index may be on another node."""
+        """Whether the router updates the index instead. Set in a cluster, where the index may be on another node."""
 
     def entry_for(self, call: Call[object]) -> Call[bool] | None:
-        """Return the call that lists the queue of `call`, if that is due."""
+        """Return the call that adds the queue of `call` to the index, or None if that is not needed now."""
         head, _, key = (call.keys[0] if call.keys else "").partition("}:")
         queue, now = head[5:], monotonic()
         if self.until.get(queue, 0.0) > now or self.is_left_to_router:
@@ -67,6 +67,6 @@ class ListedQueues:
         return None if queue_index.is_temporary(queue) else queue_index.add([(queue, key)])
 
     def on_error(self, refusal: Refusal) -> None:
-        """Start afresh if the server takes no writes for now, because it will have dropped the latest entries too."""
+        """Forget the indexed queues if the server is refusing writes, as it will have refused recent entries too."""
         if refusal in (Refusal.FULL, Refusal.LOADING, Refusal.WRITES_WAIT):
             self.until.clear()

@@ -64,14 +64,18 @@ def native_scripts(address: str, wire: Wire, answer: Reply | ServerError) -> fro
 
 
 def _is_outdated(script: Script, info: Reply) -> bool:
-    """Whether the command lacks the newest note: it would miss a lane's rest, and perhaps `plans` or a priority."""
+    """Whether the command comes from an outdated module, which lacks `_NOTE` in its COMMAND INFO.
+
+    Such a command would ignore a lane's rest, and possibly `plans` or a priority.
+    """
     return script.name in _NEED_NOTE and _NOTE not in repr(info)
 
 
 class ScriptPreference:
     """Tracks the queues whose claims or settlements the native commands recently declined on a connection.
 
-    The next 64 go straight to the script, so that a queue with lanes does not pay a second round trip for each.
+    The next 64 such calls go straight to the script, so that a queue with lanes does not pay an extra round trip for
+    every call.
     """
 
     __slots__ = ("_remaining",)

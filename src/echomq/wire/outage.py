@@ -1,4 +1,4 @@
-"""Since when a server has been away, and so how long calls go on trying. Times are monotonic seconds."""
+"""Tracks how long a server has been down, which limits how long calls keep retrying. Times are monotonic seconds."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _FULL_CONNECT_EVERY_S: Final = 10.0
 
 
 def is_outage(error: BaseException | None) -> bool:
-    """Return whether the error says that the server is away or not ready, which waiting may fix."""
+    """Return whether the error means that the server is down or not ready, which waiting may fix."""
     if isinstance(error, ServerError):
         return error.passes or refusal_of(error) in NOT_HERE
     return isinstance(error, ConnectError | DisconnectedError) and not isinstance(error, PERMANENT_ERRORS)
@@ -31,7 +31,7 @@ class Outage:
         self._since = self._failed_at = _NEVER
 
     def record_failure(self, began: float) -> None:
-        """Record that something begun at `began` has just failed."""
+        """Record the failure of an attempt that started at `began`."""
         if began - self._failed_at > _FORGET_S:
             self._since = began
         self._failed_at = time.monotonic()
@@ -42,16 +42,16 @@ class Outage:
         return 0.0 if now - self._failed_at > _FORGET_S else now - self._since
 
     def wait_s(self, options: ConnectorOptions) -> float:
-        """Return how long a call that meets the outage now may go on trying."""
+        """Return how long a call that hits the outage now may keep retrying."""
         return options.timeout if options.patience is None else max(0.0, options.patience - self.lasted_s())
 
     def pause_s(self) -> float:
-        """Return how long to wait before asking again."""
+        """Return how long to wait before the next retry."""
         return min(0.5, max(0.05, self.lasted_s() / 10))
 
 
 class Reachability(Outage):
-    """What connecting has shown about one server. The connectors of an app share one."""
+    """Tracks whether a server is reachable, from the results of connects. An app's connectors share one instance."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -62,7 +62,7 @@ class Reachability(Outage):
         """Whether a primary was ever reached. From then on a replica is refused."""
 
     def record_target(self, target: Target) -> None:
-        """Record where a connect goes. If Sentinels have named the server, the URL is right even if it is dead."""
+        """Record a connect's target. If Sentinels gave the address, the URL is right even if the server is down."""
         self._has_answered |= target.service is not None
 
     def record_connect(self, *, replica: bool) -> None:
@@ -72,7 +72,7 @@ class Reachability(Outage):
         self._failed_at = self._timed_out_at = _NEVER
 
     def record_failed_connect(self, error: EchoMQError, began: float, options: ConnectorOptions) -> None:
-        """Record that the connect begun at `began` has failed."""
+        """Record the failure of a connect that started at `began`."""
         self._has_answered |= isinstance(error, NotReadyError)
         if self._has_answered:
             self.record_failure(began)
@@ -84,7 +84,7 @@ class Reachability(Outage):
         return options.patience is not None and not self._has_answered
 
     def connect_s(self, options: ConnectorOptions) -> float:
-        """Return how long a call waits for a silent connect: mostly just a moment, once `patience` has run out."""
+        """Return the connect timeout. Once `patience` has run out it is short, except for an occasional full try."""
         if not self.wait_s(options) and time.monotonic() - self._timed_out_at < _FULL_CONNECT_EVERY_S:
             return min(_BRIEF_CONNECT_S, options.connect_s)
         return options.connect_s

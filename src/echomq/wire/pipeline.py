@@ -12,9 +12,9 @@ Calls to one queue run in the order of sending, unless marked as unordered. So a
 as a script if another call to its queue comes right after it. If a call might still have to be resent, later calls to
 its queue wait for its reply.
 
-A call that the server turns away (see `NOT_NOW`) never ran either. Nothing more is sent until the rest of its round
-trip is answered and the connector has either paused and called `resume`, or moved the calls to a new connection. On a
-node of a cluster the router takes them back instead.
+A call that the server turns away, or temporarily refuses (see `NOT_NOW`), never ran either. Nothing more is sent until
+the rest of its round trip is answered and the connector has either paused and called `resume`, or moved the calls to a
+new connection. On a node of a cluster the router takes them back instead.
 
 Nothing over the server's `limits` is sent. A call with an oversized argument fails on its own, and calls that would
 make a round trip too large wait until the earlier ones are answered.
@@ -87,7 +87,7 @@ class PendingCall(Generic[S]):
     __slots__ = ("call", "deadline", "native", "ordered", "packed", "timeout", "tries_until", "waiter")
 
     tries_until: float
-    """When to stop trying. Unset until the call first meets an outage, so that other calls pay nothing for it."""
+    """When to stop retrying. Unset until the call first hits an outage, so that other calls don't pay to set it."""
 
     def __init__(
         self,
@@ -194,9 +194,9 @@ class Pipeline(Generic[S]):
         """Whether the server was a replica at the handshake."""
         self.primary = Primary()
         self.turned_away: dict[PendingCall[S], ErrorReply] = {}
-        """The calls in `to_resend` that were answered with "not here" or "not now"."""
+        """The calls in `to_resend` that the server temporarily refused, for example as a replica or while loading."""
         self.outage: Outage | None = None
-        """Set while the server turns calls away."""
+        """The current outage, while the server is temporarily refusing calls."""
         self.listed = ListedQueues()
         self.limits = Limits()
         """The server's size limits, from the handshake."""
@@ -207,7 +207,7 @@ class Pipeline(Generic[S]):
         self.sent: deque[PendingCall[S]] = deque()
         """Calls awaiting a reply, oldest first."""
         self.to_resend: list[PendingCall[S]] = []
-        """Calls that never ran (missing script, declined command or turned away), oldest first."""
+        """Calls that never ran (missing script, declined command or temporary refusal), oldest first."""
         self.full = False
         """Whether calls are being held back until the sent ones are answered."""
         self.refused: list[tuple[PendingCall[S], EchoMQError]] = []
@@ -222,7 +222,7 @@ class Pipeline(Generic[S]):
         self.limits, self.native, self.falls_back = terms.limits, terms.native, terms.falls_back
         self._greeted, self.replica, self.primary = True, terms.replica, terms.primary
         self._in_cluster = self.listed.is_left_to_router = terms.in_cluster
-        if not terms.replica:  # there `is_ready` must not let a write skip `take`
+        if not terms.replica:  # on a replica, `is_ready` must not let a write skip `take`
             self._proven[False].update(terms.loaded)
 
     @property
@@ -231,7 +231,7 @@ class Pipeline(Generic[S]):
         return NODE_KEEPALIVE if self._in_cluster else KEEPALIVE
 
     def reason_to_leave(self) -> str:
-        """Return the reply that shows that this server is not the primary, or an empty string."""
+        """Return the error reply that shows that this server is not the primary, or an empty string."""
         if self._in_cluster:  # the node may still have other slots
             return ""
         return next((error.text for error in self.turned_away.values() if error.refusal in NOT_HERE), "")
@@ -241,11 +241,11 @@ class Pipeline(Generic[S]):
         return ()
 
     def resume(self) -> None:
-        """Let `take` resend the calls that were turned away."""
+        """Allow `take` to resend the calls that the server temporarily refused."""
         self.turned_away.clear()
 
     def take_back(self, pending: Iterable[PendingCall[S]]) -> dict[PendingCall[S], EchoMQError]:
-        """Forget the calls that were turned away, and return for each of `pending` why it did not run."""
+        """Forget the temporarily refused calls, and return for each call in `pending` the reason it did not run."""
         away = self.turned_away
         other = ErrorReply(Refusal.HELD_BACK.value) if self._in_cluster else next(iter(away.values()))
         by_slot = {slot_for(entry.call): error for entry, error in away.items() if entry.call.keys}
@@ -320,7 +320,7 @@ class Pipeline(Generic[S]):
         return out[0] if len(out) == 1 else b"".join(out)
 
     _take_only = take
-    """Without what a subclass adds to a round trip."""
+    """This class's `take`, without the commands that a subclass's override adds to a round trip."""
 
     def _before_first_to_wait(self, unsent: deque[PendingCall[S]]) -> deque[PendingCall[S]] | None:
         """Take the calls that may go to a cluster's node now, or return None if all may."""
@@ -329,7 +329,7 @@ class Pipeline(Generic[S]):
         return None if count is None else deque(unsent.popleft() for _ in range(count))
 
     def _turn_away_writes(self, unsent: deque[PendingCall[S]]) -> bool:
-        """Turn the calls away if any of them writes. A writable replica would confirm jobs that no worker sees."""
+        """Refuse all the calls if any of them writes. A writable replica would confirm jobs that no worker sees."""
         if not any(writes(entry.call) for entry in unsent):
             return False
         while unsent:
@@ -399,12 +399,12 @@ class Pipeline(Generic[S]):
         refusal = error.refusal
         self.listed.on_error(refusal)
         if self._greeted and refusal in LOGGED_OUT:
-            self.to_resend += (each for each in (entry, *self.sent) if each.waiter is not None)
+            self.to_resend += (pending for pending in (entry, *self.sent) if pending.waiter is not None)
             self.sent.clear()
             self.broken = error.text
             return False
         if self._turns_away(entry.call, error):
-            if entry.waiter is not None:  # a SCRIPT LOAD is made again for the call that needs it
+            if entry.waiter is not None:  # a SCRIPT LOAD is recreated for the call that needs it
                 self._turn_away(entry, error)
             return False
         if entry.waiter is None:
@@ -436,7 +436,7 @@ class Pipeline(Generic[S]):
         return False
 
     def _turns_away(self, call: Call[object], error: ErrorReply) -> bool:
-        """Return whether the error reply makes the call wait for another try."""
+        """Return whether the error reply is a temporary refusal, after which the call waits to be retried."""
         if not self._in_cluster:
             return self._greeted and error.refusal in NOT_HERE | NOT_NOW and not is_housekeeping(call)
         if call is NODE_KEEPALIVE and error.refusal in UNSERVED:

@@ -1,7 +1,7 @@
-"""Tells all of a process's connections to an address that it has a new primary.
+"""Notifies all of a process's connections to an address when that address leads to a new primary.
 
-Only a write learns of a demotion. A connection that just reads would stay with the old server, and miss the jobs that
-its neighbours send to the new one.
+Only a write reveals that a server was demoted. A connection that only reads would stay on the old server, and miss the
+jobs that other connections send to the new one.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from typing import Final
 
 @dataclass(slots=True)
 class Primary:
-    """What is known about the server that an address led to. Its connections share one."""
+    """The state of the server that an address led to. All connections to that server share one instance."""
 
     demoted: bool = False
-    """It has refused a write as a replica."""
+    """Whether the server has refused a write because it is a replica."""
     replaced: bool = False
-    """Since then, the address has led to a primary."""
+    """Whether the address has led to a primary since the demotion."""
 
 
 _by_address: Final[dict[str, Primary]] = {}

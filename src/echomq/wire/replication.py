@@ -1,10 +1,10 @@
-"""`replicas=n`: holds the replies to sends and completions back until that many replicas have them (protocol §11).
+"""`replicas=n`: holds back the replies to sends and completions until n replicas have the writes (protocol §11).
 
 A round trip with such calls ends with one `WAIT`. The server runs nothing else from the connection meanwhile, so later
 calls gather for the next round trip. If too few replicas answer, the replies stay held for the next `WAIT`.
 
-`WAIT` covers the connection's last write and all that came before it. A repeated call that finds its first run writes
-nothing, so a small write goes ahead of the `WAIT`.
+`WAIT` covers the connection's last write and everything before it. A repeated call whose first attempt took effect
+writes nothing, so a small dummy write is sent before the `WAIT`.
 
 A claim that found jobs is held too, or a schedule's slot could run here and be fired again by the next primary. It
 never fails, though: after a third of the lease it returns `UnconfirmedClaims`, and a worker hands these jobs back.
@@ -41,13 +41,13 @@ REMEMBER_IDS_MS: Final = 120_000
 """With replicas, a completed job's id stays taken at least this long, so that its send can be repeated."""
 
 _REPEATED_BY_WORKERS: Final = frozenset({"complete", "complete_many", "flow_deliver", "enqueue_owed_callback"})
-"""These get one `WAIT` only, because a worker's other calls wait behind them."""
+"""Scripts that get only one `WAIT`, because a worker's other calls queue behind them."""
 
 _CLAIMS: Final = frozenset({"claim", "claim_for_batches"})
-"""These wait only if they have found jobs."""
+"""Scripts that wait for replicas only if they have claimed jobs."""
 
 _SENT_IN_PARTS: Final = frozenset({"flow_upload", "flow_backup_store"})
-"""Their second and third arguments are a part's number and the number of parts. Only the last part waits."""
+"""Scripts that upload in parts, of which only the last waits. Arguments two and three are the part number and count."""
 
 REPLICATED: Final = _REPEATED_BY_WORKERS | {
     *_SENT_IN_PARTS,
@@ -62,7 +62,7 @@ REPLICATED: Final = _REPEATED_BY_WORKERS | {
     # These two find the children that an earlier run added.
     "flow_existing_children",
     "flow_recorded",
-    "memo_load",  # it decides that a signal has timed out
+    "memo_load",  # it decides whether a signal has timed out
     "memo_put",
     "signal",
     "signal_again",
@@ -83,9 +83,9 @@ REPLICATED: Final = _REPEATED_BY_WORKERS | {
     "cron_rename",
     "declared_write",
     "copy_write",
-    "complete_and_claim",  # a worker sends the two apart instead
+    "complete_and_claim",  # a worker sends the two calls separately instead
 }
-"""The names of the scripts that wait. Leases and upkeep do not: a new primary redoes what it has missed."""
+"""The scripts that wait for replicas. Lease and upkeep scripts don't, because a new primary redoes any it missed."""
 
 _WAIT_S: Final = 1.0
 _WRITE: Final = "#!lua flags=allow-oom\nredis.call('SET', KEYS[1], '') return redis.call('DEL', KEYS[1])"
@@ -99,7 +99,7 @@ class ReplicaState:
     """What a process knows about one server's replicas."""
 
     seen: bool = False
-    """Whether it may ever have had any. If not, patience would only delay the error."""
+    """Whether the server may ever have had a replica. If not, waiting would only delay the error."""
     warned: bool = False
     outage: Outage | None = None
 
@@ -108,7 +108,7 @@ _by_address: Final[dict[tuple[str, int], ReplicaState]] = {}
 
 
 class UnconfirmedClaims(Claims, frozen=True):
-    """Claims that too few replicas have. The next primary may not even know their jobs."""
+    """Claims that too few replicas have confirmed. After a failover, the new primary may not even have their jobs."""
 
 
 class ReplicatedPipeline(Pipeline[S]):
@@ -126,10 +126,10 @@ class ReplicatedPipeline(Pipeline[S]):
         self._wait_began = 0.0
         self._failed_writes = 0
         self._overdue: Answer = None
-        """The reply to a `WAIT` that did not confirm, until `take` has dealt with it."""
+        """The reply to a `WAIT` that too few replicas confirmed, kept until `take` has handled it."""
 
     def count_replicas(self, steps: Handshake) -> Handshake:
-        """Run the handshake, then warn once if the server has more replicas than are waited for."""
+        """Run the handshake, then warn once if the server has more replicas than the `replicas` option waits for."""
         terms = yield from steps
         (answer,) = yield SendCommands((raw("INFO", "replication"),))
         info, wanted, state = parse_info(answer), self._options.replicas, self._state
@@ -159,7 +159,7 @@ class ReplicatedPipeline(Pipeline[S]):
         if self._overdue is not None:
             self._give_up(self._overdue)
             if self.refused and not self._held:
-                # The replicas may have gone over to a new primary, and the address may lead there by now.
+                # The replicas may have switched to a new primary, and the address may lead to it by now.
                 self.primary = Primary(replaced=True)
                 return b""
         before = len(self.sent)
@@ -172,14 +172,14 @@ class ReplicatedPipeline(Pipeline[S]):
             key = replicated_beside(entry.call.keys[0])
             self._write = self._append(raw("EVAL", _WRITE, 1, key), entry)
             data += self._write.packed
-        claims = (each for each in (*self._held, *self.sent) if _name(each) in _CLAIMS)
+        claims = (pending for pending in (*self._held, *self.sent) if _name(pending) in _CLAIMS)
         seconds = min(_WAIT_S, (entry.timeout or self._options.call_timeout) / 2, *map(self._limit_s, claims))
         self._wait = self._append(raw("WAIT", self._options.replicas, max(1, int(seconds * 1_000))), entry)
         self._wait_began, self.full = time.monotonic(), True
         return data + self._wait.packed
 
     def _append(self, call: Call[object], behind: PendingCall[S]) -> PendingCall[S]:
-        """Send a call of our own. It borrows the waiter and timeout, so that the connector sees who is waiting."""
+        """Add an internal call with the waiter and timeout of `behind`, so that the connector sees who is waiting."""
         self.sent.append(entry := PendingCall(call, behind.waiter, pack(call), behind.timeout, behind.deadline))
         return entry
 
@@ -192,7 +192,7 @@ class ReplicatedPipeline(Pipeline[S]):
             if entry is self._write:
                 self._on_write(answer)
             elif entry is self._wait:
-                done += [(each, self._held.pop(each)[0]) for each in self._on_wait(answer)]
+                done += [(held, self._held.pop(held)[0]) for held in self._on_wait(answer)]
             elif _must_wait(entry, answer):
                 began = time.monotonic() if self._wait is None else self._wait_began
                 self._held[entry], self.full = (answer, began + self._limit_s(entry)), True
@@ -212,11 +212,11 @@ class ReplicatedPipeline(Pipeline[S]):
         self._failed_writes = self._failed_writes + 1 if isinstance(answer, ErrorReply) and self._held else 0
         if self._failed_writes and _is_forbidden(answer):
             self._overdue = answer
-        elif self._failed_writes > 1:  # the first may have used the key of a queue that has moved
+        elif self._failed_writes > 1:  # the first failure may be due to a moved queue's key
             self.broken = f"it cannot wait for its replicas: {answer!s}"
 
     def _on_wait(self, answer: Answer) -> list[PendingCall[S]]:
-        """Return the held calls that get their replies now."""
+        """Handle the reply to `WAIT`, and return the held calls whose replies can now be released."""
         self._wait = None
         if not self._held or (self._failed_writes and self._overdue is None):
             return []
@@ -228,13 +228,13 @@ class ReplicatedPipeline(Pipeline[S]):
             self.broken = f"it cannot wait for its replicas: {answer!s}"
             return []
         self._overdue = answer
-        claims = [entry for entry in self._held if _name(entry) in _CLAIMS and self._is_over(entry, answer)]
+        claims = [entry for entry in self._held if _name(entry) in _CLAIMS and self._wait_expired(entry, answer)]
         for entry in claims:
             if isinstance(answer, int) and entry.call.decode is claims_of:
                 entry.call = replace(entry.call, decode=_unconfirmed)
         return claims
 
-    def _is_over(self, entry: PendingCall[S], answer: Answer) -> bool:
+    def _wait_expired(self, entry: PendingCall[S], answer: Answer) -> bool:
         return isinstance(answer, ErrorReply) or not self._state.seen or time.monotonic() >= self._held[entry][1]
 
     def _give_up(self, answer: Answer) -> None:
@@ -244,7 +244,7 @@ class ReplicatedPipeline(Pipeline[S]):
         outage.record_failure(self._wait_began)
         out_of_patience = outage.lasted_s() >= self._options.replica_wait_s
         for entry in tuple(self._held):
-            if _name(entry) not in _CLAIMS and (out_of_patience or self._is_over(entry, answer)):
+            if _name(entry) not in _CLAIMS and (out_of_patience or self._wait_expired(entry, answer)):
                 del self._held[entry]
                 self.refused.append((entry, self._error(entry.call, answer)))
 

@@ -1,7 +1,8 @@
 """Finds a service's primary through its Sentinels, and makes a process's connections follow a failover.
 
-The Sentinels are asked before every connect. In between, one thread per process and service listens to them, because an
-old primary goes on taking jobs for seconds, and those jobs are lost. What it hears is only a hint to ask again.
+The Sentinels are queried before every connect. In between, one thread per process and service listens to them, because
+an old primary keeps accepting jobs for some seconds, and those jobs are lost. A message from a Sentinel is only a hint
+to query again.
 
 Sentinels learn of a failover one by one. Each failover raises the service's epoch, so the highest epoch wins.
 """
@@ -31,14 +32,17 @@ from echomq.wire.url import Service, Target
 _log: Final = logging.getLogger("echomq")
 
 _BRIEF_S: Final = 0.25
-"""How long a silent Sentinel is waited for while another may answer."""
+"""How long to wait for an unresponsive Sentinel when another one may answer."""
 _ASK_EVERY_S: Final = 0.5
 _LISTEN_S: Final = 10.0
-"""The listener then moves on, so that it does not stay with a Sentinel that is cut off from the others."""
+"""How long to listen to one Sentinel before switching, so as not to stay on one that is cut off from the others."""
 _TRUST_EPOCH_S: Final = 5.0
-"""An epoch that no Sentinel has named for this long is forgotten: Sentinels that are set up anew count from 0."""
+"""An epoch that no Sentinel has reported for this long is forgotten, because newly set up Sentinels count from 0."""
 _HINTS: Final = ("+switch-master", "+promoted-slave")
-"""The Sentinel that leads a failover announces the promotion at once, but the switch only when all replicas follow."""
+"""The channels that hint at a failover.
+
+The Sentinel that leads it announces the promotion at once, but the switch only when all replicas have followed.
+"""
 
 
 class Follower(Protocol):
@@ -47,13 +51,13 @@ class Follower(Protocol):
     target: Target
 
     def leave(self, reason: str) -> None:
-        """Break the connection off. Called from any thread."""
+        """Drop the connection. May be called from any thread."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class PrimaryReport:
-    """What one Sentinel says about the primary."""
+    """One Sentinel's report about the primary."""
 
     place: tuple[str, int]
     epoch: int
@@ -62,7 +66,7 @@ class PrimaryReport:
 
     @property
     def is_settled(self) -> bool:
-        """Whether the Sentinel sees a working primary there. If not, another may know its successor."""
+        """Whether the Sentinel sees a working primary at this address. If not, another may know the new primary."""
         return not {"s_down", "o_down", "disconnected", "slave"}.intersection(self.flags)
 
 
@@ -99,7 +103,7 @@ class SentinelConnection:
             )
 
     def answers_ping(self) -> bool:
-        """Whether it takes commands, or would after a login. This sends no password."""
+        """Whether the Sentinel accepts commands, or would after a login. This sends no password."""
         (answer,) = self._ask(("PING",))
         return not isinstance(answer, ErrorReply) or answer.refusal in {Refusal.NO_PASSWORD, *DENIED}
 
@@ -122,15 +126,15 @@ class SentinelConnection:
         (services,) = self._ask(("SENTINEL", "MASTERS"))
         if not isinstance(services, list):
             return ""
-        return f" (it knows {', '.join(sorted(repr(_text(each, b'name')) for each in services)) or 'none'})"
+        return f" (it knows {', '.join(sorted(repr(_text(service, b'name')) for service in services)) or 'none'})"
 
     def subscribe(self) -> None:
-        """Ask for hints. A user who may not subscribe gets none."""
+        """Subscribe to the failover channels. A user without permission to subscribe just gets no hints."""
         for channel in _HINTS:
             self._ask(("SUBSCRIBE", channel))
 
     def wait_for_hint(self, seconds: float) -> None:
-        """Return once a hint has come since the last call, or after `seconds`."""
+        """Return once a failover hint has arrived since the last call, or after `seconds`."""
         if not self._hinted:
             with suppress(TimeoutError):
                 self._read(seconds)
@@ -157,8 +161,8 @@ def _text(answer: Answer, name: Reply) -> str:
     return value.decode("utf-8", "replace") if isinstance(value, bytes) else ""
 
 
-def _explained(sentinel: Target, error: OSError | ConnectError, seconds: float) -> OSError | ConnectError:
-    """Name `sentinel_ssl` if the error may mean that only one side uses TLS."""
+def _with_tls_hint(sentinel: Target, error: OSError | ConnectError, seconds: float) -> OSError | ConnectError:
+    """Return the error, with a hint about `sentinel_ssl` if it may mean that only one side uses TLS."""
     if sentinel.tls is None:
         if isinstance(error, ConnectionError) and not isinstance(error, ConnectionRefusedError):
             return ConnectionError(f"{error.strerror or error} (if it uses TLS, add sentinel_ssl=true to the URL)")
@@ -170,20 +174,20 @@ def _explained(sentinel: Target, error: OSError | ConnectError, seconds: float) 
 
 
 class PrimaryFinder:
-    """What a process knows about one service. It listens for as long as it has users."""
+    """Tracks the primary of one service for this process. It listens to the Sentinels for as long as it has users."""
 
     def __init__(self, service: Service) -> None:
         self._name = service.name
         self._sentinels = service.sentinels
-        """In the order of asking."""
+        """The Sentinels, in the order in which they are queried."""
         self._full_s = service.sentinels[0].connect_timeout or CONNECT_TIMEOUT_S
         self._brief_s = min(_BRIEF_S, self._full_s)
         self._known: PrimaryReport | None = None
         self._has_warned = False
-        self._start_afresh()
+        self._reset()
         on_fork(self, type(self).after_fork)
 
-    def _start_afresh(self) -> None:
+    def _reset(self) -> None:
         self._lock = threading.RLock()  # a signal handler may connect while this thread does
         self._users: WeakSet[object] = WeakSet()
         self._followers: WeakSet[Follower] = WeakSet()
@@ -194,17 +198,17 @@ class PrimaryFinder:
         """Leave the listener and the connections to the parent. The child's first connect starts its own listener."""
         if self._socket is not None:
             self._socket.close()
-        self._start_afresh()
+        self._reset()
 
-    # Asking
+    # Querying
 
     def find(self, user: object) -> tuple[str, int]:
-        """Return the primary's host and port. `user` counts until it is released or garbage collected."""
+        """Return the primary's host and port, and register `user` until it is released or garbage collected."""
         with self._lock:
             self._users.add(user)
         report = self._adopt(self._best_report())
         with self._lock:
-            if self._listener is None and not sys.is_finalizing():  # Python 3.11 would wait for the start for ever
+            if self._listener is None and not sys.is_finalizing():  # Python 3.11 would hang in `start`
                 self._listener = threading.Thread(target=self._listen, name="echomq-sentinel", daemon=True)
                 try:
                     self._listener.start()
@@ -217,7 +221,7 @@ class PrimaryFinder:
     def _best_report(self) -> PrimaryReport:
         errors: dict[Target, OSError | ConnectError] = {}
         reports = self._ask_each(self._brief_s, errors)
-        if not reports and self._known is None and any(isinstance(each, TimeoutError) for each in errors.values()):
+        if not reports and self._known is None and any(isinstance(error, TimeoutError) for error in errors.values()):
             reports = self._ask_each(self._full_s, errors)
         if reports:
             self._has_warned = False
@@ -231,7 +235,10 @@ class PrimaryFinder:
         return PrimaryReport(known.place, known.epoch, [], known.at)
 
     def _ask_each(self, seconds: float, errors: dict[Target, OSError | ConnectError]) -> list[PrimaryReport]:
-        """Ask until a Sentinel is sure and up to date. One that fails is asked last from then on."""
+        """Query the Sentinels until one reports a working primary with a current epoch.
+
+        A Sentinel that fails is queried last from then on.
+        """
         reports: list[PrimaryReport] = []
         for sentinel in self._sentinels:
             try:
@@ -245,7 +252,7 @@ class PrimaryFinder:
                 if report.is_settled and (self._known is None or report.epoch >= self._known.epoch):
                     break
         if not reports and self._known is None:
-            errors |= {sentinel: _explained(sentinel, error, seconds) for sentinel, error in errors.items()}
+            errors |= {sentinel: _with_tls_hint(sentinel, error, seconds) for sentinel, error in errors.items()}
         return reports
 
     def _not_found(self, errors: dict[Target, OSError | ConnectError]) -> ConnectError:
@@ -260,7 +267,7 @@ class PrimaryFinder:
         return kind(f"no Sentinel names the primary of {self._name!r}: {reasons}")
 
     def _adopt(self, report: PrimaryReport) -> PrimaryReport:
-        """Believe `report` unless a later one is known, and return the one that counts."""
+        """Accept `report` unless one with a higher epoch is known, and return the report that is in effect."""
         with self._lock:
             known = self._known
             if known is not None and report.epoch < known.epoch and report.at < known.at + _TRUST_EPOCH_S:
@@ -274,7 +281,7 @@ class PrimaryFinder:
         return report
 
     def follow(self, connection: Follower) -> None:
-        """Make `connection` leave as soon as its server is not the primary, which may be now."""
+        """Drop `connection` as soon as its server is not the primary, which may be immediately."""
         with self._lock:
             if self._known is None or self._known.place == (connection.target.host, connection.target.port):
                 self._followers.add(connection)
@@ -285,7 +292,7 @@ class PrimaryFinder:
     # Listening
 
     def release(self, user: object) -> None:
-        """Remove a user. The listener ends with the last one."""
+        """Remove a user. The listener thread stops when the last user is removed."""
         with self._lock:
             self._users.discard(user)
             if self._users or (listener := self._listener) is None:
@@ -303,11 +310,11 @@ class PrimaryFinder:
             return self._listener is threading.current_thread()
 
     def _listen(self) -> None:
-        said: dict[Target, tuple[str, int]] = {}
+        last_reported: dict[Target, tuple[str, int]] = {}
         failures = 0
         for sentinel in cycle(self._sentinels):
             if all_failed := failures >= len(self._sentinels):
-                time.sleep(_BRIEF_S)  # do not spin while they are away
+                time.sleep(_BRIEF_S)  # do not spin while all Sentinels are down
             if not self._should_listen():
                 return
             try:
@@ -318,15 +325,18 @@ class PrimaryFinder:
                     until = time.monotonic() + _LISTEN_S
                     while self._should_listen() and time.monotonic() < until:
                         report = connection.report(self._name)
-                        self._hear(report, changed=said.get(sentinel, report.place) != report.place)
-                        said[sentinel], failures = report.place, 0
+                        self._on_report(report, changed=last_reported.get(sentinel, report.place) != report.place)
+                        last_reported[sentinel], failures = report.place, 0
                         connection.wait_for_hint(_ASK_EVERY_S)
             except (OSError, EchoMQError) as error:
                 failures += 1
                 _log.debug("cannot listen to the Sentinel %s: %s", sentinel.address, error)
 
-    def _hear(self, report: PrimaryReport, *, changed: bool) -> None:
-        """Adopt news and confirmations. A Sentinel that merely differs may be behind, or use another host name."""
+    def _on_report(self, report: PrimaryReport, *, changed: bool) -> None:
+        """Adopt a report if the Sentinel changed its answer, has a higher epoch, or confirms the known primary.
+
+        A Sentinel that merely disagrees may be out of date, or may use another host name.
+        """
         known = self._known
         if known is not None and (changed or report.epoch > known.epoch or report.place == known.place):
             self._adopt(report)

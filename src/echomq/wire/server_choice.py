@@ -1,4 +1,4 @@
-"""Chooses the server: the one that a URL names, or else the embedded one, which is named once and can be turned off."""
+"""Chooses the server: the one at a given URL, or else the embedded server, which is logged once and can be disabled."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class FixedSource:
         return f"FixedSource({self.target!r})"
 
     def prepare(self) -> Target:
-        """Return the target, with the address that its Sentinels give now if it has any."""
+        """Return the target. If it has Sentinels, use the primary's address that they currently report."""
         target = self.target
         if target.path is not None and not system.HAS_UNIX_SOCKETS:
             raise InvalidInputError(
@@ -81,7 +81,7 @@ class FixedSource:
 
 
 def primary_finder(service: Service) -> PrimaryFinder:
-    """Return the process's finder for `service`. Only the first call imports anything."""
+    """Return the process's finder for `service`. The Sentinel code is imported on first use."""
     if service not in _finders:
         from echomq.wire.sentinels import PrimaryFinder
 
@@ -176,7 +176,10 @@ class ServerChoice:
         return 0 if self.target is None else self.target.database
 
     def with_url(self, url: str | None) -> ServerChoice:
-        """Return a choice of that server, with the app's password unless the URL has one. None chooses as before."""
+        """Return a `ServerChoice` for `url`, or for the current server if `url` is None.
+
+        It uses the app's password unless `url` has one.
+        """
         if url is None:
             url, home, durable, password = self._url, self._home, self._durable, self._password
         else:
@@ -186,7 +189,8 @@ class ServerChoice:
     def source(self, *, quiet: bool = False) -> Source:
         """Return a `Source` for a new connector. `quiet` skips the embedded server's notice.
 
-        That server's folder is kept until `forget_home`, so that `os.chdir` does not lead to another server.
+        The embedded server's folder is remembered until `forget_home`, so that `os.chdir` does not lead to another
+        server.
         """
         if self.target is not None:
             return FixedSource(self.target)
@@ -234,14 +238,14 @@ def embedded_source(
 
 @cache
 def _embedded_class() -> type[EmbeddedSource]:
-    """Imported only when needed: most deployments name their server."""
+    """Import `EmbeddedSource` lazily, because most deployments give a server URL."""
     from echomq.wire.embedded import EmbeddedSource
 
     return EmbeddedSource
 
 
 def url_advice() -> str:
-    """Say how to name a server. It never quotes a URL, which may hold a password."""
+    """Return advice on how to configure a server URL. It never quotes a URL, which may contain a password."""
     if os.environ.get(ENV_URL):
         return f"{ENV_URL} is set, but is ignored with home=, durable=True or connect(None)"
     for name in ("VALKEY_URL", "REDIS_URL"):
@@ -251,7 +255,7 @@ def url_advice() -> str:
 
 
 def describe(source: EmbeddedSource) -> str:
-    """Name the server in use."""
+    """Return the notice that says which embedded server is in use."""
     text = f"EchoMQ uses the embedded server in {source.home}; {url_advice()}"
     if source.borrowed:
         text += (
@@ -262,7 +266,7 @@ def describe(source: EmbeddedSource) -> str:
 
 
 def _announce(source: EmbeddedSource) -> None:
-    """Name the server in use, once per process."""
+    """Log which embedded server is in use, once per process."""
     text = describe(source)
     if text in _announced:
         return

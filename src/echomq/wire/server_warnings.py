@@ -57,7 +57,7 @@ def warn(target: Target, role: Reply, answers: list[Reply | ServerError]) -> Non
 
 
 def risks_of_loss(info: dict[str, str], config: dict[Reply, Reply]) -> dict[str, str]:
-    """Return the ways in which this server can lose confirmed jobs, each under the setting that prevents it."""
+    """Return the ways in which this server can lose confirmed jobs, keyed by the setting that prevents each."""
     risks: dict[str, str] = {}
     if info.get("aof_enabled") == "0":
         risks["appendonly yes"] = (
@@ -77,8 +77,8 @@ def risks_of_loss(info: dict[str, str], config: dict[Reply, Reply]) -> dict[str,
 def acl_advice(target: Target) -> str:
     """Return the ACL command that grants everything EchoMQ needs, for appending to the server's error.
 
-    Key patterns do not bind commands without keys, so it takes FLUSHALL and its like out of the categories again. The
-    default user is left alone, since administrators and replicas may need those commands.
+    Key patterns do not restrict commands without keys, so the rules remove FLUSHALL and similar commands from the
+    granted categories. The default user is left alone, since administrators and replicas may need those commands.
     """
     rules = (
         "~emq:* ~{emq}:* &emq:* +@read +@write +@scripting +@pubsub +@blocking +@connection -@dangerous -function"

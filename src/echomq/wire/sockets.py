@@ -25,7 +25,7 @@ _PROBE_INTERVAL_S: Final = 2
 _PROBES: Final = 3
 
 _accepted_names: Final[dict[str, str]] = {}
-"""By address, the name that its certificate was last found to be for."""
+"""For each address, the host name that its certificate last matched."""
 
 
 class Tunable(Protocol):
@@ -49,16 +49,18 @@ def tune(sock: Tunable) -> None:
 def certificate_names(target: Target) -> list[str]:
     """Return the hosts that the server's certificate may be for, in the order to try them.
 
-    A server that a cluster or Sentinels have announced may also prove to be a host of the URL. Providers announce
-    addresses that their certificates lack.
+    A server that a cluster or Sentinels have announced may also present a certificate for a host in the URL, because
+    providers announce addresses that their certificates don't list.
     """
     sentinels = () if target.service is None else target.service.sentinels
-    names = dict.fromkeys((target.host, *(host for host, _ in target.other_hosts), *(each.host for each in sentinels)))
+    names = dict.fromkeys(
+        (target.host, *(host for host, _ in target.other_hosts), *(sentinel.host for sentinel in sentinels))
+    )
     return sorted(names, key=lambda name: name != _accepted_names.get(target.address))
 
 
 def record_accepted(target: Target, name: str) -> None:
-    """Have the next connect try `name` first, since each try takes a connection."""
+    """Make the next connect try `name` first, because trying each name costs a connection."""
     _accepted_names[target.address] = name
 
 
@@ -107,19 +109,19 @@ def receive(sock: socket.socket, replies: Reader) -> Answer:
 
 
 def is_tls_timeout(error: Exception) -> bool:
-    """Return whether the server took the connection and left TLS unanswered. Only the text from `ssl` tells that."""
+    """Return whether the connection was accepted but the TLS handshake timed out. Only the message shows this."""
     return isinstance(error, TimeoutError) and "handshake" in str(error)
 
 
 def shut_down(sock: socket.socket) -> None:
-    """Wake any thread that waits on the socket, and fail its further use."""
+    """Wake any thread that is waiting on the socket, and make further use of it fail."""
     with suppress(OSError):
         # An SSLSocket's own method first switches TLS off, while another thread may be writing.
         socket.socket.shutdown(sock, socket.SHUT_RDWR)
 
 
 class Poll(Protocol):
-    """What a connection uses of a poll object."""
+    """The part of the `select.poll` interface that a connection uses."""
 
     def register(self, sock: socket.socket, events: int, /) -> None: ...
 
@@ -143,7 +145,7 @@ class _Select:
     def poll(self, timeout_ms: float | None = None, /) -> Sequence[object]:
         until = math.inf if timeout_ms is None else time.monotonic() + timeout_ms / 1_000
         while True:
-            step_s = min(max(until - time.monotonic(), 0), system.SIGNAL_POLL_S)  # so that Ctrl-C is heard
+            step_s = min(max(until - time.monotonic(), 0), system.SIGNAL_POLL_S)  # so that Ctrl-C is handled
             try:
                 readable, writable, _ = select.select(self._reading, self._writing, [], step_s)
             except ValueError:  # the socket is closed, which `select.poll` reports as an event
@@ -153,5 +155,5 @@ class _Select:
 
 
 def new_poll() -> Poll:
-    """Return a poll object without a socket: `select.poll`, which takes any descriptor, or on Windows `select`."""
+    """Return an empty poll object: `select.poll`, which accepts any descriptor, or a wrapper of `select` on Windows."""
     return select.poll() if hasattr(select, "poll") else _Select()

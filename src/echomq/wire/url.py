@@ -73,11 +73,11 @@ _IGNORED: Final = (
     "lib_name",
     "lib_version",
 )
-"""None of them makes a connection safer. Those of redis-py that do, such as `ssl_min_version`, are refused."""
+"""The redis-py options to ignore. Options that affect security, such as `ssl_min_version`, are rejected instead."""
 _HOST: Final = r"(\[[\w:.%]*\]|[\w.%-]*)(:\d{1,5})?"
 _PLACE: Final = re.compile(rf"{_HOST}([,;] ?{_HOST})*(/[^:]*)?")
 _OPEN_END: Final = re.compile(r"(?i)(password|file|certs|path)=[^&]*$|^[\w+]*(unix|socket)://[^?]*$")
-"""A URL that ends in a password or a path, of which a last space may be a part."""
+"""Matches a URL that ends in a password or a path, where a trailing space may be significant."""
 _ENCODE: Final = "in a user or password, write the characters :/?#[]@&+ percent-encoded"
 _BOOLEANS: Final = {
     **dict.fromkeys(("true", "t", "yes", "y", "on", "1"), True),
@@ -97,13 +97,13 @@ class TLS:
     ca_path: str | None = None
     ca_data: str | None = field(default=None, repr=False)
     password: str | None = field(default=None, repr=False)
-    """Decrypts the client's key."""
+    """The password that decrypts the client's key."""
     strict: bool | None = None
-    """Whether certificates must follow RFC 5280 to the letter. None leaves it to Python, which says yes from 3.13."""
+    """Whether certificates must follow RFC 5280 strictly. None uses Python's default, which is strict from 3.13."""
 
     def context(self) -> ssl.SSLContext:
         """Build the SSL context. Raises `InvalidInputError` if a file cannot be used."""
-        context = self._trusting()
+        context = self._context_with_cas()
         if self.strict:
             context.verify_flags |= ssl.VERIFY_X509_STRICT
         elif self.strict is not None:
@@ -122,7 +122,7 @@ class TLS:
                 ) from error
         return context
 
-    def _trusting(self) -> ssl.SSLContext:
+    def _context_with_cas(self) -> ssl.SSLContext:
         if self.ca_path is not None and not Path(self.ca_path).is_dir():
             raise InvalidInputError(f"ssl_ca_path={self.ca_path!r} is not a folder; for one file, use ssl_ca_certs")
         try:
@@ -132,14 +132,14 @@ class TLS:
             raise InvalidInputError(f"{' or '.join(filter(None, given))} cannot be read: {error}") from error
 
     def _key_password(self) -> str:
-        """Called only for an encrypted key. Without it, OpenSSL would ask at the terminal."""
+        """Return the password for an encrypted key. Without this callback, OpenSSL would prompt on the terminal."""
         if self.password is None:
             raise InvalidInputError(f"the key in {self.keyfile or self.certfile!r} is encrypted: give its ssl_password")
         return self.password
 
 
 class Service(NamedTuple):
-    """A primary that is known by its name, and the Sentinels that know where it is."""
+    """A Sentinel service: the name of a primary, and the Sentinels that know its address."""
 
     name: str
     sentinels: tuple[Target, ...]
@@ -154,21 +154,21 @@ class Target:
     path: str | None = None
     database: int = 0
     user: str | None = field(default=None, repr=False)
-    """Not shown: in `redis://word@host`, some clients take the word for the password."""
+    """Hidden from the repr, because some clients treat the word in `redis://word@host` as the password."""
     password: str | None = field(default=None, repr=False)
     tls: TLS | None = None
     wire: Wire | None = None
     connect_timeout: float | None = None
     call_timeout: float | None = None
     other_hosts: tuple[tuple[str, int], ...] = ()
-    """The URL's other hosts and ports: those after the first, or all for a node that a cluster has announced."""
+    """The URL's hosts and ports after the first, or all of them if this is a node that a cluster has announced."""
     service: Service | None = None
-    """Set behind Sentinels. Until they have been asked, `host` and `port` are those of the first Sentinel."""
+    """The Sentinel service, if any. Until the Sentinels are queried, `host` and `port` are those of the first one."""
     password_function: PasswordFunction | None = field(default=None, repr=False, hash=False)
-    """Replaces `password`."""
+    """A function that returns the password, used instead of `password`."""
     replicas: int = 0
     cluster_role: Literal["", "node", "home"] = ""
-    """Set by the router for the nodes of a cluster. A connect to the home fails unless the fence is there."""
+    """Set by the router for cluster nodes. Connecting to the home node fails unless the fence key is on that node."""
 
     def at(self, host: str, port: int) -> Target:
         """Return the same settings for one server at another address."""
@@ -188,14 +188,14 @@ class Target:
 
     @property
     def name(self) -> str:
-        """What the server is called before and after a failover: its service, or else its address."""
+        """A name for the server that stays the same across failovers: its Sentinel service, or else its address."""
         if self.service is None:
             return self.address
         return f"{','.join(sentinel.address for sentinel in self.service.sentinels)}/{self.service.name}"
 
 
 def parse_url(url: str) -> Target:
-    """Parse a server URL, without the spaces around it. Raises `InvalidInputError` if it is invalid."""
+    """Parse a server URL, ignoring surrounding whitespace. Raises `InvalidInputError` if it is invalid."""
     if not isinstance(url, str):
         raise InvalidInputError(f"a server's URL must be str, not {type(url).__name__}")
     url = url.lstrip() if _OPEN_END.search(url.lstrip()) else url.strip()
@@ -248,7 +248,7 @@ def _split(url: str, scheme: str, shown: str) -> tuple[SplitResult, list[tuple[s
             authority = re.split("[/?#]", rest)[0]
             credentials, at, listed = authority.rpartition("@")
             urls.append(urlsplit(f"{scheme}://{credentials}{at}{rest[len(authority) :]}"))
-            places = (urlsplit(f"//{each.strip()}") for each in re.split("[,;]", listed))
+            places = (urlsplit(f"//{host.strip()}") for host in re.split("[,;]", listed))
             hosts += ((unquote(place.hostname or ""), place.port) for place in places)
     except ValueError:
         # The error's own text may hold a piece of the password.
@@ -301,7 +301,7 @@ def _behind_sentinels(
 
 
 def redacted(url: str) -> str:
-    """Return the scheme, hosts and path of `url`, as far as they look like such. Anything else may be a secret."""
+    """Return only the scheme, hosts and path of `url`, if they look valid. Anything else may be a secret."""
     scheme, mark, rest = url.strip().partition("://")
     if not mark or not re.fullmatch(r"[\w\s'\"+.-]*", scheme):
         return url if re.fullmatch(r"[\w.-]*:\d{1,5}(/\d*)?|(/[\w.-]+){2,}|", url) else "***"
@@ -320,7 +320,7 @@ def _credentials(parts: SplitResult, options: dict[str, str], shown: str) -> tup
     for name, value in (("username", user), ("password", password)):
         if value and options.get(name) and value != options[name]:
             raise InvalidInputError(f"{shown!r} has one {name} before the '@' and another after the '?': keep one")
-    # An empty pair, as in redis://:@host, means none.
+    # An empty user and password, as in redis://:@host, mean no credentials.
     return user or options.get("username") or None, password or options.get("password") or None
 
 
@@ -410,7 +410,7 @@ def _tls(options: dict[str, str], shown: str) -> TLS:
 
 
 def _certificates(text: str, shown: str) -> str:
-    """Return the PEM text, repaired: pasted into a URL as it is, it loses its line ends, and '+' becomes a space."""
+    """Return the PEM text, repaired. Pasted unencoded into a URL, it loses its newlines, and '+' becomes a space."""
     bodies: list[str] = re.findall(rf"(?a){ssl.PEM_HEADER}([\w\s+/=]+){ssl.PEM_FOOTER}", text)
     if not bodies:
         raise InvalidInputError(

@@ -1,4 +1,4 @@
-"""A backfill: one job for each slot of a schedule in a past range. The schedule's record is only read."""
+"""Backfills, which send one job for each scheduled time in a past range. They don't change the schedule's record."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ MAX_SLOTS: Final = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Backfill:
-    """A backfill that is worked out and not sent yet. `intervals` has each job's slot, after the one before it."""
+    """A backfill that is planned but not yet sent. `intervals` has a pair (previous slot, slot) for each job."""
 
     queue: str
     name: str
@@ -50,12 +50,12 @@ class Backfill:
         return lane_of(self.name, self.definition)
 
     def send(self, *, events: bool = False) -> Plan[list[Admitted]]:
-        """Enqueue the jobs, oldest first. A slot whose earlier job has not ended is answered with that job."""
-        return together(self._send_one(*each, events=events) for each in self.intervals)
+        """Enqueue the jobs, oldest first. If a slot has an unfinished job from an earlier backfill, return that job."""
+        return together(self._send_one(*interval, events=events) for interval in self.intervals)
 
     def _send_one(self, since_ms: int, slot_ms: int, *, events: bool) -> Plan[Admitted]:
         own = self.definition
-        # The limits of a schedule's own lane must hold, so there the backfill gives way to everything else.
+        # If the schedule has a lane, its limits must hold. So the backfill uses that lane, with the lowest priority.
         options = options_of(
             group=own.group or lane_id(self.lane),
             lane_text=own.lane if own.group else self.lane,
@@ -83,7 +83,7 @@ def key_of(name: str, slot_ms: int) -> str:
 
 
 def planned(store: ScheduleStore, name: str, start_ms: int, end_ms: int, at_once: int) -> Plan[Backfill]:
-    """Check the arguments at once, and return the plan that finds the past slots from `start_ms` until `end_ms`."""
+    """Validate the arguments now, and return a plan that finds the past slots from `start_ms` until `end_ms`."""
     integer("at_once", at_once, least=1)
     if start_ms >= end_ms:
         raise InvalidInputError(
@@ -114,5 +114,5 @@ def _planned(store: ScheduleStore, name: str, start_ms: int, end_ms: int, at_onc
 
 
 def typed_ms(what: str, text: str, now: datetime) -> int:
-    """Read a span before `now` (`7d`), or the latest such time in its zone. A day alone is the start of that day."""
+    """Parse a duration before `now` (`7d`), or a past time in the zone of `now`. A bare date means midnight."""
     return max(typed_bound(what, text, now).at(instant_ms(what, now)), 0)

@@ -41,7 +41,7 @@ class DeclaredCronDict(CronOptionsDict, SendOptionsDict, total=False):
 
 
 class DeclaredSchedule:
-    """What `Every` and `Cron` have in common: a timing, a name, and the arguments and options of each occurrence."""
+    """The base of `Every` and `Cron`: a timing, a name, and the arguments and options of each run."""
 
     def __init__(
         self,
@@ -71,7 +71,7 @@ class DeclaredSchedule:
         self.formerly: tuple[str, str] | Literal[False] | None = _checked_formerly(formerly)
 
     def for_job(self, mq: Client, queue: str, sends: SendOptions) -> Self:
-        """Return a copy that has the app's zone and the job's queue and options, where it gives none itself."""
+        """Return a copy that uses the app's time zone and the job's queue and options as defaults."""
         bound = copy(self)
         bound.timing = self._timing_in(mq.tz)
         bound.queue = mq.app_queue_name(self.queue) if self.queue else queue
@@ -82,13 +82,13 @@ class DeclaredSchedule:
 
     @property
     def text(self) -> str:
-        """When it runs, in words."""
+        """A description in words of when the schedule runs."""
         from echomq.app.schedules.preview import text_of
 
         return text_of(self.timing)
 
     def preview(self, count: int = 10, /) -> list[datetime]:
-        """Return the next scheduled times if it were registered now, in its own `tz` or UTC. Needs no server."""
+        """Return the next scheduled times as if it were registered now, in its `tz` or UTC. Needs no server."""
         from echomq.app.schedules.preview import next_slots
 
         return next_slots(self.timing, count, wall_clock_ms())
@@ -201,7 +201,7 @@ class Cron(DeclaredSchedule):
 
 
 ScheduleOption: TypeAlias = Every | Cron | Sequence[Every | Cron]
-"""What `@mq.job(schedule=...)` takes."""
+"""The type of the `schedule` option of `@mq.job`."""
 
 
 def declared(schedule: ScheduleOption | None) -> tuple[DeclaredSchedule, ...]:
@@ -210,13 +210,13 @@ def declared(schedule: ScheduleOption | None) -> tuple[DeclaredSchedule, ...]:
         return ()
     wanted: Sequence[object] = schedule if isinstance(schedule, (list, tuple)) else (schedule,)
     found: list[DeclaredSchedule] = []
-    for each in wanted:
-        if not isinstance(each, DeclaredSchedule):
+    for entry in wanted:
+        if not isinstance(entry, DeclaredSchedule):
             raise JobDefinitionError(
-                f"schedule must be Every(hours=1), Cron('30 2 * * *') or a list of these, not {each!r:.80}"
+                f"schedule must be Every(hours=1), Cron('30 2 * * *') or a list of these, not {entry!r:.80}"
             )
-        found.append(each)
-    names = [each.name for each in found]
+        found.append(entry)
+    names = [entry.name for entry in found]
     for name in names:
         if names.count(name) > 1:
             clash = "one name, the job's own" if name is None else f"the name {name!r}"
@@ -226,11 +226,11 @@ def declared(schedule: ScheduleOption | None) -> tuple[DeclaredSchedule, ...]:
 
 def check_arguments(job: str, function: Callable[..., object], schedules: tuple[DeclaredSchedule, ...]) -> None:
     """Raise `JobDefinitionError` if a schedule's arguments do not bind to the function."""
-    for each in schedules:
+    for entry in schedules:
         try:
-            signature_of(function).bind(*each.args, **each.kwargs)
+            signature_of(function).bind(*entry.args, **entry.kwargs)
         except TypeError as error:
             raise JobDefinitionError(
-                f"job {job!r} cannot run by schedule={each!r}: {error}; give its arguments defaults, or say them with "
-                f"{type(each).__name__}(..., args=(...), kwargs={{...}})"
+                f"job {job!r} cannot run by schedule={entry!r}: {error}; give its arguments defaults, or say them with "
+                f"{type(entry).__name__}(..., args=(...), kwargs={{...}})"
             ) from None

@@ -29,7 +29,7 @@ R = TypeVar("R")
 
 
 class ScheduledJob(Protocol):
-    """What a schedule needs of its job."""
+    """The parts of a job definition that a schedule needs."""
 
     mq: Client
     name: str
@@ -62,13 +62,13 @@ class JobSchedule(Schedule, Generic[P, R]):
 
     @property
     def text(self) -> str:
-        """When it runs, in words."""
+        """A description in words of when the schedule runs."""
         from echomq.app.schedules.preview import text_of
 
         return text_of(self._timing)
 
     def preview(self, count: int = 10, /) -> list[datetime]:
-        """Return the next scheduled times if it were registered now, in its time zone. Needs no server."""
+        """Return the next scheduled times as if it were registered now, in its time zone. Needs no server."""
         from echomq.app.schedules.preview import next_slots
 
         return next_slots(self._timing, count, _now_ms(self._job))
@@ -108,7 +108,7 @@ class JobSchedule(Schedule, Generic[P, R]):
         return cast("Job[R]", await super().arun_now())
 
     def backfill(self, start: datetime, end: datetime, *, at_once: int = 1) -> Sequence[Job[R]]:
-        """Send a job for each past slot, with the registered arguments: see `Schedule.backfill`."""
+        """Send a job for each past scheduled time, with the registered arguments: see `Schedule.backfill`."""
         self.mq.checked_queue(self.queue)
         return cast("Sequence[Job[R]]", super().backfill(start, end, at_once=at_once))
 
@@ -125,7 +125,7 @@ class JobSchedule(Schedule, Generic[P, R]):
 
 
 def _now_ms(job: ScheduledJob) -> int:
-    """Return the time on the schedules' clock, without asking the server."""
+    """Return the current time on the clock that schedules use, without asking the server."""
     return ScheduleStore(job.queue, job.mq.ahead_ms).time(wall_clock_ms())
 
 
@@ -137,7 +137,7 @@ def definition_for(
     kwargs: dict[str, object],
     owner: str,
 ) -> tuple[ScheduleDefinition, Timing]:
-    """Encode the arguments and read the calendars. Return what to store, and the timing to register it with."""
+    """Encode the arguments and read the calendars. Return the definition to store and the timing to register."""
     from echomq.app.schedules.preview import read_calendars
 
     within("the name of a job", job.name, MAX_NAME)

@@ -1,4 +1,4 @@
-"""What a schedule would do if it were registered now: its calendars as they read today, its words, its next runs."""
+"""Previews an unregistered schedule: evaluates its calendars, describes it in words and lists its next runs."""
 
 from __future__ import annotations
 
@@ -12,31 +12,32 @@ from echomq.protocol.validation import integer
 from echomq.scheduling.exclude_option import with_calendars
 from echomq.scheduling.timetable import Timetable, describe
 
-_MOST_RUNS: Final = 100_000
-_CALENDAR_HOLDS_MS: Final = 730 * 86_400_000
-_MOST_READINGS: Final = 10
+_MAX_RUNS: Final = 100_000
+_CALENDAR_VALID_MS: Final = 730 * 86_400_000
+_MAX_CALENDAR_READS: Final = 10
 
 
 def read_calendars(timing: Timing, now_ms: int) -> Timing:
-    """Return the timing with its calendars' days stored: for two years, and on until they allow a slot.
+    """Return the timing with its calendars evaluated and their excluded days stored in the definition.
 
-    Raises `InvalidInputError` if a calendar fails, or allows none.
+    The days cover two years, or more if that is needed to reach an allowed slot. Raises `InvalidInputError` if a
+    calendar fails or allows no slot.
     """
     if not timing.calendars:
         return timing
     definition = timing.definition
     from_ms = max(now_ms, definition.start_ms or 0)
-    for _ in range(_MOST_READINGS):
+    for _ in range(_MAX_CALENDAR_READS):
         definition = replace(definition, exclude=with_calendars(definition.exclude, timing.calendars, from_ms))
         slot_ms = Timetable.of(definition, _base_ms(timing, now_ms)).after(from_ms - 1)
-        if slot_ms is None or slot_ms < from_ms + _CALENDAR_HOLDS_MS:
+        if slot_ms is None or slot_ms < from_ms + _CALENDAR_VALID_MS:
             return replace(timing, definition=definition, calendars=())
         from_ms = slot_ms
     raise InvalidInputError("exclude leaves the schedule no slot: its function or calendar must name the days off")
 
 
 def text_of(timing: Timing) -> str:
-    """Say a timing in words, without asking its calendars."""
+    """Describe a timing in words, without evaluating its calendars."""
     definition = timing.definition
     if timing.calendars:
         definition = replace(definition, exclude=with_calendars(definition.exclude, (), 0))
@@ -46,7 +47,7 @@ def text_of(timing: Timing) -> str:
 def next_slots(timing: Timing, count: int, now_ms: int) -> list[datetime]:
     """Return up to `count` slots from now on."""
     definition, base_ms = timing.definition, _base_ms(timing, now_ms)
-    count = min(integer("the count of preview", count, least=0, most=_MOST_RUNS), definition.max_runs or count)
+    count = min(integer("the count of preview", count, least=0, most=_MAX_RUNS), definition.max_runs or count)
     after_ms = max(now_ms, (definition.start_ms or 0) - 1)
     if definition.every_ms is not None and timing.base_ms is None:
         after_ms = base_ms - 1
@@ -57,7 +58,7 @@ def next_slots(timing: Timing, count: int, now_ms: int) -> list[datetime]:
         slot_ms = table.after(after_ms)
         if timing.calendars and slot_ms is not None and slot_ms >= read_until_ms:
             table = Timetable.of(read_calendars(timing, slot_ms).definition, base_ms)
-            read_until_ms = slot_ms + _CALENDAR_HOLDS_MS
+            read_until_ms = slot_ms + _CALENDAR_VALID_MS
             slot_ms = table.after(slot_ms - 1)
         if slot_ms is None or (definition.end_ms is not None and slot_ms > definition.end_ms):
             break

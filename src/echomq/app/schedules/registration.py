@@ -39,11 +39,11 @@ class Registered:
     next_run: datetime | None
     """The next run, in UTC. None if the schedule is paused or over, or waits for its last run to end."""
     kept: bool
-    """Whether an existing schedule kept its next run. That moves with new times, or a new option such as `end`."""
+    """Whether an existing schedule kept its next run. New times, or a new option such as `end`, can move that run."""
     caught_up: int = field(default=0, compare=False)
-    """If runs were due when the times changed: how many were sent first, as `catch_up` says."""
+    """If runs were due when the times changed, the number of them that were sent first, according to `catch_up`."""
     dropped: int = field(default=0, compare=False)
-    """How many of those due runs were not sent, counted up to 1,000."""
+    """The number of runs that were due when the times changed and were not sent, counted up to 1,000."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,7 @@ class NextRun:
     due_ms: int | None
     paused: bool
     waits_for: str = ""
-    """The occurrence whose end it goes on waiting for."""
+    """The id of the job that must still finish before the next run, if any."""
 
 
 def register(
@@ -71,8 +71,8 @@ def register(
         stored, old, now_ms = records.entry, _corrected(records), records.now_ms
         next_run = next_run_of(old, now_ms, name, definition, timing)
         if old is None and next_run.slot_ms is None and not definition.owner:
-            raise _never_runs(name, definition, now_ms)
-        if old is not None and (slots := _slots_left_behind(old, definition, next_run, now_ms)):
+            raise _never_runs_error(name, definition, now_ms)
+        if old is not None and (slots := _abandoned_due_slots(old, definition, next_run, now_ms)):
             missed = max(missed, len(slots))
             if call := _catch_up(store, old, definition, next_run, slots[-1], now_ms=now_ms):
                 fired = yield call  # this changes the record, so the write below fails and it is read again
@@ -87,11 +87,14 @@ def register(
             continue
         verdict = Registration.UNCHANGED if same else Registration.REGISTERED if old is None else Registration.UPDATED
         return Registered(verdict, datetime_of(next_ms), kept, caught_up, max(missed - caught_up, 0))
-    raise _kept_changing(name)
+    raise _conflict_error(name)
 
 
 def _corrected(records: ScheduleRecords) -> ScheduleRecord | None:
-    """Return the record in effect, corrected for zone data and clock. A timing unknown here counts as unreadable."""
+    """Return the record in effect, corrected for changes of zone data and clock.
+
+    If this host cannot evaluate the timing, the record's `definition` is None, as for an unreadable record.
+    """
     from echomq.scheduling.outdated_slots import corrected
 
     if (entry := records.entry) is None:
@@ -118,7 +121,7 @@ def _put(
     history = ScheduleHistory(since_ms=records.now_ms) if old is None else old.history
     state = state_fields(stored, history, definition.tz, next_run.slot_ms)
     if old is not None and next_run.slot_ms is not None:
-        with suppress(InvalidInputError):  # this host cannot read the old times
+        with suppress(InvalidInputError):  # this host cannot parse the old timing
             state |= first_interval_field(old, definition, next_run.slot_ms, records.now_ms)
     if next_run.waits_for:
         state["waits_for"] = next_run.waits_for
@@ -129,8 +132,8 @@ def _put(
     )
 
 
-def _slots_left_behind(old: ScheduleRecord, new: ScheduleDefinition, next_run: NextRun, now_ms: int) -> list[int]:
-    """Return the old timing's due slots, unless the new one keeps them or runs at once in their place."""
+def _abandoned_due_slots(old: ScheduleRecord, new: ScheduleDefinition, next_run: NextRun, now_ms: int) -> list[int]:
+    """Return the old timing's due slots, unless the new timing keeps them or replaces them with an immediate run."""
     from echomq.scheduling.missed_runs import schedule_times
     from echomq.scheduling.outdated_slots import stored_slot
 
@@ -152,7 +155,7 @@ def _catch_up(
     *,
     now_ms: int,
 ) -> Call[cron.CronFired | repeat.Fired] | None:
-    """Return the call that fires the old timing's due slots by the new rules, or None if those allow no run."""
+    """Return the call that fires the old timing's due slots under the new rules, or None if the rules allow no run."""
     from echomq.scheduling.fire_call import fire_call
     from echomq.scheduling.intervals import slot_before
     from echomq.scheduling.occurrence_payload import payload_for_slot
@@ -185,22 +188,22 @@ def pause(store: ScheduleStore, name: str) -> Plan[bool]:
     """Pause a schedule. Return False if it does not exist; raise `InvalidInputError` if it is unreadable."""
     done = yield from store.pause(name)
     if done is cron.Paused.ABSENT and (yield store.look(name)).entry is not None:
-        raise _unreadable(store.queue, name)
+        raise _unreadable_error(store.queue, name)
     return done is not cron.Paused.ABSENT
 
 
 def resume(store: ScheduleStore, name: str) -> Plan[bool]:
-    """Resume a schedule at its next future slot. Returns and raises like `pause`."""
+    """Resume a schedule at its next future slot. The return value and errors are the same as for `pause`."""
     for _ in range(_TRIES):
         records: ScheduleRecords = yield store.look(name)
         old = records.entry
         if old is None:
             return False
         if old.definition is None:
-            raise _unreadable(store.queue, name)
+            raise _unreadable_error(store.queue, name)
         if not old.history.paused:
             return True
-        if old.history.resting:  # it must not fire beside the one that runs in its place
+        if old.history.resting:  # it must not fire while another schedule runs in its place
             if (yield write(SchedulePlace(store.queue, name), old.stamp, old.kind, cron.NEVER, {"paused": ""})):
                 return True
             continue
@@ -208,7 +211,7 @@ def resume(store: ScheduleStore, name: str) -> Plan[bool]:
         next_run = next_run_of(old, records.now_ms, name, definition, Timing(definition, paused=False))
         if (yield _put(store, name, definition, records, next_run, old=old)):
             return True
-    raise _kept_changing(name)
+    raise _conflict_error(name)
 
 
 def run_now(store: ScheduleStore, name: str) -> Plan[tuple[str, str, bool]]:
@@ -227,7 +230,7 @@ def run_now(store: ScheduleStore, name: str) -> Plan[tuple[str, str, bool]]:
         verdict, job_id = yield cron.run(store.queue, entry, mint(), payload)
         if verdict in (cron.ManualRun.ADMITTED, cron.ManualRun.HELD):
             return job_id, name_in(template, len(template)) or "", verdict is cron.ManualRun.HELD
-    raise _kept_changing(name)
+    raise _conflict_error(name)
 
 
 def registered(queue: str, name: str, records: ScheduleRecords) -> tuple[ScheduleRecord, ScheduleDefinition]:
@@ -236,7 +239,7 @@ def registered(queue: str, name: str, records: ScheduleRecords) -> tuple[Schedul
     if entry is None:
         raise InvalidInputError(f"schedule {name!r} of queue {queue!r} is not registered: register it first")
     if entry.definition is None:
-        raise _unreadable(queue, name)
+        raise _unreadable_error(queue, name)
     return entry, entry.definition
 
 
@@ -257,21 +260,23 @@ def next_run_of(
         if before == definition and paused == history.paused:
             return NextRun(slot_ms, old.next_ms, paused)
     if definition.after_end and history.ended_ms is not None:
-        # The run that reached `max_runs` or `end` was not waited for, so `ended_ms` is that of the one before.
+        # The schedule did not wait for the run that reached `max_runs` or `end`, so `ended_ms` belongs to the run
+        # before.
         slot_ms = schedule_times(name, definition, 0).next_slot(max(history.ended_ms, history.last_slot_ms or 0))
-    elif old is None or slot_ms is None or not _next_run_still_fits(old, definition, slot_ms, now_ms):
+    elif old is None or slot_ms is None or not _next_run_still_valid(old, definition, slot_ms, now_ms):
         goes_on = before is not None and same_times(before, definition)
         slot_ms = _first_slot(name, definition, timing, now_ms, _last_slot(old, now_ms), goes_on=goes_on)
     elif history.paused and not paused and slot_ms <= now_ms and not definition.after_end:
         slot_ms = schedule_times(name, definition, slot_ms).next_slot(now_ms)
     elif before is not None and before.exclude != definition.exclude:
-        # The slot may be excluded now, or an earlier one no longer be. A period that has yet to start has none.
+        # The exclusions changed, so this slot may now be excluded, or an earlier slot allowed. An interval that has not
+        # started yet has no earlier slot.
         is_delayed = definition.every_ms is not None and timing.first_in_ms and not history.last_id
         earliest_ms = slot_ms if is_delayed else min(slot_ms, max(now_ms, history.last_slot_ms or 0) + 1)
         slot_ms = schedule_times(name, definition, slot_ms).first_allowed(earliest_ms)
     if slot_ms is None:
         return NextRun(None, None, paused)
-    if old is not None and old.next_ms is not None and _due_stays(old, definition, slot_ms):
+    if old is not None and old.next_ms is not None and _keeps_due_time(old, definition, slot_ms):
         return NextRun(slot_ms, old.next_ms, paused, history.waits_for)
     return NextRun(slot_ms, schedule_times(name, definition, slot_ms).due_ms(slot_ms), paused)
 
@@ -284,7 +289,7 @@ def same_times(before: ScheduleDefinition, new: ScheduleDefinition) -> bool:
         return False
     try:
         return before.grid == new.grid or Timetable.of(before).same_times(Timetable.of(new))
-    except InvalidInputError:  # this host cannot read the old one
+    except InvalidInputError:  # this host cannot parse the old definition
         return False
 
 
@@ -307,7 +312,7 @@ def _first_slot(
 
 
 def _last_slot(old: ScheduleRecord | None, now_ms: int) -> int | None:
-    """Return a schedule's last slot. A plain period stores none, so it is inferred from the next one if plausible."""
+    """Return a schedule's last slot. A plain interval doesn't store it, so infer it from the next slot if plausible."""
     if old is None:
         return None
     history, before = _history(old), old.definition
@@ -323,7 +328,7 @@ def _history(old: ScheduleRecord) -> ScheduleHistory:
     return ScheduleHistory(slot_ms=old.next_ms, last_id=old.history.last_id)
 
 
-def _next_run_still_fits(old: ScheduleRecord, new: ScheduleDefinition, slot_ms: int, now_ms: int) -> bool:
+def _next_run_still_valid(old: ScheduleRecord, new: ScheduleDefinition, slot_ms: int, now_ms: int) -> bool:
     """Whether the schedule's next slot is also valid under its new timing."""
     before = old.definition
     if before is None or old.score is None or not same_times(before, new):
@@ -337,7 +342,7 @@ def _next_run_still_fits(old: ScheduleRecord, new: ScheduleDefinition, slot_ms: 
     return (slot_ms if new.start_ms is None else new.start_ms) <= slot_ms <= last
 
 
-def _due_stays(old: ScheduleRecord, new: ScheduleDefinition, slot_ms: int) -> bool:
+def _keeps_due_time(old: ScheduleRecord, new: ScheduleDefinition, slot_ms: int) -> bool:
     return (
         old.definition is not None
         and old.definition.jitter_ms == new.jitter_ms
@@ -361,11 +366,11 @@ def _is_unchanged(
 
 
 def datetime_of(at_ms: int | None) -> datetime | None:
-    """Convert one of a schedule's times, if it has that one."""
+    """Convert an optional time in Unix milliseconds to a UTC datetime."""
     return None if at_ms is None else utc_datetime(at_ms)
 
 
-def _never_runs(name: str, definition: ScheduleDefinition, now_ms: int) -> InvalidInputError:
+def _never_runs_error(name: str, definition: ScheduleDefinition, now_ms: int) -> InvalidInputError:
     end, now = datetime_of(definition.end_ms), datetime_of(now_ms)
     if end is None or now is None:
         return InvalidInputError(f"schedule {name!r} would never run: no slot follows its start; give an earlier start")
@@ -376,11 +381,11 @@ def _never_runs(name: str, definition: ScheduleDefinition, now_ms: int) -> Inval
     )
 
 
-def _unreadable(queue: str, name: str) -> InvalidInputError:
+def _unreadable_error(queue: str, name: str) -> InvalidInputError:
     return InvalidInputError(
         f"schedule {name!r} of queue {queue!r} has a record that cannot be read: register it anew, or cancel it"
     )
 
 
-def _kept_changing(name: str) -> EchoMQError:
+def _conflict_error(name: str) -> EchoMQError:
     return EchoMQError(f"schedule {name!r} changed {_TRIES} times while it was read: is something re-registering it?")

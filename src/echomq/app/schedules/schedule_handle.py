@@ -1,4 +1,4 @@
-"""`Schedule` and `ScheduleInfo`: inspect and control a schedule by name, whoever registered it."""
+"""`Schedule` and `ScheduleInfo`: inspect and control any registered schedule by name."""
 
 from __future__ import annotations
 
@@ -77,17 +77,20 @@ class ScheduleInfo:
     waits_for: str | None = None
     """The id of the job that must end before the next run can start. Until then `next_run` is None."""
     resting: bool = False
-    """Whether it fires nothing because it has moved to another queue or name, or waits to take over from one."""
+    """Whether it creates no jobs, because it moved to another queue or name, or waits to replace a schedule."""
     earlier_ids: tuple[str, ...] = ()
     """The job ids of up to four runs before `last_id`, the newest first."""
     last_died: bool = False
     """Whether its last run is dead."""
     last_retrying: bool = False
-    """Whether its last run is retrying. Unless `overlap` is `"allow"` or `"cancel"`, no other starts meanwhile."""
+    """Whether its last run is retrying. Unless `overlap` is `"allow"` or `"cancel"`, no other run starts meanwhile."""
 
     @property
     def args(self) -> tuple[Any, ...] | None:
-        """Its job's arguments, as plain JSON. None if a codec has encoded them, and in lists if they are over 4 kB."""
+        """The job's arguments, as plain JSON.
+
+        None if a codec has encoded them or, in a list of schedules, if they are over 4 kB.
+        """
         return None if (call := self._call()) is None else tuple(call.args)
 
     @property
@@ -96,14 +99,14 @@ class ScheduleInfo:
         return None if (call := self._call()) is None else call.kwargs
 
     def _call(self) -> Envelope | None:
-        from echomq.app.inspect.overview import envelope_of  # here: a program that only sends inspects nothing
+        from echomq.app.inspect.overview import envelope_of  # lazy: a sender doesn't need the inspection code
 
         call = self.definition and envelope_of(self.definition.template)
         return call if isinstance(call, Envelope) and call.codec is None else None
 
     @property
     def text(self) -> str | None:
-        """When it runs, in words."""
+        """A description in words of when the schedule runs."""
         from echomq.scheduling.timetable import describe
 
         return None if self.definition is None else describe(self.definition)
@@ -129,7 +132,7 @@ class Schedule:
         return self.mq.full_queue_name(self._queue)
 
     def _store(self) -> ScheduleStore:
-        """Call this directly from a public method, so that a warning points at its caller."""
+        """Return the store. Call this directly from a public method, so that a warning points at user code."""
         return ScheduleStore(self.mq.checked_queue(self.queue, above=1), self.mq.ahead_ms)
 
     def __repr__(self) -> str:
@@ -145,9 +148,9 @@ class Schedule:
         return await self.mq.arun(schedule_info(self._store(), self.name))
 
     def preview(self, count: int = 10, /) -> list[datetime]:
-        """Return its next runs, in its own zone, beginning with one that is overdue.
+        """Return the schedule's next runs in its time zone, starting with the overdue run if there is one.
 
-        A paused schedule has none, and with `after_end` at most one is known. Raises `InvalidInputError` if the
+        A paused schedule has no next runs, and with `after_end` at most one is known. Raises `InvalidInputError` if the
         schedule does not exist.
         """
         self.mq.warn_on_a_loop("preview")
@@ -158,7 +161,7 @@ class Schedule:
         return await self.mq.arun(preview(self._store(), self.name, count))
 
     def last_runs(self) -> list[JobInfo]:
-        """Return its last five runs, the newest first and without results. One that is gone has the state `ABSENT`.
+        """Return the last five runs, newest first and without results. A run whose job is gone has the state `ABSENT`.
 
         Raises `InvalidInputError` if the schedule does not exist.
         """
@@ -171,7 +174,10 @@ class Schedule:
 
     @property
     def text(self) -> str:
-        """When it runs, in words. This asks the server; in async code, use `text` of `ainfo()`."""
+        """A description in words of when the schedule runs.
+
+        This asks the server; in async code, use `text` of `ainfo()`.
+        """
         from echomq.scheduling.timetable import describe
 
         self.mq.warn_on_a_loop("info")
@@ -228,27 +234,28 @@ class Schedule:
         return Job(job_id, job, self.queue, duplicate, self.mq)
 
     def backfill(self, start: datetime, end: datetime, *, at_once: int = 1) -> Sequence[Job[object]]:
-        """Send a job for each past slot from `start` up to but without `end`, and return their handles.
+        """Send a job for each past scheduled time from `start` up to but excluding `end`, and return their handles.
 
-        They start oldest first, `at_once` at a time, in the lane `backfill:<name>`. If the schedule has a lane, they go
-        there instead, under its limits and with the lowest priority. For a slot that still waits or runs from an
-        earlier backfill, that job is returned, with `duplicate` set. The next run and the run count do not change.
+        The jobs start oldest first, `at_once` at a time, in the lane `backfill:<name>`. If the schedule has a lane,
+        they go there instead, under its limits and with the lowest priority. If a scheduled time has an unfinished job
+        from an earlier backfill, that job is returned, with `duplicate` set. The next run and the run count do not
+        change.
 
         Raises:
             InvalidInputError: A time is naive, `end` is not after `start`, there are more than 10,000 slots, or the
                 schedule has `after_end` or does not exist.
         """
         self.mq.warn_on_a_loop("backfill")
-        return self.mq.run(self._sent(_backfill(self._store(), self.name, start, end, at_once)))
+        return self.mq.run(self._send_backfill(_backfill(self._store(), self.name, start, end, at_once)))
 
     async def abackfill(self, start: datetime, end: datetime, *, at_once: int = 1) -> Sequence[Job[object]]:
         """Async version of `backfill`."""
-        return await self.mq.arun(self._sent(_backfill(self._store(), self.name, start, end, at_once)))
+        return await self.mq.arun(self._send_backfill(_backfill(self._store(), self.name, start, end, at_once)))
 
-    def _sent(self, plan: Plan[Backfill]) -> Plan[list[Job[object]]]:
+    def _send_backfill(self, plan: Plan[Backfill]) -> Plan[list[Job[object]]]:
         found = yield from plan
         job, answers = found.job, (yield from found.send(events=self.mq.events))
-        return [Job(each.id, job, found.queue, each.verdict is Admission.DUPLICATE, self.mq) for each in answers]
+        return [Job(answer.id, job, found.queue, answer.verdict is Admission.DUPLICATE, self.mq) for answer in answers]
 
 
 def _backfill(store: ScheduleStore, name: str, start: datetime, end: datetime, at_once: int) -> Plan[Backfill]:
@@ -287,7 +294,7 @@ def schedule_info(store: ScheduleStore, name: str) -> Plan[ScheduleInfo | None]:
 
 
 def with_last_run(info: ScheduleInfo) -> Plan[ScheduleInfo]:
-    """Add what a schedule's record does not say: whether its last run has failed."""
+    """Add whether the last run is dead or retrying, which the schedule's record does not store."""
     from echomq.app.inspect.schedule_runs import died_or_retrying
 
     if info.last_id is None:
@@ -300,8 +307,8 @@ def schedules(queues: Iterable[str], clock: ScheduleClock, *, resting: bool = Tr
     """List the schedules of the given queues, sorted by next run within each queue."""
     found: list[ScheduleInfo] = []
     for queue in queues:
-        own = [info_of_view(*each, clock) for each in (yield from listed_schedules(queue))]
-        found += sorted((each for each in own if resting or not each.resting), key=by_next_run)
+        own = [info_of_view(*listed, clock) for listed in (yield from listed_schedules(queue))]
+        found += sorted((info for info in own if resting or not info.resting), key=by_next_run)
     return (yield from together(map(with_last_run, found)))
 
 
@@ -310,7 +317,7 @@ def by_next_run(schedule: ScheduleInfo) -> tuple[bool, datetime | None, str]:
 
 
 class ListedSchedule(NamedTuple):
-    """A schedule as it was read, not parsed yet: the arguments of `info_of_view`."""
+    """A schedule as read from the server, not yet parsed. The fields are the arguments of `info_of_view`."""
 
     queue: str
     kind: ScheduleKind
@@ -319,11 +326,11 @@ class ListedSchedule(NamedTuple):
 
 
 def listed_schedules(queue: str, most: int = sys.maxsize, *, brief: bool = False) -> Plan[list[ListedSchedule]]:
-    """Read a queue's schedules in short steps: of each kind, the `most` that are due first."""
+    """Read a queue's schedules in small pages. For each kind, return up to `most` schedules, the earliest due first."""
     found: list[ListedSchedule] = []
     for kind in (ScheduleKind.REPEAT, ScheduleKind.CRON):
         page = yield from schedule_view.first_schedules(queue, most, cron=kind is ScheduleKind.CRON, brief=brief)
-        found += [ListedSchedule(queue, kind, each, page.now_ms) for each in page.recurrences]
+        found += [ListedSchedule(queue, kind, view, page.now_ms) for view in page.recurrences]
     return found
 
 
@@ -345,7 +352,7 @@ def info_of(queue: str, entry: ScheduleRecord, now_ms: int, job: str | None) -> 
     if history.waits_for:
         next_ms = None
     elif definition and definition.after_end:
-        with suppress(InvalidInputError):  # its score knows nothing of exclusions, jitter and the end
+        with suppress(InvalidInputError):  # the score ignores exclusions, jitter and `end`
             next_ms = next(coming_runs(entry, now_ms), None)
     plain = entry.kind is ScheduleKind.REPEAT
     return ScheduleInfo(

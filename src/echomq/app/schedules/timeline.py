@@ -1,4 +1,4 @@
-"""`Timeline`: what comes due in a queue in the next 24 hours."""
+"""`Timeline`: the jobs and schedule runs that are due in a queue in the next 24 hours."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ from echomq.scheduling.coming_runs import coming_runs
 DAY_MS: Final = 86_400_000
 MOST_PENDING: Final = 40
 MOST_MARKS: Final = 200
-"""How many scheduled jobs are listed over all queues, and how many occurrences. The rest is only counted."""
+"""The most scheduled jobs to list across all queues, and also the most schedule runs. Any others are only counted."""
 
 _SPAN_MS: Final = 900_000
 
 
 class Part(NamedTuple):
-    """A queue, and the places of the wanted schedules: plain intervals come first, and each kind by its next run."""
+    """A queue, and the index range of its schedules to read. Plain intervals sort first, and each kind by next run."""
 
     queue: QueueInfo
     schedules: range
@@ -39,7 +39,7 @@ class Part(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Unlisted:
-    """Scheduled jobs or occurrences that come due in a span of time. `count` is None if it is unknown."""
+    """A count of the unlisted scheduled jobs or runs that are due in a time span. `count` is None if it is unknown."""
 
     from_ms: int
     until_ms: int
@@ -48,19 +48,22 @@ class Unlisted:
 
 @dataclass(slots=True)
 class ComingRuns:
-    """When a schedule's runs are due. However many it has missed, they count as one."""
+    """The due times of a schedule's upcoming runs. All missed runs count as one."""
 
     schedule: ScheduleInfo
     record: ScheduleRecord
     most_pending: int | None
-    """How many of them become pending if no worker takes any. None means all."""
+    """How many of the runs would become pending if no worker claimed any. None means all of them."""
     due_ms: list[int] = field(default_factory=list)
     unlisted: list[Unlisted] = field(default_factory=list)
 
 
 @dataclass(slots=True)
 class Timeline:
-    """`jobs` has the first scheduled jobs; if it is read alone, after the first pending ones outside lanes."""
+    """A queue's upcoming jobs and schedule runs.
+
+    `jobs` has the first scheduled jobs. If only this queue is read, the first pending jobs outside lanes precede them.
+    """
 
     queue: QueueInfo
     now_ms: int
@@ -74,7 +77,7 @@ class Timeline:
 
 
 def timelines(parts: Sequence[Part]) -> Plan[list[Timeline]]:
-    """Read the next 24 hours of a few queues, with an effort that does not grow with them."""
+    """Read the next 24 hours of a few queues. The cost does not grow with the size of the queues."""
     sharing = max(sum(part.queue.scheduled > 0 for part in parts), 1)
     lines = yield from of_readable([_timeline(part, sharing, alone=len(parts) == 1) for part in parts])
     _add_occurrences(lines)
@@ -97,7 +100,7 @@ def _timeline(part: Part, sharing: int, *, alone: bool) -> Plan[list[Timeline]]:
 
 
 def _schedules(queue: str, places: range) -> Plan[tuple[int, list[ComingRuns]]]:
-    """Return the server's time, and the schedules by name, as yet without their runs."""
+    """Return the server's time and the schedules, sorted by name, with their runs not yet filled in."""
     plain: SchedulePage = yield schedule_view.schedule_page(queue, first=places.start, count=len(places))
     found = [(ScheduleKind.REPEAT, view) for view in plain.recurrences]
     if count := len(places) - len(found):
@@ -105,14 +108,17 @@ def _schedules(queue: str, places: range) -> Plan[tuple[int, list[ComingRuns]]]:
         others: SchedulePage = yield schedule_view.schedule_page(queue, cron=True, first=first, count=count)
         found += [(ScheduleKind.CRON, view) for view in others.recurrences]
     schedules: list[ComingRuns] = []
-    for kind, view in sorted(found, key=lambda each: each[1].name):
+    for kind, view in sorted(found, key=lambda pair: pair[1].name):
         info = info_of_view(queue, kind, view, plain.now_ms)
         schedules.append(ComingRuns(info, view.parsed(), (yield from _most_pending(info))))
     return plain.now_ms, schedules
 
 
 def _most_pending(schedule: ScheduleInfo) -> Plan[int | None]:
-    """A schedule whose runs do not overlap has one waiting at most, and that may be there already."""
+    """Return how many more runs of the schedule can become pending, or None if there is no limit.
+
+    A schedule whose runs cannot overlap has at most one waiting run, which may exist already.
+    """
     options = schedule.definition
     if options is None or (options.overlap == "allow" and not (options.dedup and not options.dedup_ms)):
         return None
@@ -128,9 +134,9 @@ def _count_the_rest(queue: str, listed: int, from_ms: int, end_ms: int, span_ms:
 
 
 def _add_occurrences(lines: Sequence[Timeline]) -> None:
-    """Let the schedules take turns, so that a frequent one does not crowd out a nightly one."""
-    firing = [(each, line) for line in lines if not line.queue.paused for each in line.schedules]
-    turns, listed = deque((each, line, _occurrences(each.record, line)) for each, line in firing), 0
+    """Add runs to the schedules in round-robin order, so that a frequent schedule does not crowd out a nightly one."""
+    firing = [(schedule, line) for line in lines if not line.queue.paused for schedule in line.schedules]
+    turns, listed = deque((schedule, line, _occurrences(schedule.record, line)) for schedule, line in firing), 0
     while turns:
         runs, line, times = turn = turns.popleft()
         if (due_ms := next(times, None)) is None:

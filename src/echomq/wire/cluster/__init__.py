@@ -1,1 +1,1 @@
-"""What is known about a cluster, and the rules that both routers in `connectors` follow."""
+"""The client's state about a cluster, and the routing rules that both routers in `connectors` follow."""

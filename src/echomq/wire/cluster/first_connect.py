@@ -1,4 +1,4 @@
-"""What precedes a connector's first call to a cluster: the slot map is read, and the fence is checked at its home."""
+"""Prepares a connector's first call to a cluster: reads the slot map and checks the fence on the home node."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _MAX_MOVES: Final = 3
 
 
 def open_cluster(target: Target, options: ConnectorOptions, ask_once: AskOnce) -> SlotMap:
-    """Return the process's map of the cluster, freshly read. Blocks, and raises like a connect."""
+    """Refresh and return the process's slot map for the cluster. Blocks, and raises the same errors as connecting."""
     key = key_of(target, options)
     known = KNOWN.get(key)
     slots = known or SlotMap(target, options, ask_once)

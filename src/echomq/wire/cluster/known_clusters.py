@@ -16,11 +16,11 @@ KNOWN: Final[WeakValueDictionary[object, SlotMap]] = WeakValueDictionary()
 
 
 def key_of(target: Target, options: ConnectorOptions) -> object:
-    """Return what connectors must have in common to share a slot map."""
+    """Return the key into `KNOWN`. Connectors with equal keys share a slot map."""
     return target, options.fence, options.tls
 
 
 def raise_if_cluster(target: Target, options: ConnectorOptions) -> None:
-    """Raise `ClusterFoundError` if it takes no handshake to tell that `target` is a cluster."""
+    """Raise `ClusterFoundError` if `target` is known to be a cluster even without a handshake."""
     if (target.other_hosts and not target.cluster_role) or (KNOWN and key_of(target, options) in KNOWN):
         raise ClusterFoundError

@@ -1,4 +1,4 @@
-"""What a process knows about one node of a cluster. Patience counts for each node on its own."""
+"""A process's state about one node of a cluster. `patience` is counted separately for each node."""
 
 from __future__ import annotations
 
@@ -18,26 +18,26 @@ _AVOID_S: Final = 10.0
 
 
 def node_options(options: ConnectorOptions) -> ConnectorOptions:
-    """Return the options for a connection to one node, which leaves waiting and trying again to the router."""
+    """Return the options for a connection to one node. It does not wait or retry, because the router does that."""
     return replace(options, patience=0, replica_patience=options.replica_wait_s, lease_node=False)
 
 
 class NodeState(Reachability):
-    """One node. It is `announced` if its address comes from the cluster and not from the URL."""
+    """The state of one cluster node. `announced` means that its address came from the cluster, not from the URL."""
 
     def __init__(self, target: Target, *, announced: bool) -> None:
         super().__init__()
-        self._has_answered = self._was_connected = True  # the cluster has
+        self._has_answered = self._was_connected = True  # the cluster has already answered
         self.never_reached = announced
         self.target = replace(target, cluster_role="node")
         self.refusing: Outage | None = None
-        """Set while the node answers "not now" for all its slots."""
+        """Set while the node temporarily refuses calls for all of its slots."""
         self.asked_at = self.troubled_at = float("-inf")
-        """When it was last asked for the slot map, and when it was last found away or cut off."""
+        """When the node was last asked for the slot map, and when it was last found to be down or cut off."""
 
     @property
     def is_troubled(self) -> bool:
-        """Whether questions that any node can answer had better go to another."""
+        """Whether the node has failed recently, so that requests that any node can answer should go to another node."""
         return time.monotonic() - max(self.troubled_at, self._failed_at) < _AVOID_S
 
     def record_connect(self, *, replica: bool) -> None:
@@ -54,7 +54,7 @@ class NodeState(Reachability):
             error.args = (f"{str(error).rstrip('.')}. The cluster announces this address: {advice}",)
 
     def connect_s(self, options: ConnectorOptions) -> float:
-        """Keep connects short while a replica may take over at any moment."""
+        """Return the connect timeout. It is short early in an outage, as a replica may take over at any moment."""
         if 0 < self.lasted_s() < _FAILOVER_S:
             return min(_FAILOVER_CONNECT_S, options.connect_s)
         return super().connect_s(options)

@@ -1,11 +1,11 @@
-"""What both routers decide alike: where a call goes, and what becomes of one that surely did not run (protocol §11).
+"""Rules that both routers share: where a call goes, and how to retry one that certainly did not run (protocol §11).
 
 | why it did not run           | what happens                                                  |
 |------------------------------|---------------------------------------------------------------|
-| MOVED                        | the map is corrected, and it goes there at once               |
-| ASK, TRYAGAIN                | its queue is half moved: it waits. ASK is never followed      |
+| MOVED                        | the map is corrected, and the call is resent immediately      |
+| ASK, TRYAGAIN                | its slot is migrating, so it waits. ASK is never followed     |
 | LOADING, BUSY and the like   | it waits                                                      |
-| CLUSTERDOWN, READONLY, away  | it waits while another node is asked for the map              |
+| CLUSTERDOWN, READONLY, down  | it waits while another node is asked for the map              |
 """
 
 from __future__ import annotations
@@ -41,14 +41,14 @@ from echomq.wire.resp import pack
 S = TypeVar("S", bound=ReplyTarget)
 
 HOME_WAIT_S: Final = 0.25
-"""How long a call waits for the housekeeping that precedes it at the home, which may be away."""
+"""How long a call waits for the preceding housekeeping call on the home node, which may be down."""
 
 _MOVED_AGAIN_S: Final = 0.01
 _LONGEST_PAUSE_S: Final = 0.2
 
 
 class RoutedCall(PendingCall[S]):
-    """A pending call in the form for a cluster, and the slot that it is routed by."""
+    """A pending call that is prepared for a cluster, with the hash slot that it is routed by."""
 
     __slots__ = ("slot",)
 
@@ -63,7 +63,7 @@ def did_not_run(error: EchoMQError) -> bool:
 
 
 class RoutingRules:
-    """The decisions of one connector's router."""
+    """Makes the routing and retry decisions for one connector's router."""
 
     def __init__(self, slots: SlotMap, options: ConnectorOptions) -> None:
         self._slots = slots
@@ -76,7 +76,7 @@ class RoutingRules:
         slot = self._slots.healthy_slot() if _any_node_answers(call) else slot_for(call)
         if call is SLOT_RANGES:
             call = replace(call, decode=self._read_ranges)
-        elif not (call.command == "SCAN" and self._slots.has_one_primary):  # a service may refuse it in a script
+        elif not (call.command == "SCAN" and self._slots.has_one_primary):  # a hosted service may refuse it in a script
             call = guarded(call)
         entry = RoutedCall(call, waiter, pack(call), timeout, ordered=ordered)
         entry.slot = slot
@@ -88,7 +88,7 @@ class RoutingRules:
         return ranges
 
     def retry_in_s(self, entry: RoutedCall[Any], node: NodeState, error: EchoMQError) -> float | None:
-        """Learn from why `entry` did not run on `node`. Return the pause before its next try, or None to give up."""
+        """Record why `entry` did not run on `node`. Return the delay before a retry, or None to give up."""
         slots, options, now = self._slots, self._options, time.monotonic()
         refusal = refusal_of(error)
         if refusal is Refusal.HELD_BACK:
@@ -97,7 +97,7 @@ class RoutingRules:
         own_limit_s = options.own_limit_s(entry.timeout)
         if is_first := not hasattr(entry, "tries_until"):
             entry.tries_until = now + (0 if is_housekeeping(entry.call) else min(outage.wait_s(options), own_limit_s))
-        # However little patience is left, no call fails just because the map was old.
+        # Even if patience has run out, a call must not fail just because the slot map was stale.
         may_follow = now < entry.tries_until + (options.connect_s + options.call_timeout) * (
             own_limit_s == float("inf")
         )
@@ -123,7 +123,7 @@ def _any_node_answers(call: Call[object]) -> bool:
 
 
 def _record_outage(node: NodeState, refusal: Refusal | None, now: float) -> Outage:
-    """Return the outage by which the call's patience counts. A slot that moves is no outage of its node."""
+    """Return the outage against which the call's patience is counted. A moving slot is not an outage of its node."""
     if refusal is None:
         return node
     if refusal in NOT_HERE | HALF_MOVED:

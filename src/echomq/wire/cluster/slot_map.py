@@ -1,6 +1,7 @@
-"""Which primary has which slot. All of a process's connectors to a cluster share one map.
+"""Maps each hash slot to its primary. All of a process's connectors to a cluster share one map.
 
-No timer renews it. MOVED corrects one slot, and a node that is away or cut off makes a thread ask another node.
+The map is not refreshed on a timer. A MOVED reply corrects one slot, and if a node is down or cut off, a background
+thread fetches the map from another node.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ REFRESH_EVERY_S: Final = 0.1
 
 def start_thread(work: Callable[[], None]) -> threading.Thread | None:
     """Run `work` in a thread, or directly if the interpreter is shutting down and cannot start one."""
-    if not sys.is_finalizing():  # Python 3.11 would wait for the start for ever
+    if not sys.is_finalizing():  # Python 3.11 would hang in `start`
         with suppress(RuntimeError):
             thread = threading.Thread(target=work, name="echomq-cluster", daemon=True)
             thread.start()
@@ -47,7 +48,7 @@ def start_thread(work: Callable[[], None]) -> threading.Thread | None:
 
 
 class SlotMap:
-    """The slots of the cluster that `target` leads to. Any thread may use it."""
+    """The slot map of the cluster that `target` belongs to. It is thread-safe."""
 
     def __init__(self, target: Target, options: ConnectorOptions, ask_once: AskOnce) -> None:
         self.ask_once = ask_once
@@ -64,7 +65,7 @@ class SlotMap:
         self.owners = [self._seeds[0]] * SLOTS
         self.last_answered: NodeState | None = None
         self.refreshed_at = float("-inf")
-        """When the last refresh that has ended began, whether or not a node answered."""
+        """The start time of the last finished refresh, whether or not a node answered."""
         on_fork(self, type(self).after_fork)
 
     @property
@@ -78,7 +79,7 @@ class SlotMap:
         return self.owners == [self.home] * SLOTS
 
     def healthy_slot(self) -> int:
-        """Return a slot whose primary is not known to be away."""
+        """Return a hash slot whose primary is not known to be down."""
         if not self.home.is_troubled:
             return HOME_SLOT
         a_slot_of = dict(zip(self.owners, range(SLOTS), strict=True))
@@ -88,26 +89,27 @@ class SlotMap:
         """Apply `MOVED slot host:port`, and return the slot."""
         slot, address = decode_refusal(reply)[1].split()
         host, _, port = address.rpartition(":")
-        if sender in self._reached_as.values():  # so the URL's address does not always lead to the primary
+        if sender in self._reached_as.values():  # the URL's address doesn't always lead to the primary
             self._reached_as = {}
             self.record_ranges(self._ranges, sender)
         node = self._members.get((host, int(port)))
         if node is None:
             self.refresh_soon()
-            # Only the whole map has the name in the node's certificate, and the address of a node that announces none.
+            # MOVED gives neither the host name that TLS needs, nor the address of a node that announces none. Only the
+            # full map has those, so wait for the refresh.
             if self._uses_hostnames or (host == "?" and self._members):
                 return int(slot)
         self.owners[int(slot)] = node or self._node_at(host, int(port), sender)
         return int(slot)
 
     def record_ranges(self, ranges: Sequence[SlotRange], sender: NodeState) -> None:
-        """Apply a whole map. A slot that nobody serves keeps its last primary."""
-        announced = dict.fromkeys(node for each in ranges for node in (each.primary, *each.replicas))
+        """Apply a full slot map. A slot that no node serves keeps its last primary."""
+        announced = dict.fromkeys(node for slot_range in ranges for node in (slot_range.primary, *slot_range.replicas))
         members = {(node.host, node.port): self._node_for(node, sender) for node in announced}
         owners = self.owners.copy()
-        for each in ranges:
-            primary = members[each.primary.host, each.primary.port]
-            owners[each.slots.start : each.slots.stop] = [primary] * len(each.slots)
+        for slot_range in ranges:
+            primary = members[slot_range.primary.host, slot_range.primary.port]
+            owners[slot_range.slots.start : slot_range.slots.stop] = [primary] * len(slot_range.slots)
         self.owners, self._members, self._ranges = owners, members or self._members, ranges
 
     def _node_for(self, node: AnnouncedNode, sender: NodeState) -> NodeState:
@@ -124,7 +126,7 @@ class SlotMap:
         return self._nodes.setdefault(target.address, NodeState(target, announced=True))
 
     def refresh_soon(self) -> None:
-        """Have a thread refresh the map, unless one is at it or has just done so."""
+        """Refresh the map in a background thread, unless a refresh is running or has just finished."""
         if time.monotonic() - self.refreshed_at >= REFRESH_EVERY_S and self._refreshing.acquire(blocking=False):
             start_thread(self._refresh_quietly)
 
@@ -137,9 +139,9 @@ class SlotMap:
             self._refreshing.release()
 
     def refresh(self, prefer: NodeState | None = None) -> NodeState:
-        """Ask one node after another for the map, and return the one that answered. Raises `ConnectError`.
+        """Ask the nodes for the map until one answers, and return that node. Raises `ConnectError`.
 
-        The nodes take turns, because one that is cut off from the others has an old map.
+        The nodes are asked in rotation, because a node that is cut off from the others has a stale map.
         """
         began = time.monotonic()
         nodes = dict.fromkeys((*self._seeds, *self._members.values()))
@@ -174,22 +176,23 @@ class SlotMap:
         if not isinstance(ranges, EchoMQError):
             self._use_answer(node, cast("list[SlotRange]", ranges), own_id)
             return
-        self.owners = [node] * SLOTS  # MOVED shows the way from here
+        self.owners = [node] * SLOTS  # MOVED replies will correct this
         if isinstance(ranges, ServerError) and refusal_of(ranges) in DENIED and not self._warned:
             self._warned = True
             _log.warning("%s: failovers may be missed: %s%s", target.address, ranges.reply, acl_advice(target))
 
     def _use_answer(self, node: NodeState, ranges: list[SlotRange], own_id: object) -> None:
-        served = sum(len(each.slots) for each in ranges)
+        served = sum(len(slot_range.slots) for slot_range in ranges)
         if not served or (served < SLOTS and not self._members):
             raise (NotReadyError if served or self._members else ServerRefusedError)(
                 f"{node.target.address} belongs to a cluster that serves {served} of {SLOTS} slots: give every slot a "
                 "primary (valkey-cli --cluster create, or on a single node CLUSTER ADDSLOTSRANGE 0 16383), or start "
                 "the server with cluster-enabled no"
             )
-        first, *others = {each.primary.id for each in ranges}
-        # A sole primary stays at the URL's address, which may be a Unix socket or a forwarded port, until that answers
-        # MOVED. Once the announced address has worked it is kept, for the URL's may lead to a replica next time.
+        first, *others = {slot_range.primary.id for slot_range in ranges}
+        # If there is only one primary, keep using the URL's address, which may be a Unix socket or a forwarded port,
+        # until it replies MOVED. Once the announced address has worked, keep that one, because the URL's may lead to a
+        # replica next time.
         is_sole = not others and node in self._seeds and own_id == first.encode()
         self._reached_as = (
             {first: node} if is_sole and self._as_announced(ranges[0].primary, node).never_reached else {}
@@ -197,12 +200,12 @@ class SlotMap:
         self.record_ranges(ranges, node)
 
     def after_fork(self) -> None:
-        """Forget the parent's thread."""
+        """Replace the lock, which the parent's refresh thread may have held during the fork."""
         self._refreshing = threading.Lock()
 
 
 class SubscriptionSource:
-    """Leads subscriptions to the home, and after that to any node that answers: every node gets every message."""
+    """Picks the node to subscribe on: first the home node, then any that answers. All nodes get every message."""
 
     def __init__(self, slots: SlotMap) -> None:
         self._slots = slots

@@ -42,7 +42,7 @@ class ConnectionOwner(Protocol):
         ...
 
     def on_turned_away(self, connection: AsyncConnection) -> None:
-        """Called when nothing is unanswered and the pipeline has calls that were turned away."""
+        """Called when no reply is outstanding and the pipeline has calls that the server temporarily refused."""
         ...
 
     def on_lost(self, connection: AsyncConnection) -> None:
@@ -59,8 +59,8 @@ class AsyncConnection(asyncio.Protocol):
         self.target = target
         self.pipeline: Pipeline[asyncio.Future[Any]] = Pipeline()
         self.unsent: deque[AsyncCall] = deque()
-        self._is_greeted = False
-        self._heard_at = 0.0
+        self._handshake_done = False
+        self._last_activity_at = 0.0
         self._unwritten = 0
         self.paused = False
         self.gone: asyncio.Future[None] = self._loop.create_future()
@@ -150,7 +150,7 @@ class AsyncConnection(asyncio.Protocol):
                     step = steps.send([])
         except StopIteration as stop:
             self.pipeline.apply_terms(stop.value)
-            self._is_greeted = True
+            self._handshake_done = True
 
     async def _exchange(self, calls: Sequence[Call[Reply]], seconds: float) -> list[Outcome]:
         if self.ended:
@@ -209,33 +209,33 @@ class AsyncConnection(asyncio.Protocol):
             for push in pushes:
                 self._owner.on_push(push)
         else:
-            self._heard_at = monotonic()
+            self._last_activity_at = monotonic()
         if pipeline.broken:
             self.drop(pipeline.broken)
         elif not pipeline.sent and (pipeline.to_resend or pipeline.full):
             self._owner.flush()
 
     def silent_s(self) -> float:
-        """Return for how long the server has neither replied nor been seen to take more of a large write."""
+        """Return the seconds since the server last replied or accepted more of a large write."""
         if self._unwritten and self._transport is not None:
             before, self._unwritten = self._unwritten, self._transport.get_write_buffer_size()
             if 0 < self._unwritten < before:
-                self._heard_at = monotonic()
-        return monotonic() - self._heard_at
+                self._last_activity_at = monotonic()
+        return monotonic() - self._last_activity_at
 
     def pause_writing(self) -> None:
         self._unwritten = 0 if self._transport is None else self._transport.get_write_buffer_size()
         self.paused = True
 
     def resume_writing(self) -> None:
-        self._heard_at = monotonic()
+        self._last_activity_at = monotonic()
         self.paused = False
         self._owner.flush()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        if self._transport is None:  # a TLS handshake has failed, which `_open` is told
+        if self._transport is None:  # a TLS handshake failed, and `_open` gets the error
             return
-        self._end(str(exc) if exc is not None else "the server closed it", repeat_reads=self._is_greeted)
+        self._end(str(exc) if exc is not None else "the server closed it", repeat_reads=self._handshake_done)
         if not self.gone.done():
             self.gone.set_result(None)
 
@@ -251,7 +251,7 @@ class AsyncConnection(asyncio.Protocol):
         self._end(reason)
 
     def leave(self, reason: str) -> None:
-        """Like `drop`, from any thread."""
+        """Like `drop`, but safe to call from any thread."""
         with suppress(RuntimeError):  # the loop is closed
             self._loop.call_soon_threadsafe(lambda: None if self.ended else self.drop(reason))
 
@@ -273,7 +273,7 @@ class AsyncConnection(asyncio.Protocol):
 
 
 def fail(entry: AsyncCall, error: EchoMQError) -> None:
-    """Give the call its error, unless nobody waits for it."""
+    """Set the error on the call's future, unless nobody is waiting for it."""
     if entry.waiter is not None and not entry.waiter.done():
         entry.waiter.set_exception(error)
 
@@ -285,7 +285,7 @@ def ignore_outcome(future: asyncio.Future[Any]) -> None:
 
 
 def call_in_thread(loop: asyncio.AbstractEventLoop, function: Callable[[], T]) -> asyncio.Future[T]:
-    """Call `function` in a thread, or on the loop in an `atexit` hook, where executors take no more work."""
+    """Call `function` in a thread. In an `atexit` hook, where executors accept no more work, call it on the loop."""
 
     async def on_the_loop() -> T:
         return function()

@@ -40,9 +40,9 @@ class AsyncConnector:
     written when the connection died fails with `DisconnectedError(sent=True)` and is never repeated, unless it only
     reads. A connection that has been idle for some seconds is pinged before it is used.
 
-    A call that surely did not run is sent again, within `timeout` or `patience`: to the same server if that is loading
-    or busy, and on a new connection if it has become a replica. Connectors that share a `reachability` count their
-    patience together. Timeouts are in seconds.
+    A call that certainly did not run is sent again, within `timeout` or `patience`: to the same server if that is
+    loading or busy, and on a new connection if it has become a replica. Connectors that share a `reachability` count
+    their patience from the same outage. Timeouts are in seconds.
     """
 
     def __init__(
@@ -55,7 +55,7 @@ class AsyncConnector:
         self._source = resolve(where)
         self._options = (options or ConnectorOptions()).with_url_timeouts(self._source)
         self.replicas = self._options.replicas
-        """How many replicas must have a send or a completion before it returns."""
+        """How many replicas must acknowledge a send or a completion before it returns."""
         self._reachability = reachability or Reachability()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._reconnector: Reconnector | AsyncRouter | None = None
@@ -97,7 +97,7 @@ class AsyncConnector:
         """Queue `call` for the next round trip, sent after this loop iteration, and return a future for its result.
 
         Calls to one queue run in the order they were submitted. With `ordered=False` a call may run before or after the
-        others, and never waits for a round trip of its own. Pass `into` to supply your own future. If you are about to
+        others, and never waits for a separate round trip. Pass `into` to supply your own future. If you are about to
         call `flush`, `scheduled=False` saves a loop iteration.
 
         Raises `OverloadedError` if `max_pending` calls are already waiting, `DisconnectedError` if closed, `WireError`
@@ -266,7 +266,7 @@ class AsyncConnector:
         return reconnector
 
     def _found_cluster(self, reconnector: Reconnector, slots: SlotMap, calls: list[AsyncCall]) -> None:
-        # Imported when used: most deployments have one server.
+        # Imported lazily, because most deployments have a single server.
         from echomq.wire.connectors.async_router import AsyncRouter
 
         self._reconnector = AsyncRouter(slots, self._options, reconnector)

@@ -53,13 +53,14 @@ T = TypeVar("T")
 _log: Final = logging.getLogger("echomq")
 
 _FOREVER: Final = float("inf")
-_SECOND_LOOK_S: Final = 0.1
+_RECHECK_S: Final = 0.1
 
 
 class Reconnector:
     """Sends one event loop's calls to one server. `connected` is called after every connect to a primary.
 
-    If the server turns out to be a cluster, `found_cluster` gets the waiting calls, and only subscriptions stay here.
+    If the server turns out to be a cluster, the waiting calls are passed to `found_cluster`, and this object handles
+    only subscriptions.
     """
 
     def __init__(
@@ -157,7 +158,7 @@ class Reconnector:
             connection.write(self._unsent)
 
     def _ping_first(self, connection: AsyncConnection) -> None:
-        """Hold the calls back until a long idle connection has answered, or has been replaced."""
+        """Ping a connection that has been idle for long, and hold back the calls until it answers or is replaced."""
         call, seconds = connection.pipeline.keepalive, min(self._options.connect_s, self._options.call_timeout)
         answered: asyncio.Future[None] = self._loop.create_future()
         answered.add_done_callback(self._pinged)
@@ -168,7 +169,7 @@ class Reconnector:
         connection.write(deque([ping]))
 
     def _pinged(self, answered: asyncio.Future[None]) -> None:
-        answered.exception()  # a lost connection has been dealt with, and a refusal is an answer too
+        answered.exception()  # a lost connection is handled elsewhere, and an error reply proves it alive
         self._pinging = False
         self.flush()
 
@@ -200,7 +201,7 @@ class Reconnector:
     def _fail_overdue(self) -> None:
         """Fail overdue calls. Replies come in order, so one late reply means dropping the connection."""
         if self.connection is not None and self._unsent:
-            self.flush()  # after a blocked turn, uvloop runs timers before the flush that was scheduled
+            self.flush()  # after the loop was blocked, uvloop runs timers before the scheduled flush
         now = self._loop.time()
         if (connection := self.connection) is not None:
             self._extend_deadlines(now - connection.silent_s())
@@ -208,8 +209,9 @@ class Reconnector:
             suspect, self._suspect = self._suspect, late
             if late is not None:
                 if late is not suspect:
-                    # If the event loop was blocked, the reply may be here unread, or the call only just written.
-                    self._set_timer(now + min(1.0, max(_SECOND_LOOK_S, now - late.deadline)))
+                    # If the event loop was blocked, the reply may be waiting unread, or the call may only just have
+                    # been written. So check again shortly.
+                    self._set_timer(now + min(1.0, max(_RECHECK_S, now - late.deadline)))
                     return
                 self._reachability.record_failure(time.monotonic() - (late.timeout or 0))
                 connection.drop(f"{late.call.verb} had no answer within {late.timeout:g} s: the server may be frozen")
@@ -225,13 +227,13 @@ class Reconnector:
         return (*self.connection.pipeline.sent, *self.connection.pipeline.to_resend, *self._unsent)
 
     def _extend_deadlines(self, start: float) -> None:
-        """Count the calls' timeouts from `start`, if that is later."""
+        """Restart the calls' timeouts at `start`, if that makes their deadlines later."""
         for entry in self._calls():
             if entry.timeout is not None:
                 entry.deadline = max(entry.deadline, start + entry.timeout)
 
     def _tries_until(self, entry: AsyncCall, outage: Outage) -> float:
-        """Return when the call stops trying, which is fixed by the first outage that it meets."""
+        """Return the time at which the call stops retrying. It is set once, by the first outage that the call hits."""
         if not hasattr(entry, "tries_until"):
             options = self._options
             entry.tries_until = self._loop.time() + min(outage.wait_s(options), options.own_limit_s(entry.timeout))
@@ -268,10 +270,10 @@ class Reconnector:
         for entry in unsent:
             fail(entry, copy_of(error))
 
-    # Calls that were turned away
+    # Calls that the server temporarily refused
 
     def on_turned_away(self, connection: AsyncConnection) -> None:
-        """Fail the calls whose time is up. Resend the others after a pause, or on a new connection."""
+        """Fail the refused calls whose time is up. Resend the others after a pause, or on a new connection."""
         pipeline = connection.pipeline
         if self._pause is not None or pipeline.outage is None:
             return
@@ -373,7 +375,7 @@ class Reconnector:
             self._connect_at = now + delay_ms(RECONNECT, self._failures) / 1_000
 
     async def _connect(self) -> AsyncConnection | None:
-        """Return a new connection, or None if the calls have gone to a cluster's router."""
+        """Return a new connection, or None if the server is a cluster and the calls were passed to its router."""
         if self._guard is None:
             # The loop finalizes its async generators before it closes: the last chance to close the socket.
             self._guard = self._until_loop_ends()
@@ -402,7 +404,7 @@ class Reconnector:
         return connection
 
     async def _hand_over(self, target: Target) -> None:
-        # Imported when used: most deployments have one server.
+        # Imported lazily, because most deployments have a single server.
         from echomq.wire.cluster.first_connect import open_cluster
         from echomq.wire.cluster.slot_map import SubscriptionSource
 
@@ -484,7 +486,7 @@ class Reconnector:
             raise
 
     def _keep_alive(self) -> None:
-        """Ping a quiet subscribed connection, which would otherwise never be found dead."""
+        """Ping an idle subscribed connection, because otherwise its failure would never be detected."""
         self._keepalive = None
         if self.closed or not self._channels:
             return
@@ -552,7 +554,7 @@ class Reconnector:
         """Fail all calls, end all subscriptions and drop the connection, without awaiting anything."""
         self.closed = True
         if self._loop.is_closed():
-            # Its futures and transports cannot be touched any more.
+            # A closed loop's futures and transports can no longer be used.
             return
         if self._keepalive is not None:
             self._keepalive.cancel()

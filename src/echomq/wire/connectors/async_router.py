@@ -1,7 +1,7 @@
-"""Sends an async connector's calls to the primaries that have their slots.
+"""Routes an async connector's calls to the primaries that own their hash slots.
 
-The calls of a slot stay in order. They go to one node for as long as any is unanswered there. Those that did not run
-are held here until their next try, with the slot's later calls behind them. Other slots go on meanwhile.
+The calls for a slot stay in order: they keep going to the same node while any of them is unanswered there. Calls that
+did not run are held here until their retry, and the slot's later calls queue behind them. Other slots are not affected.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ _Routed: TypeAlias = "RoutedCall[asyncio.Future[Any]]"
 _Returned: TypeAlias = "dict[AsyncCall, EchoMQError]"
 
 _PAUSE_PER_CALL_S: Final = 40e-6
-"""Keeps the tries of thousands of held calls from taking the event loop away from other queues."""
+"""Extra retry delay per held call, so that retrying thousands of calls does not starve other queues on the loop."""
 
 
 class _NodeReconnector(Reconnector):
-    """The connection to one node. Instead of trying again, it gives the calls that did not run to `hand_back`."""
+    """The connection to one node. Instead of retrying the calls that did not run, it passes them to `hand_back`."""
 
     def __init__(
         self, node: NodeState, options: ConnectorOptions, hand_back: Callable[[NodeState, _Returned], None]
@@ -73,7 +73,7 @@ class _NodeReconnector(Reconnector):
         self._hand_back(self.node, refusals)
 
     def _wait_for_connection(self, entry: AsyncCall) -> float:
-        entry.deadline = self._loop.time() + self._options.own_limit_s(entry.timeout)  # a connect ends by itself
+        entry.deadline = self._loop.time() + self._options.own_limit_s(entry.timeout)  # connects time out anyway
         return entry.deadline
 
     def _connect_failed(self, error: EchoMQError, began: float) -> None:
@@ -86,7 +86,7 @@ class _NodeReconnector(Reconnector):
 
 
 class AsyncRouter:
-    """Takes the place of the `Reconnector` that found a cluster, which keeps only the subscriptions."""
+    """Routes calls in a cluster. It replaces the connector's `Reconnector`, which then handles only subscriptions."""
 
     def __init__(self, slots: SlotMap, options: ConnectorOptions, subscriber: Reconnector) -> None:
         self._slots = slots
@@ -111,7 +111,10 @@ class AsyncRouter:
         into: asyncio.Future[T] | None = None,
         scheduled: bool = True,  # noqa: ARG002  (as in `Reconnector`; here a flush is always scheduled)
     ) -> asyncio.Future[T]:
-        """Queue `call` for its node and return its future. `max_pending` counts for each node and held slot."""
+        """Queue `call` for its node and return its future.
+
+        `max_pending` limits the node's pending calls plus the calls held for this slot.
+        """
         future: asyncio.Future[T] = self._loop.create_future() if into is None else into
         entry = self._rules.routed(call, future, timeout, ordered=ordered)
         connection, held = self._connection_for(entry.slot), self._held.get(entry.slot)
@@ -131,14 +134,17 @@ class AsyncRouter:
     def _enter(self, entry: _Routed) -> None:
         script = entry.call.script
         if script and script.name in MAY_CREATE_QUEUE and (listing := self._listed.entry_for(entry.call)):
-            self._list_first(listing, entry.slot)
+            self._index_queue_first(listing, entry.slot)
         if (held := self._held.get(entry.slot)) is not None:
             held.append(entry)
         else:
             self._send(entry)
 
-    def _list_first(self, listing: Call[bool], slot: int) -> None:
-        """Put a queue into the index, and hold its slot meanwhile: the event loop may end right after the send."""
+    def _index_queue_first(self, listing: Call[bool], slot: int) -> None:
+        """Add a queue to the index, and hold its slot's calls until that is done.
+
+        They are held because the event loop may end right after the send.
+        """
         listed: asyncio.Future[bool] = self._loop.create_future()
         listed.add_done_callback(partial(self._on_listed, slot))
         self._enter(self._rules.routed(listing, listed, self._options.call_timeout, ordered=False))
@@ -189,7 +195,7 @@ class AsyncRouter:
         for entry in self._held.pop(slot):
             self._send(entry)
 
-    # The rest of what a connector asks of its `Reconnector`
+    # The rest of the `Reconnector` interface that the connector uses
 
     def _all(self) -> tuple[Reconnector, ...]:
         return (*self._nodes.values(), self._subscriber)
@@ -197,24 +203,24 @@ class AsyncRouter:
     @property
     def connection(self) -> AsyncConnection | None:
         """Any open connection."""
-        return next((each.connection for each in self._all() if each.connection is not None), None)
+        return next((reconnector.connection for reconnector in self._all() if reconnector.connection is not None), None)
 
     @property
     def is_blocked(self) -> bool:
-        """Whether a call to the home would have to wait behind a command without a timeout."""
+        """Whether a call to the home node would have to wait behind a command that has no timeout."""
         home = self._nodes.get(self._slots.home)
         return home is not None and home.is_blocked
 
     def flush(self) -> None:
-        for each in tuple(self._nodes.values()):
-            each.flush()
+        for reconnector in tuple(self._nodes.values()):
+            reconnector.flush()
 
     def cancel_blocking_call(self, future: object) -> None:
-        for each in self._all():
-            each.cancel_blocking_call(future)
+        for reconnector in self._all():
+            reconnector.cancel_blocking_call(future)
 
     async def open(self) -> None:
-        """Nothing to do: each node is connected to by the first call for it."""
+        """Do nothing, because each node's connection is opened by the first call to that node."""
 
     async def attach(self, inbox: MessageBuffer) -> None:
         await self._subscriber.attach(inbox)
@@ -223,11 +229,11 @@ class AsyncRouter:
         await self._subscriber.detach(inbox)
 
     async def finish(self) -> None:
-        """Wait up to `timeout` for the outstanding calls that have a deadline, unless their node is away."""
-        self.flush()  # which starts any connect again that was cancelled as the event loop ends
+        """Wait up to `timeout` for the outstanding calls that have a deadline, unless their node is down."""
+        self.flush()  # restarts any connect that was cancelled by the event loop's shutdown
         outstanding = [
             entry.waiter
-            for calls in (*self._held.values(), *(each.routed_calls() for each in self._nodes.values()))
+            for calls in (*self._held.values(), *(node.routed_calls() for node in self._nodes.values()))
             for entry in calls
             if entry.waiter is not None and entry.timeout is not None and not self._slots.owners[entry.slot].lasted_s()
         ]
@@ -235,13 +241,13 @@ class AsyncRouter:
             await asyncio.wait(outstanding, timeout=self._options.timeout)
 
     async def close(self) -> None:
-        sockets = [each.connection.gone for each in self._all() if each.connection is not None]
+        sockets = [reconnector.connection.gone for reconnector in self._all() if reconnector.connection is not None]
         self.fail_all("the connector was closed")
-        await asyncio.gather(*sockets, *(each.close() for each in self._all()))
+        await asyncio.gather(*sockets, *(reconnector.close() for reconnector in self._all()))
 
     def fail_all(self, reason: str) -> None:
-        for each in self._all():
-            each.fail_all(reason)
+        for reconnector in self._all():
+            reconnector.fail_all(reason)
         while self._held and not self._loop.is_closed():
             slot, held = self._held.popitem()
             self._retries.pop(slot).cancel()
@@ -249,8 +255,8 @@ class AsyncRouter:
                 fail(entry, DisconnectedError(f"not sent: {reason}", sent=False))
 
     def drop_after_fork(self) -> None:
-        for each in self._all():
-            each.drop_after_fork()
+        for reconnector in self._all():
+            reconnector.drop_after_fork()
 
 
 def _end_outage(node: NodeState, answered: asyncio.Future[Any]) -> None:

@@ -47,7 +47,7 @@ BlockingCall: TypeAlias = PendingCall[AwaitedReply]
 
 
 class TurnedAwayError(Exception):
-    """The server turned calls away (see `Pipeline.turned_away`). No call that is still pending has run."""
+    """The server temporarily refused some calls (see `Pipeline.turned_away`). None of the pending calls has run."""
 
 
 class BlockingConnection:
@@ -127,7 +127,7 @@ class BlockingConnection:
         """Send `entries`, in one write if the server's limits allow, and read until each has a result.
 
         Raises `OSError` (`TimeoutError` after `seconds` of silence) or `TurnedAwayError`, leaving unanswered calls
-        pending. Any exception but the latter closes the connection.
+        pending. Any exception other than `TurnedAwayError` closes the connection.
         """
         self._unsent = deque(entries)
         self._finish(len(entries), seconds)
@@ -135,7 +135,7 @@ class BlockingConnection:
     def send_directly(self, packed: bytes, seconds: float) -> tuple[int, bytes]:
         """Send a command on an idle connection. Return the number of bytes sent and the data read within `seconds`.
 
-        Unless that is the whole reply, call `resume_exchange`, which will run into any error that was ignored here.
+        If the data is not the whole reply, call `resume_exchange`, which will hit any error that was ignored here.
         """
         sent, data = 0, b""
         try:
@@ -170,7 +170,7 @@ class BlockingConnection:
                     if pipeline.refused:
                         left -= self._store_refusals()
                         continue
-                if not left and not (pipeline.full and pipeline.sent):  # a WAIT outlasts calls that were refused
+                if not left and not (pipeline.full and pipeline.sent):  # a WAIT may be pending after refused calls
                     return
                 if self._out:
                     self._send()
@@ -207,7 +207,10 @@ class BlockingConnection:
         return pushes
 
     def ping(self) -> None:
-        """Send a ping without waiting for the reply. Close and raise `ConnectionError` if the last one got none."""
+        """Send a ping without waiting for the reply.
+
+        If the previous ping is unanswered, close the connection and raise `ConnectionError`.
+        """
         if self.pipeline.pushes or self._poll.poll(0):
             return
         if not self.pipeline.sent:
@@ -220,7 +223,7 @@ class BlockingConnection:
 
     def alive(self) -> bool:
         """Return whether an idle connection can still be used."""
-        if self._socket_class is not socket.socket:  # gevent has patched since, and this one would block all greenlets
+        if self._socket_class is not socket.socket:  # created before gevent's patching, so it would block greenlets
             return False
         try:
             if self._poll.poll(0):
@@ -267,7 +270,7 @@ class BlockingConnection:
         except _WOULD_BLOCK:
             return
         except (BrokenPipeError, ConnectionResetError):
-            # The server's last message (that it is full, say) may still be readable.
+            # The server's last message (for example, that it has too many clients) may still be readable.
             self._out = b""
             self._write_failed = True
             return
@@ -305,7 +308,7 @@ class BlockingConnection:
 def ask_once(
     target: Target, steps: Handshake, options: ConnectorOptions, calls: Iterable[Call[object]]
 ) -> list[object]:
-    """Run the calls on a connection of their own and return their results. Raises like a connect."""
+    """Run the calls on a new, temporary connection and return their results. Raises the same errors as connecting."""
     with closing(BlockingConnection(target, steps, options)) as connection:
         try:
             return connection.ask(calls, options.connect_s)

@@ -68,7 +68,7 @@ BacklogItem: TypeAlias = "tuple[BlockingCall, queues.SimpleQueue[None]]"
 """A call in the backlog, and the queue that wakes the thread waiting for it."""
 
 NeverRan: TypeAlias = "dict[BlockingCall, EchoMQError]"
-"""Calls that did not run, in order, each with the error that it gets if it is not sent again."""
+"""Calls that did not run, in order, each with the error that it fails with unless it is resent."""
 
 _FOREVER: Final = float("inf")
 _ENQUEUE: Final = script("enqueue")
@@ -91,9 +91,9 @@ class Connector:
     connection died fails with `DisconnectedError(sent=True)` and is never repeated, unless it only reads. A
     connection that has been idle for some seconds is pinged before it is used.
 
-    A call that surely did not run is sent again, within `timeout` or `patience`: to the same server if that is loading
-    or busy, and on a new connection if it has become a replica. Connectors that share a `reachability` count their
-    patience together. Timeouts are in seconds.
+    A call that certainly did not run is sent again, within `timeout` or `patience`: to the same server if that is
+    loading or busy, and on a new connection if it has become a replica. Connectors that share a `reachability` count
+    their patience from the same outage. Timeouts are in seconds.
     """
 
     def __init__(
@@ -108,14 +108,14 @@ class Connector:
         self._reachability = reachability or Reachability()
         self._connection: BlockingConnection | None = None
         self._router: BlockingRouter | None = None
-        """Takes the place of the connection on a cluster."""
+        """On a cluster, the router that is used instead of `_connection`."""
         self._lease: id_node_lease.NodeLease | None = None
         self._primary_only = self._options.primary_only
         self._closing = False
         self._closed = False
         self._subscriptions: WeakSet[Subscription] = WeakSet()
         self._spare: Connector | None = None
-        """Takes the calls of a signal handler or finalizer that has interrupted a call."""
+        """A second connector, for calls from a signal handler or finalizer that has interrupted another call."""
         self._new_locks()
         on_fork(self, type(self).after_fork)
 
@@ -296,7 +296,7 @@ class Connector:
     def _send(self, entries: list[BlockingCall], timeout: Timeout) -> None:
         """Send `entries` and store their results. Raises if none of them can be sent."""
         if (router := self._router) is not None:
-            self._join_node_lease(router.slots.target)  # anew in a forked child
+            self._join_node_lease(router.slots.target)  # a forked child must join again
             router.send(entries, timeout)
             return
         seconds = self._options.seconds(timeout)
@@ -333,11 +333,11 @@ class Connector:
     def _lock_connection(self, seconds: float | None) -> None:
         began = time.monotonic()
         while not self._connection_lock.acquire(timeout=-1 if seconds is None else seconds):
-            if not self._waits_longer(began, seconds):
+            if not self._should_keep_waiting(began, seconds):
                 raise _lock_timeout_error(seconds)
 
-    def _waits_longer(self, began: float, seconds: float | None) -> bool:
-        """Return whether to wait beyond `seconds` for the thread with the lock, which may be riding out an outage."""
+    def _should_keep_waiting(self, began: float, seconds: float | None) -> bool:
+        """Return whether to keep waiting for the lock after `seconds`, as its holder may be waiting out an outage."""
         options = self._options
         return (
             seconds == options.call_timeout
@@ -367,7 +367,7 @@ class Connector:
                     self._send_and_unlock([], seconds)
                     continue
                 left = until - time.monotonic()
-                if left <= 0 and self._waits_longer(until - seconds, seconds):
+                if left <= 0 and self._should_keep_waiting(until - seconds, seconds):
                     left = seconds
                 if left <= 0 and self._leave_backlog(item):
                     raise _lock_timeout_error(seconds)
@@ -400,7 +400,7 @@ class Connector:
             try:
                 connection = self._ensure_connected()
             except EchoMQError as error:
-                if self._options.patience is not None:  # it has run out for the other threads too
+                if self._options.patience is not None:  # patience has run out for the other threads too
                     _fail(self._take_backlog(from_backlog), error)
                 raise
             if self._backlog:
@@ -444,7 +444,7 @@ class Connector:
         exchange: Callable[[], None],
         seconds: float | None,
     ) -> None:
-        """Run an exchange, and send what surely did not run again, until every call has a result or an error."""
+        """Run an exchange, resending the calls that certainly did not run, until each has a result or an error."""
         until = None
         while True:
             try:
@@ -482,7 +482,7 @@ class Connector:
             exchange = partial(connection.exchange, entries, seconds or _FOREVER)
 
     def _take_turned_away(self, connection: BlockingConnection, entries: list[BlockingCall]) -> NeverRan:
-        """Take the pending calls back from a server that turned some away, and leave it if it is not the primary."""
+        """Take back the pending calls after the server refused some, and disconnect if it is not the primary."""
         pipeline = connection.pipeline
         if pipeline.reason_to_leave():
             self._primary_only = True
@@ -546,7 +546,7 @@ class Connector:
         return self._connection
 
     def _connect(self) -> BlockingConnection:
-        """Return a new connection. On a cluster, raise `ClusterFoundError` once there is a router."""
+        """Return a new connection. On a cluster, create the router if needed and raise `ClusterFoundError`."""
         if self._router is not None:
             raise ClusterFoundError
         return self._connect_to(self._source)
@@ -598,7 +598,7 @@ class Connector:
             self._lease = id_node_lease.join(target, self)
 
     def _renew_node_lease(self) -> None:
-        """Every public call begins here."""
+        """Check for a fork, and renew the id node lease if that is due. Every public call starts with this."""
         notice_fork()
         if self._lease is not None and self._lease.wait_s() == 0:
             if self._router is None:
@@ -634,10 +634,10 @@ class Connector:
         if spare is None:
             self._source.release()
         else:
-            spare.close()  # which releases the source that both use
+            spare.close()  # this also releases the shared source
 
     def suspend(self) -> None:
-        """Give up everything that `close` does, but let a later call connect again."""
+        """Release all resources as `close` does, but allow a later call to reconnect."""
         if not self._closed:
             self.close()
             self._closing = self._closed = False
@@ -660,7 +660,7 @@ class Connector:
 
 @cache
 def router_factory() -> Callable[[Target, ConnectorOptions], BlockingRouter]:
-    """Return what opens a cluster's router. Only the first call imports anything."""
+    """Return the function that creates a cluster's router. The imports happen only on the first call."""
     from echomq.wire.cluster.first_connect import open_cluster
     from echomq.wire.connectors.blocking_router import BlockingRouter
 

@@ -1,7 +1,7 @@
-"""Sends a blocking connector's calls to the primaries that have their slots.
+"""Routes a blocking connector's calls to the primaries that own their hash slots.
 
-Each node has a connector, and so a lock, of its own, and a thread that waits for its next try holds no lock. So a
-node that is away holds up only the threads that need it.
+Each node has a separate connector, and therefore a separate lock, and a thread holds no lock while it waits to retry.
+So a node that is down delays only the threads that need it.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class _NodeConnector(Protocol):
 
 
 class BlockingRouter:
-    """Stands before one connector for each node, which it makes with `connector_class`."""
+    """Routes calls in a cluster through one connector per node, which it creates with `connector_class`."""
 
     def __init__(
         self, slots: SlotMap, options: ConnectorOptions, connector_class: Callable[..., _NodeConnector]
@@ -69,13 +69,13 @@ class BlockingRouter:
                 pauses |= self._try_once(node, by_node[node], timeout)
             if not pauses:
                 return
-            # Slots that can go on at once come first, or the same refusal would hold them back again.
+            # Put the slots that can be retried immediately first, or the same refusal would hold them back again.
             slot_pauses = {entry.slot: pause for entry, pause in pauses.items()}
             calls = sorted((entry for entry in calls if entry in pauses), key=lambda entry: slot_pauses[entry.slot] > 0)
             time.sleep(min(pauses.values()))  # until the first call may be retried
 
     def _try_once(self, node: NodeState, calls: list[_Routed], timeout: Timeout) -> dict[_Routed, float]:
-        """Send `calls` to `node`. Return those that are to be tried again, each with its pause."""
+        """Send `calls` to `node`. Return the calls to retry, each with its delay."""
         failure = None
         try:
             self._connector_for(node)._send(list(calls), timeout)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  (its own kind)
@@ -113,7 +113,10 @@ class BlockingRouter:
             self._listed.until.clear()
 
     def run_aside(self, work: Callable[[], None]) -> bool:
-        """Run housekeeping that needs the home, but wait only a moment for it. Return False if too much is waiting."""
+        """Run housekeeping for the home node in a thread, and wait for it only briefly.
+
+        Return False, without running it, if too many such threads are still running.
+        """
         self._threads -= {thread for thread in tuple(self._threads) if not thread.is_alive()}
         if len(self._threads) >= _MAX_THREADS:
             return False
@@ -123,7 +126,7 @@ class BlockingRouter:
         return True
 
     def finish(self) -> None:
-        """Wait up to `timeout` for housekeeping, unless the home is away."""
+        """Wait up to `timeout` for housekeeping, unless the home node is down."""
         until = time.monotonic() + self._options.timeout
         for thread in tuple(self._threads):
             thread.join(0 if self.slots.home.lasted_s() else until - time.monotonic())

@@ -15,7 +15,7 @@ _failed: Final[set[tuple[str, int]]] = set()
 
 
 async def resolve(target: Target) -> list[str]:
-    """Return the host's IP addresses in the resolver's order, with those that have failed last. Raises `OSError`."""
+    """Return the host's IP addresses in the resolver's order, but with failed ones at the end. Raises `OSError`."""
     with suppress(ValueError):
         return [str(ip_address(target.host))]  # a lookup would need a thread
     found = await asyncio.get_running_loop().getaddrinfo(target.host, target.port, type=socket.SOCK_STREAM)
@@ -25,5 +25,5 @@ async def resolve(target: Target) -> list[str]:
 
 
 def record(target: Target, ip: str, *, has_failed: bool) -> None:
-    """Remember how a connect has ended."""
+    """Record whether a connect to `ip` failed."""
     (_failed.add if has_failed else _failed.discard)((ip, target.port))

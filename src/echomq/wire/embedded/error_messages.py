@@ -48,7 +48,7 @@ def not_started(folder: Folder, binary: str, failure: Failure) -> str:
 
 
 def blames_module(failure: Failure) -> bool:
-    """Return whether the native module may be at fault: the server says so, crashed, or left with nothing logged."""
+    """Return whether the native module may be at fault: the log names it, or the server crashed or logged nothing."""
     return bool(_MODULE.search(str(failure))) or -failure.code in _CRASHES or (failure.code == 1 and not failure.log)
 
 
@@ -58,7 +58,7 @@ def without_module(binary: str, module: Path, failure: Failure) -> str:
 
 
 def progress(folder: Folder) -> str:
-    """Describe how far the server has got with loading its data."""
+    """Describe the server's progress in loading its data."""
     percent, eta_s = 0.0, 0
     with suppress(OSError, ValueError):
         info = parse_info(probe.ask(folder.socket, "INFO", "persistence"))

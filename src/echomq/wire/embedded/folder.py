@@ -23,7 +23,7 @@ SOCKET_LIMIT = system.SOCKET_PATH_BYTES
 SHORT_ROOT = "/tmp"  # noqa: S108 - not $TMPDIR: every user of a folder must find the same socket
 PROJECT_FILE = "pyproject.toml"
 _UNUSED_BYTES = 1 << 16
-"""A data file larger than this is taken to hold jobs without being read."""
+"""A data file larger than this is assumed to contain jobs, and is not read."""
 
 logger = logging.getLogger("echomq")
 _logged_folders: set[Path] = set()
@@ -74,9 +74,9 @@ class Folder:
 def find_home(explicit: str | os.PathLike[str] | None = None) -> Path:
     """Return the folder to use: `explicit`, else `$ECHOMQ_HOME`, else `.echomq` in this directory or a parent.
 
-    The search goes up from the working directory and stops at the first one with a `pyproject.toml` or an `.echomq`
-    that we own. The fallback is `./.echomq`, also if the search finds only folders that were never used: those would
-    join unrelated projects. Nothing is created.
+    The search goes up from the working directory and stops at the first directory with a `pyproject.toml` or an
+    `.echomq` that we own. The fallback is `./.echomq`. It also applies if the search finds only folders that were never
+    used, which would otherwise make unrelated projects share a server. Nothing is created.
     """
     named = os.fspath(explicit) if explicit is not None else os.environ.get(HOME_VARIABLE, "")
     if not isinstance(named, str):
@@ -176,17 +176,17 @@ def unusable(home: Path, error: OSError) -> EmbeddedServerError:
     """Convert a file system error into an `EmbeddedServerError` with advice."""
     where = error.filename if error.filename is not None else home
     if error.errno in (errno.ENOLCK, errno.ENOTSUP):
-        what = "its file system has no file locks; use a folder on a local disk"
+        advice = "its file system has no file locks; use a folder on a local disk"
     elif error.errno in (errno.ENOTDIR, errno.EEXIST):
-        what = "a file stands where a folder is needed; move it away"
+        advice = "a file stands where a folder is needed; move it away"
     elif error.errno in (errno.EMFILE, errno.ENFILE):
-        what = "close some files, or raise the limit (ulimit -n)"
+        advice = "close some files, or raise the limit (ulimit -n)"
     elif error.errno in (errno.ENOSPC, errno.EDQUOT):
-        what = "free some space"
+        advice = "free some space"
     else:
-        what = "it must be a folder that this user may write"
+        advice = "it must be a folder that this user may write"
     return EmbeddedServerError(
-        f"embedded server: cannot use the folder {home}: {error.strerror}: {where}; {what}, or set {HOME_VARIABLE}"
+        f"embedded server: cannot use the folder {home}: {error.strerror}: {where}; {advice}, or set {HOME_VARIABLE}"
     )
 
 

@@ -28,9 +28,9 @@ class _Hold:
     holders: set[object] = field(default_factory=set[object])
 
 
-_guard = threading.RLock()  # held for moments only: a fork waits for it
+_guard = threading.RLock()  # held only briefly, because a fork waits for it
 _open: set[int] = set()
-_opened_by: dict[int, int] = {}  # the thread of each lock file, from before it is locked
+_opened_by: dict[int, int] = {}  # the thread that opened each lock file, set before locking
 _holds: dict[Path, _Hold] = {}
 
 
@@ -78,7 +78,10 @@ def drop(folder: Folder, holder: object) -> None:
 
 
 def try_start_lock(folder: Folder) -> int | None:
-    """Return the start lock's descriptor, to pass to a supervisor and then close. None if one already has it."""
+    """Take the start lock and return its descriptor, or None if the lock is already held.
+
+    The caller passes the descriptor to a supervisor and then closes it.
+    """
     with _guard:
         return _try_lock(folder, folder.start_lock, fcntl.LOCK_EX)
 
@@ -172,7 +175,7 @@ def _in_child(_: object) -> None:
     global _guard
     _guard = threading.RLock()
     for fd in _open:
-        os.close(fd)  # closing frees nothing: the parent has the file open too
+        os.close(fd)  # this releases no lock: the parent still has the file open
     _open.clear()
     _opened_by.clear()
     _holds.clear()

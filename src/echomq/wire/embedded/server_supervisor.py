@@ -38,7 +38,7 @@ SUPERVISOR_LOG = "supervisor.log"
 DATA = "data"
 
 STARTED = b"started\n"
-"""Begins the report once the server was launched, and nothing of an older one is left. A `Failure` may follow."""
+"""The supervisor's first report: the server was launched, and any older server is gone. A `Failure` may follow."""
 
 IDLE_S = 10.0
 """Seconds without a user after which the server is stopped."""
@@ -62,9 +62,10 @@ _NOISE = (
 
 
 class Failure:
-    """Why the server did not start, or has ended. `log` is the end of its log, and `code` its exit code or -signal.
+    """Why the server failed to start, or exited. `log` is the end of its log, and `code` its exit code or -signal.
 
-    `is_fatal`: it would refuse again. Otherwise it was stopped or killed from outside, and another start may do better.
+    `is_fatal` means that another start would fail too. Otherwise the server was stopped or killed from outside, and
+    another start may succeed.
     """
 
     def __init__(self, reason: str, *, is_fatal: bool, code: int = 0, log: str = "") -> None:
@@ -190,7 +191,7 @@ def same_file(fd: int, path: str | os.PathLike[str]) -> bool:
 
 
 def _find_prctl() -> Callable[..., int] | None:
-    """Return the function with which a process asks for a signal at its parent's end. Only Linux has it."""
+    """Return `prctl`, with which a process asks for a signal when its parent exits, or None if this is not Linux."""
     import ctypes  # imported late, as every client imports this module for its constants
 
     return getattr(ctypes.CDLL(None), "prctl", None)
@@ -363,7 +364,8 @@ class ServerSupervisor:
         try:
             os.setsid()  # a terminal's Ctrl-C reaches only the supervisor
             if prctl is None:
-                # A shell whose input ends when we do. It is in the server's group, so that id cannot be reused.
+                # Start a shell that kills the server when we exit and its stdin closes. The shell is in the server's
+                # process group, so the server's pid cannot be reused meanwhile.
                 watcher = ["sh", "-c", f"read _; kill {os.getpid()} 2>/dev/null"]
                 os.posix_spawn("/bin/sh", watcher, {}, file_actions=[(os.POSIX_SPAWN_DUP2, lifeline, 0)])
             os.umask(0o077)
@@ -460,7 +462,7 @@ def main(arguments: list[str]) -> None:
     """Detach and run. Arguments: HOME SOCKET BINARY START_FD REPORT_FD IDLE_S DURABLE MODULE (may be empty)."""
     home, socket, binary, start_fd, report_fd, idle_s, durable, module = arguments
     if os.lseek(int(start_fd), 1, os.SEEK_CUR) > 1:
-        return  # the file's offset counts those that were given this lock: see `locks.share_start_lock`
+        return  # the file offset counts the supervisors given this lock: see `locks.share_start_lock`
     for fd in (int(start_fd), int(report_fd)):
         os.set_inheritable(fd, False)
     if os.fork():

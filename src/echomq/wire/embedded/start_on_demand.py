@@ -40,7 +40,7 @@ class EmbeddedSource:
     ) -> None:
         self.home = find_home(home)
         self.borrowed = home is None and is_borrowed(self.home)
-        """Whether the folder was found further up, and may be another project's."""
+        """Whether the folder was found in a parent directory, and so may belong to another project."""
         self.durable = durable
         self._start_s = start_s
         self._holder = object()
