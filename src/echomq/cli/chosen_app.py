@@ -1,4 +1,4 @@
-"""The app that `--app` or `ECHOMQ_APP` names while a command runs. It brings its server, fence, prefix and zone."""
+"""The app that `--app` or `ECHOMQ_APP` selects for a command. It supplies the server, fence, prefix and time zone."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ if TYPE_CHECKING:
 
 @dataclass
 class Choice:
-    """An app as the user has named it."""
+    """The app that the user selected, as an import target such as `tasks:mq`."""
 
     target: str
     typed: bool
-    """Whether it stands on the command line, and not in the environment."""
+    """Whether the app was given on the command line rather than in the environment."""
 
     @cached_property
     def app(self) -> App:
         from echomq.app.processes.app_loader import load_app, load_imports
 
-        with redirect_stdout(sys.stderr):  # what the app prints must not get into the JSON
+        with redirect_stdout(sys.stderr):  # keep the app's own output out of the JSON
             load_imports(mq := load_app(self.target))
         return mq
 
@@ -50,28 +50,31 @@ def choice() -> Choice | None:
 
 
 def app() -> App | None:
-    """Import the app on first use. Return None if none is named."""
+    """Return the selected app, importing it on first use, or None if no app is selected."""
     return None if (chosen := choice()) is None else chosen.app
 
 
 def scope() -> tuple[str, tuple[str, ...]]:
-    """Return the prefix of the queues that a command is about, and those of them that are known beforehand."""
+    """Return the app's queue prefix and the queues that the app itself names. Both are empty without an app."""
     return ("", ()) if (mq := app()) is None else mq.scope()
 
 
 def functions() -> Mapping[str, Any]:
-    """Return the app's job functions by name; none without an app."""
+    """Return the app's job functions by name, or an empty mapping if no app is selected."""
     from echomq.app.inspect.arguments import functions_of
 
     return {} if (mq := app()) is None else functions_of(mq)
 
 
 def check_same_server(url: str | None) -> None:
-    """Refuse ECHOMQ_APP beside an ECHOMQ_URL that is not its server, since either may be meant."""
+    """Raise if ECHOMQ_APP and ECHOMQ_URL point to different servers, since it is unclear which server is meant."""
     if not url or (chosen := choice()) is None or chosen.typed:
         return
-    own = chosen.app.backend.connections.server
-    servers = {each.target and (each.target.name, each.target.database) for each in (own, own.with_url(url))}
+    app_server = chosen.app.backend.connections.server
+    servers = {
+        server.target and (server.target.name, server.target.database)
+        for server in (app_server, app_server.with_url(url))
+    }
     if len(servers) > 1:
         raise InvalidInputError("ECHOMQ_APP and ECHOMQ_URL name two servers: unset one of them, or give --app or --url")
 
@@ -82,7 +85,7 @@ def zone() -> str:
 
 
 def target(argument: str | None) -> str | None:
-    """Return the app of a command that also takes it as an argument, which wins over the environment."""
+    """Return the app's import target for a command with an APP argument. The argument overrides ECHOMQ_APP."""
     chosen = choice()
     if chosen is None or argument is None:
         return argument if chosen is None else chosen.target
@@ -92,7 +95,7 @@ def target(argument: str | None) -> str | None:
 
 
 def needed(argument: str | None, usage: str) -> str:
-    """Like `target`, for a command that cannot do without an app."""
+    """Like `target`, but raise if no app was given."""
     if (found := target(argument)) is None:
         raise InvalidInputError(f"APP is missing: write {usage}, or set ECHOMQ_APP")
     return found

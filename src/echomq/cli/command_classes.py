@@ -1,6 +1,6 @@
-"""What all commands have in common: `--app`, and help that is grouped and shows one spelling of everything.
+"""Typer classes that give every command `--app`, and help that is grouped into sections and hides aliases.
 
-Typer does not export the classes of its contexts, parameters and formatters.
+Typer does not export the classes of its contexts, parameters and formatters, so they are annotated as `Any`.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ _COMMON: Final = ("app", "url", "fence", "wire", "json", "help")
 
 
 def spellings(option: Any) -> list[str]:
-    """Return the names of an option that are shown. Long names after the first are doubles, and stay hidden."""
-    doubles = [name for name in option.opts if name.startswith("--")][1:]
-    return [] if option.hidden else [name for name in option.opts if name not in doubles]
+    """Return the names of an option to show in the help. Long names after the first are aliases, which are hidden."""
+    aliases = [name for name in option.opts if name.startswith("--")][1:]
+    return [] if option.hidden else [name for name in option.opts if name not in aliases]
 
 
 class Program(TyperGroup):
-    """Lists the commands under headings."""
+    """The top-level command group. Its help lists the commands under headings."""
 
     groups: ClassVar[dict[str, dict[str, str]]] = {}
 
@@ -44,7 +44,11 @@ class Program(TyperGroup):
 
 
 class Command(TyperCommand):
-    """Takes `--app`. Its function finds the app in `chosen_app`, and gets `queue` or `queues` with the app's prefix."""
+    """A command that accepts `--app`.
+
+    The command's function gets the app from `chosen_app`. The app's prefix is added to its `queue` or `queues`
+    argument.
+    """
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -66,10 +70,12 @@ class Command(TyperCommand):
     def invoke(self, ctx: Any) -> Any:
         params = ctx.params
         target = params.pop("app")
-        with chosen_app.choosing(None if target is None else chosen_app.Choice(target, _is_typed(ctx, "app"))):
+        with chosen_app.choosing(
+            None if target is None else chosen_app.Choice(target, _is_from_command_line(ctx, "app"))
+        ):
             # A command with a `target` loads the app in its own way.
             if "target" not in params and "url" in params and (mq := chosen_app.app()):
-                if not _is_typed(ctx, "url"):  # ECHOMQ_URL counts only for an app that names no server
+                if not _is_from_command_line(ctx, "url"):  # ECHOMQ_URL applies only if the app sets no server
                     chosen_app.check_same_server(params["url"])
                     params["url"] = None
                 if params.get("queue"):
@@ -91,5 +97,5 @@ def _app_option() -> Any:
     return typer.main.get_command(holder).params[0]
 
 
-def _is_typed(ctx: Any, name: str) -> bool:
+def _is_from_command_line(ctx: Any, name: str) -> bool:
     return bool(ctx.get_parameter_source(name).name == "COMMANDLINE")

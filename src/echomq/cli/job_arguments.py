@@ -1,4 +1,4 @@
-"""Turn the words of `echomq send` into a job's arguments, by the annotations of its function."""
+"""Convert the command-line words of `echomq send` into job arguments, using the job function's annotations."""
 
 from __future__ import annotations
 
@@ -19,9 +19,12 @@ from echomq.cli import output
 from echomq.identity.errors import InvalidInputError
 from echomq.protocol.validation import MAX_PAYLOAD
 
-_WORDS: Final = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False, "none": None}
-_FILE_PAYLOADS: Final = 16
-"""A file may have this many times `max_payload`, since its indentation and escapes are not sent."""
+_LITERALS: Final = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False, "none": None}
+_MAX_FILE_SIZE_FACTOR: Final = 16
+"""The maximum size of an argument file, as a multiple of `max_payload`.
+
+A file may be larger than the payload, because its indentation and escapes are not sent.
+"""
 _PIECE_BYTES: Final = 1 << 20
 
 
@@ -64,15 +67,16 @@ class _File:
 def parse_arguments(
     arguments: Arguments, words: Sequence[str], files: Sequence[str] = (), max_payload: int = MAX_PAYLOAD
 ) -> tuple[tuple[object, ...], dict[str, object]]:
-    """Return `args` and `kwargs`. `name=value` is a keyword if the function takes one of that name.
+    """Return the job's `args` and `kwargs`.
 
-    `files` are further words, each with a path in the place of its value.
+    A word of the form `name=value` is a keyword argument if the function accepts that keyword. `files` are additional
+    arguments of the same form, whose value is the path of a file to read.
     """
-    file = partial(_File, max_bytes=min(_FILE_PAYLOADS * max_payload, MAX_PAYLOAD))
+    file = partial(_File, max_bytes=min(_MAX_FILE_SIZE_FACTOR * max_payload, MAX_PAYLOAD))
     args: list[str | _File] = []
     kwargs: dict[str, str | _File] = {}
-    for place, word in enumerate((*words, *files)):
-        kind = str if place < len(words) else file
+    for index, word in enumerate((*words, *files)):
+        kind = str if index < len(words) else file
         name, equals, value = word.partition("=")
         if not (equals and arguments.takes_keyword(name)):
             args.append(kind(word))
@@ -87,17 +91,20 @@ def parse_arguments(
     except TypeError as error:
         raise InvalidInputError(f"{error}; it takes {arguments.usage or 'no arguments'}") from None
     return (
-        tuple(_value(arguments, place, given) for place, given in enumerate(args)),
+        tuple(_value(arguments, index, given) for index, given in enumerate(args)),
         {name: _value(arguments, name, given) for name, given in kwargs.items()},
     )
 
 
 def json_mistake(text: str) -> str:
-    """Return what is wrong, and where, with a text that begins like a JSON list or object. Empty if nothing is."""
+    """Describe the syntax error in text that starts like a JSON list or object, including its position.
+
+    Return an empty string if the text is valid, or does not look like JSON.
+    """
     if not text.lstrip().startswith(("[", "{")):
         return ""
     try:
-        json.loads(text)  # it tells the line and the column, and msgspec is stricter
+        json.loads(text)  # json reports the line and column, but msgspec is stricter
         msgspec.json.decode(text)
     except json.JSONDecodeError as error:
         return f"{error}, near {text[max(error.pos - 20, 0) : error.pos + 20]!r}"
@@ -108,13 +115,13 @@ def json_mistake(text: str) -> str:
 
 def _value(arguments: Arguments, place: int | str, given: str | _File) -> object:
     parameter, why = arguments.parameter_at(place), ""
-    what = f"argument {arguments.name_of(place)!r} of job {arguments.job!r}"
-    if parameter.adapted.annotation in (bytes, bytes | None):  # a text would be read as base64
+    label = f"argument {arguments.name_of(place)!r} of job {arguments.job!r}"
+    if parameter.adapted.annotation in (bytes, bytes | None):  # a string would be decoded as base64
         return parameter.decode(os.fsencode(given) if isinstance(given, str) else given.read())
     text = given if isinstance(given, str) else given.text()
     readings = _readings(parameter, text)
     if isinstance(given, _File):
-        readings += _readings(parameter, text.strip())  # a date is followed by the end of its line
+        readings += _readings(parameter, text.strip())  # a file usually ends in a newline, which breaks a date
     mistake = json_mistake(text)
     for reading in readings:
         try:
@@ -125,25 +132,25 @@ def _value(arguments: Arguments, place: int | str, given: str | _File) -> object
             why = str(error) if not why or isinstance(reading, dict | list) else why
             continue
         if mistake and parameter.convert is None:
-            output.warn(f"{what} is sent as text, since it is not valid JSON: {mistake}")
+            output.warn(f"{label} is sent as text, since it is not valid JSON: {mistake}")
         return value
     if mistake:
-        raise InvalidInputError(f"{what} does not fit its annotation as text, and is not valid JSON: {mistake}")
+        raise InvalidInputError(f"{label} does not fit its annotation as text, and is not valid JSON: {mistake}")
     raise InvalidInputError(
-        f"{what} is {text!r:.100}, which does not fit its annotation: {why:.300}; write lists and objects as JSON, "
+        f"{label} is {text!r:.100}, which does not fit its annotation: {why:.300}; write lists and objects as JSON, "
         "and dates as 2027-01-04"
     )
 
 
 def _readings(parameter: Parameter, text: str) -> list[object]:
-    """Return what a word may mean, the likeliest first."""
+    """Return the possible interpretations of a command-line word, most likely first."""
     found: list[object] = []
     with suppress(msgspec.DecodeError, UnicodeError, RecursionError):
         found.append(msgspec.json.decode(text))
     if parameter.convert is None:
         return [*found, text]
-    if re.fullmatch(r"[+-]?[0-9]{0,30}\.?[0-9]{1,30}", text):  # such as 007 and .5, which JSON lacks
+    if re.fullmatch(r"[+-]?[0-9]{0,30}\.?[0-9]{1,30}", text):  # also 007 and .5, which are not valid JSON
         found.append(float(text) if "." in text else int(text))
-    if text.lower() in _WORDS:
-        found.append(_WORDS[text.lower()])
+    if text.lower() in _LITERALS:
+        found.append(_LITERALS[text.lower()])
     return [text, *found]

@@ -28,9 +28,11 @@ from echomq.protocol.views.memo_view import Recorded
 from echomq.protocol.views.queue_view import number
 
 _SHOWN_OPTIONS: Final = [
-    each for each in BY_KEYWORD.values() if each.place in (Place.ENVELOPE, Place.ENVELOPE_END) and each.name != "meta"
+    option
+    for option in BY_KEYWORD.values()
+    if option.place in (Place.ENVELOPE, Place.ENVELOPE_END) and option.name != "meta"
 ]
-"""The values in `meta` are only shown with the payload."""
+"""The job options to display. `meta` is excluded, because its values are only shown with --payload."""
 
 _FORMATTED_FIELDS: Final = frozenset(
     (
@@ -70,8 +72,8 @@ _FORMATTED_FIELDS: Final = frozenset(
         "lane_rule",
     )
 )
-"""Row fields with their own formatting. Any others are printed as stored."""
-_BAR: Final = 20
+"""The stored job fields that have dedicated formatting. Any others are printed as stored."""
+_BAR_WIDTH: Final = 20
 _SHOWN: Final = ("priority", "own_id", "progress", "dedup", "cancel")
 
 
@@ -142,7 +144,7 @@ def show_details(
 ) -> None:
     job, row = details.job, details.row
     holder = info.worker if job.state is State.ACTIVE else None
-    # If we know that it is claimed, the row's `lock` field adds nothing.
+    # If the claim is shown under "claimed by", the stored `lock` field is redundant.
     claimed = holder is not None or details.lock_ms is not None
     fields = [("job", job.id), ("name", info.name or "-"), ("queue", job.queue), ("state", _state(details))]
     if info.cause:
@@ -177,7 +179,7 @@ def show_details(
         fields.append(("result", payload_text(result.value, result.size) if payload else f"{result.size:,} bytes"))
     output.fields(fields, whole=True)
     _block("timeline", _timeline(info.timeline or (), steps, payload=payload))
-    _block("flow", [_flow_line(each, job.id) for each in flow])
+    _block("flow", [_flow_line(part, job.id) for part in flow])
     _block("last error", cause_first(job.last_error or "").splitlines())
     if details.log_lines:
         _block(f"log, the last {len(details.logs):,} of {details.log_lines:,} lines", details.logs)
@@ -199,23 +201,28 @@ def _times(details: JobDetails) -> list[tuple[str, str]]:
 
 
 def _timeline(spans: Sequence[SpanInfo], steps: Sequence[Recorded], *, payload: bool) -> list[str]:
-    """Return a line for each span: its start, its bar, its length and what it was. Folded waits are dotted."""
+    """Return one line per span, with its start time, a bar, its duration and a description.
+
+    A long wait that the time axis compresses is drawn with dots.
+    """
     axis, lines = Axis(spans), list[str]()
-    values = {(each.kind, each.name): each.value for each in steps if each.is_users}
+    values = {(step.kind, step.name): step.value for step in steps if step.is_users}
     for span in spans:
-        start, told = span.start or span.end, span.remark
+        start, remark = span.start or span.end, span.remark
         if span.error:
-            told = f"failed{' ' * bool(told)}{told}: {span.error}"
+            remark = f"failed{' ' * bool(remark)}{remark}: {span.error}"
         elif span.ongoing:
-            told = ", ".join(filter(None, [told, "now"]))
-        elif not told and (value := values.get((span.kind, span.name))) is not None:
-            told = payload_text(value or b"null", 0) if payload else counted(len(value), "byte")
-        left, right = (round(axis.place(at) * (_BAR - 1)) for at in (start, span.end))
+            remark = ", ".join(filter(None, [remark, "now"]))
+        elif not remark and (value := values.get((span.kind, span.name))) is not None:
+            remark = payload_text(value or b"null", 0) if payload else counted(len(value), "byte")
+        left, right = (round(axis.place(at) * (_BAR_WIDTH - 1)) for at in (start, span.end))
         mark = "#" if span.kind in ("run", "step") else "." if axis.is_folded(span) else "-"
         length = format_duration(as_ms(span.end - span.start)) if span.start else ""
-        what = f"{span.kind} {span.name}" if span.kind in RECORDED else span.name
+        label = f"{span.kind} {span.name}" if span.kind in RECORDED else span.name
         bar = " " * left + mark * max(right - left, 1)
-        lines.append(f"{utc_text(as_ms(start))}  |{bar:<{_BAR}}| {length:>7}  {what}{': ' if told else ''}{told}")
+        lines.append(
+            f"{utc_text(as_ms(start))}  |{bar:<{_BAR_WIDTH}}| {length:>7}  {label}{': ' if remark else ''}{remark}"
+        )
     return lines
 
 
@@ -258,9 +265,9 @@ def _flow(details: JobDetails, *, payload: bool) -> list[tuple[str, str]]:
     )
     for label, children, values in ends:
         if children.total:
-            some = [_child(child, value, shown=values) for child, value in children.some.items()]
-            more = f" and {children.total - len(some):,} more" if children.total > len(some) else ""
-            fields.append((label, f"{children.total:,}: {', '.join(some)}{more}"))
+            listed = [_child(child, value, shown=values) for child, value in children.some.items()]
+            more = f" and {children.total - len(listed):,} more" if children.total > len(listed) else ""
+            fields.append((label, f"{children.total:,}: {', '.join(listed)}{more}"))
     return fields
 
 
@@ -283,8 +290,8 @@ def _envelope_json(envelope: Envelope | str | None, *, payload: bool) -> object:
 
 
 def _children_json(children: Children, *, values: bool) -> dict[str, object]:
-    some = {child: value.decode("utf-8", "replace") if values else None for child, value in children.some.items()}
-    return {"total": children.total, "children": some}
+    listed = {child: value.decode("utf-8", "replace") if values else None for child, value in children.some.items()}
+    return {"total": children.total, "children": listed}
 
 
 def details_json(
@@ -311,11 +318,11 @@ def details_json(
             "done": _children_json(details.processed, values=payload),
             "failed": _children_json(details.failed, values=True),
             "ignored": _children_json(details.ignored, values=True),
-            "parts": [_flow_json(each) for each in flow],
+            "parts": [_flow_json(part) for part in flow],
         },
     }
     if payload and steps:
-        document["step_values"] = {f"{each.kind}:{each.name}": payload_text(each.value, 0) for each in steps}
+        document["step_values"] = {f"{step.kind}:{step.name}": payload_text(step.value, 0) for step in steps}
     if payload and details.result_ms is not None:
         document["result"] = details.result.text
     return document | payload_json(field.value, field.size) if payload and field else document

@@ -28,17 +28,18 @@ def show(
     payload: bool,
     json: bool,
 ) -> None:
-    """Print jobs: as JSON after the fields `about` them, or as a table with a `summary` below."""
+    """Print jobs, either as a JSON document that includes the fields of `about`, or as a table followed by
+    `summary`."""
     listed = list(zip(found, conn.run(described(found)), strict=True))
     if json:
-        jobs = [_listed_json(*each, payload=payload) for each in listed]
+        jobs = [_listed_json(*pair, payload=payload) for pair in listed]
         output.document({"queue": queue, "now_ms": conn.run(discovery.clock(queue or "")), **about, "jobs": jobs})
         return
     if listed:
         headings = ["queue"] * (queue is None) + [*headings] + ["payload"] * payload
         if any(info.slot for _, info in listed):
             headings.insert(headings.index("lane"), "slot")
-        rows = [[cells[name] for name in headings] for cells in (_cells(*each) for each in listed)]
+        rows = [[cells[name] for name in headings] for cells in (_cells(*pair) for pair in listed)]
         output.table(headings, rows, spare=(">attempts", ">failures", ">stalled", *[">age"] * ("died" in headings)))
     output.line(summary)
 
@@ -79,7 +80,10 @@ def relative_time(job: JobView, at_ms: int) -> str:
 
 
 def info_json(info: JobInfo, *, payload: bool) -> dict[str, object]:
-    """Return a `JobInfo` as JSON; what may be private only with `payload`. The result is left to `echomq job`."""
+    """Return a `JobInfo` as JSON. The arguments and `meta` may be private, so they are only included with `payload`.
+
+    The result is never included; `echomq job` adds it separately.
+    """
     return values.as_json(info, ("result",) if payload else ("args", "kwargs", "meta", "result"))
 
 
@@ -98,7 +102,7 @@ def payload_json(payload: bytes, size: int) -> dict[str, object]:
 
 
 def as_json(job: JobView, info: JobInfo, *, payload: bool) -> dict[str, object]:
-    """Return what a listing and `echomq job` both say of a job. Times are Unix ms or null."""
+    """Return the JSON fields of a job that listings and `echomq job` have in common. Times are Unix ms or null."""
     return {
         **info_json(info, payload=payload),
         "minted_ms": job.created_ms,

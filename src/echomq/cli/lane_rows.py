@@ -1,4 +1,4 @@
-"""Print lanes with their limits, who has set them, and when each lane opens."""
+"""Print lanes with their limits, the source of each limit (code or operator), and when they can next start a job."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ _HEADINGS: Final = ("lane", "id", ">depth", ">oldest", ">active", ">limit", ">we
 
 
 def print_lanes(lanes: Sequence[LaneInfo], now_ms: int, *, with_queue: bool) -> None:
-    """Print a table. A terminal that is too narrow gets no ids, if all lanes have names."""
-    rows = [[each.queue] * with_queue + _row(each, now_ms) for each in lanes]
-    spare = ("id",) if all(each.name for each in lanes) else ()
+    """Print a table of lanes. On a narrow terminal the id column is omitted, provided that every lane has a name."""
+    rows = [[lane.queue] * with_queue + _row(lane, now_ms) for lane in lanes]
+    spare = ("id",) if all(lane.name for lane in lanes) else ()
     output.table(("queue",) * with_queue + _HEADINGS, rows, spare=spare)
-    if any("code" in (each.limit_from, each.rate_from) for each in lanes):
+    if any("code" in (lane.limit_from, lane.rate_from) for lane in lanes):
         output.line("* from the code; any other limit or rate is an operator's")
 
 

@@ -1,4 +1,4 @@
-"""`echomq health --here`: whether the workers of this machine live and claim."""
+"""`echomq health --here`: check that the workers on this machine are alive and are claiming jobs."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from echomq.identity.times import MS
 from echomq.wire import Connector
 
 SECOND_LOOK_S: Final = 2.0
-"""How long an idle worker gets to claim a waiting job: two of its beats."""
+"""How long an idle worker is given to claim a waiting job before it is checked again: two heartbeat intervals."""
 
 
 @dataclass(frozen=True, slots=True)
 class LocalWorker:
-    """A worker of this machine. `neglects` is a queue from which it could claim and does not."""
+    """A worker on this machine. `neglects` names a queue whose waiting jobs the worker is failing to claim, if any."""
 
     info: WorkerInfo
     alive: bool
@@ -27,32 +27,47 @@ class LocalWorker:
 
 
 def local_workers(conn: Connector, queues: Sequence[str], *, live_ms: int, late_ms: int) -> list[LocalWorker]:
-    """Return this host's workers on these queues. Silent ones that have ended or were replaced are left out."""
-    here = [each for each in conn.run(workers(queues)) if each.host == socket.gethostname()]
-    live = [each for each in here if each.silent <= live_ms * MS]
-    hung = [each for each in here if each not in live and process_exists(each.pid) and not _replaced(each, live)]
-    if waiting := _waiting_for_idle(conn, live, late_ms):
-        time.sleep(SECOND_LOOK_S)  # a healthy worker claims them meanwhile
-        waiting &= _waiting_for_idle(conn, live, late_ms)
+    """Return this host's workers for these queues.
+
+    A worker without a recent heartbeat is omitted if its process has exited or has been replaced.
+    """
+    here = [worker for worker in conn.run(workers(queues)) if worker.host == socket.gethostname()]
+    live = [worker for worker in here if worker.silent <= live_ms * MS]
+    hung = [
+        worker for worker in here if worker not in live and process_exists(worker.pid) and not _replaced(worker, live)
+    ]
+    if waiting := _neglected_jobs(conn, live, late_ms):
+        time.sleep(SECOND_LOOK_S)  # a healthy worker claims the waiting jobs in this time
+        waiting &= _neglected_jobs(conn, live, late_ms)
     neglects = {name: queue for name, queue, _ in sorted(waiting)}
-    found = [LocalWorker(each, alive=True, neglects=neglects.get(each.name)) for each in live]
-    return found + [LocalWorker(each, alive=False) for each in hung]
+    found = [LocalWorker(worker, alive=True, neglects=neglects.get(worker.name)) for worker in live]
+    return found + [LocalWorker(worker, alive=False) for worker in hung]
 
 
-def _waiting_for_idle(conn: Connector, live: Sequence[WorkerInfo], late_ms: int) -> set[tuple[str, str, str]]:
-    """Return worker, queue and job id wherever a claimable job is late while nothing runs in that worker's queues."""
-    idle = [each for each in live if not each.in_hand]
-    found, _ = conn.run(overviews(sorted({queue for each in idle for queue in each.queues})))
-    busy = {each.queue for each in found if each.seen.active}
-    late = {each.queue: each.oldest for each in found if each.oldest and (each.oldest_age_ms or 0) > late_ms}
+def _neglected_jobs(conn: Connector, live: Sequence[WorkerInfo], late_ms: int) -> set[tuple[str, str, str]]:
+    """Find overdue jobs that an idle worker could claim, and return them as (worker name, queue, job id).
+
+    A worker only counts as idle if none of its queues has an active job.
+    """
+    idle = [worker for worker in live if not worker.in_hand]
+    found, _ = conn.run(overviews(sorted({queue for worker in idle for queue in worker.queues})))
+    busy = {overview.queue for overview in found if overview.seen.active}
+    late = {
+        overview.queue: overview.oldest
+        for overview in found
+        if overview.oldest and (overview.oldest_age_ms or 0) > late_ms
+    }
     return {
-        (each.name, queue, late[queue])
-        for each in idle
-        if busy.isdisjoint(each.queues)
-        for queue in late.keys() & each.queues
+        (worker.name, queue, late[queue])
+        for worker in idle
+        if busy.isdisjoint(worker.queues)
+        for queue in late.keys() & worker.queues
     }
 
 
 def _replaced(silent: WorkerInfo, live: Sequence[WorkerInfo]) -> bool:
-    """Whether a worker has started since its last heartbeat. A restarted container uses the same pids again."""
-    return any(each.uptime is not None and each.uptime <= silent.silent for each in live)
+    """Whether any live worker started after the silent worker's last heartbeat.
+
+    The process id alone cannot show this, because a restarted container reuses the same ids.
+    """
+    return any(worker.uptime is not None and worker.uptime <= silent.silent for worker in live)

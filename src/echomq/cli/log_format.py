@@ -65,7 +65,8 @@ class _Formatter(LineFormatter):
 class TextFormatter(_Formatter):
     """One line per record, followed by the traceback if a job failed. Masks passwords in URLs.
 
-    Times are in UTC, because frameworks change `TZ` on import. Further lines are indented, so none passes for a record.
+    Times are in UTC, because frameworks change `TZ` on import. Continuation lines are indented, so that they cannot be
+    mistaken for a new record.
     """
 
     def format(self, record: logging.LogRecord) -> str:
@@ -76,7 +77,8 @@ class TextFormatter(_Formatter):
             for more in filter(None, (record.exc_text, record.stack_info)):
                 text = text.removesuffix("\n") + f"\n{more}"
         trace = getattr(record, "traceback", None)
-        if trace and hasattr(record, "outcome") and str(trace) in text:  # a `QueueHandler` has put it into the message
+        # A `QueueHandler` already added it to the message.
+        if trace and hasattr(record, "outcome") and str(trace) in text:
             trace = None
         return _safe_text(text, trace)
 
@@ -86,7 +88,7 @@ class TextFormatter(_Formatter):
 
 
 def _has_job_error(record: logging.LogRecord) -> bool:
-    """Whether `exc_info` only repeats the field `traceback`."""
+    """Whether the record's `exc_info` is a `JobError`, which only duplicates its `traceback` field."""
     return bool(record.exc_info and record.exc_info[0] is JobError)
 
 
@@ -179,7 +181,7 @@ def _safe_repr(value: object) -> str:
 
 
 class _QuietLibraries(logging.Filter):
-    """Drops what installed libraries log below a warning, unless somebody has set a level that asks for it."""
+    """Drops records below WARNING from installed libraries, unless a log level was explicitly set to allow them."""
 
     def __init__(self, package: str) -> None:
         super().__init__()
@@ -200,8 +202,8 @@ class _QuietLibraries(logging.Filter):
         return not _INSTALLED.search(path) or any(f"-packages{os.sep}{name}{os.sep}" in path for name in self._own)
 
 
-class _NotTwice(logging.Filter):
-    """Drops what another handler writes to stdout or stderr, as Django's does with `DEBUG`."""
+class _SkipDuplicates(logging.Filter):
+    """Drops records that another handler already writes to stdout or stderr, as Django's does when `DEBUG` is on."""
 
     def filter(self, record: logging.LogRecord) -> bool:
         logger: logging.Logger | None = logging.getLogger(record.name)
@@ -220,7 +222,10 @@ def _on_console(handler: logging.Handler) -> bool:
 
 
 def _may_print(quiet: _QuietLibraries, handler: logging.Handler) -> bool:
-    """Whether a handler prints or passes records on. Libraries' others write to a file or a service."""
+    """Whether a handler may write to the console, directly or by forwarding records to other handlers.
+
+    Other handlers from installed libraries are assumed to write to a file or a service.
+    """
     if isinstance(handler, logging.StreamHandler):
         return _on_console(cast("logging.Handler", handler))
     if any(kind.__name__ in ("QueueHandler", "RichHandler") for kind in type(handler).__mro__):
@@ -229,25 +234,28 @@ def _may_print(quiet: _QuietLibraries, handler: logging.Handler) -> bool:
 
 
 def configure(level: Level | None, form: Format | None = None, target: str = "") -> None:
-    """Log to stderr at `level` (info by default). The package of `target` is the project's own, even if installed.
+    """Log to stderr at `level` (info by default).
+
+    The package of `target` is treated as application code rather than as a library, even if it is installed.
 
     An app that has configured logging keeps its handlers unless `form` is given, and its level unless either argument
     is given. Its startup hooks may still replace what is set up here: see `hook_logging`.
     """
     enable_loggers()
-    if form is not None or all(isinstance(each, logging.NullHandler) for each in logging.root.handlers):
+    if form is not None or all(isinstance(existing, logging.NullHandler) for existing in logging.root.handlers):
         has_level, level = level is not None or form is not None, level or Level.INFO
         logging.basicConfig(level="WARNING" if level is Level.ERROR else level.name, handlers=[], force=True)
         quiet = _QuietLibraries(re.split("[.:]", target)[0])
         if form is Format.JSON:
             handler = BatchingHandler(JsonFormatter(), quiet)
         else:
-            handler = BatchingHandler(TextFormatter(), quiet, _NotTwice())
+            handler = BatchingHandler(TextFormatter(), quiet, _SkipDuplicates())
         logging.root.addHandler(handler)
         worker_logs[:] = [WorkerLog(handler, partial(_may_print, quiet), has_level, has_format=form is not None)]
         if "django.tasks" in sys.modules and not (tasks := logging.getLogger("django.tasks")).level:
-            tasks.setLevel(logging.WARNING)  # Django's default adds two lines to the worker's one for each task
-        # Python would print these straight to stderr, unformatted and with any passwords.
+            tasks.setLevel(logging.WARNING)  # by default Django logs two extra lines per task
+        # Log warnings and uncaught exceptions. Python would print them straight to stderr, unformatted and with
+        # passwords visible.
         logging.captureWarnings(True)
         threading.excepthook = _log_thread_error
         sys.unraisablehook = _log_unraisable
@@ -265,5 +273,5 @@ def _log_thread_error(about: threading.ExceptHookArgs) -> None:
 
 def _log_unraisable(about: sys.UnraisableHookArgs) -> None:
     error = about.exc_value or about.exc_type()
-    what = about.err_msg or "exception ignored in"
-    log.error("%s: %s", what, _safe_repr(about.object), exc_info=(type(error), error, about.exc_traceback))
+    message = about.err_msg or "exception ignored in"
+    log.error("%s: %s", message, _safe_repr(about.object), exc_info=(type(error), error, about.exc_traceback))

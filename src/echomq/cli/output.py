@@ -16,9 +16,9 @@ from echomq.identity.url_passwords import without_passwords
 from echomq.protocol.limits import MAX_TEXT, listed
 
 _GAP: Final = 2
-"""Spaces after the longest name of `fields`."""
+"""The number of spaces between the longest label and its value in the output of `fields`."""
 
-_NARROWEST_VALUE: Final = 24
+_MIN_VALUE_WIDTH: Final = 24
 
 
 def prepare() -> None:
@@ -50,23 +50,24 @@ def warn(text: str) -> None:
 def document(value: object, *, whole: bool = False) -> None:
     """Print a command's JSON document. It is ASCII, so the terminal's encoding does not matter.
 
-    Texts are cut as in a listing, unless the document is about one thing and wanted `whole`.
+    Long strings are truncated, unless `whole` is set, as it is for a document about a single job or schedule.
     """
-    print(json.dumps(value if whole else _listed(value), indent=2))
+    print(json.dumps(value if whole else _truncated(value), indent=2))
 
 
-def _listed(value: object) -> object:
+def _truncated(value: object) -> object:
     if isinstance(value, dict):
-        return {_listed(key): _listed(each) for key, each in cast("dict[object, object]", value).items()}
+        return {_truncated(key): _truncated(item) for key, item in cast("dict[object, object]", value).items()}
     if isinstance(value, list | tuple):
-        return [_listed(each) for each in cast("Sequence[object]", value)]
+        return [_truncated(item) for item in cast("Sequence[object]", value)]
     return listed(value) if isinstance(value, str) else value
 
 
 def table(headings: Sequence[str], rows: Sequence[Sequence[str]], *, spare: Collection[str] = ()) -> None:
     """Print a table. A heading that begins with `>` is right-aligned.
 
-    In a pipe each row is one line. On a terminal the table fits, if need be without the `spare` columns.
+    In a pipe each row is one line. On a terminal the table is fitted to the width, dropping the `spare` columns if
+    necessary.
     """
     from echomq.cli import tables
 
@@ -79,14 +80,14 @@ def table(headings: Sequence[str], rows: Sequence[Sequence[str]], *, spare: Coll
 
 
 def fields(pairs: Sequence[tuple[str, str]], *, wrap: bool = False, whole: bool = False) -> None:
-    """Print aligned `name: value` lines. An empty name continues the one before. `wrap` fits them to a terminal.
+    """Print aligned `name: value` lines. A pair with an empty name continues the previous field.
 
-    Values are cut at the limit of a stored text, unless they are wanted `whole`.
+    `wrap` wraps the lines to the terminal's width. Values are truncated to `MAX_TEXT` unless `whole` is set.
     """
     width = max((len(name) for name, _ in pairs), default=0) + 1 + _GAP
     for name, value in pairs:
         text = f"{name and name + ':':<{width}}{printable(value if whole else cut_to(value, MAX_TEXT))}".rstrip()
         if wrap and on_terminal():
-            columns = max(shutil.get_terminal_size().columns, width + _NARROWEST_VALUE)
+            columns = max(shutil.get_terminal_size().columns, width + _MIN_VALUE_WIDTH)
             text = textwrap.fill(text, columns, subsequent_indent=" " * width, break_on_hyphens=False)
         print(text)

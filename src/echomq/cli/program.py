@@ -57,8 +57,8 @@ _GROUPS: Final = {
     },
 }
 
-COMMANDS: Final = {name: place for group in _GROUPS.values() for name, place in group.items()}
-"""Maps each command to its function in `commands`, or to its `Typer` if it has commands of its own.
+COMMANDS: Final = {name: path for group in _GROUPS.values() for name, path in group.items()}
+"""Maps each command name to its function in `commands`, or to its `Typer` if it has subcommands.
 
 `echomq --help` loads all of these modules, so they import anything heavy inside their functions.
 """
@@ -70,7 +70,7 @@ _HIDDEN: Final = {
     "drain": "queue_control.drain",
     "repeats": "schedules.schedules",
 }
-"""Doubles of other commands, which programs may still call."""
+"""Aliases and variants of other commands. They are hidden from the help, but scripts may still call them."""
 
 _WITHOUT_APP: Final = ("demo",)
 

@@ -33,13 +33,13 @@ RESTART_ADVICE: Final = "run the command again with --restart, which first delet
 
 _KEYS_PER_CALL: Final = 200
 _KEYS_IN_MEMORY: Final = 50_000
-"""So many scanned names are grouped by queue at once, so that calls are full even if there are many queues."""
+"""The number of scanned key names to group by queue at a time, so that batches stay full even with many queues."""
 
 
 class QueueCopy:
-    """A copy of the `named` queues, or of all that have `prefix`. Call `check`, then `run`.
+    """Copies the `named` queues, or all queues with `prefix`, to another server. Call `check`, then `run`.
 
-    `progress` is called with the name of a step, how much of it is done, and about how much there is.
+    `progress` is called with the name of the current step, the amount done so far, and the estimated total.
     """
 
     def __init__(
@@ -69,22 +69,24 @@ class QueueCopy:
                 )
         _refuse_workers("source", self._source, self._at_source)
         _refuse_workers("destination", self._destination, self._at_destination)
-        # This also keeps a restart from deleting the source, if both are the same server.
+        # This check also prevents --restart from deleting the source when both URLs point to the same server.
         if partial := _incomplete(self._source, self.queues):
             raise NotNowError(
-                f"the source has only an incomplete copy of {_listed(partial)}: copy from the original server, or "
+                f"the source has only an incomplete copy of {_name_list(partial)}: copy from the original server, or "
                 f"accept a queue as it is by deleting its marker, as in DEL {keys(partial[0]).copying}"
             )
         if taken := set(self._existing).difference(_incomplete(self._destination, self._existing)):
             raise NotNowError(
-                f"the destination already has {_listed(taken)}, and queues are never merged: use an empty database, "
+                f"the destination already has {_name_list(taken)}, and queues are never merged: use an empty database, "
                 "or delete each queue there with `echomq pause` and `echomq obliterate`"
             )
         if self._existing and not restart:
-            raise NotNowError(f"the destination has an incomplete copy of {_listed(self._existing)}: {RESTART_ADVICE}")
+            raise NotNowError(
+                f"the destination has an incomplete copy of {_name_list(self._existing)}: {RESTART_ADVICE}"
+            )
 
     def run(self) -> dict[str, tuple[Breach, ...]]:
-        """Copy, and return what the audit finds in each queue. Raises `NotNowError` if the two sides differ."""
+        """Copy the queues and return each queue's audit findings. Raise `NotNowError` if the two servers differ."""
         source, destination = self._source, self._destination
         before = self._job_counts()
         _for_each(destination, copying.mark_incomplete, self.queues)
@@ -93,16 +95,16 @@ class QueueCopy:
                 destination.run(copying.delete(queue, batch))
         for queue, chunk in self._chunks(source, "copying"):
             destination.run(copying.write(queue, chunk))
-        destination.run(queue_index.candidates(scan_all=True))  # this lists the new queues in the index
+        destination.run(queue_index.candidates(scan_all=True))  # adds the new queues to the index
         findings: dict[str, tuple[Breach, ...]] = {}
         for queue in self.queues:
             self._progress("auditing", len(findings), len(self.queues))
             findings[queue] = destination.run(audit(queue))
-        # The source is read last, so that as little time as possible is left for a change to go unseen.
+        # Read the source last, to minimise the time in which a change to it could go undetected.
         self._compare(destination, source, "comparing the copy with the source")
         self._compare(source, destination, "comparing the source with the copy")
         if changed := [queue for queue, now in self._job_counts().items() if now != before[queue]]:
-            raise NotNowError(f"the source has changed during the copy, in {_listed(changed)}: stop all its clients")
+            raise NotNowError(f"the source has changed during the copy, in {_name_list(changed)}: stop all its clients")
         _for_each(destination, copying.mark_complete, self.queues)
         return findings
 
@@ -115,7 +117,7 @@ class QueueCopy:
                 )
 
     def _job_counts(self) -> dict[str, object]:
-        """Read the source's counts, which reveal a send or a worker even after its keys were compared."""
+        """Read the source's job counts, which reveal activity by a sender or worker after its keys were compared."""
         found: dict[str, object] = {}
         for queue in self._source.run(together(overview(name, sample=1) for name in self.queues)):
             exact = counts(replace(queue, in_lanes=()) if queue.estimated else queue)
@@ -123,14 +125,17 @@ class QueueCopy:
         return found
 
     def _count_keys(self, server: Connector) -> Counter[str]:
-        """Unlike the index of queues, this writes nothing, and also finds a queue that has only results left."""
+        """Count each queue's keys by scanning the server.
+
+        Unlike a lookup in the queue index, this writes nothing, and it also finds queues that only contain results.
+        """
         total = Counter[str]()
         for found in _scan(server, self._prefix):
             total.update({queue: len(names) for queue, names in found.items()})
         return total
 
     def _batches(self, server: Connector, step: str) -> Iterator[tuple[str, list[bytes]]]:
-        """Yield the keys of the chosen queues, without their markers."""
+        """Yield the keys of the selected queues in batches, excluding the keys that mark a copy as incomplete."""
         done = 0
         self._progress(step, done, self.keys)
         for found in _scan(server, self._prefix):
@@ -152,7 +157,7 @@ class QueueCopy:
 
 
 def _scan(server: Connector, prefix: str) -> Iterator[dict[str, list[bytes]]]:
-    """Yield the keys of all queues with this prefix, some at a time. A key may come twice."""
+    """Yield the keys of all queues with this prefix in batches, grouped by queue. A key may be yielded twice."""
     for home in server.run(primaries()):
         cursor, names = None, list[bytes]()
         while cursor != b"0":
@@ -172,13 +177,16 @@ def _incomplete(server: Connector, queues: Collection[str]) -> list[str]:
 
 
 def _refuse_workers(side: str, server: Connector, queues: Collection[str]) -> None:
-    """The workers of any queue count, because their jobs, flows and callbacks can write to other queues."""
+    """Raise if any of the queues has a live worker.
+
+    Queues that are not being copied matter too, because their jobs, flows and callbacks can write to other queues.
+    """
     if served := [queue for queue, seen in _for_each(server, queue_view.queue, queues).items() if seen.workers_alive]:
         raise NotNowError(
-            f"the {side} has live workers, in {_listed(served)}: stop them first "
+            f"the {side} has live workers, in {_name_list(served)}: stop them first "
             f"(one that was killed counts as live for up to {queue_view.LIVE_MS // 1_000} seconds)"
         )
 
 
-def _listed(queues: Collection[str]) -> str:
+def _name_list(queues: Collection[str]) -> str:
     return f"{'queue' if len(queues) == 1 else 'the queues'} {cut(', '.join(sorted(queues)), 500)}"

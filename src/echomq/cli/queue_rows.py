@@ -34,7 +34,7 @@ HEADINGS: Final = (
     "notes",
 )
 SPARE: Final = (">in lanes", ">died")
-"""What a narrow terminal can do without. `echomq queues QUEUE` has them."""
+"""The columns that are omitted on a narrow terminal. `echomq queues QUEUE` still shows their values."""
 
 
 def notes(each: QueueOverview) -> str:
@@ -105,9 +105,9 @@ def failing_json(each: QueueOverview) -> dict[str, object]:
 
 
 def lapsed_note(each: QueueOverview) -> str:
-    """Describe the active jobs whose leases have lapsed."""
-    of = "whose lease lapsed" if each.seen.lapsed == 1 else "whose leases lapsed, the first"
-    return f"{counted(each.seen.lapsed, 'active job')} {of} {format_duration(each.lapsed_ms)} ago"
+    """Describe the active jobs whose leases have expired."""
+    clause = "whose lease lapsed" if each.seen.lapsed == 1 else "whose leases lapsed, the first"
+    return f"{counted(each.seen.lapsed, 'active job')} {clause} {format_duration(each.lapsed_ms)} ago"
 
 
 def row(each: QueueOverview) -> list[str]:
@@ -118,15 +118,17 @@ def row(each: QueueOverview) -> list[str]:
 
 def total_row(overviews: Sequence[QueueOverview]) -> list[str]:
     sums = totals(overviews)
-    oldest = max((each.oldest_age_ms for each in overviews if each.oldest_age_ms is not None), default=None)
-    late = max((each.late_ms for each in overviews), default=0)
+    oldest = max((overview.oldest_age_ms for overview in overviews if overview.oldest_age_ms is not None), default=None)
+    late = max((overview.late_ms for overview in overviews), default=0)
     return ["(all)", *(f"{sums[n]:,}" for n in _COUNTS), "", format_duration(oldest), format_duration(late or None), ""]
 
 
 def troubles(overviews: Sequence[QueueOverview]) -> list[str]:
-    failing = [f"jobs are failing in {each.queue}: {each.trouble}" for each in overviews if each.trouble]
+    failing = [
+        f"jobs are failing in {overview.queue}: {overview.trouble}" for overview in overviews if overview.trouble
+    ]
     return failing + [
-        f"in {each.queue}, {blocked.text}" for each in overviews for blocked in each.blocked_schedules[:3]
+        f"in {overview.queue}, {blocked.text}" for overview in overviews for blocked in overview.blocked_schedules[:3]
     ]
 
 
@@ -137,7 +139,7 @@ def unreadable(broken: Sequence[tuple[str, str]]) -> list[str]:
 def stats_json(overviews: Sequence[QueueOverview], infos: Sequence[QueueInfo] = ()) -> dict[str, object]:
     queues, sums = list(map(as_json, overviews, infos) if infos else map(as_json, overviews)), totals(overviews)
     total = {name: sums[name] for name in (*_COUNTS, "awaiting_children") if name != "pending_in_lanes"}
-    return {"queues": queues, "total": total, "lanes_estimated": any(each.estimated for each in overviews)}
+    return {"queues": queues, "total": total, "lanes_estimated": any(overview.estimated for overview in overviews)}
 
 
 def fields_of(each: QueueOverview) -> list[tuple[str, str]]:
@@ -168,7 +170,9 @@ def fields_of(each: QueueOverview) -> list[tuple[str, str]]:
 def warnings(overviews: Sequence[QueueOverview]) -> list[str]:
     """Return a warning for each queue that has work but no live worker."""
     return [
-        f"queue {each.queue}: no live worker serves it, and {waiting_work(each)}" for each in overviews if each.unserved
+        f"queue {overview.queue}: no live worker serves it, and {waiting_work(overview)}"
+        for overview in overviews
+        if overview.unserved
     ]
 
 

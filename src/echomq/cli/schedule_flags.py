@@ -29,7 +29,7 @@ Exclude: TypeAlias = Annotated[
 
 
 def zone_of(lines: list[str] | None, tz: str | None, default: str) -> tzinfo:
-    """Return the zone in which times are read and shown: `--tz` or the one that a line names, else `default`."""
+    """Return the time zone for parsing and displaying times: from `--tz` or a cron line, otherwise `default`."""
     from echomq.scheduling.cron_argument import typed_lines
     from echomq.scheduling.time_zones import zone
 
@@ -37,7 +37,7 @@ def zone_of(lines: list[str] | None, tz: str | None, default: str) -> tzinfo:
 
 
 def calendar_options(now: datetime, *, start: str | None, end: str | None, exclude: list[str] | None) -> dict[str, Any]:
-    """Convert these flags to the options of `cron` and `every`, reading times in the zone of `now`."""
+    """Convert `--start`, `--end` and `--exclude` to options for `cron` and `every`, in the time zone of `now`."""
     return {
         "start": None if start is None else parse_instant("--start", start, now),
         "end": None if end is None else parse_instant("--end", end, now, day_at=_END_OF_DAY),

@@ -1,4 +1,4 @@
-"""Show when a schedule or job runs: in its own zone, and how far away that is."""
+"""Format the run times of a schedule or job, both in its time zone and relative to now."""
 
 from __future__ import annotations
 
@@ -36,19 +36,19 @@ def why_no_run(info: ScheduleInfo | None) -> str:
 
 def run_text(when: datetime, tz: tzinfo, now: datetime) -> str:
     """Write an instant as `Mon 2027-01-04 09:00:00 CET, in 3d 2h`."""
-    away_ms = round((when.astimezone(UTC) - now) / timedelta(seconds=1)) * 1_000
-    span = format_duration(abs(away_ms))
-    return f"{in_zone(when, tz)}, " + ("now" if not away_ms else f"in {span}" if away_ms > 0 else f"{span} ago")
+    delta_ms = round((when.astimezone(UTC) - now) / timedelta(seconds=1)) * 1_000
+    span = format_duration(abs(delta_ms))
+    return f"{in_zone(when, tz)}, " + ("now" if not delta_ms else f"in {span}" if delta_ms > 0 else f"{span} ago")
 
 
 def run_fields(runs: Sequence[datetime], tz: tzinfo, now: datetime, *, otherwise: str) -> list[tuple[str, str]]:
     """Return the lines of `output.fields` that list the next runs."""
-    first, *rest = [run_text(each, tz, now) for each in runs] or [otherwise]
-    return [("next runs" if rest else "next run", first), *(("", each) for each in rest)]
+    first, *rest = [run_text(run, tz, now) for run in runs] or [otherwise]
+    return [("next runs" if rest else "next run", first), *(("", line) for line in rest)]
 
 
 def last_run_fields(info: ScheduleInfo, runs: Sequence[JobInfo], tz: tzinfo, now: datetime) -> list[tuple[str, str]]:
-    """Return the lines of `output.fields` that say how the last runs went."""
+    """Return the lines for `output.fields` that show the outcomes of the most recent runs."""
     words = {State.DEAD: "died", State.ABSENT: "gone"}
     retrying = info.last_id if info.last_retrying else None
     lines = [
@@ -57,9 +57,9 @@ def last_run_fields(info: ScheduleInfo, runs: Sequence[JobInfo], tz: tzinfo, now
         for run in runs
         if (when := info.last_run if run.id == info.last_id else run.enqueued)
     ]
-    # A schedule that has moved here knows only when it last ran.
+    # A schedule that was moved from another queue or name has no run history, only the time of its last run.
     first, *rest = lines or [run_text(info.last_run, tz, now) if info.last_run else ""]
-    return [("last runs" if rest else "last run", first), *(("", each) for each in rest)]
+    return [("last runs" if rest else "last run", first), *(("", line) for line in rest)]
 
 
 def last_runs_json(runs: Sequence[JobInfo]) -> list[dict[str, object]]:
@@ -72,6 +72,6 @@ def last_runs_json(runs: Sequence[JobInfo]) -> list[dict[str, object]]:
 
 def runs_json(runs: Sequence[datetime], tz: tzinfo) -> dict[str, object]:
     return {
-        "next_runs": [each.astimezone(tz).isoformat() for each in runs],
-        "next_runs_ms": [instant_ms("run", each) for each in runs],
+        "next_runs": [run.astimezone(tz).isoformat() for run in runs],
+        "next_runs_ms": [instant_ms("run", run) for run in runs],
     }

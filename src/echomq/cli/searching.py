@@ -1,4 +1,4 @@
-"""What the commands that search share: the flags for a range of time, a hint, and a line of progress."""
+"""Helpers for commands that search jobs: the time range flags, a hint for `--name`, and a progress line."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ Zone: TypeAlias = Annotated[
 
 
 def chosen_times(since: str | None, until: str | None, tz: str | None) -> TimeRange:
-    """Read the three flags."""
+    """Parse `--since`, `--until` and `--tz` into a time range."""
     from echomq.app.inspect.time_range import typed_range
     from echomq.scheduling.time_zones import zone
 
@@ -41,17 +41,20 @@ def chosen_times(since: str | None, until: str | None, tz: str | None) -> TimeRa
 
 
 def name_hint(name: str) -> str | None:
-    """Say what a `--name` that has found nothing may be short for. It is not completed, since jobs may have it too."""
+    """Return a hint with the full job name for a `--name` that matched nothing, or None.
+
+    The name is not expanded automatically, because jobs may really have the short name.
+    """
     if (mq := chosen_app.app()) is None:
         longer = None if "." in name else f"tasks.{name}"
     else:
-        longer = next((each for each in mq.jobs if each.endswith(f".{name}")), None)
+        longer = next((full_name for full_name in mq.jobs if full_name.endswith(f".{name}")), None)
     return longer and f"--name takes a job's full name, such as {longer}"
 
 
 @contextmanager
 def progress() -> Generator[Callable[[int], None]]:
-    """Give a function that tells a terminal how many jobs were searched so far. The line is wiped at the end."""
+    """Yield a callback that shows the number of jobs searched so far on a terminal. The line is erased on exit."""
     shown, next_at = "", time.monotonic() + _EVERY_S
 
     def show(looked_at: int) -> None:

@@ -142,7 +142,7 @@ def queue_name(given: str | list[str] | None) -> str | list[str] | None:
 
 
 def check_not_url(queue: str) -> None:
-    """Refuse a URL with a password as a queue's name, which would be stored and shown."""
+    """Reject a queue name that is a URL with a password, since queue names are stored and displayed."""
     if (shown := without_passwords(queue)) != queue:
         raise InvalidInputError(f"{shown!r:.200} is a URL, not a queue: give the server with --url")
 
@@ -165,7 +165,7 @@ class NotNowError(EchoMQError):
 
 
 def embedded_server(source: EmbeddedSource | None = None, *, creates: bool) -> Source:
-    """Return the embedded server and name it on stderr. Its folder must exist, unless the command `creates` things."""
+    """Return the embedded server, and print its location to stderr. Its folder must exist unless `creates` is set."""
     from echomq.wire import server_choice
 
     source = source or server_choice.embedded_source()
@@ -184,7 +184,7 @@ def _check_no_fence(fence: str | None, target: str) -> None:
 
 
 def app_or_server(target: str | None, url: str | None, fence: str | None) -> EchoMQ:
-    """Load the app `target`, or make one without jobs for a server. Does not connect."""
+    """Load the app `target` or, if that is None, create an app without jobs for the server. Does not connect."""
     from echomq.app.echomq import EchoMQ
     from echomq.app.processes.app_loader import Address
     from echomq.wire import FENCE
@@ -199,7 +199,7 @@ def app_or_server(target: str | None, url: str | None, fence: str | None) -> Ech
 
 
 def server_and_fence(url: str | None, fence: str | None, *, creates: bool) -> tuple[str | Source, str]:
-    """Return where to connect: to `url`, else to the server of the chosen app, else to the embedded one."""
+    """Return the server and its fence. The server is `url`, else the selected app's, else the embedded server."""
     from echomq.wire import FENCE
 
     if (chosen := chosen_app.choice()) is None:
@@ -257,7 +257,7 @@ def known_queue(conn: Connector, queue: str, *, new: bool = False) -> str:
 
 
 def known_queues(conn: Connector, queues: Sequence[str], *, exact: bool = False) -> tuple[str, ...]:
-    """Check that the given queues exist and return them, or return all of the app's if none is given."""
+    """Check that the given queues exist and return them. If none is given, return all of the app's queues."""
     from echomq.app.inspect.queue_names import all_queues
 
     if queues:
@@ -266,7 +266,11 @@ def known_queues(conn: Connector, queues: Sequence[str], *, exact: bool = False)
 
 
 def find_lane(conn: Connector, queue: str, lane: str, *, new: bool = False) -> LaneInfo:
-    """Look up a lane by name or id. Unless `new` is set, it must exist, or may have until its last job ended."""
+    """Look up a lane by name or id.
+
+    A lane without jobs or settings raises `InvalidInputError` unless `new` is set. If the queue has ever finished a
+    job, the lane may simply have emptied, so there is only a warning.
+    """
     from echomq.app.did_you_mean import nearest
     from echomq.app.inspect.lanes import id_of_lane, lanes
     from echomq.cli import output
@@ -280,7 +284,7 @@ def find_lane(conn: Connector, queue: str, lane: str, *, new: bool = False) -> L
     if seen.completed or seen.failed:
         output.warn(f"lane {lane!r} of queue {queue!r} has no job or setting; if you expected some, check its name")
         return found
-    named = [each.name or each.id for each in conn.run(lanes(queue))]
+    named = [info.name or info.id for info in conn.run(lanes(queue))]
     raise InvalidInputError(f"queue {queue!r} has no lane {lane!r}; nearest: {nearest(lane, named)}")
 
 

@@ -31,14 +31,19 @@ class _Speed(NamedTuple):
 def watch_queues(
     conn: Connector, queues: Sequence[str], seconds: float, times: int | None, *, all_: bool, exact: bool, json: bool
 ) -> None:
-    """Print a reading at an interval, until Ctrl-C or so many `times`. With `all_`, new queues join the others."""
+    """Print the queues' counts every `seconds`, until Ctrl-C or until they have been printed `times` times.
+
+    With `all_`, queues that appear in the meantime are included.
+    """
     before: dict[str, QueueOverview] = {}
-    looked = time.monotonic()
+    scanned_at = time.monotonic()
     for done in count(1):
-        if all_ and time.monotonic() - looked > _RESCAN_S:
-            queues, looked = conn.run(all_queues(*chosen_app.scope(), scan_all=exact)), time.monotonic()
+        if all_ and time.monotonic() - scanned_at > _RESCAN_S:
+            queues, scanned_at = conn.run(all_queues(*chosen_app.scope(), scan_all=exact)), time.monotonic()
         found, broken = conn.run(overviews(queues, exact=exact))
-        speeds = {each.queue: speed for each in found if (speed := _speed(before.get(each.queue), each))}
+        speeds = {
+            overview.queue: speed for overview in found if (speed := _speed(before.get(overview.queue), overview))
+        }
         warnings = queue_rows.unreadable(broken)
         if json:
             _print_json(found, speeds, warnings)
@@ -46,8 +51,8 @@ def watch_queues(
             _print_table(found, speeds, warnings, total=all_)
         if done == times:
             return
-        before = {each.queue: each for each in found}
-        time.sleep(seconds)  # the interval of --watch
+        before = {overview.queue: overview for overview in found}
+        time.sleep(seconds)
 
 
 def _speed(before: QueueOverview | None, now: QueueOverview) -> _Speed | None:
@@ -64,14 +69,14 @@ def _print_json(found: list[QueueOverview], speeds: dict[str, _Speed], warnings:
 
 
 def _print_table(found: list[QueueOverview], speeds: dict[str, _Speed], warnings: list[str], *, total: bool) -> None:
-    """On a terminal it replaces the previous one."""
+    """Print one reading as a table. On a terminal, clear the previous reading first."""
     output.clear()
     output.line(f"{datetime.now(UTC):%Y-%m-%d %H:%M:%S %Z}")
     if found:
-        rows = [_with_speed(queue_rows.row(each), speeds.get(each.queue)) for each in found]
+        rows = [_with_speed(queue_rows.row(overview), speeds.get(overview.queue)) for overview in found]
         if total:
-            together = _Speed(*map(sum, zip(*speeds.values(), strict=True))) if speeds else None
-            rows.append(_with_speed(queue_rows.total_row(found), together))
+            total_speed = _Speed(*map(sum, zip(*speeds.values(), strict=True))) if speeds else None
+            rows.append(_with_speed(queue_rows.total_row(found), total_speed))
         output.table(HEADINGS, rows, spare=queue_rows.SPARE)
     elif not warnings:
         output.line("there are no queues on this server")
@@ -83,5 +88,5 @@ def _print_table(found: list[QueueOverview], speeds: dict[str, _Speed], warnings
 
 
 def _with_speed(row: list[str], speed: _Speed | None) -> list[str]:
-    shown = [f"{each:,.1f}" for each in speed] if speed else ["-", "-"]
+    shown = [f"{rate:,.1f}" for rate in speed] if speed else ["-", "-"]
     return [*row[:-1], *shown, row[-1]]

@@ -15,51 +15,51 @@ _EMPTY: Final = ("", "-", "0")
 
 
 def aligned(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
-    """Return the line of the headings, and one line for each row."""
+    """Return the table as aligned lines: the headings, then one line per row."""
     widths = _widths(headings, rows)
     names = [heading.lstrip(RIGHT).upper() for heading in headings]
     return [_GAP.join(map(_padded, row, widths, headings)).rstrip() for row in (names, *rows)]
 
 
 def fitted(headings: Sequence[str], rows: Sequence[Sequence[str]], width: int, spare: Collection[str]) -> list[str]:
-    """Like `aligned`, within a width.
+    """Like `aligned`, but fit the table into `width` terminal columns.
 
-    Columns get room from left to right, and one that finds none is written below each row, with its name. Those that
-    are `spare` or empty come last, and are left out if no room remains.
+    Columns are placed from left to right. A column that does not fit is printed below each row, with its name. Columns
+    that are `spare` or empty are placed last, and are omitted if they do not fit.
     """
     widths, columns = _widths(headings, rows), range(1, len(headings))
     filled = [at for at in columns if any(row[at] not in _EMPTY for row in rows)]
     wanted = [at for at in filled if headings[at] not in spare]
-    beside, room = [0], width - widths[0]
+    beside, remaining = [0], width - widths[0]
     for at in dict.fromkeys([*wanted, *filled, *columns]):
-        if len(_GAP) + widths[at] <= room:
+        if len(_GAP) + widths[at] <= remaining:
             beside.append(at)
-            room -= len(_GAP) + widths[at]
+            remaining -= len(_GAP) + widths[at]
     beside.sort()
     top, *lines = aligned([headings[at] for at in beside], [[row[at] for at in beside] for row in rows])
     out = [top]
     for line, row in zip(lines, rows, strict=True):
         out += chop_cells(line, width) if cell_len(line) > width else [line]
         below = [(headings[at].lstrip(RIGHT), row[at]) for at in wanted if at not in beside and row[at] not in _EMPTY]
-        out += _below([f"{name}: {value}" for name, value in below], width)
+        out += _overflow_lines([f"{name}: {value}" for name, value in below], width)
     return out
 
 
-def _below(facts: Sequence[str], width: int) -> Iterator[str]:
-    """Short facts share a line, and long ones wrap."""
-    room, groups = max(width - 2 * len(_GAP), 2), list[str]()
+def _overflow_lines(facts: Sequence[str], width: int) -> Iterator[str]:
+    """Yield the indented lines to print below a row. Short `facts` share a line, and long ones are wrapped."""
+    line_width, groups = max(width - 2 * len(_GAP), 2), list[str]()
     for fact in facts:
-        if groups and cell_len(shared := f"{groups[-1]}; {fact}") <= room:
+        if groups and cell_len(shared := f"{groups[-1]}; {fact}") <= line_width:
             groups[-1] = shared
         else:
             groups.append(fact)
     for group in groups:
         lines: list[str] = []
         for word in group.split(" "):
-            if lines and cell_len(lines[-1]) + 1 + cell_len(word) <= room:
+            if lines and cell_len(lines[-1]) + 1 + cell_len(word) <= line_width:
                 lines[-1] += f" {word}"
             else:
-                lines += chop_cells(word, room)
+                lines += chop_cells(word, line_width)
         yield from (_GAP * (2 if at else 1) + line for at, line in enumerate(lines))
 
 
@@ -69,5 +69,5 @@ def _widths(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> list[int]
 
 
 def _padded(cell: str, width: int, heading: str) -> str:
-    room = " " * (width - cell_len(cell))
-    return room + cell if heading.startswith(RIGHT) else cell + room
+    padding = " " * (width - cell_len(cell))
+    return padding + cell if heading.startswith(RIGHT) else cell + padding

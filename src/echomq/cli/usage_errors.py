@@ -37,7 +37,7 @@ def _describe(error: Any, message: str) -> str:
         return message.rstrip(".")
     command = _command_path(context)
     if found := _NO_COMMAND.match(message):
-        return f"{command} has no command {found[1]!r}; {_instead_of(found[1], context)}"
+        return f"{command} has no command {found[1]!r}; {_suggest_command(found[1], context)}"
     if found := _EXTRA.match(message):
         return (
             f"{found[1]!r} is unexpected: {command} takes {_arguments(context) or 'no argument'}, see {command} --help"
@@ -46,7 +46,10 @@ def _describe(error: Any, message: str) -> str:
         return f"{command} has no option {option!r}; put -- before arguments that begin with a dash"
     if option is not None:
         names = [
-            name for each in context.command.params if each.param_type_name == "option" for name in spellings(each)
+            name
+            for candidate in context.command.params
+            if candidate.param_type_name == "option"
+            for name in spellings(candidate)
         ]
         close = [name for name in error.possibilities or () if name in (*names, "--help")]
         near = ", ".join(map(repr, close)) or nearest(option, [*names, "--help"])
@@ -63,10 +66,12 @@ def _describe(error: Any, message: str) -> str:
     return f"{name} is {detail}" if detail.startswith(("'", '"')) else f"{name}: {detail}"
 
 
-def _instead_of(word: str, context: Any) -> str:
+def _suggest_command(word: str, context: Any) -> str:
     if context.parent is None and word in ("retry", "cancel", "remove", "promote"):
         return f"write echomq job ID --{word.replace('promote', 'now')}"
-    return f"nearest: {nearest(word, [name for name, each in context.command.commands.items() if not each.hidden])}"
+    return (
+        f"nearest: {nearest(word, [name for name, command in context.command.commands.items() if not command.hidden])}"
+    )
 
 
 def _command_path(context: Any) -> str:
@@ -100,7 +105,7 @@ def fail(sentence: str, code: int, error: Exception | None = None, *, machine: b
 
 
 def _without_typed_passwords(sentence: str) -> str:
-    """Hide the passwords on the command line, also where a sentence quotes only a part of their URL."""
+    """Mask the passwords given on the command line, even if the message quotes only part of their URL."""
     for word in sys.argv[1:]:
         if secret := word.partition("://")[2].rpartition("@")[0]:
             for quoted in (secret, repr(secret)[1:-1], repr(f'"{secret}')[2:-1]):

@@ -36,13 +36,13 @@ def audit(
 
     with connected(url, fence, wire) as conn:
         found = conn.run(audit_(known_queue(conn, queue), mend=mend))
-        left = conn.run(audit_(queue)) if mend and found else found
+        remaining = conn.run(audit_(queue)) if mend and found else found
     if json:
-        lists = {"breaches": found, "left": left} if mend else {"breaches": found}
-        output.document({"queue": queue} | {name: list(map(as_json, some)) for name, some in lists.items()})
+        lists = {"breaches": found, "left": remaining} if mend else {"breaches": found}
+        output.document({"queue": queue} | {name: list(map(as_json, breaches)) for name, breaches in lists.items()})
     else:
         for breach in found:
             output.line(f"{breach.subject}: {breach.what}")
         text = counted(len(found), "problem") if found else "no problems"
-        output.line(f"queue {queue}: {text}" + (f", {len(left):,} left after mending" if mend and found else ""))
-    raise typer.Exit(1 if left else 0)
+        output.line(f"queue {queue}: {text}" + (f", {len(remaining):,} left after mending" if mend and found else ""))
+    raise typer.Exit(1 if remaining else 0)

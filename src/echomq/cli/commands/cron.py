@@ -1,4 +1,4 @@
-"""`echomq cron`: say what a cron line means, without a server."""
+"""`echomq cron`: explain a cron expression, without connecting to a server."""
 
 from __future__ import annotations
 
@@ -41,18 +41,18 @@ def cron(
 
     if len(lines) >= 5 and not any(mark in lines[0] for mark in " @="):
         raise InvalidInputError(f'the line arrived as {len(lines)} words: quote it, as in echomq cron "0 9 * * *"')
-    where = zone_of(lines, tz, chosen_app.zone())
-    now = datetime.now(UTC).astimezone(where)
+    zone = zone_of(lines, tz, chosen_app.zone())
+    now = datetime.now(UTC).astimezone(zone)
     schedule = Cron(
         lines,
-        tz=str(where) if chosen_app.choice() else tz,
+        tz=str(zone) if chosen_app.choice() else tz,
         **calendar_options(now, start=start, end=end, exclude=exclude),
     )
     runs = schedule.preview(count or 5)
     definition = schedule.timing.definition
     if json:
         output.document(
-            {"line": definition.line or None, "tz": str(where), "text": schedule.text, **runs_json(runs, where)}
+            {"line": definition.line or None, "tz": str(zone), "text": schedule.text, **runs_json(runs, zone)}
         )
     else:
-        output.fields([("when", schedule.text), *run_fields(runs, where, now, otherwise="never")], wrap=True)
+        output.fields([("when", schedule.text), *run_fields(runs, zone, now, otherwise="never")], wrap=True)

@@ -17,7 +17,7 @@ from echomq.identity.errors import InvalidInputError
 
 _MAX_FILE_BYTES: Final = 16_384
 _ENCODINGS: Final = (
-    ((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE), "utf-32"),  # first, because one of them starts like UTF-16's
+    ((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE), "utf-32"),  # first, since the UTF-32 LE mark starts like UTF-16's
     ((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE), "utf-16"),
 )
 
@@ -74,26 +74,26 @@ def dash(
             if open_browser:
                 Thread(target=webbrowser.open, args=(address,), daemon=True).start()  # some browsers never return
             while True:
-                time.sleep(1)  # other threads serve until a signal comes
+                time.sleep(1)  # other threads serve requests until a signal arrives
 
 
 def _password(file: Path) -> bytes:
     """Return the password in UTF-8, as browsers send it."""
-    what = f"--password-file {str(file)!r:.200}"
+    label = f"--password-file {str(file)!r:.200}"
     try:
         with file.open("rb") as stream:
             data = stream.read(_MAX_FILE_BYTES + 1)
     except OSError as error:
-        raise InvalidInputError(f"{what} cannot be read: {error.strerror}") from None
+        raise InvalidInputError(f"{label} cannot be read: {error.strerror}") from None
     if len(data) > _MAX_FILE_BYTES:
-        raise InvalidInputError(f"{what} has more than {_MAX_FILE_BYTES:,} bytes: write one line, the password")
+        raise InvalidInputError(f"{label} has more than {_MAX_FILE_BYTES:,} bytes: write one line, the password")
     try:
         text = data.decode(next((name for marks, name in _ENCODINGS if data.startswith(marks)), "utf-8-sig"))
     except UnicodeDecodeError:
         text = None
     if text is None or "\0" in text:
-        raise InvalidInputError(f"{what} is not text in UTF-8, or in UTF-16 with a byte order mark: save it as UTF-8")
+        raise InvalidInputError(f"{label} is not text in UTF-8, or in UTF-16 with a byte order mark: save it as UTF-8")
     lines = text.encode().strip().splitlines()
     if len(lines) != 1:
-        raise InvalidInputError(f"{what} has {len(lines)} lines: write one, the password")
+        raise InvalidInputError(f"{label} has {len(lines)} lines: write one, the password")
     return lines[0]

@@ -44,10 +44,12 @@ def demo(
 
     prepare()
     home = find_home()
-    own = [str(home.resolve())]
+    server_folders = [str(home.resolve())]
     try:
         listing = (
-            list_files(default_folder(), without=SKIPPED_FOLDERS, own=own) if folder is None else _listed(folder, own)
+            list_files(default_folder(), without=SKIPPED_FOLDERS, own=server_folders)
+            if folder is None
+            else _list_user_folder(folder, server_folders)
         )
         if not json:
             print(
@@ -68,17 +70,17 @@ def demo(
     raise typer.Exit(0 if totals.ok else 1)
 
 
-def _listed(named: str, own: list[str]) -> Listing:
+def _list_user_folder(folder: str, server_folders: list[str]) -> Listing:
     """List the user's folder, turning any error into `InvalidInputError`."""
     from echomq.cli.demo.files import list_files, printable_path
 
-    if not named:
+    if not folder:
         raise InvalidInputError("an empty text names no folder")
     try:
-        return list_files(named, own=own)
+        return list_files(folder, own=server_folders)
     except FileNotFoundError:
-        raise InvalidInputError(f"there is no folder {printable_path(named)}") from None
+        raise InvalidInputError(f"there is no folder {printable_path(folder)}") from None
     except NotADirectoryError:
-        raise InvalidInputError(f"{printable_path(named)} is not a folder") from None
+        raise InvalidInputError(f"{printable_path(folder)} is not a folder") from None
     except OSError as error:
-        raise InvalidInputError(f"the folder {printable_path(named)} cannot be listed: {error.strerror}") from None
+        raise InvalidInputError(f"the folder {printable_path(folder)} cannot be listed: {error.strerror}") from None

@@ -1,4 +1,4 @@
-"""`echomq failures`: what has been failing, by job name and error."""
+"""`echomq failures`: show recent failures, grouped by job name and error."""
 
 from __future__ import annotations
 
@@ -64,14 +64,14 @@ def failures(
     warnings = [f"queue {name} has more than {scan:,} jobs to look at: raise --scan" for name in unfinished]
     shown = found[:limit]
     if json:
-        groups = [values.as_json(each) for each in shown]
+        groups = [values.as_json(failure) for failure in shown]
         output.document({"since_ms": since_ms, "total": len(found), "failures": groups, "warnings": warnings})
         return
     if shown:
-        output.table(HEADINGS, [_row(each) for each in shown])
+        output.table(HEADINGS, [_row(failure) for failure in shown])
     recently = times.since and times.since.ago and not times.until
     when = f"in the last {format_duration(since_ms)}" if recently else times
-    dead, retrying = sum(each.dead for each in found), sum(each.retrying for each in found)
+    dead, retrying = sum(failure.dead for failure in found), sum(failure.retrying for failure in found)
     output.line(
         f"{len(shown):,} listed, of {counted(len(found), 'error')}; "
         f"{counted(dead, 'job')} died {when}, {retrying:,} being retried"
@@ -80,7 +80,7 @@ def failures(
         output.warn(warning)
 
 
-def _row(each: FailureInfo) -> list[str]:
-    died = utc_text(as_ms(each.last_death))
-    counts = [f"{n:,}{'+' if each.at_least else ''}" for n in (each.dead, each.retrying)]
-    return [each.queue, each.name or "-", *counts, died, each.example, each.error or "-"]
+def _row(failure: FailureInfo) -> list[str]:
+    died = utc_text(as_ms(failure.last_death))
+    counts = [f"{n:,}{'+' if failure.at_least else ''}" for n in (failure.dead, failure.retrying)]
+    return [failure.queue, failure.name or "-", *counts, died, failure.example, failure.error or "-"]

@@ -25,7 +25,7 @@ FULL: Final = 5
 NOT_LOADED: Final = 6
 
 _CODES: Final = {"no_worker": UNSERVED, "workers_stuck": UNSERVED, "late": LATE, "lapsed": LATE, "server_full": FULL}
-"""The exit code of each `QueueProblem` that the counts show."""
+"""The exit code for each `QueueProblem` that can be detected from a queue's counts."""
 
 
 def health(
@@ -89,18 +89,21 @@ def health(
             raise typer.Exit(_report_workers(local_workers(conn, names, live_ms=live_ms, late_ms=late_ms), json=json))
         found, broken = conn.run(overviews(names, live_ms=live_ms))
         full_and_unused = not (found or broken) and conn.run(server_memory.any_is_full())
-    verdicts = [_verdict(each, late_ms) for each in found]
+    verdicts = [_verdict(overview, late_ms) for overview in found]
     verdicts += [Verdict(name, BROKEN, f"cannot be read: {why}") for name, why in broken]
     code = _worst(verdicts, FULL if full_and_unused else HEALTHY)
     if json:
-        failing = {each.queue: queue_rows.failing_json(each) | {"dead_warning": each.dead_warning} for each in found}
+        failing = {
+            overview.queue: queue_rows.failing_json(overview) | {"dead_warning": overview.dead_warning}
+            for overview in found
+        }
         output.document(
             {
                 "healthy": code == HEALTHY,
                 "exit_code": code,
-                "server_full": full_and_unused or any(each.server_full for each in found),
-                "lanes_estimated": any(each.estimated for each in found),
-                "queues": [each.as_json("queue") | failing.get(each.name, {}) for each in verdicts],
+                "server_full": full_and_unused or any(overview.server_full for overview in found),
+                "lanes_estimated": any(overview.estimated for overview in found),
+                "queues": [verdict.as_json("queue") | failing.get(verdict.name, {}) for verdict in verdicts],
             }
         )
     elif not verdicts:
@@ -128,7 +131,7 @@ class Verdict:
 
 
 def _worst(verdicts: list[Verdict], otherwise: int) -> int:
-    return min((each.code for each in verdicts if each.code != HEALTHY), default=otherwise)
+    return min((verdict.code for verdict in verdicts if verdict.code != HEALTHY), default=otherwise)
 
 
 def _report_workers(workers: list[LocalWorker], *, json: bool) -> int:
@@ -136,10 +139,10 @@ def _report_workers(workers: list[LocalWorker], *, json: bool) -> int:
     from echomq.cli import output
 
     host = socket.gethostname()
-    verdicts = [Verdict(each.info.name, *_worker_verdict(each)) for each in workers]
+    verdicts = [Verdict(worker.info.name, *_worker_verdict(worker)) for worker in workers]
     code = _worst(verdicts, HEALTHY if workers else UNSERVED)
     if json:
-        rows = [each.as_json("name") for each in verdicts]
+        rows = [verdict.as_json("name") for verdict in verdicts]
         output.document({"healthy": code == HEALTHY, "exit_code": code, "host": host, "workers": rows})
     else:
         for verdict in verdicts or [Verdict(host, UNSERVED, "no live worker on this machine")]:
@@ -159,43 +162,45 @@ def _worker_verdict(worker: LocalWorker) -> tuple[int, str]:
     return HEALTHY, counted(worker.info.in_hand or 0, "active job")
 
 
-def _verdict(each: QueueOverview, late_ms: int) -> Verdict:
+def _verdict(overview: QueueOverview, late_ms: int) -> Verdict:
     from echomq.app.inspect.health import QueueProblem, problems
     from echomq.app.inspect.why import SERVER_FULL
     from echomq.cli.queue_rows import failing_note
 
-    found = problems(each, late_ms=late_ms)
+    found = problems(overview, late_ms=late_ms)
     notes = (
-        _how_served(each, found[0] if found else None),
+        _how_served(overview, found[0] if found else None),
         SERVER_FULL if QueueProblem.SERVER_FULL in found else None,
-        failing_note(each) if each.failing.jobs else None,
-        each.dead_warning,
+        failing_note(overview) if overview.failing.jobs else None,
+        overview.dead_warning,
     )
-    return Verdict(each.queue, min((_CODES[one] for one in found), default=HEALTHY), "; ".join(filter(None, notes)))
+    return Verdict(
+        overview.queue, min((_CODES[problem] for problem in found), default=HEALTHY), "; ".join(filter(None, notes))
+    )
 
 
-def _how_served(each: QueueOverview, problem: QueueProblem | None) -> str:
+def _how_served(note: QueueOverview, problem: QueueProblem | None) -> str:
     from echomq.app.inspect.health import QueueProblem
     from echomq.app.inspect.why import WORKERS_STUCK
     from echomq.cli.queue_rows import blocked_notes, lapsed_note
 
-    seen = each.seen
+    seen = note.seen
     workers = counted(seen.workers_alive, "live worker")
-    waiting = ("about " if each.estimated else "") + counted(each.pending, "job")
-    oldest = f", the oldest {format_duration(each.oldest_age_ms)} old" if each.oldest else ""
-    oldest += "".join(f", {each}" for each in blocked_notes(each))
-    lapsed = f", {lapsed_note(each)}" if each.lapsed_ms else ""
+    waiting = ("about " if note.estimated else "") + counted(note.pending, "job")
+    oldest = f", the oldest {format_duration(note.oldest_age_ms)} old" if note.oldest else ""
+    oldest += "".join(f", {note}" for note in blocked_notes(note))
+    lapsed = f", {lapsed_note(note)}" if note.lapsed_ms else ""
     if seen.paused:
         return f"paused; {waiting} waiting{oldest}{lapsed}, {workers}"
     match problem:
         case QueueProblem.NO_WORKER:
-            due = f"{waiting} waiting{oldest}{lapsed}" if each.servable else lapsed[2:] or "something is due"
+            due = f"{waiting} waiting{oldest}{lapsed}" if note.servable else lapsed[2:] or "something is due"
             return f"no live worker serves it and {due}"
         case QueueProblem.WORKERS_STUCK:
             return f"{WORKERS_STUCK}; {waiting} waiting{oldest}{lapsed}, {workers}"
         case QueueProblem.LATE:
-            return f"scheduled work is {format_duration(each.late_ms)} overdue; {workers}"
+            return f"scheduled work is {format_duration(note.late_ms)} overdue; {workers}"
         case QueueProblem.LAPSED:
-            return f"{lapsed_note(each)}, not yet recovered; {workers}"
+            return f"{lapsed_note(note)}, not yet recovered; {workers}"
         case _:
             return f"{waiting} waiting{oldest}, {seen.active:,} active, {workers}"

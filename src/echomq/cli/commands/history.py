@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from echomq.app.inspect.history import HistoryPoint
 
 _NUMBERS: Final = (">completed", ">failed", ">died", ">per min", ">wait", ">max wait", ">run", ">max run")
-_SPARE: Final = (">per min", ">max wait", ">max run")
+_OPTIONAL_COLUMNS: Final = (">per min", ">max wait", ">max run")
 
 
 def history(
@@ -49,22 +49,24 @@ def history(
         queues = known_queues(conn, [queue] if queue else [])
         found = conn.run(reading.history(queues, [name] if name else [], ring, total=total))
     if json:
-        output.document({"period": period, "history": [values.as_json(each) for each in found]})
+        output.document({"period": period, "history": [values.as_json(series) for series in found]})
     elif not found:
         output.line(f"no runs{f' of {name}' if name else ''} were recorded in the last {period}")
         if name and (hint := name_hint(name)):
             output.warn(hint)
     elif name or total:
         rows = [
-            [each.queue, f"{point.start:%Y-%m-%d %H:%M %Z}", *_numbers(point)]
-            for each in found
-            for point in each.points
+            [series.queue, f"{point.start:%Y-%m-%d %H:%M %Z}", *_numbers(point)]
+            for series in found
+            for point in series.points
             if point.completed or point.failed
         ]
-        output.table(("queue", "from", *_NUMBERS), rows, spare=_SPARE)
+        output.table(("queue", "from", *_NUMBERS), rows, spare=_OPTIONAL_COLUMNS)
     else:
         output.table(
-            ("queue", "name", *_NUMBERS), [[each.queue, each.name, *_numbers(each)] for each in found], spare=_SPARE
+            ("queue", "name", *_NUMBERS),
+            [[series.queue, series.name, *_numbers(series)] for series in found],
+            spare=_OPTIONAL_COLUMNS,
         )
 
 
@@ -73,5 +75,5 @@ def _numbers(point: HistoryPoint) -> list[str]:
     return [
         *(f"{count:,}" for count in (point.completed, point.failed, point.dead)),
         f"{point.rate * 60:,.2f}",
-        *(format_duration(as_ms(each)) for each in times),
+        *(format_duration(as_ms(duration)) for duration in times),
     ]

@@ -29,7 +29,7 @@ from echomq.protocol.limits import MAX_OWN_ID, listed
 if TYPE_CHECKING:
     from echomq.wire import Connector
 
-_WORDS: Final = {
+_ACTION_TEXTS: Final = {
     "--retry": (
         "retried",
         "waits in queue {queue} again, with its failures reset",
@@ -46,7 +46,7 @@ _WORDS: Final = {
         "running on a worker: --cancel asks it to stop, then it can be removed",
     ),
 }
-"""Each action's outcome, what is said of the job then, and what the job is if it cannot be done."""
+"""For each action: its outcome in JSON, the success message, and the explanation if the job's state prevents it."""
 
 
 def job(
@@ -140,7 +140,7 @@ def job(
 
 
 def locate(conn: Connector, text: str, queue: str | None) -> tuple[str, str]:
-    """Return the queue and the id of the job with this id, or else with this own id."""
+    """Return the queue and id of the job that `text` identifies, either as a job id or as an own id."""
     from echomq.app.inspect import own_ids
     from echomq.identity.id_format import check_job
 
@@ -151,10 +151,10 @@ def locate(conn: Connector, text: str, queue: str | None) -> tuple[str, str]:
         if found := conn.run(own_ids.find(text, queues, "--queue")):
             return found
         raise IdError(f"{error}; nor is it the own id of a job here") from None
-    return _find(conn, text) if queue is None else known_queue(conn, queue), text
+    return _find_queue(conn, text) if queue is None else known_queue(conn, queue), text
 
 
-def _find(conn: Connector, job_id: str) -> str:
+def _find_queue(conn: Connector, job_id: str) -> str:
     """Find the job's queue."""
     from echomq.app.inspect import queue_names
 
@@ -169,7 +169,7 @@ def _find(conn: Connector, job_id: str) -> str:
 
 
 def _act(conn: Connector, queue: str, job_id: str, flag: str) -> tuple[dict[str, object], str]:
-    """Do what a handle's method of that name does. Return the outcome as JSON and in a sentence."""
+    """Retry, promote or remove the job, depending on `flag`. Return the outcome as JSON fields and as a sentence."""
     from echomq.app.inspect import actions
     from echomq.protocol.errors import StateError
     from echomq.protocol.replies import State
@@ -183,7 +183,7 @@ def _act(conn: Connector, queue: str, job_id: str, flag: str) -> tuple[dict[str,
     except StateError as error:
         raise NotNowError(str(error)) from None
     seen = conn.run(details(queue, job_id, logs=1, children=1))
-    state, (outcome, sentence, refusal) = seen.job.state, _WORDS[flag]
+    state, (outcome, sentence, refusal) = seen.job.state, _ACTION_TEXTS[flag]
     if not done and state in (State.ABSENT, State.COMPLETED):
         raise _not_found(queue, job_id)
     if not done:

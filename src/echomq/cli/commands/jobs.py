@@ -1,4 +1,4 @@
-"""`echomq jobs`: search for jobs, and act on all that match. `echomq dead` is a hidden double of it."""
+"""`echomq jobs`: search for jobs, and act on all that match. `echomq dead` is a hidden variant for dead jobs."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ DEAD_HEADINGS: Final = ("id", "name", "died", ">age", *_COUNTS, "lane", "last er
 ACTIVE_HEADINGS: Final = ("id", "name", ">running for", ">attempts", "lane", "worker", "progress", "why it waits")
 COMPLETED_HEADINGS: Final = ("id", "name", "completed", ">took", "worker", "lane")
 
-_LISTED: Final = 50
+_DEFAULT_LIMIT: Final = 50
 
 _Name: TypeAlias = Annotated[str | None, typer.Option("--name", metavar="NAME", help="Only jobs of this full name.")]
 _Limit: TypeAlias = Annotated[
@@ -62,14 +62,14 @@ _ACTIONS: Final[dict[str, Action]] = {
     "--remove": "remove",
     "--send-again": "resend",
 }
-_WORDS: Final = {
+_ACTION_TEXTS: Final = {
     "retry": ("Retry {}?", "retried", "retried"),
     "promote": ("Run {} now?", "promoted", "made due now"),
     "cancel": ("Cancel {}?", "cancelled", "cancelled"),
     "remove": ("Permanently delete {}?", "removed", "removed"),
     "resend": ("Send {} again?", "sent_again", "sent again"),
 }
-"""Each action's question, its outcome in JSON, and what is said of the jobs then."""
+"""For each action: the confirmation question, the outcome in JSON, and the verb for the success message."""
 
 
 def jobs(
@@ -178,20 +178,22 @@ def jobs(
     with connected(url, fence, wire, mints=send_again) as conn:
         queues = known_queues(conn, [queue] if queue else [])
         if action:
-            done, left = _change(conn, queues, query, action, limit, lambda chosen: _by_state(chosen, query), yes=yes)
+            done, left = _change(
+                conn, queues, query, action, limit, lambda chosen: _describe_by_state(chosen, query), yes=yes
+            )
             if queue and lane is not None and not done.done + left:
                 find_lane(conn, queue, lane)
             why_left = "had moved on, or had a child that is deleted" if retry else "had moved on"
             why_left = "had expired, or took their arguments from children" if send_again else why_left
-            _, outcome, said = _WORDS[action]
-            said += f" ({times})" if times and not done.done else ""
-            _report(queue, outcome, f"{counted(done.done, 'job')} {said}", done, left, why_left, json=json)
+            _, outcome, verb = _ACTION_TEXTS[action]
+            verb += f" ({times})" if times and not done.done else ""
+            _report(queue, outcome, f"{counted(done.done, 'job')} {verb}", done, left, why_left, json=json)
             if not (json or done.done + left) and (hint := _filter_hint(query)):
                 output.warn(hint)
             return
         with progress() as show:
             search = Search(queues, query, after, show)
-            found = conn.run(search.take(limit or _LISTED, scan if scan and query.filters else sys.maxsize))
+            found = conn.run(search.take(limit or _DEFAULT_LIMIT, scan if scan and query.filters else sys.maxsize))
         if queue and lane is not None and not (found or search.next or after):
             find_lane(conn, queue, lane)
         _list(conn, queue, queues, search, found, query, payload=payload, json=json)
@@ -249,19 +251,19 @@ def dead(
     times = chosen_times(since, until, tz)
     query = Query(("dead",), () if name is None else (name,), error, times=times, match_case=True)
 
-    def which(count: int) -> str:
-        return f"{counted(count, 'dead job')} of queue {queue}{_in_words(query)}"
+    def describe(count: int) -> str:
+        return f"{counted(count, 'dead job')} of queue {queue}{_describe_filters(query)}"
 
     with connected(url, fence, wire) as conn:
         queues = known_queues(conn, [queue] if queue else [])
         if action:
             change: Action = "retry" if retry else "remove"
-            done, left = _change(conn, queues, query, change, limit, lambda chosen: which(len(chosen)), yes=yes)
+            done, left = _change(conn, queues, query, change, limit, lambda chosen: describe(len(chosen)), yes=yes)
             outcome, verb = ("retried", "retried") if retry else ("purged", "deleted")
             why_left = "no longer dead, or with a child that is deleted" if retry else "no longer dead"
-            _report(queue, outcome, f"{which(done.done)} {verb}", done, left, why_left, json=json)
+            _report(queue, outcome, f"{describe(done.done)} {verb}", done, left, why_left, json=json)
         else:
-            _list_dead(conn, queue, queues, query, limit or _LISTED, payload=payload, json=json)
+            _list_dead(conn, queue, queues, query, limit or _DEFAULT_LIMIT, payload=payload, json=json)
 
 
 def _change(
@@ -270,11 +272,14 @@ def _change(
     query: Query,
     action: Action,
     limit: int | None,
-    which: Callable[[list[FoundJob]], str],
+    describe: Callable[[list[FoundJob]], str],
     *,
     yes: bool,
 ) -> tuple[Outcome, int]:
-    """Ask, naming `which` jobs match, and then act. Return on how many it worked, and on how many it did not."""
+    """Apply an action to the matching jobs, after a confirmation in which `describe` summarises them.
+
+    Return the outcome, and the number of matching jobs that were not changed.
+    """
     from echomq.app.inspect import actions
     from echomq.cli import output
 
@@ -285,7 +290,7 @@ def _change(
     chosen = targets.jobs
     if chosen and not yes:
         remarks = conn.run(actions.remarks(action, chosen, chosen_app.scope()))
-        confirm(" ".join([_WORDS[action][0].format(which(chosen)), *remarks]), yes=False)
+        confirm(" ".join([_ACTION_TEXTS[action][0].format(describe(chosen)), *remarks]), yes=False)
     done = conn.run(actions.apply(action, chosen, chosen_app.scope(), functions=chosen_app.functions()))
     return done, len(chosen) - done.done
 
@@ -300,7 +305,7 @@ def _report(
     report(about, f"{sentence}; {left:,} {why_left}" if left else sentence, json=json)
 
 
-def _by_state(chosen: list[FoundJob], query: Query) -> str:
+def _describe_by_state(chosen: list[FoundJob], query: Query) -> str:
     states = ", ".join(f"{n:,} {state.value}" for state, n in Counter(job.state for job in chosen).items())
     queues = len({job.queue for job in chosen})
     where = f"queue {chosen[0].queue}" if queues == 1 else counted(queues, "queue")
@@ -308,7 +313,7 @@ def _by_state(chosen: list[FoundJob], query: Query) -> str:
     return f"{counted(len(chosen), 'job')} of {where} ({states}) {query.times}".rstrip()
 
 
-def _in_words(query: Query) -> str:
+def _describe_filters(query: Query) -> str:
     text = f" named {query.names[0]!r}" if query.names else ""
     text += f" with {query.error!r} in the error" if query.error is not None else ""
     since, until = query.times.since, query.times.until
@@ -340,7 +345,7 @@ def _list(
         parts["pending"] += f" ({sums['pending_in_lanes']:,} in {counted(sums['lanes_waiting'], 'lane')})"
     if sums["awaiting_children"]:
         parts["awaiting_children"] = f"{sums['awaiting_children']:,} awaiting children"
-    kept = sum(each.seen.completed_kept for each in read)
+    kept = sum(overview.seen.completed_kept for overview in read)
     if "completed" in query.places:
         parts["completed"] = f"{kept:,} completed"
     looked = f" that match, of {search.looked_at:,} looked at" if query.filters else ""
@@ -372,7 +377,7 @@ def _list(
 
 
 def _hint(query: Query, kept: int) -> str | None:
-    """Say what a search that has found nothing could not see."""
+    """Return a hint that explains why a search may have found nothing, or None."""
     from echomq.app.inspect.completed import NONE_KEPT_HINT
 
     if "completed" in query.places and not kept:
@@ -403,7 +408,7 @@ def _list_dead(
     with progress() as show:
         search = Search(queues, query, progress=show)
         found = conn.run(search.take(limit))
-    views = conn.run(together(or_refusal(one(queue_view.queue(each))) for each in queues))
+    views = conn.run(together(or_refusal(one(queue_view.queue(name))) for name in queues))
     if queue and isinstance(views[0], Exception):
         raise views[0]
     total, looked_at = sum(seen.dead for seen in views if not isinstance(seen, Exception)), search.looked_at

@@ -37,11 +37,11 @@ if TYPE_CHECKING:
     from echomq.wire import Connector
 
 _Outcome: TypeAlias = tuple[str, str, dict[str, object]]
-"""The outcome's word, the end of the message, and more fields for the JSON."""
+"""The result of an action: the outcome's name, the end of the message, and extra JSON fields."""
 
 
 def _weight(text: str) -> int:
-    """Parse a weight; 0 stands for none."""
+    """Parse a weight. The word "none" gives 0."""
     return 0 if text == "none" else integer(1)(text)
 
 
@@ -115,8 +115,8 @@ def lanes(
     value = _limit(limit) if limit is not None else _rate(rate) if rate is not None else weight or span
     with connected(url, fence, wire, creates=new and queue is not None) as conn:
         if queue is None:
-            found = conn.run(of_readable([reading.lanes(each) for each in known_queues(conn, ())]))
-            found.sort(key=lambda each: (-each.depth, -each.active))
+            found = conn.run(of_readable([reading.lanes(known) for known in known_queues(conn, ())]))
+            found.sort(key=lambda info: (-info.depth, -info.active))
             _list(None, found, conn.run(discovery.clock()), most, json=json)
             return
         known_queue(conn, queue, new=new)
@@ -124,10 +124,10 @@ def lanes(
         if not action:
             _list(queue, found, conn.run(discovery.clock(queue)), most, json=json)
             return
-        (one,) = found
-        name = one.name if lane == one.id else lane
-        outcome, sentence, more = _act(conn, replace(one, name=name), action, value, yes=yes)
-        about: dict[str, object] = {"queue": queue, "lane": one.id, "action": action[2:], "outcome": outcome}
+        (chosen,) = found
+        name = chosen.name if lane == chosen.id else lane
+        outcome, sentence, more = _act(conn, replace(chosen, name=name), action, value, yes=yes)
+        about: dict[str, object] = {"queue": queue, "lane": chosen.id, "action": action[2:], "outcome": outcome}
         report(about | more, f"lane {lane} of queue {queue} {sentence}", json=json)
 
 
@@ -143,16 +143,16 @@ def _list(queue: str | None, found: list[LaneInfo], now_ms: int, most: int, *, j
                 "queue": queue,
                 "now_ms": now_ms,
                 "total": len(found),
-                "depth": sum(each.depth for each in found),
+                "depth": sum(lane.depth for lane in found),
                 "lanes": [
-                    as_json(each) | {"lane": each.id, "text": each.name, "in_hand": each.active} for each in shown
+                    as_json(lane) | {"lane": lane.id, "text": lane.name, "in_hand": lane.active} for lane in shown
                 ],
             }
         )
         return
     if shown:
         print_lanes(shown, now_ms, with_queue=queue is None)
-    depth = counted(sum(each.depth for each in found), "job")
+    depth = counted(sum(lane.depth for lane in found), "job")
     where = f"queue {queue}" if queue else "all queues"
     output.line(f"{len(shown):,} listed, of {counted(len(found), 'lane')} in {where} with {depth} waiting")
 
@@ -177,17 +177,20 @@ def _rate(text: str) -> str | float:
     return text
 
 
-def _in_force(conn: Connector, lane: LaneInfo, change: Call[None]) -> LaneInfo:
-    """Make a change, and read what holds after it: the code's value, or a longer pause."""
+def _apply_and_reload(conn: Connector, lane: LaneInfo, change: Call[None]) -> LaneInfo:
+    """Apply a change and return the lane's effective settings.
+
+    They may differ from the change, because a value from the code or a longer pause can apply instead.
+    """
     from echomq.app.inspect import lanes as reading
 
     conn.run(change)
     return conn.run(reading.lanes(lane.queue, [lane.id]))[0]
 
 
-def _has(what: str, value: str | None, source: str | None) -> str:
+def _describe_setting(setting: str, value: str | None, source: str | None) -> str:
     if value is None:
-        return f"is exempt from the code's {what}" if source == "operator" else f"has no {what}"
+        return f"is exempt from the code's {setting}" if source == "operator" else f"has no {setting}"
     return f"is limited to {value}" + (" by the code" if source == "code" else "")
 
 
@@ -197,7 +200,7 @@ def _pause(conn: Connector, lane: LaneInfo, span: float | None) -> _Outcome:
     if span is None:
         conn.run(verbs.pause(lane.queue, lane.id, name=lane.name))
         return "paused", "is paused", {}
-    now = _in_force(conn, lane, verbs.pause_for(lane.queue, lane.id, round(span * 1_000), name=lane.name))
+    now = _apply_and_reload(conn, lane, verbs.pause_for(lane.queue, lane.id, round(span * 1_000), name=lane.name))
     if now.opens is not None:
         sentence = f"is paused until {utc_text(as_ms(now.opens))}"
     else:
@@ -212,16 +215,18 @@ def _set(conn: Connector, lane: LaneInfo, action: str, value: Any) -> _Outcome:
         conn.run(verbs.weight(lane.queue, lane.id, value, name=lane.name))
         return "weighted", "has no weight" if value is None else f"has the weight {value:,}", {"weight": value}
     if action == "--rate":
-        now = _in_force(conn, lane, verbs.rate(lane.queue, lane.id, value, name=lane.name))
-        sentence = _has("rate", now.rate and f"a rate of {now.rate}", now.rate_from)
+        now = _apply_and_reload(conn, lane, verbs.rate(lane.queue, lane.id, value, name=lane.name))
+        sentence = _describe_setting("rate", now.rate and f"a rate of {now.rate}", now.rate_from)
         return "rated", sentence, {"rate": now.rate, "rate_from": now.rate_from}
-    now = _in_force(conn, lane, verbs.limit(lane.queue, lane.id, value, name=lane.name))
-    sentence = _has("limit", None if now.limit is None else counted(now.limit, "active job"), now.limit_from)
+    now = _apply_and_reload(conn, lane, verbs.limit(lane.queue, lane.id, value, name=lane.name))
+    sentence = _describe_setting(
+        "limit", None if now.limit is None else counted(now.limit, "active job"), now.limit_from
+    )
     return "limited", sentence, {"limit": now.limit, "limit_from": now.limit_from}
 
 
 def _act(conn: Connector, lane: LaneInfo, action: str, value: Any, *, yes: bool) -> _Outcome:
-    """Perform the action. `value` is what its option has given, or the span of a pause."""
+    """Perform the action on the lane. `value` is the value of the action's option, or the duration of a pause."""
     from echomq.protocol.verbs import lanes as verbs
 
     if action == "--pause":

@@ -59,4 +59,4 @@ def prometheus(
         with suppress(KeyboardInterrupt), serving(metrics, host, port) as address:
             print(f"The metrics are at {address}metrics (Ctrl-C stops it)", flush=True)
             while True:
-                time.sleep(1)  # other threads serve until a signal comes
+                time.sleep(1)  # other threads serve requests until a signal arrives

@@ -31,7 +31,7 @@ from echomq.identity.times import parse_duration, parse_rate
 if TYPE_CHECKING:
     from echomq.app.inspect.overview import QueueOverview
 
-_LEFT: Final = {
+_REMAINING_LABELS: Final = {
     "pending_flat": "pending",
     "pending_in_lanes": "pending in lanes",
     "active": "active",
@@ -39,7 +39,7 @@ _LEFT: Final = {
     "awaiting_children": "awaiting children",
     "dead": "dead",
 }
-"""The counts that `drain` reports afterwards, each with its words."""
+"""The counts of remaining jobs that `drain` reports, with their labels."""
 
 
 def pause(
@@ -120,11 +120,11 @@ def drain(
         conn.run(deliver_outbox(queue))
         sums = counts(conn.run(overview(queue)))
     sentence = f"{counted(drained, 'job')} of queue {queue} deleted"
-    if left := ", ".join(f"{sums[name]:,} {words}" for name, words in _LEFT.items() if sums[name]):
+    if left := ", ".join(f"{sums[name]:,} {words}" for name, words in _REMAINING_LABELS.items() if sums[name]):
         sentence += f"; left: {left}"
     if sums["pending_in_lanes"]:
         sentence += f". To delete those in lanes: echomq jobs {shlex.quote(queue)} --state pending --remove"
-    kept = {name: sums[name] for name in _LEFT}
+    kept = {name: sums[name] for name in _REMAINING_LABELS}
     report({"queue": queue, "outcome": "drained", "jobs": drained, "left": kept}, sentence, json=json)
 
 
@@ -157,15 +157,15 @@ def obliterate(
 
     require_yes(json=json, yes=yes)
     with connected(url, fence, wire) as conn:
-        each = conn.run(overview(known_queue(conn, queue)))
-        if not each.seen.paused:
+        status = conn.run(overview(known_queue(conn, queue)))
+        if not status.seen.paused:
             raise NotNowError(f"queue {queue!r} is not paused: echomq pause {queue}, then try again")
-        if each.seen.active and not force:
+        if status.seen.active and not force:
             raise NotNowError(
-                f"queue {queue!r} has {counted(each.seen.active, 'active job')}: wait for them, or give --force, and "
+                f"queue {queue!r} has {counted(status.seen.active, 'active job')}: wait for them, or give --force, and "
                 "their work is lost"
             )
-        confirm_by_typing(f"{_describe_contents(each)} will be deleted permanently.", queue, yes=yes)
+        confirm_by_typing(f"{_describe_contents(status)} will be deleted permanently.", queue, yes=yes)
         try:
             conn.run(admin.obliterate(queue, force=force))
         except StateError as error:
@@ -173,10 +173,10 @@ def obliterate(
     report({"queue": queue, "outcome": "obliterated"}, f"queue {queue} is gone", json=json)
 
 
-def _describe_contents(each: QueueOverview) -> str:
-    seen = each.seen
-    jobs = each.pending + seen.active + seen.scheduled + seen.awaiting_children + seen.dead
-    return f"Queue {each.queue} with {counted(jobs, 'job')} and {counted(seen.schedules, 'schedule')}"
+def _describe_contents(overview: QueueOverview) -> str:
+    seen = overview.seen
+    jobs = overview.pending + seen.active + seen.scheduled + seen.awaiting_children + seen.dead
+    return f"Queue {overview.queue} with {counted(jobs, 'job')} and {counted(seen.schedules, 'schedule')}"
 
 
 def set_(
@@ -240,12 +240,12 @@ def set_(
         seen = conn.run(queue_view.queue(known_queue(conn, queue, new=new)))
         if to_delete := conn.run(dead_to_delete(queue, seen, replace(seen.settings, **changes))):
             require_yes(json=json, yes=yes)
-            some = f"{to_delete:,} of {counted(seen.dead, 'dead job')}"
-            confirm(f"Let the workers delete {some} of queue {queue} permanently?", yes=yes)
-        if (most := changes.get("keep_completed")) is not None and most < seen.completed_kept:
+            amount = f"{to_delete:,} of {counted(seen.dead, 'dead job')}"
+            confirm(f"Let the workers delete {amount} of queue {queue} permanently?", yes=yes)
+        if (max_completed := changes.get("keep_completed")) is not None and max_completed < seen.completed_kept:
             require_yes(json=json, yes=yes)
-            some = f"{seen.completed_kept - most:,} of {counted(seen.completed_kept, 'completed job')}"
-            confirm(f"Let the workers delete all but the results of {some} of queue {queue}?", yes=yes)
+            amount = f"{seen.completed_kept - max_completed:,} of {counted(seen.completed_kept, 'completed job')}"
+            confirm(f"Let the workers delete all but the results of {amount} of queue {queue}?", yes=yes)
         conn.run(change_settings(queue, changes))
         settings = conn.run(queue_view.queue(queue)).settings
     if json:

@@ -1,4 +1,4 @@
-"""`echomq queues`: show the counts of all queues or of one, once or at an interval. `echomq stats` is its double."""
+"""`echomq queues` and its shorter variant `echomq stats`: show the counts of queues, once or at an interval."""
 
 from __future__ import annotations
 

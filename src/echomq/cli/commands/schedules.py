@@ -36,8 +36,8 @@ if TYPE_CHECKING:
     from echomq.wire import Connector
 
 HEADINGS: Final = ("name", "every", "next run", ">in", ">late", "last run", "job", "in words")
-_SPARE: Final = ("every", "job")
-"""A narrow terminal has the words in their place, and the rest under the schedule's name."""
+_OPTIONAL_COLUMNS: Final = ("every", "job")
+"""The columns that a narrow terminal omits. "in words" covers the timing, and a schedule's own page shows its job."""
 
 
 def schedules(
@@ -119,23 +119,27 @@ def schedules(
             report(about | outcome, sentence, json=json)
             return
         now_ms = conn.run(discovery.clock(queue or ""))
-        total, found = (1, [_named(conn, queue, name)]) if queue and name is not None else _first(conn, queues, limit)
-        infos = conn.run(together(with_last_run(info_of_view(*each)) for each in found))
-        listed = sorted(zip((each.view for each in found), infos, strict=True), key=lambda each: by_next_run(each[1]))
+        total, found = (
+            (1, [_find_schedule(conn, queue, name)])
+            if queue and name is not None
+            else _earliest_schedules(conn, queues, limit)
+        )
+        infos = conn.run(together(with_last_run(info_of_view(*schedule)) for schedule in found))
+        listed = sorted(zip((item.view for item in found), infos, strict=True), key=lambda item: by_next_run(item[1]))
         runs = conn.run(preview(ScheduleStore(queue), name, count)) if queue and name and count else None
         ids = [(info.last_id, *info.earlier_ids) for _, info in listed]
         last = conn.run(last_runs(queue, ids[0])) if queue and name else None
     if json:
-        shown = [_as_json(each, info, runs, payload=payload) for each, info in listed]
+        shown = [_as_json(view, info, runs, payload=payload) for view, info in listed]
         if last is not None:
             shown[0]["last_runs"] = last_runs_json(last)
         about = {"queue": queue, "now_ms": now_ms, "total": total}
         output.document({**about, "schedules": shown, "repeats": shown}, whole=name is not None)
     elif name is None:
         headings = ["queue"] * (queue is None) + [*HEADINGS] + ["template"] * payload
-        rows = [[info.queue] * (queue is None) + _row(each, info, now_ms, payload=payload) for each, info in listed]
+        rows = [[info.queue] * (queue is None) + _row(view, info, now_ms, payload=payload) for view, info in listed]
         if rows:
-            output.table(headings, rows, spare=_SPARE)
+            output.table(headings, rows, spare=_OPTIONAL_COLUMNS)
         where = f"queue {queue}" if queue else "all queues"
         output.line(f"{len(found):,} listed, of {counted(total, 'schedule')} in {where}")
     else:
@@ -143,7 +147,7 @@ def schedules(
 
 
 def _show(
-    each: ScheduleView,
+    view: ScheduleView,
     info: ScheduleInfo,
     now_ms: int,
     runs: list[datetime] | None,
@@ -158,34 +162,34 @@ def _show(
 
     zone, now = zone_or_utc(info.tz or chosen_app.zone()), utc_datetime(now_ms)
     last_day = None
-    with suppress(InvalidInputError):  # the words say that it is unreadable
-        last_day = last_calendar_day(each.record.get("exclude", ""))
+    with suppress(InvalidInputError):  # the description already reports an unreadable calendar
+        last_day = last_calendar_day(view.record.get("exclude", ""))
     fields = [
-        ("schedule", each.name + (f" (job {info.job})" if info.job not in (None, each.name) else "")),
-        ("when", info.text or _timing(each, info)),
+        ("schedule", view.name + (f" (job {info.job})" if info.job not in (None, view.name) else "")),
+        ("when", info.text or _timing(view, info)),
         ("line", info.line),
         ("calendar", last_day and f"read until {last_day}"),
         *last_run_fields(info, last, zone, now),
         ("skipped", counted(info.skipped, "run") if info.skipped else None),
         *run_fields(runs or ([info.next_run] if info.next_run else []), zone, now, otherwise=why_no_run(info)),
-        ("template", payload_text(each.template, each.template_bytes) if payload else None),
+        ("template", payload_text(view.template, view.template_bytes) if payload else None),
     ]
     output.fields([(label, value) for label, value in fields if value], wrap=True)
 
 
-def _first(conn: Connector, queues: Sequence[str], limit: int) -> tuple[int, list[ListedSchedule]]:
-    """Return how many schedules the queues have, and those that are due first."""
+def _earliest_schedules(conn: Connector, queues: Sequence[str], limit: int) -> tuple[int, list[ListedSchedule]]:
+    """Return the total number of schedules in the queues, and the `limit` schedules that are due first."""
     from echomq.app.schedules.schedule_handle import listed_schedules
     from echomq.protocol.composition import of_readable, or_refusal, together
     from echomq.protocol.views import schedule_view
 
-    totals = conn.run(together(or_refusal(schedule_view.total(each)) for each in queues))
-    found = conn.run(of_readable([listed_schedules(each, limit) for each in queues]))
-    total = sum(each for each in totals if isinstance(each, int))
-    return total, sorted(found, key=lambda each: (each.view.next_ms is None, each.view.next_ms))[:limit]
+    totals = conn.run(together(or_refusal(schedule_view.total(queue)) for queue in queues))
+    found = conn.run(of_readable([listed_schedules(queue, limit) for queue in queues]))
+    total = sum(count for count in totals if isinstance(count, int))
+    return total, sorted(found, key=lambda schedule: (schedule.view.next_ms is None, schedule.view.next_ms))[:limit]
 
 
-def _named(conn: Connector, queue: str, name: str) -> ListedSchedule:
+def _find_schedule(conn: Connector, queue: str, name: str) -> ListedSchedule:
     from echomq.app.did_you_mean import nearest
     from echomq.app.schedules.schedule_handle import ListedSchedule
     from echomq.protocol.schedule_records import ScheduleKind
@@ -195,19 +199,19 @@ def _named(conn: Connector, queue: str, name: str) -> ListedSchedule:
         page = conn.run(schedule_view.one_schedule(queue, name, cron=kind is ScheduleKind.CRON))
         if page.recurrences:
             return ListedSchedule(queue, kind, page.recurrences[0], page.now_ms)
-    names = [each.view.name for each in _first(conn, [queue], 1_000)[1]]
+    names = [schedule.view.name for schedule in _earliest_schedules(conn, [queue], 1_000)[1]]
     raise InvalidInputError(f"queue {queue!r} has no schedule {name!r}; nearest: {nearest(name, names)}")
 
 
 def _run_now(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], str]:
-    """Enqueue an extra occurrence, with the same options as the regular ones."""
+    """Enqueue an extra run of the schedule, with the same options as its regular runs."""
     from echomq.app.schedules.registration import run_now
     from echomq.protocol.schedule_records import ScheduleKind
     from echomq.protocol.schedule_store import ScheduleStore
     from echomq.protocol.verbs import jobs
     from echomq.protocol.views import schedule_view
 
-    found = _named(conn, queue, name)
+    found = _find_schedule(conn, queue, name)
     if found.view.parsed(found.kind).definition is not None:
         job_id, _, duplicate = conn.run(run_now(ScheduleStore(queue), name))
         if duplicate:
@@ -230,15 +234,15 @@ def _backfill(
     from echomq.protocol.replies import Admission
     from echomq.protocol.schedule_store import ScheduleStore
 
-    listed = _named(conn, queue, name)
+    listed = _find_schedule(conn, queue, name)
     zone = zone_or_utc(listed.view.record.get("tz") or chosen_app.zone())
-    start_ms, end_ms = (typed_ms("--backfill", each, utc_datetime(listed.now_ms).astimezone(zone)) for each in typed)
+    start_ms, end_ms = (typed_ms("--backfill", text, utc_datetime(listed.now_ms).astimezone(zone)) for text in typed)
     found = conn.run(planned(ScheduleStore(queue), name, start_ms, end_ms, at_once))
     jobs = [
-        {"job": each.id, "slot_ms": slot_ms, "duplicate": each.verdict is Admission.DUPLICATE}
-        for each, (_, slot_ms) in zip(conn.run(found.send()), found.intervals, strict=True)
+        {"job": result.id, "slot_ms": slot_ms, "duplicate": result.verdict is Admission.DUPLICATE}
+        for result, (_, slot_ms) in zip(conn.run(found.send()), found.intervals, strict=True)
     ]
-    added = sum(not each["duplicate"] for each in jobs)
+    added = sum(not job["duplicate"] for job in jobs)
     outcome: dict[str, object] = {"outcome": "backfilled", "lane": found.lane, "added": added, "jobs": jobs}
     if not jobs:
         return outcome, f"schedule {name} of queue {queue} has no past slot in that range"
@@ -251,7 +255,7 @@ def _pause(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], s
     from echomq.protocol.verbs import cron
     from echomq.protocol.verbs.cron import Paused
 
-    _named(conn, queue, name)
+    _find_schedule(conn, queue, name)
     if conn.run(cron.pause(queue, name)) is Paused.ABSENT:
         raise NotNowError(f"schedule {name!r} of queue {queue!r} has a record that cannot be read: it does not run")
     return {"outcome": "paused"}, f"schedule {name} of queue {queue} is paused"
@@ -262,31 +266,31 @@ def _resume(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], 
     from echomq.app.schedules.schedule_handle import info_of_view
     from echomq.protocol.schedule_store import ScheduleStore
 
-    _named(conn, queue, name)
+    _find_schedule(conn, queue, name)
     conn.run(resume(ScheduleStore(queue), name))
-    info = info_of_view(*_named(conn, queue, name))
-    sentence = f"schedule {name} of queue {queue} runs next: {_when(info)}"
+    info = info_of_view(*_find_schedule(conn, queue, name))
+    sentence = f"schedule {name} of queue {queue} runs next: {_next_run_text(info)}"
     return {"outcome": "resumed", "next_run_ms": as_ms(info.next_run)}, sentence
 
 
 def _remove(conn: Connector, queue: str, name: str) -> tuple[dict[str, object], str]:
     from echomq.protocol.verbs import cron
 
-    _named(conn, queue, name)
+    _find_schedule(conn, queue, name)
     conn.run(cron.cancel(queue, name))
     return {"outcome": "cancelled"}, f"schedule {name} of queue {queue} is removed"
 
 
-def _timing(each: ScheduleView, info: ScheduleInfo) -> str:
+def _timing(view: ScheduleView, info: ScheduleInfo) -> str:
     """Return the period or cron expression, or the raw fields if another client wrote the record."""
     if info.every is not None:
         return format_duration(as_ms(info.every))
     if info.line is not None:
         return f"{info.line} {info.tz}"
-    return ", ".join(f"{key}={value}" for key, value in sorted(each.record.items())) or "-"
+    return ", ".join(f"{key}={value}" for key, value in sorted(view.record.items())) or "-"
 
 
-def _when(info: ScheduleInfo) -> str:
+def _next_run_text(info: ScheduleInfo) -> str:
     from echomq.cli.schedule_report import why_no_run, zone_or_utc
     from echomq.identity.instants import in_zone
 
@@ -294,11 +298,11 @@ def _when(info: ScheduleInfo) -> str:
     return why_no_run(info) if info.next_run is None else in_zone(info.next_run, zone)
 
 
-def _row(each: ScheduleView, info: ScheduleInfo, now_ms: int, *, payload: bool) -> list[str]:
+def _row(view: ScheduleView, info: ScheduleInfo, now_ms: int, *, payload: bool) -> list[str]:
     from echomq.cli.job_rows import payload_text
 
     next_ms = as_ms(info.next_run)
-    away = None if next_ms is None else next_ms - now_ms
+    due_in_ms = None if next_ms is None else next_ms - now_ms
     ran_ms = as_ms(info.last_run)
     last = (
         "-" if ran_ms is None else f"{format_duration(max(now_ms - ran_ms, 0))} ago",
@@ -306,20 +310,20 @@ def _row(each: ScheduleView, info: ScheduleInfo, now_ms: int, *, payload: bool) 
         f"{counted(info.skipped, 'run')} skipped" if info.skipped else None,
     )
     cells = [
-        each.name,
-        _timing(each, info),
-        _when(info),
-        format_duration(away) if away is not None and away > 0 else "-",
-        format_duration(-away) if away is not None and away <= 0 else "-",
+        view.name,
+        _timing(view, info),
+        _next_run_text(info),
+        format_duration(due_in_ms) if due_in_ms is not None and due_in_ms > 0 else "-",
+        format_duration(-due_in_ms) if due_in_ms is not None and due_in_ms <= 0 else "-",
         ", ".join(filter(None, last)),
         info.job or "-",
-        info.text or _timing(each, info),
+        info.text or _timing(view, info),
     ]
-    return [*cells, payload_text(each.template, each.template_bytes)] if payload else cells
+    return [*cells, payload_text(view.template, view.template_bytes)] if payload else cells
 
 
 def _as_json(
-    each: ScheduleView, info: ScheduleInfo, runs: list[datetime] | None, *, payload: bool
+    view: ScheduleView, info: ScheduleInfo, runs: list[datetime] | None, *, payload: bool
 ) -> dict[str, object]:
     from echomq.app.inspect.values import as_json
     from echomq.cli.job_rows import payload_json
@@ -332,7 +336,7 @@ def _as_json(
         "late_ms": as_ms(info.next_run and info.overdue),
         "last_late_ms": as_ms(info.lateness),
         "last_job": info.last_id,
-        "template_bytes": each.template_bytes,
-        "record": each.record,
+        "template_bytes": view.template_bytes,
+        "record": view.record,
     }
-    return document | payload_json(each.template, each.template_bytes) if payload else document
+    return document | payload_json(view.template, view.template_bytes) if payload else document

@@ -136,7 +136,7 @@ def send(
     from echomq.cli.job_arguments import parse_arguments
     from echomq.protocol.validation import MAX_PAYLOAD
 
-    target, job_name, words = _split([each for each in (target, job_name, *(words or ())) if each is not None])
+    target, job_name, words = _split([word for word in (target, job_name, *(words or ())) if word is not None])
     keys = {"--debounce": debounce, "--throttle": throttle}
     when = chosen_action({"--at": at, "--after": after, "--cron": cron or None, "--every": every, **keys})
     if max_wait is not None and not debounce:
@@ -162,7 +162,7 @@ def send(
         function = _job_named(mq, job_name)
         max_payload = mq.max_payload if mq.codecs.first is None else MAX_PAYLOAD  # a codec may compress
         args, kwargs = parse_arguments(function.arguments, words, arg_files or (), max_payload)
-        where = zone_of(cron, tz, mq.tz)
+        zone = zone_of(cron, tz, mq.tz)
         job = function.options(
             queue=queue,
             lane=lane,
@@ -174,21 +174,21 @@ def send(
             max_attempts=max_attempts,
             timeout=timeout,
             expires=expires,
-            during=None if during is None else Hours(during, days="*" if days is None else days, tz=where),
+            during=None if during is None else Hours(during, days="*" if days is None else days, tz=zone),
             result_ttl=result_ttl,
             on_success=on_success and _job_named(mq, on_success),
             on_failure=on_failure and _job_named(mq, on_failure),
             on_dead=on_dead and _job_named(mq, on_dead),
         )
         held = "id" if id or own_id else "key"
-        now = utc_datetime(mq.server_ms()).astimezone(where)
+        now = utc_datetime(mq.server_ms()).astimezone(zone)
         report = partial(_report_job, now=now, hours=job.send_options.during or function.defaults.during, json=json)
         timing |= calendar_options(now, start=start, end=end, exclude=exclude)
         if cron:
             _register(job.cron(cron, tz=tz, **timing), args, kwargs, now, json=json)
         elif every is not None:
             period["anchor"] = None if anchor is None else parse_instant("--anchor", anchor, now)
-            if exclude:  # otherwise a period has no zone
+            if exclude:  # a zone is only needed for exclusions
                 period["tz"] = tz
             _register(job.every(every, **timing, **period), args, kwargs, now, json=json)
             if tz not in (None, "UTC") and every % 86_400 == 0:
@@ -209,7 +209,10 @@ def send(
 
 
 def _split(words: list[str]) -> tuple[str, str, list[str]]:
-    """Return the app, the job and its arguments. Beside ECHOMQ_APP, a first word with a colon is another app."""
+    """Split the positional arguments into the app, the job and the job's arguments.
+
+    If ECHOMQ_APP is set, a first word that contains a colon names an app and overrides it.
+    """
     chosen = chosen_app.choice()
     if chosen and (chosen.typed or not words or ":" not in words[0]):
         words = [chosen.target, *words]
@@ -260,7 +263,7 @@ def _load(target: str, url: str | None, wire: str | None, imports: list[str] | N
 
     prepare()
     server = None if url is None and wire is None else (url, parse_wire(wire))
-    with redirect_stdout(sys.stderr):  # what the app prints must not get into the JSON
+    with redirect_stdout(sys.stderr):  # keep the app's own output out of the JSON
         return Address(target, server=server, imports=tuple(imports or ())).load()
 
 
@@ -270,7 +273,7 @@ def _job_named(mq: App, name: str) -> JobFunction[..., Any]:
 
     jobs = {**remotes_of(mq), **mq.jobs}
     names = {**jobs, **mq.names}
-    fitting = [name] if name in names else [each for each in jobs if each.endswith(f".{name}")]
+    fitting = [name] if name in names else [full_name for full_name in jobs if full_name.endswith(f".{name}")]
     if len(fitting) > 1:
         raise InvalidInputError(f"{name!r} fits several jobs: write {' or '.join(fitting)}")
     if not fitting:
@@ -286,7 +289,7 @@ def _report_job(
     from echomq.cli.schedule_report import run_text
     from echomq.scheduling.hours_opening import opening_ms
 
-    where = now.tzinfo or UTC
+    zone = now.tzinfo or UTC
     earliest_ms = instant_ms("due", max(due, now))
     if hours and (opens_ms := opening_ms(hours, earliest_ms)) > earliest_ms:
         due = utc_datetime(opens_ms)
@@ -299,7 +302,7 @@ def _report_job(
                 "queue": job.queue,
                 "duplicate": job.duplicate,
                 "run_at_ms": due_ms,
-                "tz": str(where),
+                "tz": str(zone),
             }
         )
     elif job.duplicate and replaced:
@@ -309,9 +312,9 @@ def _report_job(
     else:
         output.line(f"sent {job.name} to queue {job.queue} as {job.id}")
         if due > now:
-            output.line(f"it runs {run_text(due, where, now)}" + ("" if str(where) == "UTC" else f" ({where})"))
+            output.line(f"it runs {run_text(due, zone, now)}" + ("" if str(zone) == "UTC" else f" ({zone})"))
     if due < now and not job.duplicate:
-        output.warn(f"it runs at once: --at was {run_text(due, where, now)}")
+        output.warn(f"it runs at once: --at was {run_text(due, zone, now)}")
 
 
 def _register(
@@ -326,14 +329,14 @@ def _register(
     before = schedule.info()
     done = schedule.register(*args, **kwargs)
     info = schedule.info()
-    where = zone_or_utc(info.tz) if info and info.tz else now.tzinfo or UTC
+    zone = zone_or_utc(info.tz) if info and info.tz else now.tzinfo or UTC
     runs = schedule.mq.run(preview(ScheduleStore(schedule.queue), schedule.name, 3))
     if json:
-        about = {"queue": schedule.queue, "name": schedule.name, "text": schedule.text, "tz": str(where)}
-        output.document({**about, **as_json(done), **runs_json(runs, where)})
+        about = {"queue": schedule.queue, "name": schedule.name, "text": schedule.text, "tz": str(zone)}
+        output.document({**about, **as_json(done), **runs_json(runs, zone)})
     else:
         output.line(f"schedule {schedule.name} of queue {schedule.queue} is {done.verdict.name.lower()}")
-        output.fields([("when", schedule.text), *run_fields(runs, where, now, otherwise=why_no_run(info))], wrap=True)
+        output.fields([("when", schedule.text), *run_fields(runs, zone, now, otherwise=why_no_run(info))], wrap=True)
         if done.caught_up or done.dropped:
             output.line(f"missed runs of its former times: {done.caught_up} enqueued, {done.dropped} dropped")
     if before and info and before.job != info.job:

@@ -1,4 +1,4 @@
-"""`echomq waits`: what the jobs that resume are waiting for."""
+"""`echomq waits`: count waiting jobs by the signal, sleep or gather that they wait for."""
 
 from __future__ import annotations
 
@@ -44,11 +44,11 @@ def waits(
     warnings = [f"queue {name} has more than {scan:,} scheduled jobs: raise --scan" for name in unfinished]
     shown = found[:limit]
     if json:
-        output.document({"total": len(found), "waits": [values.as_json(each) for each in shown], "warnings": warnings})
+        output.document({"total": len(found), "waits": [values.as_json(wait) for wait in shown], "warnings": warnings})
         return
     if shown:
         rows = [
-            [each.queue, each.name or "-", each.waits_for, f"{each.count:,}{'+' * each.at_least}"] for each in shown
+            [wait.queue, wait.name or "-", wait.waits_for, f"{wait.count:,}{'+' * wait.at_least}"] for wait in shown
         ]
         output.table(HEADINGS, rows)
     kinds = (f"{kind}: {counted(names.total(), 'job')}" for kind, names in reading.by_kind(found).items())

@@ -21,12 +21,12 @@ log: Final = logging.getLogger("echomq.worker")
 
 def _concurrency(text: str) -> int | str:
     """Parse a number, `auto` or `auto:MAX`."""
-    name, colon, most = str(text).partition(":")
+    name, colon, maximum = str(text).partition(":")
     number = integer(1, 100_000)
     try:
         if name != "auto":
             return number(text)
-        return f"auto:{number(most)}" if colon else name
+        return f"auto:{number(maximum)}" if colon else name
     except typer.BadParameter:
         allowed = "a whole number, from 1 to 100000, is allowed, or auto, or auto:MAX with such a number"
         raise typer.BadParameter(f"{str(text)!r:.200}; {allowed}") from None
@@ -111,14 +111,14 @@ def worker(
     log_level: Annotated[
         Level | None,
         typer.Option(
-            metavar="|".join(each.value for each in Level),
+            metavar="|".join(level.value for level in Level),
             help="How much to log on stderr; info is one line per job. Default: info, or the app's own set-up.",
         ),
     ] = None,
     log_format: Annotated[
         Format | None,
         typer.Option(
-            metavar="|".join(each.value for each in Format),
+            metavar="|".join(choice.value for choice in Format),
             help="Log text, or one JSON object per line. Default: text, or the app's own set-up.",
         ),
     ] = None,

@@ -47,16 +47,16 @@ def workers(
     with connected(url, fence, wire) as conn:
         found = conn.run(reading.workers(known_queues(conn, [queue] if queue else [])))
     if json:
-        output.document({"workers": [values.as_json(each) for each in found]})
+        output.document({"workers": [values.as_json(worker) for worker in found]})
         return
     if found:
-        output.table(HEADINGS, [_row(each) for each in found], spare=("host", ">pid", ">up for", "version"))
-    alive = sum(each.alive for each in found)
+        output.table(HEADINGS, [_row(worker) for worker in found], spare=("host", ">pid", ">up for", "version"))
+    alive = sum(worker.alive for worker in found)
     where = f"queue {queue}" if queue else "all queues"
     output.line(f"{counted(alive, 'live worker')} for {where}, {len(found) - alive:,} silent")
-    if any(each.alive and is_before_0_4(each.version) for each in found):
+    if any(worker.alive and is_before_0_4(worker.version) for worker in found):
         output.line(OLDER_WORKERS)
-    versions = Counter(shown_version(each.version) for each in found if each.alive and each.version)
+    versions = Counter(shown_version(worker.version) for worker in found if worker.alive and worker.version)
     if len(versions) > 1:
         mixed = ", ".join(f"{version} ({counted(count, 'worker')})" for version, count in versions.most_common())
         output.line(f"Versions are mixed: {mixed}")
@@ -64,13 +64,13 @@ def workers(
 
 def _row(worker: WorkerInfo) -> list[str]:
 
-    of = "" if worker.concurrency is None else f" of {worker.concurrency:,}"
+    capacity = "" if worker.concurrency is None else f" of {worker.concurrency:,}"
     return [
         worker.name,
         worker.host or "-",
         "-" if worker.pid is None else str(worker.pid),
         ", ".join(worker.queues),
-        "-" if worker.in_hand is None else f"{worker.in_hand:,}{of}",
+        "-" if worker.in_hand is None else f"{worker.in_hand:,}{capacity}",
         format_duration(as_ms(worker.uptime)),
         format_duration(as_ms(worker.silent)),
         shown_version(worker.version) or "-",

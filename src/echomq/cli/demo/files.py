@@ -34,7 +34,7 @@ class Listing:
     special: int = 0
     """Pipes, sockets and devices."""
     left_out: list[str] = field(default_factory=list)
-    """Folders skipped because they belong to the server."""
+    """Folders that were skipped because they hold the embedded server's data."""
     unreadable: list[str] = field(default_factory=list)
     """Folders and files that could not be read, each with the reason."""
 

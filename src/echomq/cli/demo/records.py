@@ -42,7 +42,7 @@ class RunRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     start_ms: int
     """When the job's code began, on this host's clock."""
     due_ms: int = 0
-    """When it was due, on the same clock; 0 if it was not scheduled."""
+    """When the job was due, on this host's clock; 0 if it was not scheduled."""
     sha256: str = ""
     size: int = 0
     mtime_ns: int = 0

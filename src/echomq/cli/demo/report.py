@@ -12,10 +12,10 @@ from echomq.cli.demo.files import ListedFile, Listing, printable_path
 from echomq.cli.demo.records import RecordKind, RunRecord, hash_once, path_as_text, path_of
 
 FEW = 10
-"""How many names of each kind the text report lists. JSON has them all."""
+"""The most file names that the text report lists per category. The JSON report lists all of them."""
 
 TIMED = 20
-"""How many files are scheduled ahead."""
+"""The number of files that are hashed by jobs scheduled for a later time."""
 CHECK_BYTES = 256 * 1024 * 1024
 """How many bytes the demo reads again to verify the hashes."""
 
@@ -31,7 +31,7 @@ class Roles:
 
     @property
     def targets(self) -> tuple[str, ...]:
-        """All targets. Each must finish exactly once."""
+        """The targets (files or placeholder names) of all jobs. Each must finish exactly once."""
         return (self.flaky, self.snoozed, *self.timed, *self.plain)
 
 
@@ -62,7 +62,10 @@ class DemoCheck:
     runs: dict[RecordKind, int] = field(default_factory=lambda: dict.fromkeys(RecordKind, 0))
     late_ms: list[int] = field(default_factory=list)
     moved: int = 0
-    """The number of runs, excluding the schedule's, which continue even if everything else is stuck."""
+    """The number of job runs so far, used to detect a stall.
+
+    The schedule's runs are not counted, because they continue even if everything else is stuck.
+    """
 
     @classmethod
     def of(cls, files: Sequence[ListedFile]) -> DemoCheck:
@@ -85,7 +88,7 @@ class DemoCheck:
 
     @property
     def lateness(self) -> Lateness | None:
-        """The lateness of the scheduled jobs and occurrences so far."""
+        """How late the scheduled jobs and the schedule's runs have started so far."""
         if not self.late_ms:
             return None
         late = sorted(self.late_ms)
@@ -123,17 +126,21 @@ class DemoCheck:
         """
         limit, compared, differing = CHECK_BYTES, 0, list[str]()
         for target, found in self.files.items():
-            theirs = self.ends.get(target, [None])[0]
-            if theirs is None or theirs.kind is not RecordKind.HASHED:
+            recorded = self.ends.get(target, [None])[0]
+            if recorded is None or recorded.kind is not RecordKind.HASHED:
                 continue
             limit -= found.size
             if limit < 0:
                 break
-            ours = hash_once(target, 0)
-            if (ours.kind, ours.size, ours.mtime_ns) != (RecordKind.HASHED, theirs.size, theirs.mtime_ns):
+            rehashed = hash_once(target, 0)
+            if (rehashed.kind, rehashed.size, rehashed.mtime_ns) != (
+                RecordKind.HASHED,
+                recorded.size,
+                recorded.mtime_ns,
+            ):
                 continue
             compared += 1
-            if ours.sha256 != theirs.sha256:
+            if rehashed.sha256 != recorded.sha256:
                 differing.append(_name(target))
         return compared, differing
 
@@ -234,8 +241,8 @@ class DemoReport(msgspec.Struct, frozen=True):
             if len(names) > FEW:
                 yield f"    ... and {len(names) - FEW:,} more"
         if self.ok:
-            what = "every file that could be read was" if self.unreadable or self.vanished else "every file was"
-            yield f"ok: {what} hashed exactly once, in {self.seconds:.1f} s"
+            subject = "every file that could be read was" if self.unreadable or self.vanished else "every file was"
+            yield f"ok: {subject} hashed exactly once, in {self.seconds:.1f} s"
         else:
             yield f"failed: {'; '.join(self.problems)}"
 

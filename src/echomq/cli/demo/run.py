@@ -38,7 +38,7 @@ AHEAD_MS: Final = 2_000
 PERIOD: Final = timedelta(seconds=1)
 """The period of the demo's schedule."""
 OCCURRENCES: Final = 3
-"""How many occurrences the demo waits for."""
+"""The number of runs of the schedule that the demo waits for."""
 POLL_S: Final = 0.1
 STALL_S: Final = 15.0
 """How long an idle queue may make no progress before the demo gives up and reports what is missing."""
@@ -94,15 +94,15 @@ class _Run:
         trouble: tuple[str, ...] = ()
         schedule = self.demo.tick.every(PERIOD, name="tick", first_in=PERIOD)
         try:
-            # Nothing is timed until a first job has run, or the worker's startup would count as lateness.
+            # Schedule nothing until one job has run. Otherwise the worker's startup time would count as lateness.
             self.demo.never_works.enqueue()
             self._await(lambda _: self.check.runs[RecordKind.FAILED] > 0)
             schedule.register()
-            self._begin()
+            self._enqueue_special_jobs()
             self._enqueue(self.check.roles.plain)
             self._await(self._all_finished)
             schedule.cancel()
-            self._await(lambda counts: not _left(counts))
+            self._await(lambda counts: not _unfinished(counts))
         except _GivenUp as error:
             schedule.cancel()
             trouble = (str(error),)
@@ -112,12 +112,12 @@ class _Run:
             seconds=time.monotonic() - self._began_s,
             done=counts.completed,
             dead=counts.dead,
-            left=_left(counts),
+            left=_unfinished(counts),
             dead_jobs=tuple(self._dead_jobs()),
             trouble=trouble,
         )
 
-    def _begin(self) -> None:
+    def _enqueue_special_jobs(self) -> None:
         """Enqueue the flaky, snoozing and scheduled jobs."""
         demo, roles = self.demo, self.check.roles
         demo.hash_flaky.enqueue(roles.flaky)
@@ -142,9 +142,9 @@ class _Run:
         moved, moved_s, idle = self.check.moved, time.monotonic(), False
         while not reached(counts := self._poll()):
             if (code := self.worker.poll()) is not None:
-                how = f"killed by signal {-code}" if code < 0 else f"exit status {code}"
+                cause = f"killed by signal {-code}" if code < 0 else f"exit status {code}"
                 last_line = self.worker_log.read_text(errors="replace").strip().splitlines()[-1:]
-                raise _GivenUp("; ".join([f"the worker exited unexpectedly: {how}", *last_line]))
+                raise _GivenUp("; ".join([f"the worker exited unexpectedly: {cause}", *last_line]))
             if self.check.moved != moved:
                 moved, moved_s, idle = self.check.moved, time.monotonic(), False
             idle = idle or not counts.active
@@ -164,8 +164,8 @@ class _Run:
 
     def _counts(self) -> Counts:
         """Sum the counts of the demo's queues."""
-        each = [astuple(self._run(metrics.counts(queue))) for queue in self.demo.mq.queues]
-        return Counts(*map(sum, zip(*each, strict=True)))
+        per_queue = [astuple(self._run(metrics.counts(queue))) for queue in self.demo.mq.queues]
+        return Counts(*map(sum, zip(*per_queue, strict=True)))
 
     def _dead_jobs(self) -> list[DeadJob]:
         dead: list[DeadJob] = []
@@ -183,7 +183,7 @@ class _Run:
             return self.demo.mq.run(call)
 
 
-def _left(counts: Counts) -> int:
+def _unfinished(counts: Counts) -> int:
     return counts.pending + counts.schedule + counts.active
 
 
@@ -203,7 +203,7 @@ def _worker_process(queue: str, home: Path, scratch: Path) -> Generator[subproce
         yield process
     finally:
         try:
-            process.communicate(timeout=STOP_S)  # this ends its standard input
+            process.communicate(timeout=STOP_S)  # closes the worker's stdin, which stops it
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()

@@ -62,7 +62,7 @@ View: TypeAlias = Callable[[ViewState], None]
 
 
 def silent(_: ViewState, /) -> None:
-    """Shows nothing."""
+    """A view that prints nothing."""
 
 
 class _Lines:
@@ -82,7 +82,7 @@ class _Lines:
 
 @contextmanager
 def view_for(*, machine: bool) -> Generator[View, None, None]:
-    """Choose the display that suits stdout, or none if `machine` is set."""
+    """Yield the progress display that suits stdout, or a silent one if `machine` (JSON output) is set."""
     if machine:
         yield silent
     elif not output.on_terminal():
