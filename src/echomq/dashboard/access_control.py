@@ -1,4 +1,4 @@
-"""What stands between a web server and the pages: guards, security headers and static files."""
+"""The layer between the web server and the dashboard's pages: access checks, security headers and static files."""
 
 from __future__ import annotations
 
@@ -49,12 +49,15 @@ def _answer(status: int, body: bytes, content_type: str, headers: Mapping[str, s
 
 
 def refused(status: int, sentence: str, headers: Mapping[str, str] | None = None) -> Answer:
-    """Return a refusal in plain text."""
+    """Return a plain-text error response."""
     return _answer(status, f"{sentence}\n".encode(), "text/plain; charset=utf-8", headers or {})
 
 
 class AccessControl:
-    """The part that ASGI and WSGI share. An adapter asks for a `refusal`, and only then reads the body to `answer`."""
+    """Request handling shared by the ASGI and WSGI adapters.
+
+    An adapter first calls `refusal`. Only if the request is allowed does it read the body and call `answer`.
+    """
 
     def __init__(
         self,
@@ -80,7 +83,8 @@ class AccessControl:
         self._site = Site(mq, mask=mask, decode=flag("decode", decode))
 
     def refusal(self, visitor: Visitor, access: object, method: str) -> Answer | None:
-        """Return why a request is not let in, given what `allow` has said."""
+        """Return an error response if the request is denied, or None. `access` is the result of the `allow`
+        callback."""
         if access is None or access is False:
             return refused(403, "You are not allowed to see this dashboard.")
         if access not in ("read", "write"):
@@ -108,11 +112,11 @@ class AccessControl:
         form: bytes,
         admin_url: str | None = None,
     ) -> Answer:
-        """Answer a request that was not refused. It blocks."""
+        """Return the response to a request that passed `refusal`. This call blocks."""
         if len(form) > MAX_FORM_BYTES:
             return refused(413, "Nothing was changed: the form is larger than 1 MiB.")
         if self._prefix is not None:
-            is_below = prefix or path.strip("/") in PAGES  # the prefix may be a page's name too
+            is_below = prefix or path.strip("/") in PAGES  # the prefix may also be the name of a page
             prefix, path = self._prefix, path if is_below else below(self._prefix, f"/{path.lstrip('/')}")
         # Some mounts end every path with a slash.
         path = path.rstrip("/")
@@ -133,7 +137,10 @@ class AccessControl:
 
 
 def below(prefix: str, path: str) -> str:
-    """Take the prefix off a path. Behind a proxy, the path may begin with only its last segments, or with none."""
+    """Strip the prefix from a path.
+
+    Behind a proxy, the path may begin with only the last segments of the prefix, or with none of it.
+    """
     while prefix and not f"{path}/".startswith(f"{prefix}/"):
         prefix = "".join(prefix[1:].partition("/")[1:])
     return path.removeprefix(prefix)
@@ -145,14 +152,17 @@ def _is_path(prefix: str) -> bool:
 
 def _host_names(hosts: Iterable[str]) -> frozenset[str]:
     given = hosts if isinstance(hosts, Iterable) and not isinstance(hosts, str) else ()
-    names = frozenset(host_name(each) if isinstance(each, str) and "*" not in each else "" for each in given)
+    names = frozenset(host_name(host) if isinstance(host, str) and "*" not in host else "" for host in given)
     if not names or "" in names:
         raise InvalidInputError(f"hosts must list whole host names, as in ['admin.example.org'], not {hosts!r:.200}")
     return names
 
 
 def _public_prefix(mounted: str, headers: Mapping[str, str]) -> str:
-    """Add the prefix that a proxy has stripped, unless the web server has. Links must never begin with `//`."""
+    """Return the URL prefix for links, including any part that a proxy stripped (`X-Forwarded-Prefix`).
+
+    That part is not added if the web server has already added it. Links must never begin with `//`.
+    """
     mounted = f"/{mounted.strip('/')}".rstrip("/")
     stripped = headers.get("x-forwarded-prefix", "").rstrip("/")
     if _PLAIN_PREFIX.fullmatch(stripped) and not f"{mounted}/".startswith(f"{stripped}/"):
@@ -170,13 +180,14 @@ def _static_files() -> dict[str, tuple[bytes, str]]:
     }
 
 
-def _static(path: str, asked: Mapping[str, str]) -> Answer:
+def _static(path: str, request_headers: Mapping[str, str]) -> Answer:
     body, content_type = _static_files()[path]
     tag = f'W/"{zlib.crc32(body):08x}"'
     headers = {"Cache-Control": "private, no-cache", "ETag": tag, "Vary": "Accept-Encoding"}
-    if asked.get("if-none-match") == tag:
+    if request_headers.get("if-none-match") == tag:
         return Answer(304, _HEADERS | headers, b"")
-    # Pages are not compressed: they show a search text beside job arguments, so their size could give those away.
-    if "gzip" in asked.get("accept-encoding", "").replace(" ", "").split(","):
+    # Only static files are compressed. Pages show the search text next to job arguments, so their compressed size could
+    # leak the arguments.
+    if "gzip" in request_headers.get("accept-encoding", "").replace(" ", "").split(","):
         body, headers["Content-Encoding"] = gzip.compress(body), "gzip"
     return _answer(200, body, content_type, headers)

@@ -1,4 +1,4 @@
-"""What a visitor can change: the question before, the change, and the sentence after."""
+"""The dashboard's actions: the confirmation page, the change itself, and the message shown afterwards."""
 
 from __future__ import annotations
 
@@ -37,14 +37,14 @@ class _Question(NamedTuple):
     effect: str
 
 
-_ON_JOBS: Final[dict[Action, _Question]] = {
+_JOB_QUESTIONS: Final[dict[Action, _Question]] = {
     "retry": _Question("Run {} again", "Leave {} dead", "Each starts with fresh attempts."),
     "promote": _Question("Run {} now", "Let {} wait", "Each is due at once, and the next free worker takes it."),
     "remove": _Question("Delete {}", "Keep {}", "Arguments, errors and logs are deleted for good."),
     "cancel": _Question("Cancel {}", "Let {} run", "Active jobs are asked to stop. Cancelled jobs are kept as dead."),
     "resend": _Question("Send {} again", "Leave {} done", "Each runs once more, as a new job with the same arguments."),
 }
-_DONE: Final = {
+_DONE_MESSAGES: Final = {
     "retry": "{} will run again.",
     "remove": "Deleted {}.",
     "cancel": "Cancelled {}.",
@@ -68,7 +68,7 @@ _DONE: Final = {
 
 
 def ask(visit: Visit) -> Page:
-    """Say what a change would do, and to how many jobs."""
+    """Return the confirmation page for an action, which describes its effect and how many jobs it affects."""
     _check_filter(visit)
     do, name = visit.param("do"), short(visit.param("name"))
     if do == "run-schedule":
@@ -85,30 +85,34 @@ def ask(visit: Visit) -> Page:
         return _question(visit, title, text, yes, "Leave it", other=other)
     if do == queue_settings.ACTION:
         return _question(visit, *queue_settings.question(visit), "Set the limit", "Leave it")
-    if do not in _ON_JOBS:
+    if do not in _JOB_QUESTIONS:
         raise InvalidInputError(f"there is no question for {do!r:.60}: use a button on one of the pages")
-    yes, no, effect = _ON_JOBS[do]
+    yes, no, effect = _JOB_QUESTIONS[do]
     targets = _targets(visit, do)
     chosen = targets.jobs
     skipped = html("<p>{}</p>", targets.skipped_note("the filter “Waits for”")) if targets.skipped else Html()
     if not chosen:
-        text = html("{}<p>Nothing to do. {}</p>", skipped, link(_back(visit), "Go back"))
+        text = html("{}<p>Nothing to do. {}</p>", skipped, link(_return_url(visit), "Go back"))
         return Page("No job matches", text, live=False)
-    clocks = (one(discovery.clock(queue)) for queue in {each.queue for each in chosen})
+    clocks = (one(discovery.clock(queue)) for queue in {job.queue for job in chosen})
     asked_ms = max(visit.mq.run(together(clocks)))
-    bounds = {"count": len(chosen), "newest": max(each.id for each in chosen), "asked": asked_ms}
-    carried = [*bounds.items(), *(("job", each) for each in visit.request.form.get("job", ()))]
-    hidden = join(html('<input type="hidden" name="{}" value="{}">', *each) for each in carried)
+    bounds = {"count": len(chosen), "newest": max(job.id for job in chosen), "asked": asked_ms}
+    carried = [*bounds.items(), *(("job", key) for key in visit.request.form.get("job", ()))]
+    hidden = join(html('<input type="hidden" name="{}" value="{}">', *pair) for pair in carried)
     yes = yes.format(counted(len(chosen), "job"))
     effect = " ".join([effect, *visit.mq.run(actions.remarks(do, chosen, visit.mq.scope()))])
-    text = html("<p>{}</p>{}{}{}", effect, skipped, _which(visit, chosen), hidden)
+    text = html("<p>{}</p>{}{}{}", effect, skipped, _describe_selection(visit, chosen), hidden)
     return _question(
         visit, f"{yes}?", text, yes, no.format("it" if len(chosen) == 1 else "them"), loses=do in ("remove", "cancel")
     )
 
 
 def warning(visit: Visit) -> Page | None:
-    """Return a second question, if the answer to the first would send or delete jobs, or the first to correct it."""
+    """Return another page to show before performing a submitted action, or None to proceed.
+
+    This is a second confirmation if the action would send or delete jobs, or the same form again if its input is
+    invalid.
+    """
     if visit.param("do") == backfill_form.ACTION and not visit.param("sure"):
         try:
             chosen = backfill_form.chosen(visit)
@@ -125,31 +129,31 @@ def warning(visit: Visit) -> Page | None:
 
 
 def act(visit: Visit) -> str:
-    """Make a change, log it, and return the address to go on to."""
+    """Perform the requested action, log it, and return the URL to redirect to."""
     _check_filter(visit)
     do = visit.param("do")
-    if do not in _DONE:
-        raise InvalidInputError(f"there is no action {do!r:.60}; there are: {', '.join(_DONE)}")
+    if do not in _DONE_MESSAGES:
+        raise InvalidInputError(f"there is no action {do!r:.60}; there are: {', '.join(_DONE_MESSAGES)}")
     names = (*FIELDS, *lane_settings.FIELDS, *queue_settings.FIELDS, *backfill_form.FIELDS, "job", "id", "signal")
     given = [(name, value) for name in names for value in visit.values(name) if value]
-    what = " ".join([do, *(f"{name}={cut(value)!r}" for name, value in given)])
+    description = " ".join([do, *(f"{name}={cut(value)!r}" for name, value in given)])
     try:
         copy = edit_and_resend.send(visit) if do == "copy" else None
         count = 1 if copy else _change(visit, do)
     except EchoMQError as error:
-        _log.warning("%r tried %s: %r", visit.request.who, what, error)
+        _log.warning("%r tried %s: %r", visit.request.who, description, error)
         raise
     finally:
         visit.readings.expire()
-    _log.info("%r did %s: %d changed", visit.request.who, what, count)
+    _log.info("%r did %s: %d changed", visit.request.who, description, count)
     if copy:
         return visit.url("job", queue=visit.queue, id=copy, did=do, n=count)
-    return _back(visit, did=do, n=count)
+    return _return_url(visit, did=do, n=count)
 
 
 def said(visit: Visit) -> Html:
-    """Tell what has just been done. The address only chooses among fixed sentences."""
-    done, count = _DONE.get(visit.param("did")), visit.param("n")
+    """Return the message that reports the last action. The URL can only select one of a fixed set of messages."""
+    done, count = _DONE_MESSAGES.get(visit.param("did")), visit.param("n")
     if done is None or not count.isdecimal() or len(count) > 18:
         return Html()
     text = done.format(counted(int(count), "job")) if int(count) else "Nothing changed: it is gone, or done already."
@@ -157,17 +161,17 @@ def said(visit: Visit) -> Html:
 
 
 def _check_filter(visit: Visit) -> None:
-    """The buttons leave out what is not set, so an empty field here is a mistake."""
+    """Reject blank filter fields. The dashboard's buttons omit unset fields, so a blank one is a mistake."""
     for name in (*FIELDS, "job", "picked"):
         for value in visit.values(name):
-            # A lane or a schedule may be named by a space, and is then just one.
+            # The name of a lane or schedule may consist of spaces, so only an empty name is rejected.
             if not value or name not in ("lane", "name"):
                 actions.check_not_blank(name, value)
 
 
 def _change(visit: Visit, do: str) -> int:
     mq = visit.mq
-    if do in _ON_JOBS:
+    if do in _JOB_QUESTIONS:
         count = visit.number("count")
         if count is None and not visit.param("job"):
             raise InvalidInputError("a change to all matching jobs needs their count: use the button below the list")
@@ -201,12 +205,12 @@ def _change(visit: Visit, do: str) -> int:
 
 def _targets(visit: Visit, action: Action) -> Targets:
     if visit.param("job") or visit.param("picked"):
-        return Targets(_picked(visit))
+        return Targets(_selected_jobs(visit))
     queues = [visit.queue] if visit.queue else visit.mq.run(all_queues(*visit.mq.scope()))
     return visit.mq.run(actions.targets(queues, job_filter(visit), action))
 
 
-def _picked(visit: Visit) -> list[FoundJob]:
+def _selected_jobs(visit: Visit) -> list[FoundJob]:
     found: list[FoundJob] = []
     for key in dict.fromkeys(visit.values("job")):
         try:
@@ -217,10 +221,10 @@ def _picked(visit: Visit) -> list[FoundJob]:
     return found
 
 
-def _which(visit: Visit, chosen: Sequence[FoundJob]) -> Html:
+def _describe_selection(visit: Visit, chosen: Sequence[FoundJob]) -> Html:
     facts = {
-        "State": ", ".join(sorted({each.state.value for each in chosen})),
-        "Queue": ", ".join(sorted({each.queue for each in chosen})),
+        "State": ", ".join(sorted({job.state.value for job in chosen})),
+        "Queue": ", ".join(sorted({job.queue for job in chosen})),
         **{name.capitalize(): visit.param(name) for name in ("name", "lane", "text", "error", "parent")},
         "Waits for": visit.param("waits_for"),
         "Time": str(chosen_times(visit)),
@@ -228,7 +232,7 @@ def _which(visit: Visit, chosen: Sequence[FoundJob]) -> Html:
     if visit.param("failure"):
         facts["Error"] = headline(visit.mq.run(details(chosen[0].queue, chosen[0].id)).job.last_error)
     if visit.param("job"):
-        facts["Id"] = ", ".join(each.id for each in chosen)
+        facts["Id"] = ", ".join(job.id for job in chosen)
     return html(
         "<dl>{}</dl>", join(html("<dt>{}</dt><dd>{}</dd>", name, cut(text)) for name, text in facts.items() if text)
     )
@@ -253,17 +257,20 @@ def _question(
         else '<button class="go" autofocus>{}</button>{}<a class="button" href="{}">{}</a>',
         yes,
         other,
-        _back(visit),
+        _return_url(visit),
         no,
     )
-    to = visit.url("act", **visit.request.query)
+    action_url = visit.url("act", **visit.request.query)
     body = html(
-        '<form class="question typed" method="post" action="{}">{}<div class="acts">{}</div></form>', to, text, buttons
+        '<form class="question typed" method="post" action="{}">{}<div class="acts">{}</div></form>',
+        action_url,
+        text,
+        buttons,
     )
     return Page(title, body, place=visit.param("back").partition("?")[0], live=False)
 
 
-def _back(visit: Visit, **more: object) -> str:
+def _return_url(visit: Visit, **more: object) -> str:
     path, _, query = visit.param("back").partition("?")
     if path == "job" and more.get("did") == "remove":
         path, query = "jobs", ""

@@ -1,4 +1,4 @@
-"""A job's arguments and result as a visitor may see them: masked, and closed if a codec has encoded them."""
+"""Format a job's arguments and result for display: apply the mask, and hide values that a codec has encoded."""
 
 from __future__ import annotations
 
@@ -17,37 +17,38 @@ from echomq.protocol.views.job_details import Field
 
 
 def writer(visit: Visit) -> ValueWriter:
-    """Return what writes values for this visitor, on pages and for searches."""
+    """Return the `ValueWriter` that formats values for this request, both for display and for searching."""
     return ValueWriter(visit.mq.names, visit.mask, visit.mq.codecs if visit.decode else None)
 
 
 def arguments(visit: Visit, payload: Field) -> list[str]:
-    """Return each argument as `name=value`, or one remark on why they are not shown."""
+    """Return each argument as `name=value`, or a single remark that explains why the arguments are not shown."""
     return writer(visit).arguments(payload)
 
 
 def job_with_arguments(visit: Visit, job: JobInfo) -> Html:
-    """Return a link to a job, with what tells it from others of its name: its arguments, or else its id."""
+    """Return a link to a job, followed by its arguments (or else its id) to distinguish it from jobs of the same
+    name."""
     shown = ", ".join(writer(visit).named(job.name or "", job.args or (), job.kwargs or {}, job.placeholders))
     return html('{} <code class="soft">{}</code>', job_link(visit, job), cut(shown or job.id, 60))
 
 
 def result(visit: Visit, stored: Field) -> str:
-    """Return a result, which the mask sees under the name "result"."""
+    """Format a job's result. It is passed to the mask under the name "result"."""
     return writer(visit).result(stored)
 
 
 def yielded(visit: Visit, stored: list[bytes]) -> str:
-    """Return the items that a job has yielded so far. The mask sees their list as it will see the result."""
-    if not visit.decode and any(each.startswith(CODED) for each in stored):
+    """Format the items that a job has yielded so far. They are passed to the mask as one list named "result"."""
+    if not visit.decode and any(chunk.startswith(CODED) for chunk in stored):
         return "(encoded)"
     lists = map(ReturnValue("", None, visit.mq.codecs, 0).plain, stored)
-    items = [item for each in lists if isinstance(each, list) for item in cast("list[object]", each)]
+    items = [item for chunk in lists if isinstance(chunk, list) for item in cast("list[object]", chunk)]
     return masked(visit, "result", items) if items else ""
 
 
 def as_text(written: str) -> str:
-    """Join the items of a list that `result` or `yielded` has written. Return "" unless all of them are text."""
+    """Concatenate the items of a list formatted by `result` or `yielded`. Return "" unless all of them are strings."""
     try:
         return "".join(msgspec.json.decode(written, type=list[str]))
     except (msgspec.DecodeError, UnicodeError):
@@ -55,5 +56,5 @@ def as_text(written: str) -> str:
 
 
 def masked(visit: Visit, name: str, value: object) -> str:
-    """Write a value as the mask wants it shown."""
+    """Format a value for display, after applying the mask."""
     return writer(visit).value(name, value)

@@ -71,8 +71,8 @@ def dashboard(
 async def _serve(control: AccessControl, allow: Allow, scope: Message, receive: Receive, send: Send) -> None:
     headers = Headers((name.decode("latin-1"), value.decode("latin-1")) for name, value in scope["headers"])
     visitor = Visitor(headers, client[0] if (client := scope.get("client")) else "", scope)
-    said = await asyncio.to_thread(allow, visitor)  # a plain function may ask a database
-    access = await said if inspect.isawaitable(said) else said
+    returned = await asyncio.to_thread(allow, visitor)  # in a thread, since `allow` may query a database
+    access = await returned if inspect.isawaitable(returned) else returned
     method, prefix = scope["method"], scope.get("root_path", "").rstrip("/")
     if (answer := control.refusal(visitor, access, method)) is None:
         form = await _body(receive) if method == "POST" else b""
@@ -86,7 +86,10 @@ async def _serve(control: AccessControl, allow: Allow, scope: Message, receive: 
 
 
 async def _body(receive: Receive) -> bytes | None:
-    """Read the body until it ends or is too large. Return None if the client leaves: half a filter matches too much."""
+    """Read the request body until it ends or exceeds the size limit.
+
+    Return None if the client disconnects, because a truncated filter could match too many jobs.
+    """
     body = bytearray()
     while (message := await receive())["type"] == "http.request":
         body += message.get("body", b"")

@@ -1,4 +1,4 @@
-"""Backfill a schedule: the form for the range, the question about its jobs, and the change."""
+"""Backfilling a schedule from the dashboard: the form for the time range, the confirmation, and sending the jobs."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ FIELDS: Final = ("from", "to", "at_once")
 
 
 def form(visit: Visit, mistake: InvalidInputError | None = None) -> Html:
-    """Return the fields, below what is wrong with the values that were given."""
+    """Return the form's fields, preceded by an error message if the submitted values were invalid."""
     return html(
         "{}<p>This sends one job for each past slot. Times are in {}, and a day alone is its start.</p>"
         '<label><span>From, as in 2026-03-01, monday 9:00 or 7d</span><input name="from" value="{}" autofocus></label>'
         "{}{}",
         mistake and note("Nothing was sent.", sentence(cut(str(mistake), 600))),
-        _look(visit)[1],
+        _store_and_zone(visit)[1],
         visit.param("from"),
         field(visit, "to", "Up to but without", ("now", "today")),
         field(visit, "at_once", "Jobs at once, if more than 1 and the schedule has no lane"),
@@ -35,8 +35,8 @@ def form(visit: Visit, mistake: InvalidInputError | None = None) -> Html:
 
 
 def chosen(visit: Visit) -> Backfill:
-    """Work out the backfill that the form asks for, or raise `InvalidInputError`."""
-    store, tz = _look(visit)
+    """Plan the backfill that the submitted form describes, or raise `InvalidInputError`."""
+    store, tz = _store_and_zone(visit)
     now, at_once = utc_datetime(store.time(visit.now_ms)).astimezone(zone(tz)), visit.number("at_once")
     ends = typed_ms("the start", visit.param("from"), now), typed_ms("the end", visit.param("to"), now)
     found = visit.mq.run(planned(store, visit.param("name"), *ends, 1 if at_once is None else at_once))
@@ -46,7 +46,11 @@ def chosen(visit: Visit) -> Backfill:
 
 
 def summary(found: Backfill) -> Html:
-    """Say what would be sent. The answer carries the range as instants, since `now` and `7d` move on meanwhile."""
+    """Describe the jobs that a backfill would send, for confirmation.
+
+    Hidden fields carry the range as absolute times, since relative ones such as `now` and `7d` would shift before the
+    user confirms.
+    """
     first_ms, last_ms = found.intervals[0][1], found.intervals[-1][1]
     return html(
         "<p>They start oldest first. A slot that still waits or runs from an earlier backfill is left out.</p>"
@@ -54,10 +58,10 @@ def summary(found: Backfill) -> Html:
         '<dt>At once</dt><dd>{3}</dd></dl><input type="hidden" name="from" value="{4}">'
         '<input type="hidden" name="to" value="{5}"><input type="hidden" name="at_once" value="{6}">'
         '<input type="hidden" name="sure" value="1">',
-        *(moment(utc_datetime(each)) for each in (first_ms, last_ms)),
+        *(moment(utc_datetime(ms)) for ms in (first_ms, last_ms)),
         short(found.lane),
         "as that lane allows" if found.definition.group else found.at_once,
-        *(utc_datetime(each).isoformat() for each in (first_ms, last_ms + 1)),
+        *(utc_datetime(ms).isoformat() for ms in (first_ms, last_ms + 1)),
         found.at_once,
     )
 
@@ -65,11 +69,11 @@ def summary(found: Backfill) -> Html:
 def send(visit: Visit) -> int:
     """Send the jobs, and return how many are new."""
     answers = visit.mq.run(chosen(visit).send(events=visit.mq.events))
-    return sum(each.verdict is not Admission.DUPLICATE for each in answers)
+    return sum(answer.verdict is not Admission.DUPLICATE for answer in answers)
 
 
-def _look(visit: Visit) -> tuple[ScheduleStore, str]:
-    """Return the schedule's store, and the zone in which its times are read."""
+def _store_and_zone(visit: Visit) -> tuple[ScheduleStore, str]:
+    """Return the schedule's store, and the time zone in which the form's times are interpreted."""
     mq, name = visit.mq, visit.param("name")
     store = ScheduleStore(mq.queue_name(visit.param("queue")), mq.ahead_ms)
     return store, registered(store.queue, name, mq.run(store.look(name)))[1].tz or mq.tz

@@ -1,4 +1,4 @@
-"""How far a schedule's backfills have come. Nothing records a backfill, so this looks for its remaining jobs."""
+"""The progress of a schedule's backfills. Backfills are not recorded, so it is derived from their remaining jobs."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from echomq.protocol.views import lane_view
 from echomq.protocol.views.job_view import JobView
 
 _SCAN: Final = 2_000
-"""How many jobs of each state are looked at."""
+"""The maximum number of jobs to scan in each state."""
 _SHOWN: Final = 20
 
 
 class Progress(NamedTuple):
-    """Unless `is_exact`, there may be more slots that are left or have failed."""
+    """The progress of a schedule's backfills. Unless `is_exact`, the remaining and failed runs are lower bounds."""
 
     lane: str
     left: int
@@ -35,7 +35,7 @@ class Progress(NamedTuple):
 
 
 def read(queue: str, name: str, definition: ScheduleDefinition) -> Plan[Progress | None]:
-    """Return None if no backfill has a job that is unfinished or dead."""
+    """Read the progress of a schedule's backfills, or return None if they have no unfinished or dead jobs."""
     lane_name = lane_of(name, definition)
     (lane,) = yield from lane_view.lanes(queue, [definition.group or lane_id(lane_name)])
     if lane.name is None and not definition.group:  # a lane keeps its name while it has a job in any state
@@ -43,7 +43,8 @@ def read(queue: str, name: str, definition: ScheduleDefinition) -> Plan[Progress
     found: dict[str, list[JobView]] = {}
     is_exact = True
     for place in ("lane", "active", "scheduled", "dead"):
-        needs_only_first = place == "lane" and not definition.group  # the depth of its own lane counts the others
+        # In a dedicated backfill lane, the lane's depth gives the number of waiting jobs, so only the first is read.
+        needs_only_first = place == "lane" and not definition.group
         search = Search([queue], Query((place,), lane_id=lane.id, reverse=place == "dead"))
         jobs = yield from search.take(scan=1 if needs_only_first else _SCAN)
         found[place] = [job for job in jobs if job.dedup == key_of(name, job.slot_ms or 0)]
@@ -56,7 +57,7 @@ def read(queue: str, name: str, definition: ScheduleDefinition) -> Plan[Progress
 
 
 def drawn(visit: Visit, queue: str, progress: Progress) -> Html:
-    """Return the section for the schedule's page."""
+    """Render the backfill section of the schedule's page."""
     at_least, oldest = "" if progress.is_exact else "At least ", instant(progress.oldest_left_ms)
     summary = html(
         '<p class="lead">{}{} left, {:,} running, {}.{}</p>',

@@ -12,7 +12,7 @@ from echomq.identity.times import format_duration
 
 
 class Bar(NamedTuple):
-    """`bad` is drawn in red, on top of `value`."""
+    """One bar of a chart. `bad` is stacked in red on top of `value`, and `tip` is the tooltip."""
 
     value: float
     bad: float
@@ -20,17 +20,17 @@ class Bar(NamedTuple):
 
 
 def bars(values: Sequence[Bar], ago: tuple[str, str], label: str, *, in_ms: bool) -> Html:
-    """Draw a bar for each period up to now. `ago` names the start and the middle."""
-    peak = max(each.value + each.bad for each in values)
+    """Draw one bar per period, up to now. `ago` holds the labels for the start and the middle of the time axis."""
+    peak = max(period.value + period.bad for period in values)
     top, write = (_round_time(peak), format_duration) if in_ms else (_round_up(peak), _compact)
 
-    def bar(at: int, each: Bar) -> Html:
-        good, bad = (value and max(100 * value / top, 1.0) for value in (each.value, each.bad))
+    def bar(at: int, period: Bar) -> Html:
+        good, bad = (value and max(100 * value / top, 1.0) for value in (period.value, period.bad))
         return html(
             '<g><title>{0}</title><rect class="halo" x="{1}" width="1" height="100"/>'
             '<path class="part" d="M{1}.1 100h.8v-{2:.1f}h-.8"/>'
             '<path class="last" d="M{1}.1 {3:.1f}h.8v-{4:.1f}h-.8"/></g>',
-            each.tip,
+            period.tip,
             at,
             good,
             100 - good,
@@ -48,18 +48,18 @@ def bars(values: Sequence[Bar], ago: tuple[str, str], label: str, *, in_ms: bool
         top=write(top),
         half=write(top // 2),
         count=len(values),
-        bars=join(bar(at, each) for at, each in enumerate(values) if each.value or each.bad),
+        bars=join(bar(at, period) for at, period in enumerate(values) if period.value or period.bad),
         start=ago[0],
         middle=ago[1],
     )
 
 
 def spark(rates: Sequence[float], failed: Sequence[float]) -> Html:
-    """Draw an hour of completions per second as a line, and of failed attempts as red bars, as high as a text."""
+    """Draw a sparkline of the last hour: completions per second as a line, and failed attempts as red bars."""
     if not (top := max(*rates, *failed)):
         return Html()
     step = 100 / len(failed)
-    red = (f"M{step * at:.1f} 100h{step:.1f}v-{100 * each / top:.0f}h-{step:.1f}" for at, each in enumerate(failed))
+    red = (f"M{step * at:.1f} 100h{step:.1f}v-{100 * rate / top:.0f}h-{step:.1f}" for at, rate in enumerate(failed))
     return html(
         '<svg class="spark" viewBox="0 0 100 100" preserveAspectRatio="none" role="img" '
         'aria-label="Between {:.1f} and {:.1f} jobs a second, and up to {:.1f} failed attempts">'
@@ -73,7 +73,7 @@ def spark(rates: Sequence[float], failed: Sequence[float]) -> Html:
 
 
 def waits(by_queue: Mapping[str, Sequence[float]]) -> Html:
-    """Draw an hour of waiting times in ms, and name the queue with the longest."""
+    """Draw the last hour's waiting times (in ms) by queue, and label the queue with the longest wait."""
     *others, worst = sorted(by_queue, key=lambda queue: max(by_queue[queue]))
     peak = max(by_queue[worst])
     top = _round_time(max(peak, 10))
@@ -106,17 +106,17 @@ def share(part: int, whole: int, of: str) -> Html:
 
 def _compact(count: int) -> str:
     """Write a round number briefly, as in 30k."""
-    size, letter = next((each for each in ((10**9, "G"), (10**6, "M"), (1_000, "k")) if count >= each[0]), (1, ""))
+    size, letter = next((unit for unit in ((10**9, "G"), (10**6, "M"), (1_000, "k")) if count >= unit[0]), (1, ""))
     return f"{count / size:g}{letter}"
 
 
 def _round_up(peak: float) -> int:
-    """Return the top of a scale, which has a round half."""
+    """Round `peak` up to a value for the top of an axis, chosen so that half of it is also a round number."""
     return next(top for zeros in range(30) for step in (2, 4, 6, 10) if (top := int(step * 10**zeros)) >= peak)
 
 
 def _round_time(peak_ms: float) -> int:
-    unit = next((each for each in (3_600_000, 60_000) if peak_ms > each), 1)
+    unit = next((unit_ms for unit_ms in (3_600_000, 60_000) if peak_ms > unit_ms), 1)
     return _round_up(peak_ms / unit) * unit
 
 

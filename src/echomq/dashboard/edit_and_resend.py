@@ -1,4 +1,4 @@
-"""Send a job again with other arguments, as a new job."""
+"""Send a copy of a job with edited arguments, as a new job."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ class _Edited(NamedTuple):
 
 
 def editable(visit: Visit, seen: JobDetails) -> Envelope | None:
-    """Return a job's call, unless its arguments are masked, encoded, too large or come from its children."""
+    """Return a job's envelope, or None if its arguments are masked, encoded, too large or supplied by its children."""
     payload = seen.payload
     call = envelope_of(payload.value) if payload and payload.whole and not visit.mask else None
     return call if isinstance(call, Envelope) and call.codec is None and not call.takes else None
 
 
 def form(visit: Visit) -> Html:
-    """Return the field in which the arguments are changed."""
+    """Return the form field for editing the arguments."""
     call, seen = _original(visit)
     if (function := _function(visit, call)) is None:
         lane = None
@@ -89,14 +89,14 @@ def send(visit: Visit) -> str:
 
 
 def _still_unset(visit: Visit, call: Envelope, edited: _Edited) -> Unset:
-    """Return the unset fields of the original whose values the edit has left alone."""
+    """Return the model fields that were unset in the original job and whose values the edit did not change."""
     names = writer(visit).positional_names(call.job, max(len(call.args), len(edited.args)))
     other_place: dict[Any, Any] = {**dict(enumerate(names)), **{name: place for place, name in enumerate(names)}}
     before: dict[Any, Any] = {**dict(enumerate(call.args)), **call.kwargs}
     after: dict[Any, Any] = {**dict(enumerate(edited.args)), **edited.kwargs}
     unset: Unset = []
     for (place, *steps), keys in call.unset or ():
-        with suppress(LookupError, TypeError, AttributeError):  # the edit has removed the model
+        with suppress(LookupError, TypeError, AttributeError):  # the edit removed the model
             path = [place if place in after else other_place[place]]
             old, new = before[place], after[path[0]]
             while steps and old != new:
@@ -115,7 +115,10 @@ def _function(visit: Visit, call: Envelope) -> JobFunction[..., Any] | None:
 def _with_lane_options(
     options: SendOptions, function: JobFunction[..., Any], call: Envelope, edited: _Edited
 ) -> SendOptions:
-    """Add the job's limits, and the lane that the new arguments name, unless the first send had named its own."""
+    """Return the options with the job function's lane limits, and with the lane derived from the edited arguments.
+
+    If the original job was sent to an explicit lane, the copy keeps that lane.
+    """
     sends = function.defaults.sends
     if sends.lane_by is None and sends.lane_rule is None:
         return options
@@ -134,7 +137,10 @@ def _with_lane_options(
 
 
 def _by_position(visit: Visit, call: Envelope, given: _Form) -> _Edited:
-    """Put named `args` back in the function's order, up to the first that is left out. The others stay named."""
+    """Convert `args` that are given by name back to positional arguments, in the function's parameter order.
+
+    Conversion stops at the first missing parameter. The remaining arguments are passed by keyword.
+    """
     if isinstance(given.args, tuple):
         return _Edited(given.args, given.kwargs)
     if twice := given.args.keys() & given.kwargs.keys():
@@ -148,8 +154,8 @@ def _as_json(visit: Visit, call: Envelope) -> str:
     named = dict(zip(writer(visit).positional_names(call.job, len(call.args)), call.args, strict=False))
     args = named if named and len(named) == len(call.args) else call.args
     text = json.dumps({"args": args, "kwargs": call.kwargs}, indent=2, ensure_ascii=False)
-    # The page's own way to escape control characters is not JSON.
-    return "".join(each if each.isprintable() or each == "\n" else json.dumps(each)[1:-1] for each in text)
+    # Escape control characters as JSON here, because the way `html` escapes them is not valid JSON.
+    return "".join(char if char.isprintable() or char == "\n" else json.dumps(char)[1:-1] for char in text)
 
 
 def _original(visit: Visit) -> tuple[Envelope, JobDetails]:

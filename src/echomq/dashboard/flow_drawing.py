@@ -1,4 +1,4 @@
-"""Draws a flow from left to right: a box for each job, and a bar for those that are only counted."""
+"""Draws a flow from left to right, with a box for each job and a summary bar for jobs that are not shown one by one."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ _HEIGHT: Final = 58
 _COLUMN: Final = 200
 _ROW: Final = 66
 _MARGIN: Final = 3
-_TEXT: Final = _WIDTH - 16
+_TEXT_WIDTH: Final = _WIDTH - 16
 
 
 def drawing(visit: Visit, parts: Sequence[FlowPart], job_id: str) -> Html:
-    """Return the picture, in which the job with this id is marked."""
-    heights, above = Counter(each.level for each in parts), Counter[int]()
+    """Return the SVG drawing of a flow, with the job `job_id` highlighted."""
+    heights, above = Counter(part.level for part in parts), Counter[int]()
     tallest, corners = max(heights.values()), list[tuple[int, int]]()
-    for each in parts:
-        row = above[each.level] + (tallest - heights[each.level]) / 2
-        corners.append((_MARGIN + each.level * _COLUMN, _MARGIN + int(row * _ROW)))
-        above[each.level] += 1
-    edges = (_edge(corners[child], corner) for each, corner in zip(parts, corners, strict=True) for child in each.after)
+    for part in parts:
+        row = above[part.level] + (tallest - heights[part.level]) / 2
+        corners.append((_MARGIN + part.level * _COLUMN, _MARGIN + int(row * _ROW)))
+        above[part.level] += 1
+    edges = (_edge(corners[child], corner) for part, corner in zip(parts, corners, strict=True) for child in part.after)
     boxes = (
-        html('<g transform="translate({} {})">{}</g>', *corner, _box(visit, each, job_id))
-        for each, corner in zip(parts, corners, strict=True)
+        html('<g transform="translate({} {})">{}</g>', *corner, _box(visit, part, job_id))
+        for part, corner in zip(parts, corners, strict=True)
     )
     return html(
         '<div class="flow" id="flow" tabindex="0" role="group" aria-label="The flow, from its first job to its last">'
@@ -77,7 +77,7 @@ def _box(visit: Visit, part: FlowPart, job_id: str) -> Html:
         title,
         _WIDTH,
         _HEIGHT,
-        _TEXT,
+        _TEXT_WIDTH,
         _HEIGHT,
         inside,
     )
@@ -88,7 +88,7 @@ def _count(part: FlowPart) -> Html:
     total, left, bars = sum(counts.values()), 0.0, list[Html]()
     for kind, count in counts.items():
         if count:
-            width = 3 + (_TEXT - 9) * count / total  # one dead job among thousands must show
+            width = 3 + (_TEXT_WIDTH - 9) * count / total  # keep one dead job among thousands visible
             bars.append(html('<rect class="{}" x="{:.1f}" y="23" width="{:.1f}" height="5"/>', kind, left, width))
             left += width
     numbers = [f"{count:,} {kind}" for kind, count in counts.items() if count]

@@ -1,4 +1,4 @@
-"""The filter in an address, as a search. A list and the actions on it read the same one."""
+"""Turn the filter parameters of a URL into a search query. A job list and its bulk actions use the same filter."""
 
 from __future__ import annotations
 
@@ -38,13 +38,16 @@ FIELDS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class JobFilter(Query):
-    """A query with the conditions that only the dashboard has."""
+    """A `Query` with additional conditions that only the dashboard uses."""
 
     failure: str = ""
-    """The digest of a `group_key`: exactly one row of the failures page."""
+    """The digest of a `group_key`, which selects exactly one row of the failures page."""
     parent: str = ""
     newest: str = ""
-    """With `asked_ms`, this spares the jobs that were sent, or ended, after the visitor was told a number."""
+    """The highest job id when the confirmation page was shown.
+
+    Together with `asked_ms`, it excludes jobs that were sent or finished after the user saw the number of matches.
+    """
     asked_ms: int | None = None
 
     @property
@@ -62,8 +65,13 @@ class JobFilter(Query):
 
 
 def job_filter(visit: Visit) -> JobFilter:
-    """Read the filter. Text is looked for after the mask, or hidden values could be guessed letter by letter."""
-    state, name, lane, text, error = (visit.param(each) or None for each in ("state", "name", "lane", "text", "error"))
+    """Build the job filter from the request.
+
+    Text is matched against masked values. Otherwise a visitor could guess hidden values letter by letter.
+    """
+    state, name, lane, text, error = (
+        visit.param(param) or None for param in ("state", "name", "lane", "text", "error")
+    )
     return JobFilter(
         places_of([state] if state else []),
         names=(name,) if name else (),
@@ -82,7 +90,10 @@ def job_filter(visit: Visit) -> JobFilter:
 
 
 def chosen_times(visit: Visit) -> TimeRange:
-    """Read `since` and `until` in the zone `tz`, as they were when the visitor was asked. A number is seconds ago."""
+    """Parse the `since` and `until` parameters in the time zone `tz`. A plain number means seconds ago.
+
+    For a confirmed action, relative times are resolved as of when the confirmation page was shown.
+    """
     since, until = (f"{text}s" if text.isdecimal() else text or None for text in map(visit.param, ("since", "until")))
     if since is None and until is None:
         return ANY_TIME
@@ -93,7 +104,9 @@ def chosen_times(visit: Visit) -> TimeRange:
 
 
 def time_fields(visit: Visit) -> Html:
-    """Return the fields for `chosen_times`. The browser fills in its zone; without scripts that is UTC."""
+    """Return the form fields that `chosen_times` reads. JavaScript fills in the browser's time zone; UTC is the
+    default.
+    """
     return html(
         '{}{}<input type="hidden" name="tz" value="{}">',
         field(visit, "since", "Since", ("1h", "12h", "24h", "7d", "today", "yesterday", "yesterday 18:00")),

@@ -1,4 +1,4 @@
-"""Links above the list of the Jobs page: to the job that the searched text names, and to the jobs of each wait."""
+"""Links above the list on the Jobs page: to the job whose id was searched for, and to waiting jobs by kind of wait."""
 
 from __future__ import annotations
 
@@ -17,33 +17,33 @@ from echomq.protocol.composition import or_refusal, together
 from echomq.protocol.errors import InvalidInputError
 
 _KINDS: Final = {"signal": "Waiting for a signal", "sleep": "Sleeping", "gather": "Gathering"}
-_NAMES: Final = 4
-"""How many names of a kind are shown. A loop may give each of its sleeps another."""
+_MAX_NAMES: Final = 4
+"""The most wait names to show per kind of wait. There can be many, since a loop may name each sleep differently."""
 
 
 def by_id(visit: Visit, text: str | None) -> Html:
-    """Offer the job whose id or own id is `text`, whatever its state."""
+    """Return links to the jobs whose id or own id is `text`, in any state."""
     if not text or visit.preview:
         return Html()
     links: list[Html] = []
     if text.startswith("JOB") and text.isalnum():
         links.append(link(visit.url("job", id=text), "Open the job with this id"))
     queues = visit.chosen_queues()
-    with suppress(InvalidInputError):  # not every text can be an own id
+    with suppress(InvalidInputError):  # the text may not be a valid own id
         found = visit.read_in_a_moment(
             ("own id by queue", visit.queue, text),
-            lambda: together(or_refusal(own_ids.find(text, [each])) for each in queues),
+            lambda: together(or_refusal(own_ids.find(text, [queue])) for queue in queues),
         )
-        for queue, job_id in (each for each in found or () if isinstance(each, tuple)):
+        for queue, job_id in (match for match in found or () if isinstance(match, tuple)):
             links.append(
                 link(visit.url("job", queue=queue, id=job_id), f"Open the job with this own id in {short(queue)}")
             )
-    return join(html('<p class="lead">{}</p>', each) for each in links[:10])
+    return join(html('<p class="lead">{}</p>', anchor) for anchor in links[:10])
 
 
 def waits(visit: Visit, retrying: int) -> Html:
-    """Count the scheduled jobs by what they wait for. Like the tabs, it counts by queue and ignores other filters."""
-    queues = [each.name for each in shared_reads.queues(visit) if each.scheduled]
+    """Render the counts of scheduled jobs by kind of wait. Like the state tabs, they use only the queue filter."""
+    queues = [queue.name for queue in shared_reads.queues(visit) if queue.scheduled]
     if visit.preview or not queues:
         return Html()
     found = visit.read_in_a_moment(("waits", visit.queue), lambda: reading.waits(queues, shared_reads.SCAN))
@@ -60,9 +60,11 @@ def waits(visit: Visit, retrying: int) -> Html:
 
 
 def _kind(visit: Visit, kind: str, names: Counter[str]) -> Html:
-    def to(wait: str, text: str, count: int) -> Html:
+    def wait_link(wait: str, text: str, count: int) -> Html:
         return html('<a href="{}">{} <b>{:,}</b></a>', visit.here(waits_for=wait, after=""), text, count)
 
-    shown = [to(f"{kind}:{name}", cut(name, 30), count) for name, count in names.most_common(_NAMES)]
-    more = f", and {len(names) - _NAMES:,} more" if len(names) > _NAMES else ""
-    return html('{} <span class="soft">({}{})</span>', to(kind, _KINDS[kind], names.total()), join(shown, ", "), more)
+    shown = [wait_link(f"{kind}:{name}", cut(name, 30), count) for name, count in names.most_common(_MAX_NAMES)]
+    more = f", and {len(names) - _MAX_NAMES:,} more" if len(names) > _MAX_NAMES else ""
+    return html(
+        '{} <span class="soft">({}{})</span>', wait_link(kind, _KINDS[kind], names.total()), join(shown, ", "), more
+    )

@@ -1,4 +1,4 @@
-"""The rows of the Jobs page. A search goes on in the background, and the page shows what it has found so far."""
+"""The rows of the Jobs page. A search runs in the background, while the page shows the matches found so far."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ from echomq.protocol.views.job_details import Field
 from echomq.protocol.views.job_view import LONG
 
 _STEP: Final = 500
-"""How many jobs a search looks at between two reports."""
+"""How many jobs a search scans between progress updates."""
 _UNWATCHED_S: Final = 30.0
-"""A search ends if no page has asked about it for so long."""
-_CROWD: Final = 3
+"""A search is abandoned if no request has polled it for this many seconds."""
+_MANY_SEARCHES: Final = 3
 _CROWDED_S: Final = 3.0
-"""The same among more than `_CROWD` searches, since they share one interpreter."""
+"""The shorter timeout that applies while many searches are running, since they share one interpreter."""
 
 
 class Row(NamedTuple):
-    """A job, with the values that only a visitor's mask may turn into text."""
+    """A listed job, with its raw payload and result, which must pass through the mask before they are displayed."""
 
     job: JobInfo
     payload: Field
@@ -37,51 +37,54 @@ class Row(NamedTuple):
 
 
 class Listing(NamedTuple):
-    """A page of a search. `next` is the mark of the page after it."""
+    """One page of search results. `next` is the cursor for the following page."""
 
     rows: tuple[Row, ...] = ()
     next: str | None = None
     looked_at: int = 0
     searching: bool = True
-    """Whether more rows may come."""
+    """Whether the search is still running, so that more rows may follow."""
 
 
 @dataclass(slots=True)
-class _UnderWay:
+class _RunningSearch:
     so_far: Listing = field(default_factory=Listing)
     asked_at: float = field(default_factory=time.monotonic)
 
 
 def listing(visit: Visit, query: JobFilter) -> Listing:
-    """Return a page of jobs, or its beginning while the search goes on."""
+    """Return a page of jobs, or the rows found so far if the search is still running."""
     queues, after, readings = visit.chosen_queues(), visit.param("after") or None, visit.readings
     key = ("jobs", visit.queue, query, after)
 
     def read() -> Plan[Listing]:
         search, generation = Search(queues, query, after), readings.generation
-        mine = readings.under_way[key] = _UnderWay()
+        progress = readings.under_way[key] = _RunningSearch()
         rows: list[Row] = []
         try:
             while search.next and len(rows) < ROWS:
-                until = mine.asked_at + (_CROWDED_S if len(readings.under_way) > _CROWD else _UNWATCHED_S)
-                # After a change the rows so far may be wrong. The next request starts anew.
+                until = progress.asked_at + (_CROWDED_S if len(readings.under_way) > _MANY_SEARCHES else _UNWATCHED_S)
+                # Stop if nobody is polling, or if an action may have invalidated the rows so far. The next request
+                # starts a new search.
                 if query.filters and (readings.generation != generation or time.monotonic() > until):
                     raise StillReadingError
                 found = yield from search.take(ROWS - len(rows), _STEP)
                 for info, job in zip((yield from described(found)), found, strict=True):
                     values = Field(job.payload_bytes, job.payload[:LONG]), Field(job.result_bytes, job.result[:LONG])
                     rows.append(Row(info, *values, state_word(job), short_why(job, info.why)))
-                mine.so_far = Listing(tuple(rows), None, search.looked_at)
+                progress.so_far = Listing(tuple(rows), None, search.looked_at)
         finally:
             readings.under_way.pop(key, None)
         return Listing(tuple(rows), search.next, search.looked_at, searching=False)
 
     if not query.filters:
         return visit.read(key, read)
-    if visit.preview or visit.patient:  # the one lacks most queues, and the other the app's mask
+    # Don't search in a preview, which lacks most queues, or in a background (`patient`) visit, which does not have the
+    # app's mask.
+    if visit.preview or visit.patient:
         return Listing()
     whole = visit.read_in_a_moment(key, read)
-    if isinstance(under_way := readings.under_way.get(key), _UnderWay):
+    if isinstance(under_way := readings.under_way.get(key), _RunningSearch):
         under_way.asked_at = time.monotonic()
         return whole or under_way.so_far
     return whole or Listing()

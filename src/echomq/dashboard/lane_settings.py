@@ -1,4 +1,4 @@
-"""A lane's limit, its rate, and a pause with an end: the question for each, and the change."""
+"""The forms and actions for setting a lane's concurrency limit or rate, and for pausing it temporarily."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ FIELDS: Final = ("limit", "rate", "exempt", "span")
 
 
 def question(visit: Visit, name: str) -> tuple[str, Html, str, Html]:
-    """Return the title, the field, the text of the main button, and any other button."""
+    """Return the form's title, its input field, the label of its main button, and any additional button."""
     if (do := visit.param("do")) == "pause_for-lane":
         text = html(
             "<p>None of its jobs starts for so long. Then it resumes by itself.</p><label><span>How long, as in 30s, "
@@ -46,7 +46,7 @@ def question(visit: Visit, name: str) -> tuple[str, Html, str, Html]:
 
 
 def change(visit: Visit, queue: str, lane_id: str) -> Call[None]:
-    """Return the call that the answer asks for."""
+    """Return the call that applies the submitted form."""
     do, exempt = visit.param("do"), visit.param("exempt")
     if do == "limit-lane":
         return lanes.limit(queue, lane_id, math.inf if exempt else visit.number("limit"))

@@ -1,4 +1,4 @@
-"""The frame around every page."""
+"""The HTML layout that surrounds every page: the head, the menu and the heading."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from echomq.dashboard.page_parts import wrapping
 from echomq.dashboard.read_cache import AWAY, StillReadingError
 from echomq.protocol.errors import EchoMQError
 
-_PLACES: Final = ("", "failures", "jobs", "schedules", "lanes", "workers", "time", "server")
+_MENU_PATHS: Final = ("", "failures", "jobs", "schedules", "lanes", "workers", "time", "server")
 
 
 def framed(visit: Visit, page: Page, notes: Html, clock: Html) -> Html:
-    """Return the whole document."""
+    """Wrap a page in the layout and return the complete HTML document."""
     here = visit.request.path.strip("/") if page.place is None else page.place
     counts = _counts(visit.for_menu()) if page.status == 200 else {}
     places = (
@@ -30,7 +30,7 @@ def framed(visit: Visit, page: Page, notes: Html, clock: Html) -> Html:
             place.capitalize() or "Overview",
             counts.get(place),
         )
-        for place in _PLACES
+        for place in _MENU_PATHS
     )
     admin = visit.request.admin_url
     scripts = ("idiomorph.min.js", "dash.js", *page.scripts)
@@ -81,18 +81,21 @@ def _reload(page: Page) -> Html:
 
 
 def _counts(visit: Visit) -> dict[str, Html]:
-    """Return the numbers beside the menu's entries, as far as they are at hand."""
+    """Return the count badges for the menu entries, omitting any that cannot be read quickly."""
     counts: dict[str, Html] = {}
     with suppress(EchoMQError, StillReadingError, *AWAY):
         queues = shared_reads.queues(visit)
         counts["failures"] = _failures_badge(queues)
-        if alive := sum(each.alive for each in shared_reads.serving(visit)):
+        if alive := sum(worker.alive for worker in shared_reads.serving(visit)):
             counts["workers"] = html(' <small>{:,}<span class="out"> alive</span></small>', alive)
     return {} if visit.outdated else counts
 
 
 def _failures_badge(queues: Sequence[QueueInfo]) -> Html:
-    """While many jobs are retrying, repeat the number that the headline gives, instead of adding the dead ones."""
+    """Return the menu badge for Failures, which counts dead and retrying jobs.
+
+    While many jobs are retrying it counts only those, so that it matches the number in the alert on the page.
+    """
     count, meaning = sum(queue.failing for queue in queues if queue.failing >= MANY), "retrying"
     if not count:
         count, meaning = sum(queue.dead + queue.failing for queue in queues), "dead or retrying"

@@ -1,4 +1,4 @@
-"""Build HTML from literal templates. Every value is escaped, unless it was built here."""
+"""Build HTML from literal templates. Every value is escaped unless it is already an `Html` object."""
 
 from __future__ import annotations
 
@@ -24,12 +24,15 @@ class Html:
 
 
 def html(template: LiteralString, /, *values: object, **named: object) -> Html:
-    """Fill a template as `str.format` does. None becomes nothing. Attributes must be in quotes."""
+    """Fill in a template like `str.format`, escaping the values.
+
+    None becomes an empty string. Attribute values in the template must be quoted.
+    """
     return Html(template.format(*map(_safe, values), **{name: _safe(value) for name, value in named.items()}))
 
 
 def join(parts: Iterable[object], between: LiteralString = "") -> Html:
-    """Put markup and text one after the other."""
+    """Concatenate markup and text, escaping the text."""
     return Html(between.join(str(_safe(part)) for part in parts))
 
 

@@ -1,4 +1,4 @@
-"""`Visit`: what a page is given. `Page`: what it gives back."""
+"""The input and output of a page function: it receives a `Visit` and returns a `Page`."""
 
 from __future__ import annotations
 
@@ -26,22 +26,22 @@ T = TypeVar("T")
 Mask: TypeAlias = Callable[[str, Any], object]
 
 _PATIENCE_S: Final = 2.0
-"""How long a page waits for its readings before it shows what it has."""
+"""How long a page waits for server reads before it falls back to cached data."""
 _HURRIED_S: Final = 0.015
-"""The same for a page about so many queues that waiting would take seconds."""
-_PREVIEW_S: Final = 0.075
-"""The same for its preview, counted from the same start."""
+"""The read timeout for a page that covers so many queues that waiting for them would take seconds."""
+_PREVIEW_TIMEOUT_S: Final = 0.075
+"""The read timeout for the preview of a page with very many queues, measured from the start of the request."""
 _MENU_S: Final = 0.02
-"""The same for the counts in the menu."""
+"""The read timeout for the counts in the menu."""
 _SEARCH_S: Final = 0.03
-"""The same for a search, counted from when the page asks for it."""
+"""How long a page waits for a search, measured from when the page requests it."""
 _ANSWER_S: Final = 1.0
-"""How long a change waits for a sign that the server is there."""
+"""How long an action waits for the server to respond to a connectivity check."""
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """What stands inside the frame."""
+    """The content of a page, without the surrounding layout."""
 
     title: str
     body: Html
@@ -49,17 +49,17 @@ class Page:
     """The path of the menu entry to mark, if it is not the page's own."""
     scripts: tuple[str, ...] = ()
     live: bool = True
-    """Whether the browser refreshes it."""
+    """Whether the browser refreshes the page periodically."""
     status: int = 200
     placeholder: bool = False
-    """Whether it stands in for a page that is still being read."""
+    """Whether this is a placeholder for a page whose data is still being read."""
     growing: bool = False
-    """Whether more of it is to come, so that a browser without scripts should load it again."""
+    """Whether more content is still being read, so that a browser without JavaScript should reload the page."""
 
 
 @dataclass(slots=True)
 class Visit:
-    """One request, with the means to answer it."""
+    """The context of one request: the request itself, the app, the read cache and the display options."""
 
     request: Request
     mq: EchoMQ
@@ -67,22 +67,22 @@ class Visit:
     mask: Mask | None = None
     decode: bool = False
     read_at: float = field(default_factory=time.monotonic)
-    """When the oldest reading on the page was taken."""
+    """When the oldest data on the page was read, on the monotonic clock."""
     patient: bool = False
-    """Whether it waits for each reading, however long that takes."""
+    """Whether to wait for every read, without a timeout."""
     preview: bool = False
-    """Whether it covers only a few of very many queues, because the others are still being read."""
+    """Whether the page covers only a few of very many queues, because the rest are still being read."""
     wait_s: float | None = None
-    """How long it waits for readings, if not as long as a page."""
+    """How long to wait for reads, or None for the default timeout of a page."""
     late: bool = False
-    """Whether a reading did not come in time."""
+    """Whether a read has timed out."""
     outdated: bool = False
-    """Whether the page must say so."""
+    """Whether the page uses stale data and must show a warning about it."""
     _began: float = field(default_factory=time.monotonic)
     _now_ms: int | None = None
 
     def param(self, name: str, default: str = "") -> str:
-        """Return a value from the form or the address."""
+        """Return a parameter from the form or the query string."""
         return next(iter(self.values(name)), "") or default
 
     def values(self, name: str) -> Sequence[str]:
@@ -90,44 +90,44 @@ class Visit:
         return self.request.form.get(name) or self.request.query.get(name, ())
 
     def number(self, name: str) -> int | None:
-        """Return a whole number from the form or the address, or None if it is empty."""
+        """Return an integer parameter from the form or the query string, or None if it is empty."""
         text = self.param(name)
         if text and not (text.isdecimal() and len(text) <= 15):
             raise InvalidInputError(f"{name} is {text!r:.60}: give a whole number, or leave it empty")
         return int(text) if text else None
 
     def params(self) -> dict[str, str]:
-        """Return the address's values, without the report of the last action."""
+        """Return the query parameters, except `did` and `n`, which report the last action."""
         return {name: self.param(name) for name in self.request.query if name not in ("did", "n")}
 
     def here(self, **changes: object) -> str:
-        """Return this page's address with some values changed."""
+        """Return this page's URL with some query parameters changed."""
         return self.url(self.request.path.strip("/"), **{**self.params(), **changes})
 
     @property
     def queue(self) -> str | None:
-        """The queue that the address names, always within the app's prefix."""
+        """The full name of the queue in the `queue` parameter, or None. It always has the app's prefix."""
         return self.mq.queue_name(name) if (name := self.param("queue").strip()) else None
 
     def chosen_queues(self) -> tuple[str, ...]:
-        """Return that queue, or all."""
+        """Return the queue in the `queue` parameter, or all queues if there is no such parameter."""
         return (self.queue,) if self.queue else self.queues()
 
     def url(self, path: str, /, **query: object) -> str:
-        """Return the address of a page, such as "jobs". Empty values are left out."""
-        given = {name: _for_address(name, value) for name, value in query.items() if value not in (None, "")}
+        """Return the URL of a page, such as "jobs". Empty query parameters are omitted."""
+        given = {name: _shorten_for_url(name, value) for name, value in query.items() if value not in (None, "")}
         tail = f"?{urlencode(given, doseq=True, errors='replace')}" if given else ""
         return f"{quote(self.request.prefix.rstrip('/'))}/{path}{tail}"
 
     def read(self, key: Hashable, plan: Callable[[], Plan[T]]) -> T:
-        """Run a plan, or reuse what a recent visit read under the same key. Do not change the result."""
+        """Run a plan, or reuse a recent result that is cached under `key`. The caller must not mutate the result."""
         with nullcontext() if self.patient else self.readings.awaited():
             value, at = self._get(("preview", key) if self.preview else key, plan)
         self.read_at = min(self.read_at, at)
         return value
 
     def read_if_ready(self, key: Hashable, plan: Callable[[], Plan[T]]) -> T | None:
-        """Like `read`, for what takes too long for a page: return None until it has come."""
+        """Like `read`, but for slow reads: return None instead of waiting if the result is not available yet."""
         brief = replace(self, wait_s=_HURRIED_S, _began=time.monotonic())
         try:
             return brief.read(key, plan)
@@ -137,8 +137,8 @@ class Visit:
             self.read_at = brief.read_at
 
     def read_in_a_moment(self, key: Hashable, plan: Callable[[], Plan[T]]) -> T | None:
-        """Like `read_if_ready`, but it returns None in place of what was read before a change, or long ago."""
-        waited_s = _SEARCH_S if key in self.readings.under_way else 0  # an earlier request has had that moment
+        """Like `read_if_ready`, but also return None if the cached result is old or predates an action."""
+        waited_s = _SEARCH_S if key in self.readings.under_way else 0  # an earlier request already waited
         brief = replace(self, wait_s=_SEARCH_S, outdated=False, _began=time.monotonic() - waited_s)
         try:
             value, at = brief._get(key, lambda: self.readings.behind_pages(plan()))  # noqa: SLF001  (of its own class)
@@ -150,34 +150,40 @@ class Visit:
         return value
 
     def as_preview(self) -> Visit:
-        """Return a second try at the page, about a few queues."""
-        return replace(self, preview=True, wait_s=_PREVIEW_S, late=False, outdated=False)
+        """Return a copy of this visit for rendering the page again with only a few queues."""
+        return replace(self, preview=True, wait_s=_PREVIEW_TIMEOUT_S, late=False, outdated=False)
 
     def for_menu(self) -> Visit:
-        """Return a short visit to all queues. Of very many, it only uses what pages have read."""
+        """Return a visit for the menu's counts, which covers all queues and has a short timeout.
+
+        If there are very many queues, it only uses data that pages have already read.
+        """
         request = replace(self.request, query={}, form={})
         return Visit(request, self.mq, self.readings, wait_s=_MENU_S, late=self.late or self.readings.many_queues)
 
     def check_server(self) -> None:
-        """Raise soon if the server is away. A change itself would go on trying for all of the app's patience."""
+        """Raise `ConnectError` quickly if the server is down.
+
+        Without this check, an action would keep retrying for the app's whole `patience` period.
+        """
         if not self.readings.answers(lambda: self.mq.run(discovery.clock()), _ANSWER_S):
             raise ConnectError("nothing was changed, because the server does not answer: try again when it is back")
 
     def count_queues(self) -> None:
-        """Find out whether there are very many queues, unless that is known."""
+        """Read enough queue names to determine whether there are very many queues, unless that is already known."""
         if self.readings.queue_names is None:
             self.readings.queue_names = self.read("some names", lambda: some_listed(self.mq.scope()[0], MANY_QUEUES))
 
     @property
     def hurried(self) -> bool:
-        """Whether the page is about so many queues that it cannot wait for them."""
+        """Whether the page covers so many queues that it should not wait for them all to be read."""
         return self.readings.many_queues and not self.param("queue") and not self.patient
 
     def _get(self, key: Hashable, plan: Callable[[], Plan[T]]) -> tuple[T, float]:
         def read() -> T:
             return self.mq.run(plan() if self.preview else self.readings.giving_way(plan()))
 
-        # Once late, start no more readings: they would build on outdated ones, and be kept as fresh.
+        # After a read has timed out, start no further reads. They would be based on stale data, yet be cached as fresh.
         if not self.late:
             wait_s = self.wait_s or (_HURRIED_S if self.hurried else _PATIENCE_S)
             left_s = max(0, self._began + wait_s - time.monotonic())
@@ -186,7 +192,7 @@ class Visit:
             except StillReadingError:
                 self.late = True
         value, at, recent = self.readings.kept(key)
-        self.outdated |= not (recent and (self.hurried or self.wait_s))  # with a short wait, being late is usual
+        self.outdated |= not (recent and (self.hurried or self.wait_s))  # timeouts are normal with a short wait
         return value, at
 
     def queues(self) -> tuple[str, ...]:
@@ -195,22 +201,25 @@ class Visit:
         if self.preview:
             return self.read("queue names", lambda: first_few(self.mq.scope()[1], known))
         if self.readings.many_queues and self.param("queue"):
-            return known  # only to suggest others
-        self.late |= self.hurried and not self.readings.has("queue names")  # leave the time to the preview
+            return known  # only used as suggestions in the queue field
+        self.late |= self.hurried and not self.readings.has("queue names")  # skip the wait, to preview sooner
         names = self.readings.queue_names = self.read("queue names", lambda: all_queues(*self.mq.scope()))
         return names
 
     @property
     def now_ms(self) -> int:
-        """The server's time."""
+        """The server's current time, in Unix ms."""
         if self._now_ms is None:
             then_ms, at = self._get("clock", lambda: one(discovery.clock()))
             self._now_ms = then_ms + int((time.monotonic() - at) * 1_000)
         return self._now_ms
 
 
-def _for_address(name: str, value: object) -> object:
-    """Keep the endless names of earlier versions out of links. Such a lane is still reached by its id."""
+def _shorten_for_url(name: str, value: object) -> object:
+    """Shorten an overlong name, as stored by earlier versions of EchoMQ, for use in a URL.
+
+    A lane's name is replaced with its id, so that the link still works.
+    """
     if not isinstance(value, str) or len(value) <= MAX_NAME:
         return value
     return id_of_lane(value) if name == "lane" else listed(value)

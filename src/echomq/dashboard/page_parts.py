@@ -1,4 +1,4 @@
-"""What several pages are made of: tables, buttons, filters and times."""
+"""HTML components that several pages share: tables, buttons, filters and times."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _JOB_ID: Final = re.compile(r"(?<=[Jj]ob )(JOB[0-9A-Za-z]{11})\b")
 
 
 def digest(*values: object) -> str:
-    """Return a short stand-in for texts of any length."""
+    """Return a short hash of the values, for use in ids and URLs."""
     return blake2s(ascii(values).encode(), digest_size=10).hexdigest()
 
 
@@ -59,7 +59,7 @@ def job_link(visit: Visit, job: JobInfo) -> Html:
 
 
 def with_job_links(visit: Visit, queue: str, text: str) -> Html:
-    """Link the jobs of a queue that a sentence names."""
+    """Turn the job ids in a sentence into links to those jobs in `queue`."""
     parts = enumerate(_JOB_ID.split(text))
     return join(link(visit.url("job", queue=queue, id=part), part) if index % 2 else part for index, part in parts)
 
@@ -71,7 +71,7 @@ def number(count: int, url: str = "") -> Html:
 
 
 def below(text: str | None, tone: str = "") -> Html:
-    """Return a line of explanation for a cell."""
+    """Return a line of small explanatory text to show below a table cell's value."""
     return html('<small class="typed {}">{}</small>', tone, cut(text)) if text else Html()
 
 
@@ -87,7 +87,7 @@ def note(headline: str, rest: object = None, more: object = None, *, bad: bool =
 
 
 def empty(text: str, code: str = "") -> Html:
-    """Say what is not there, with the code that would change it."""
+    """Return the message for an empty section, optionally with example code that would populate it."""
     return html('<p class="empty typed">{}</p>{}', text, code and html('<pre class="box">{}</pre>', code))
 
 
@@ -100,12 +100,12 @@ def duration(span: timedelta | None) -> str:
 
 
 def oldest(queue: QueueInfo) -> str:
-    """Return how long a queue's oldest pending job has been due, be it held back or not."""
+    """Return how long a queue's oldest pending job has been due, including jobs that a pause or limit holds back."""
     return duration(max((age for age in (queue.oldest_age, queue.held_age) if age is not None), default=None))
 
 
 def moment(at: datetime | None) -> Html:
-    """Return an exact time. The browser adds the reader's zone."""
+    """Render an absolute time in UTC. JavaScript adds the time in the browser's zone."""
     if at is None:
         return Html()
     return html('<time data-local datetime="{}">{} UTC</time>', at.isoformat(), f"{at:%Y-%m-%d %H:%M:%S}")
@@ -122,9 +122,9 @@ def relative(visit: Visit, at: datetime | None) -> Html:
 
 
 def table(caption: str, columns: Mapping[str, str], rows: Mapping[T, Sequence[object]], style: str = "") -> Html:
-    """Draw a table. `columns` maps headings to classes, and the class "name" makes the row's header.
+    """Render a table. `columns` maps headings to CSS classes, and the class "name" marks the row header.
 
-    The keys of `rows` become ids, by which a refresh recognizes them.
+    The keys of `rows` become element ids, which let a live refresh match old rows to new ones.
     """
 
     def cell(kind: str, value: object) -> Html:
@@ -155,14 +155,16 @@ def table(caption: str, columns: Mapping[str, str], rows: Mapping[T, Sequence[ob
 
 
 def paged(visit: Visit, items: Sequence[T], size: int = ROWS) -> tuple[Sequence[T], Html]:
-    """Return the part of a list that the address asks for, and links to the rest."""
+    """Return the items on the page that the `page` parameter selects, and links to the neighbouring pages."""
     if len(items) <= size:
         return items, Html()
     last = -(-len(items) // size)
     at = min(visit.number("page") or 1, last)
     start, end = (at - 1) * size, min(at * size, len(items))
     links = (
-        link(visit.here(page=to), text) for to, text in ((at - 1, "Previous"), (at + 1, "Next")) if 1 <= to <= last
+        link(visit.here(page=page), text)
+        for page, text in ((at - 1, "Previous"), (at + 1, "Next"))
+        if 1 <= page <= last
     )
     return items[start:end], html(
         '<p class="pager">{:,} to {:,} of {:,} {}</p>', start + 1, end, len(items), join(links)
@@ -170,7 +172,7 @@ def paged(visit: Visit, items: Sequence[T], size: int = ROWS) -> tuple[Sequence[
 
 
 def tabs(label: str, entries: Iterable[tuple[str, object, bool]]) -> Html:
-    """Draw (address, text, whether it is current) as tabs."""
+    """Render tabs from (URL, label, is current) tuples."""
     links = (
         html('<a href="{}"{}>{}</a>', url, html(' aria-current="true"' if on else ""), text)
         for url, text, on in entries
@@ -179,7 +181,7 @@ def tabs(label: str, entries: Iterable[tuple[str, object, bool]]) -> Html:
 
 
 def time_tabs(visit: Visit, here: str) -> Html:
-    """Return the links between the schedule clock and the backoff curve."""
+    """Return the tabs that switch between the schedule clock and the backoff curve."""
     pictures = {"time": "Schedule clock", "backoff": "Backoff curve"}
     return tabs("Pictures", ((visit.url(path), name, path == here) for path, name in pictures.items()))
 
@@ -192,7 +194,7 @@ def field(visit: Visit, name: str, label: str, suggestions: Sequence[str] = (), 
         label,
         name,
         visit.param(name),
-        join(html('<option value="{}"></option>', each) for each in suggestions[:200] if len(each) <= 200),
+        join(html('<option value="{}"></option>', text) for text in suggestions[:200] if len(text) <= 200),
     )
 
 
@@ -208,13 +210,13 @@ def filter_form(visit: Visit, *fields: Html, keep: Sequence[str] = ()) -> Html:
 
 
 def action_url(visit: Visit, path: str, do: str, /, **what: object) -> str:
-    """Return the address of a question ("ask") or a change ("act") that leads back to this page."""
+    """Return the URL of a confirmation page (`path` is "ask") or an action ("act"), which then returns to this page."""
     back = f"{visit.request.path.strip('/')}?{urlencode(visit.params(), errors='replace')}"
     return visit.url(path, do=do, **what, back=back)
 
 
 def button(visit: Visit, text: str, subject: str | None, path: str, do: str, /, **what: object) -> Html:
-    """Return a button for `action_url`, or nothing for a visitor who may only read."""
+    """Return a button that posts to `action_url`, or nothing if the visitor has read-only access."""
     if not visit.request.may_write:
         return Html()
     return html(
@@ -235,12 +237,16 @@ def job_button(visit: Visit, text: str, path: str, do: str, job: JobInfo) -> Htm
 
 
 def job_key(job: JobInfo) -> str:
-    """Return how a form names a job."""
+    """Return the string that identifies a job in a form: its state, queue and id."""
     return f"{job.state.value} {job.queue} {job.id}"
 
 
 def progress(job: JobInfo) -> Html:
-    """Draw a number up to 1 as a part of the whole, and one up to 100 as a part of 100. Anything else is text."""
+    """Render a job's progress.
+
+    A number from 0 to 1 is drawn as a fraction, and a larger number up to 100 as a percentage. Any other value is shown
+    as text.
+    """
     value = job.progress
     if not isinstance(value, (int, float)) or not 0 <= value <= 100:
         return below(None if value is None else str(value))

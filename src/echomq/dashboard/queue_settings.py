@@ -1,4 +1,4 @@
-"""A queue's limits: their table, the question for each, and the change."""
+"""The table of a queue's limits, and the form and action for changing one of them."""
 
 from __future__ import annotations
 
@@ -36,15 +36,15 @@ _LIMITS: Final = {
         "Keep completed", "Of completed jobs beyond this number, only the results stay.", "Completed jobs to list"
     ),
 }
-"""By their names in `QueueInfo` and `Queue.set`."""
+"""The limits that can be edited, keyed by their names in `QueueInfo` and `Queue.set`."""
 
 
 def table(visit: Visit, queue: QueueInfo) -> Html:
-    """List the limits, each with its button."""
+    """Render the table of a queue's limits, with a Change button for each."""
     rows = {
         setting: [
             html("{}{}", limit.name, page_parts.below(limit.meaning)),
-            _written(getattr(queue, setting), ",") or html('<span class="soft">no limit</span>'),
+            _format_value(getattr(queue, setting), ",") or html('<span class="soft">no limit</span>'),
             page_parts.button(visit, "Change", limit.name, "ask", ACTION, queue=queue.name, setting=setting),
         ]
         for setting, limit in _LIMITS.items()
@@ -53,21 +53,25 @@ def table(visit: Visit, queue: QueueInfo) -> Html:
 
 
 def question(visit: Visit) -> tuple[str, Html]:
-    """Return the title, and the field with the present value."""
-    queue, setting = _which(visit)
+    """Return the title of the form for a limit, and its input field prefilled with the current value."""
+    queue, setting = _queue_and_setting(visit)
     limit = _LIMITS[setting]
     return f"{limit.name}, for queue {short(queue)}", html(
         '<p>{}</p><label><span>{}</span><input name="value" value="{}" autofocus></label>'
         '<p class="soft">Leave it empty for no limit.</p>',
         limit.meaning,
         limit.field,
-        _written(getattr(visit.mq.run(queue_info(queue)), setting)),
+        _format_value(getattr(visit.mq.run(queue_info(queue)), setting)),
     )
 
 
 def warning(visit: Visit) -> tuple[str, Html] | None:
-    """If the answer would cost jobs and that is not confirmed yet, return how many, and a text that carries it."""
-    (queue, setting), value = _which(visit), _value(visit)
+    """Ask for confirmation if the submitted limit would delete jobs.
+
+    Return the number of jobs as a phrase, and the warning with hidden fields that resubmit the value. Return None if no
+    jobs would be deleted, or if the user has already confirmed.
+    """
+    (queue, setting), value = _queue_and_setting(visit), _value(visit)
     if visit.param("sure") or value is None or setting not in ("keep_dead", "keep_dead_for", "keep_completed"):
         return None
     seen = visit.mq.run(queue_view.queue(queue))
@@ -97,13 +101,13 @@ def warning(visit: Visit) -> tuple[str, Html] | None:
 
 
 def change(visit: Visit) -> None:
-    """Set the limit, or lift it."""
-    (queue, setting), value = _which(visit), _value(visit)
+    """Set the limit to the submitted value, or remove the limit if the value is empty."""
+    (queue, setting), value = _queue_and_setting(visit), _value(visit)
     given: dict[str, Any] = {setting: "none" if value is None else value}
     visit.mq.queue(queue).set(**given)
 
 
-def _which(visit: Visit) -> tuple[str, str]:
+def _queue_and_setting(visit: Visit) -> tuple[str, str]:
     if (setting := visit.param("setting")) not in _LIMITS:
         raise InvalidInputError(f"there is no setting {setting!r:.60}; there are: {', '.join(_LIMITS)}")
     return visit.mq.queue_name(visit.param("queue")), setting
@@ -122,9 +126,10 @@ def _value(visit: Visit) -> int | str | timedelta | None:
     return text if setting == "rate" else int(text)
 
 
-def _written(value: int | str | timedelta | None, separator: str = "") -> str:
+def _format_value(value: int | str | timedelta | None, separator: str = "") -> str:
     if isinstance(value, timedelta):
-        # Two units may not say all, and the form must give back what is set.
+        # `format_duration` keeps only two units. Fall back to ms if that loses precision, so that resubmitting the form
+        # does not change the value.
         text = format_duration(ms := value // MS)
         return text if parse_duration("", text.replace(" ", "")) == ms else f"{ms}ms"
     return format(value, separator) if isinstance(value, int) else value or ""

@@ -1,4 +1,4 @@
-"""Readings of the server that all open pages share, so that ten visitors cost it as much as one."""
+"""A cache of server reads, shared by all open pages so that ten visitors load the server no more than one does."""
 
 from __future__ import annotations
 
@@ -22,18 +22,21 @@ MANY_QUEUES: Final = 500
 
 _FRESH_S: Final = 2.0
 _REST: Final = 250
-"""A reading is kept so many times its processor time here, which follows the server's and ignores a slow network."""
-_REST_WITH_MANY: Final = 1_000
-"""The same with very many queues, where most readings are costly."""
+"""A result stays fresh for this multiple of the CPU time that reading it took in this process.
+
+CPU time roughly tracks the cost to the server, and is not inflated by a slow network.
+"""
+_FRESHNESS_FACTOR_MANY_QUEUES: Final = 1_000
+"""The freshness multiple that applies when there are very many queues, which makes most reads expensive."""
 _LONGEST_S: Final = 150.0
 _SLOW_S: Final = 0.03
-"""A reading that takes longer is renewed in the background, while pages show the one before."""
-_MOST: Final = 128
-_GIVE_WAY_S: Final = 0.1
+"""A read that takes longer than this is refreshed in the background, while pages show its previous result."""
+_MAX_ENTRIES: Final = 128
+_MAX_PAUSE_S: Final = 0.1
 
 
 class StillReadingError(Exception):
-    """A reading did not come in time. It goes on in the background."""
+    """A read did not finish in time. It continues in the background."""
 
 
 @dataclass(slots=True)
@@ -47,22 +50,22 @@ class _Reading:
 
 
 class Readings:
-    """The latest readings by key. Times are those of `time.monotonic`."""
+    """A cache of the latest result of each server read, by key. All times are from `time.monotonic`."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._kept: dict[Hashable, _Reading] = {}
         self.generation = 0
-        """How many changes visitors have made."""
+        """The number of actions that visitors have performed. Results from an earlier generation are stale."""
         self.under_way: dict[Hashable, object] = {}
-        """What long readings have so far, by their keys."""
-        self._why_away = ""
+        """The partial results of long-running reads, by cache key."""
+        self._outage_reason = ""
         self._no_hurry = threading.Event()
         self._no_hurry.set()
         self._awaited = 0
         self._awaited_changed = threading.Condition()
         self.queue_names: tuple[str, ...] | None = None
-        """The queues at the last look: all of them, or enough to tell that they are many."""
+        """The queue names from the latest read: either all of them, or enough to know that there are very many."""
         self.away_since: float | None = None
 
     @property
@@ -70,14 +73,17 @@ class Readings:
         return len(self.queue_names or ()) >= MANY_QUEUES
 
     def expire(self) -> None:
-        """Have everything read anew, because something was changed."""
+        """Mark all cached results as stale, after an action has changed something."""
         self.generation += 1
 
     def get(self, key: Hashable, read: Callable[[], T], wait_s: float | None = None) -> tuple[T, float]:
-        """Return a value and when it was read. While the server is away, that is the last one known."""
+        """Return the value for `key` and the time it was read, calling `read` to refresh it if necessary.
+
+        While the server is down, return the last known value.
+        """
         with self._lock:
             reading = self._kept[key] = self._kept.pop(key, _Reading())
-            if len(self._kept) > _MOST:
+            if len(self._kept) > _MAX_ENTRIES:
                 del self._kept[next(iter(self._kept))]
         generation = self.generation
         while renewal := self._renewal(reading, read):
@@ -87,17 +93,17 @@ class Readings:
                 break
             if not wait([renewal], wait_s).done:
                 raise StillReadingError
-            # A renewal that began before the last change does not show it, so another must follow.
+            # A refresh that started before the last action may not reflect it, so loop and start another.
             if reading.generation >= generation or reading.refusal or self.away_since is not None:
                 break
         return self._last(reading)
 
     def has(self, key: Hashable) -> bool:
-        """Return whether there is a value, however old."""
+        """Return whether a value is cached for `key`, no matter how old."""
         return self._kept.get(key, _Reading()).last is not None
 
     def answers(self, read: Callable[[], object], wait_s: float) -> bool:
-        """Return whether the server answers a new reading in time."""
+        """Return whether the server responds to `read` within `wait_s` seconds. The cache is bypassed."""
         reading = _Reading()
         if renewal := self._renewal(reading, read):
             wait([renewal], wait_s)
@@ -105,7 +111,7 @@ class Readings:
 
     @contextmanager
     def hurry(self) -> Generator[None]:
-        """Have long readings pause meanwhile, because they compete with a page for the interpreter."""
+        """Pause slow background reads for the duration of the block, so they don't compete with a page for the GIL."""
         self._no_hurry.clear()
         try:
             yield
@@ -113,19 +119,20 @@ class Readings:
             self._no_hurry.set()
 
     def giving_way(self, plan: Plan[T]) -> Plan[T]:
-        """Once a plan has proved slow, pause between its round trips during a `hurry`."""
+        """Wrap a plan so that, once it has proved slow, it pauses between round trips while a `hurry` block is
+        active."""
         slow_at = time.monotonic() + _SLOW_S / 2
 
         def after_a_pause(trip: RoundTrip) -> Plan[Any]:
             if time.monotonic() > slow_at:
-                self._no_hurry.wait(_GIVE_WAY_S)
+                self._no_hurry.wait(_MAX_PAUSE_S)
             return (yield trip)
 
         return each_trip_through(plan, after_a_pause)
 
     @contextmanager
     def awaited(self) -> Generator[None]:
-        """Mark that a page waits for a reading."""
+        """Record, for the duration of the block, that a page is waiting for a read."""
         with self._awaited_changed:
             self._awaited += 1
         try:
@@ -136,17 +143,20 @@ class Readings:
                 self._awaited_changed.notify_all()
 
     def behind_pages(self, plan: Plan[T]) -> Plan[T]:
-        """Pause between a search's round trips while a reading is `awaited`, which it would slow severalfold."""
+        """Wrap a search plan so that it pauses between round trips while a page is waiting for a read.
+
+        Otherwise the search would make that read several times slower.
+        """
 
         def after_a_pause(trip: RoundTrip) -> Plan[Any]:
             with self._awaited_changed:
-                self._awaited_changed.wait_for(lambda: not self._awaited, _GIVE_WAY_S)
+                self._awaited_changed.wait_for(lambda: not self._awaited, _MAX_PAUSE_S)
             return (yield trip)
 
         return each_trip_through(plan, after_a_pause)
 
     def kept(self, key: Hashable) -> tuple[Any, float, bool]:
-        """Return the last value, when it was read and whether it is recent, without asking the server."""
+        """Return the cached value, when it was read and whether it is recent, without contacting the server."""
         reading = self._kept.get(key, _Reading())
         recent = self._is_recent(reading)
         return *self._last(reading), recent
@@ -155,14 +165,14 @@ class Readings:
         if refusal := reading.refusal:
             raise refusal
         if reading.last is None:
-            raise StillReadingError if self.away_since is None else ConnectError(self._why_away)
+            raise StillReadingError if self.away_since is None else ConnectError(self._outage_reason)
         return reading.last
 
     def _is_recent(self, reading: _Reading) -> bool:
         return reading.generation == self.generation and time.monotonic() < reading.fresh_until + _LONGEST_S
 
     def _renewal(self, reading: _Reading, read: Callable[[], object]) -> Future[None] | None:
-        """Return the renewal under way, starting one if need be, or None if the reading is fresh."""
+        """Return the future of the running refresh, starting one if necessary, or None if the value is still fresh."""
         with self._lock:
             if reading.generation == self.generation and time.monotonic() < reading.fresh_until:
                 return None
@@ -177,20 +187,20 @@ class Readings:
         try:
             value = read()
         except AWAY as error:
-            self._why_away, self.away_since, reading.refusal = str(error), self.away_since or began, None
+            self._outage_reason, self.away_since, reading.refusal = str(error), self.away_since or began, None
         except Exception as error:  # noqa: BLE001  (raised again in the pages that need this reading)
             reading.refusal, reading.took_s, self.away_since = error, 0.0, None
         else:
             now = time.monotonic()
             reading.last, reading.refusal, self.away_since = (value, now), None, None
             reading.took_s = time.thread_time() - worked_s
-            rest = _REST_WITH_MANY if self.many_queues else _REST
-            reading.fresh_until = now + min(max(_FRESH_S, reading.took_s * rest), _LONGEST_S)
+            factor = _FRESHNESS_FACTOR_MANY_QUEUES if self.many_queues else _REST
+            reading.fresh_until = now + min(max(_FRESH_S, reading.took_s * factor), _LONGEST_S)
             reading.generation = generation
         finally:
             renewal.set_result(None)
 
 
 def in_background(work: Callable[[], object]) -> None:
-    """Start work that does not keep the process from ending."""
+    """Run `work` in a daemon thread, which does not keep the process from exiting."""
     threading.Thread(target=work, name="echomq-dashboard", daemon=True).start()

@@ -1,4 +1,4 @@
-"""A request and a response, as the pages see them under any web server."""
+"""The request and response types that pages use, independent of the web server."""
 
 from __future__ import annotations
 
@@ -8,25 +8,25 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A request that has been let in. `query` and `form` are as `parse_qs` gives them."""
+    """A request that has passed access control. `query` and `form` have the format that `parse_qs` returns."""
 
     method: str
     path: str
-    """Below the prefix, such as "/jobs"."""
+    """The path relative to `prefix`, such as "/jobs"."""
     query: Mapping[str, Sequence[str]] = field(default_factory=dict[str, Sequence[str]])
     form: Mapping[str, Sequence[str]] = field(default_factory=dict[str, Sequence[str]])
     prefix: str = ""
     """Where the dashboard is mounted, such as "/queue"; not percent-encoded."""
     may_write: bool = False
     who: str = "somebody"
-    """The visitor's name in the log."""
+    """The visitor's name, for log messages."""
     admin_url: str | None = None
-    """The address of the admin site that the dashboard is part of."""
+    """The URL of the admin site that hosts the dashboard, if any."""
 
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """An answer. `location` is set for a redirect."""
+    """An HTTP response. `location` is set for a redirect."""
 
     status: int
     body: bytes = b""

@@ -1,4 +1,4 @@
-"""Which page is at which path."""
+"""Maps URL paths to the dashboard's pages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The small web server of `echomq dash`, and its two ways to let people in."""
+"""The small web server for `echomq dash`, and its two access guards: local requests only, or a password."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ _PROXY_HEADERS: Final = frozenset(("HTTP_FORWARDED", "HTTP_X_FORWARDED_FOR", "HT
 
 
 def is_loopback(host: str) -> bool:
-    """Return whether a name or address means this machine. DNS is not asked: anybody can point a name here."""
+    """Return whether a host name or address refers to this machine.
+
+    DNS is not consulted, because anybody can point a name at a loopback address.
+    """
     try:
         return host.lower() == "localhost" or ip_address(host).is_loopback
     except ValueError:
@@ -35,7 +38,7 @@ def is_loopback(host: str) -> bool:
 
 
 def local_only(inner: WSGIApplication) -> WSGIApplication:
-    """Let in only requests that come from this machine, are addressed to it, and were not forwarded."""
+    """Wrap a WSGI app to allow only requests that come from this machine, are addressed to it, and were not proxied."""
 
     def application(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         ends = environ.get("REMOTE_ADDR", ""), host_name(environ.get("HTTP_HOST", ""))
@@ -48,7 +51,7 @@ def local_only(inner: WSGIApplication) -> WSGIApplication:
 
 
 def with_password(inner: WSGIApplication, password: bytes) -> WSGIApplication:
-    """Ask for a password by HTTP Basic authentication. Any user name will do; it goes to the log."""
+    """Wrap a WSGI app to require a password by HTTP Basic authentication. Any user name is accepted, and is logged."""
 
     def application(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         user, _, given = _credentials(environ.get("HTTP_AUTHORIZATION", "")).partition(b":")
@@ -78,7 +81,7 @@ class _Handler(WSGIRequestHandler):
             super().handle()
 
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002  (the base class's name)
-        """Log no requests: every open page makes one every few seconds."""
+        """Don't log requests, since every open page sends one every few seconds."""
 
 
 class _Server(ThreadingMixIn, WSGIServer):

@@ -1,4 +1,4 @@
-"""The readings that several pages use. Each asks only the queues whose counts say that there is something."""
+"""Server reads that several pages share. They skip queues whose counts show that there is nothing to read."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from echomq.protocol.call import Plan
 from echomq.protocol.composition import of_readable
 
 SCAN: Final = 2_000
-"""How many of a queue's jobs a page reads to sum them up."""
+"""The maximum number of jobs per queue that a page reads for a summary."""
 _GLANCE: Final = 50
-"""How many it reads first, to have something to show."""
-_AT_ONCE: Final = 100
-"""Explaining thousands of queues in one go would hold up the pages."""
+"""The number of jobs per queue to read first, so that the page has something to show quickly."""
+_QUEUES_PER_BATCH: Final = 100
+"""How many queues to read per batch. Reading the details of thousands at once would delay other pages."""
 
 
 class Failed(NamedTuple):
@@ -29,19 +29,19 @@ class Failed(NamedTuple):
 
     groups: Sequence[FailureInfo]
     only_newest: int | None
-    """How many jobs of each queue were read, if that is not all."""
+    """The number of jobs read per queue, or None if all of them were read."""
     growing: bool = False
-    """Whether more of them are being read."""
+    """Whether more failed jobs are still being read."""
 
 
 def queues(visit: Visit) -> Sequence[QueueInfo]:
-    """Return the queue that the address names, or all."""
+    """Return the info of the queue in the `queue` parameter, or of all queues if there is none."""
     names = visit.chosen_queues()
 
     def read() -> Plan[list[QueueInfo]]:
         found: list[QueueInfo] = []
-        for start in range(0, len(names), _AT_ONCE):
-            found += yield from queue_infos(names[start : start + _AT_ONCE])
+        for start in range(0, len(names), _QUEUES_PER_BATCH):
+            found += yield from queue_infos(names[start : start + _QUEUES_PER_BATCH])
         return found
 
     return visit.read(("queues", visit.queue), read)
@@ -49,7 +49,7 @@ def queues(visit: Visit) -> Sequence[QueueInfo]:
 
 def active(visit: Visit) -> Sequence[JobInfo]:
     """Return the active jobs, the longest running first."""
-    names = [each.name for each in queues(visit) if each.active]
+    names = [queue.name for queue in queues(visit) if queue.active]
     return visit.read(("active", visit.queue), lambda: running(names))
 
 
@@ -60,12 +60,12 @@ def serving(visit: Visit) -> Sequence[WorkerInfo]:
 
 
 def failed(visit: Visit, times: TimeRange, error: str | None = None) -> Failed:
-    """Group the failures. If there are many, return the newest few until the others have been read."""
-    names, key = [each.name for each in queues(visit) if each.dead or each.failing], (visit.queue, times, error)
+    """Return the failures in groups. If there are many, return only the newest until the rest have been read."""
+    names, key = [queue.name for queue in queues(visit) if queue.dead or queue.failing], (visit.queue, times, error)
 
     def read(scan: int) -> Plan[Failed]:
         groups, unfinished = yield from failures(names, times, scan, error)
-        return Failed(groups, scan if unfinished or any(each.at_least for each in groups) else None)
+        return Failed(groups, scan if unfinished or any(group.at_least for group in groups) else None)
 
     first = visit.read(("first failures", *key), lambda: read(min(_GLANCE, SCAN)))
     if first.only_newest is None or visit.preview:
@@ -74,15 +74,18 @@ def failed(visit: Visit, times: TimeRange, error: str | None = None) -> Failed:
 
 
 def recurring(visit: Visit, needed: int = sys.maxsize, *, brief: bool = False) -> tuple[Sequence[ListedSchedule], int]:
-    """Return the schedules that are due first, at least `needed` if there are so many, and how many there are."""
-    counts = {each.name: each.schedules for each in queues(visit) if each.schedules}
+    """Return the schedules in order of their next run, and their total number.
+
+    The list may be partial, but it includes at least the first `needed` schedules.
+    """
+    counts = {queue.name: queue.schedules for queue in queues(visit) if queue.schedules}
     is_partial = max(counts.values(), default=0) > needed
-    most = needed if is_partial else sys.maxsize
+    limit = needed if is_partial else sys.maxsize
 
     def read() -> Plan[list[ListedSchedule]]:
-        found = yield from of_readable([listed_schedules(name, most, brief=brief) for name in counts])
-        # Ties stay in the server's order, so that reading more only adds to the end.
-        return sorted(found, key=lambda each: (each.view.next_ms is None, each.view.next_ms))
+        found = yield from of_readable([listed_schedules(name, limit, brief=brief) for name in counts])
+        # Keep ties in the server's order, so that reading more schedules only appends to the list.
+        return sorted(found, key=lambda schedule: (schedule.view.next_ms is None, schedule.view.next_ms))
 
-    found = visit.read(("next schedules", visit.queue, most, brief), read)
+    found = visit.read(("next schedules", visit.queue, limit, brief), read)
     return found, sum(counts.values()) if is_partial else len(found)

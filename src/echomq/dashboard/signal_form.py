@@ -17,7 +17,7 @@ ACTION: Final = "signal"
 
 
 def form(visit: Visit, mistake: str | None = None) -> Html:
-    """Return the field for the value, below what is wrong with the one that was given."""
+    """Return the form field for the signal's value, preceded by an error message if the submitted value was invalid."""
     found = _sending(visit)
     parts = (
         mistake and note("Nothing was sent.", sentence(mistake)),
@@ -33,7 +33,7 @@ def form(visit: Visit, mistake: str | None = None) -> Html:
 
 
 def mistake(visit: Visit) -> str | None:
-    """Say what is wrong with the value, if anything."""
+    """Return the error message for the submitted value, or None if the value is valid."""
     found = _sending(visit)
     try:
         found.encoded(_value(visit))
@@ -43,14 +43,18 @@ def mistake(visit: Visit) -> str | None:
 
 
 def send(visit: Visit) -> None:
-    """Send the signal, or raise `InvalidInputError` with the reason why the job does not take it."""
+    """Send the signal. If the job does not accept it, raise `InvalidInputError` with the reason."""
     found = _sending(visit)
     with _as_bad_request():
         visit.mq.run(found.send(found.encoded(_value(visit))))
 
 
 def _value(visit: Visit) -> str:
-    """Only from the form, since addresses end up in logs. So does the field `value`, which settings use."""
+    """Return the submitted JSON value, which must be kept out of logs.
+
+    It is never read from the URL, since URLs get logged. Its field is not named `value`, because the action log records
+    that field for queue settings.
+    """
     return next(iter(visit.request.form.get("json", ())), "")
 
 
@@ -62,7 +66,7 @@ def _sending(visit: Visit) -> Sending:
 
 @contextmanager
 def _as_bad_request() -> Generator[None]:
-    """Other errors are shown as the server's fault."""
+    """Turn `NotTakenError` into `InvalidInputError`, since the dashboard reports other errors as server failures."""
     try:
         yield
     except NotTakenError as error:

@@ -1,4 +1,4 @@
-"""The dashboard without a web server: a request in, a response out."""
+"""The core of the dashboard, which turns a `Request` into a `Response` independently of any web server."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from echomq.identity.text import counted, cut
 from echomq.identity.times import instant
 from echomq.protocol.errors import EchoMQError, InvalidInputError
 
-_OLD: Final = timedelta(seconds=5)
+_SHOW_AGE_AFTER: Final = timedelta(seconds=5)
 
 
 class Site:
-    """The pages of one app. It blocks, and may be called from many threads."""
+    """Serves the dashboard's pages for one app. `respond` blocks, and may be called from many threads."""
 
     def __init__(self, mq: EchoMQ, *, mask: Mask | None = None, decode: bool = False) -> None:
         self._mq, self._mask, self._decode = mq, mask, decode
@@ -33,13 +33,13 @@ class Site:
         self._unfinished: dict[str, Visit] = {}
 
     def respond(self, request: Request) -> Response:
-        """Draw a page, or make a change and redirect."""
+        """Render a page, or perform an action and redirect."""
         visit = Visit(request, self._mq, self._readings, self._mask, self._decode, patient=request.method == "POST")
         path = request.path.strip("/")
         with self._readings.hurry() if visit.hurried else nullcontext():
             response = self._respond(visit, path)
         if visit.late and path in PAGES:
-            self._read_the_rest(visit, path)
+            self._warm_cache(visit, path)
         return response
 
     def _respond(self, visit: Visit, path: str) -> Response:
@@ -69,12 +69,15 @@ class Site:
         elif page.status == 200 and visit.outdated and not page.placeholder:
             old = f"These numbers are up to {duration(age)} old, and may not show the latest changes."
             notes += html('<div id="reading">{}</div>', note("Still reading from the server.", old, bad=False))
-        elif page.status == 200 and age >= _OLD:
+        elif page.status == 200 and age >= _SHOW_AGE_AFTER:
             clock += html("; numbers up to {} old", duration(age))
         return Response(page.status, framed(visit, page, notes, clock).text.encode(errors="backslashreplace"))
 
-    def _read_the_rest(self, visit: Visit, path: str) -> None:
-        """Draw the page for nobody, so that the next request finds its readings. The app's mask is not called."""
+    def _warm_cache(self, visit: Visit, path: str) -> None:
+        """Render the page in the background and discard it, so that the next request finds its data in the cache.
+
+        The app's mask is not called.
+        """
         mask: Mask | None = (lambda _name, _value: None) if self._mask else None
         again, address = Visit(visit.request, self._mq, self._readings, mask, patient=True), visit.here()
 

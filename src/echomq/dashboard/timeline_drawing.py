@@ -1,4 +1,4 @@
-"""Draws a job's timeline: a row for each span, with its bar on the common axis."""
+"""Draws a job's timeline, with one row per span and the spans' bars on a shared time axis."""
 
 from __future__ import annotations
 
@@ -22,20 +22,20 @@ _LONGEST_VALUE: Final = 2_000
 
 
 def drawing(visit: Visit, spans: Sequence[SpanInfo], entries: Sequence[Recorded]) -> Html:
-    """Return the timeline. Of a long one it leaves out the middle, unless the address asks for all."""
+    """Render a job's timeline. The middle of a long timeline is omitted unless the `all` parameter is set."""
     axis, values = Axis(spans), writer(visit)
-    stored = {(each.kind, each.name): each.value for each in entries if each.is_users}
+    stored = {(entry.kind, entry.name): entry.value for entry in entries if entry.is_users}
 
     def row(span: SpanInfo) -> Html:
         value = None if span.remark or span.error or span.ongoing else stored.get((span.kind, span.name))
         shown = value and values.result(Field(len(value), value[:LONG]), span.name)
-        said = ": ".join(
+        remark = ": ".join(
             filter(None, (span.remark, None if span.kind == "step" else span.error))
-        )  # its run has the error
-        return _row(axis, span, _value(shown) if shown else html("<small>{}</small>", cut(said, 800)))
+        )  # a failed step's error is shown on its run's row
+        return _row(axis, span, _value(shown) if shown else html("<small>{}</small>", cut(remark, 800)))
 
     hidden = 0 if visit.param("all") else max(len(spans) - _FIRST - _LAST, 0)
-    rows = [row(each) for each in (*spans[:_FIRST], *spans[_FIRST + hidden :])]
+    rows = [row(span) for span in (*spans[:_FIRST], *spans[_FIRST + hidden :])]
     if hidden:
         rows.insert(_FIRST, html("<li>{}</li>", link(visit.here(all=1), f"Show {hidden:,} more")))
     return html(
@@ -48,7 +48,7 @@ def drawing(visit: Visit, spans: Sequence[SpanInfo], entries: Sequence[Recorded]
 
 
 def _value(text: str) -> Html:
-    """Show a recorded value. A long one is collapsed to one line."""
+    """Render a recorded value, collapsed to one line if it is long."""
     if len(text) <= _SHORT_VALUE:
         return html("<small><code>{}</code></small>", text)
     return html(

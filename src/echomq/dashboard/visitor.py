@@ -1,4 +1,4 @@
-"""Who is asking, and from where."""
+"""Information about who sent a request and from where, for access control and logging."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import Any, Literal, TypeAlias
 from urllib.parse import urlsplit
 
 Access: TypeAlias = Literal["read", "write"] | None
-"""What `allow` lets a visitor do: read, also change things, or with None nothing."""
+"""The result of `allow`: `"read"` to view the dashboard, `"write"` to also make changes, or None to deny access."""
 
 
 class Headers(Mapping[str, str]):
-    """A request's headers, by name in any case. The values of a repeated one are joined."""
+    """A request's headers, with case-insensitive names. The values of a repeated header are joined."""
 
     def __init__(self, pairs: Iterable[tuple[str, str]]) -> None:
         self._values: dict[str, list[str]] = {}
@@ -31,10 +31,10 @@ class Headers(Mapping[str, str]):
 
 @dataclass(frozen=True, slots=True)
 class Visitor:
-    """What `allow` is told about a request."""
+    """The information about a request that is passed to `allow`."""
 
     headers: Mapping[str, str] = field(repr=False)
-    """The request's headers, by name in any case."""
+    """The request's headers. Names are case-insensitive."""
     address: str
     """The client's IP address as the web server reports it, or an empty string."""
     scope: Mapping[str, Any] = field(repr=False)
@@ -62,9 +62,12 @@ def host_name(host: str) -> str:
 
 
 def is_cross_origin(headers: Mapping[str, str]) -> bool:
-    """Return whether a browser sent this request for another site's page. Other clients send neither header."""
+    """Return whether a browser sent this request from another site's page.
+
+    Clients other than browsers send neither `Sec-Fetch-Site` nor `Origin`, so they never count as cross-origin.
+    """
     if (site := headers.get("sec-fetch-site")) is not None:
-        return site not in ("same-origin", "none")  # this holds even if a proxy has rewritten Host
+        return site not in ("same-origin", "none")  # reliable even if a proxy has rewritten Host
     if (origin := headers.get("origin")) is None:
         return False
     own = (headers.get(name, "").partition(",")[0].lower() for name in ("host", "x-forwarded-host"))

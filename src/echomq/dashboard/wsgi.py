@@ -33,7 +33,7 @@ def dashboard_wsgi(
 
 
 def send(answer: Answer, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
-    """Hand an answer to the web server."""
+    """Start the WSGI response for an `Answer` and return its body."""
     start_response(f"{answer.status} {HTTPStatus(answer.status).phrase}", list(answer.headers.items()))
     return [b"" if environ["REQUEST_METHOD"] == "HEAD" else answer.body]
 
@@ -41,8 +41,8 @@ def send(answer: Answer, environ: WSGIEnvironment, start_response: StartResponse
 def _answer(control: AccessControl, allow: Allow, environ: WSGIEnvironment) -> Answer:
     headers = Headers((key[5:].replace("_", "-"), value) for key, value in environ.items() if key.startswith("HTTP_"))
     visitor = Visitor(headers, environ.get("REMOTE_ADDR", ""), environ)
-    said = allow(visitor)
-    access = asyncio.run(_awaited(said)) if inspect.isawaitable(said) else said
+    returned = allow(visitor)
+    access = asyncio.run(_awaited(returned)) if inspect.isawaitable(returned) else returned
     method = environ["REQUEST_METHOD"]
     if (refusal := control.refusal(visitor, access, method)) is not None:
         return refusal
@@ -63,7 +63,10 @@ async def _awaited(access: Awaitable[Access]) -> Access:
 
 
 def _body(environ: WSGIEnvironment) -> bytes | None:
-    """Read the body until it ends or is too large. Return None if it is cut short: half a filter matches too much."""
+    """Read the request body until it ends or exceeds the size limit.
+
+    Return None if the body is incomplete, because a truncated filter could match too many jobs.
+    """
     if environ.get("wsgi.input_terminated") and not environ.get("CONTENT_LENGTH"):
         return _until_end(environ["wsgi.input"])
     length: str = environ.get("CONTENT_LENGTH") or ("unknown" if "HTTP_TRANSFER_ENCODING" in environ else "0")
@@ -75,7 +78,7 @@ def _body(environ: WSGIEnvironment) -> bytes | None:
 
 
 def _until_end(stream: InputStream) -> bytes | None:
-    """Read a chunked body. The web server finds its end, and raises if that is missing."""
+    """Read a chunked body, or return None if it is incomplete. The web server detects that and raises `OSError`."""
     body = bytearray()
     try:
         while len(body) <= MAX_FORM_BYTES and (more := stream.read(MAX_FORM_BYTES + 1 - len(body))):

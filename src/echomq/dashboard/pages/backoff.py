@@ -1,4 +1,4 @@
-"""The backoff curve: how each job of the app is retried. static/backoff.js draws it, and lets one change it."""
+"""The backoff page, which shows each job's retry delays. static/backoff.js draws the curve and makes it adjustable."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from echomq.identity.times import format_duration
 from echomq.protocol.backoff import Exponential, Fixed, Jitter, Policy, delay_ms
 from echomq.protocol.errors import InvalidInputError
 
-_MOST: Final = 100
-"""How many delays are computed. Later ones are taken to be like the last."""
+_MAX_DELAYS: Final = 100
+"""The maximum number of delays to compute. Later delays are assumed to equal the last computed one."""
 
 _PICTURE: Final = """<div id="curve" data-curve="{curve}">
 <div class="head"><p class="big" id="sum">{total}</p>
@@ -35,7 +35,10 @@ _PICTURE: Final = """<div id="curve" data-curve="{curve}">
 
 @dataclass(frozen=True, slots=True)
 class _Curve:
-    """A policy as the script takes it. `waits` are without jitter; `own` has them if no formula does."""
+    """A backoff policy in the form that backoff.js expects.
+
+    `waits` holds the delays in ms, without jitter. `own` repeats them for a custom policy that has no formula.
+    """
 
     tries: int
     waits: list[int]
@@ -53,7 +56,7 @@ class _Curve:
 
 
 def backoff(visit: Visit) -> Page:
-    """Draw the job in the address, or else the default."""
+    """Render the backoff page for the job in the `job` parameter, or for the default policy."""
     name, jobs = visit.param("job"), visit.mq.jobs
     if name and name not in jobs:
         raise InvalidInputError(f"this app has no job {name!r:.200}: pick one from the list under the backoff curve")
@@ -61,7 +64,7 @@ def backoff(visit: Visit) -> Page:
     table = html(
         '<table><thead><tr><th scope="col">Job</th><th scope="col" class="m">Backoff</th><th scope="col" class="n">'
         'Attempts</th><th scope="col" class="n">Gives up after</th></tr></thead><tbody>{}</tbody></table>',
-        join(_job_row(visit, jobs[each].defaults) for each in sorted(jobs)),
+        join(_job_row(visit, jobs[job_name].defaults) for job_name in sorted(jobs)),
     )
     if not jobs:
         table = html('<p class="soft">None are known here. Name your app: <code>echomq dash tasks:mq</code></p>')
@@ -73,9 +76,9 @@ def _picture(job: JobOptions) -> Html:
     curve = _curve_or_error(job)
     if isinstance(curve, str):
         return html('<p class="note typed">{}</p>', curve)
-    whose = f"Starts with how {cut(job.name, 60) or 'a job'} is retried"
-    whose += " by default, plus up to a quarter at random." if job.backoff is default_backoff else "."
-    whose += "" if curve.own else " Drag the handles to try another way; nothing is changed."
+    caption = f"Starts with how {cut(job.name, 60) or 'a job'} is retried"
+    caption += " by default, plus up to a quarter at random." if job.backoff is default_backoff else "."
+    caption += "" if curve.own else " Drag the handles to try another way; nothing is changed."
     rows = (
         html(
             '<tr><td>{}</td><td class="n">{}</td><td class="n">{}</td></tr>',
@@ -85,13 +88,13 @@ def _picture(job: JobOptions) -> Html:
             else ("up to " if curve.jitter else "") + format_duration(curve.waits[n]),
             format_duration(sum(curve.waits[:n])),
         )
-        for n in range(min(curve.tries, _MOST))
+        for n in range(min(curve.tries, _MAX_DELAYS))
     )
     return html(
         _PICTURE,
         curve=json.dumps(asdict(curve)),
         total="Gives up at once" if curve.tries == 1 else f"Gives up after {curve.total}",
-        whose=whose,
+        whose=caption,
         tries=curve.tries,
         code=curve.code,
         rows=join(rows),
@@ -127,8 +130,8 @@ def _curve(policy: Policy, tries: int, *, jitter: bool = False) -> _Curve:
     if isinstance(policy, Jitter):
         inner = _curve(policy.inner, tries, jitter=True)
         return replace(inner, jitter=True, code=f"Jitter({inner.code})")
-    # A function is asked only about the attempts that a worker would ask about.
-    waits = [delay_ms(policy, n) for n in range(1, min(tries, _MOST + 1))] or [0]
+    # Only call the policy with the attempt numbers that a worker would pass.
+    waits = [delay_ms(policy, n) for n in range(1, min(tries, _MAX_DELAYS + 1))] or [0]
     if isinstance(policy, Fixed):
         return _Curve(tries, waits, f"Fixed({policy.ms:_})", "fixed", policy.ms, max(policy.ms, SHORTEST.cap))
     if isinstance(policy, Exponential):
@@ -141,7 +144,8 @@ def _curve(policy: Policy, tries: int, *, jitter: bool = False) -> _Curve:
 
 
 def _as_list(waits_ms: list[int]) -> str:
-    """Write delays as `backoff=[...]` takes them: in seconds, the last one repeating."""
+    """Format delays as a list for `backoff=[...]`, in seconds. Trailing repeats are dropped, as the last delay
+    repeats."""
     seconds = [ms / 1_000 if ms % 1_000 else ms // 1_000 for ms in waits_ms]
     while len(seconds) > 1 and seconds[-1] == seconds[-2]:
         seconds.pop()

@@ -1,4 +1,7 @@
-"""The schedule clock: a row for each queue and schedule, and a table of what comes due, which static/clock.js draws."""
+"""The schedule clock page, with a row for each queue and schedule, and a table of upcoming jobs and runs.
+
+static/clock.js draws the timeline from that table.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +24,9 @@ from echomq.protocol.limits import listed
 from echomq.protocol.replies import State
 from echomq.protocol.views.job_view import JobView
 
-_MOST_QUEUES: Final = 100
+_MAX_QUEUES: Final = 100
 _PER_PAGE: Final = 20
-"""Schedules on a page. A queue without any counts as one."""
+"""The number of schedules per page. A queue without schedules counts as one."""
 _KINDS: Final = {"job": "job", "retry": "retry", "slot": "run", "maybe": "run, if the last has ended"}
 _WAITS: Final = {
     "sleep": "the end of its sleep",
@@ -63,7 +66,10 @@ _PICTURE: Final = """<div id="clock">
 
 @dataclass(frozen=True, slots=True)
 class _Mark:
-    """`score` is None once a job is pending. An occurrence has no `id` yet."""
+    """A job or an upcoming schedule run on the timeline.
+
+    `score` is None for a pending job. A run that has not been created yet has no `id`.
+    """
 
     row: str
     kind: str
@@ -77,13 +83,13 @@ class _Mark:
 
 
 def clock(visit: Visit) -> Page:
-    """Draw all queues, those with something coming first, or the one in the address."""
-    queues = sorted(shared_reads.queues(visit), key=lambda each: not (each.scheduled or each.schedules))
-    total = sum(each.schedules or 1 for each in queues)
+    """Render the clock for the selected queue or for all queues, listing those with scheduled work first."""
+    queues = sorted(shared_reads.queues(visit), key=lambda queue: not (queue.scheduled or queue.schedules))
+    total = sum(queue.schedules or 1 for queue in queues)
     places, pager = page_parts.paged(visit, range(total), _PER_PAGE)
     parts = tuple(_parts(queues, places[0], places[-1] + 1)) if places else ()
-    # With the counts in the key, a queue whose numbers move would be read again at every refresh.
-    key = ("timelines", *((each.queue.name, each.schedules) for each in parts))
+    # Keep job counts out of the cache key, or a busy queue would be read again on every refresh.
+    key = ("timelines", *((part.queue.name, part.schedules) for part in parts))
     lines = visit.read(key, lambda: timelines(parts))
     body = html(
         '{}<form class="choose" action="{}"><label><span>Queue</span>{}</label><button>Show</button></form>{}{}{}',
@@ -106,11 +112,11 @@ def _parts(queues: Sequence[QueueInfo], start: int, end: int) -> Iterator[Part]:
 
 
 def _queue_field(queue: str | None, queues: tuple[str, ...]) -> Html:
-    if len(queues) > _MOST_QUEUES:
+    if len(queues) > _MAX_QUEUES:
         return html('<input id="queue" name="queue" value="{}" placeholder="all" data-keep>', queue)
     options = (
-        html('<option value="{}"{}>{}</option>', listed(each), html(" selected" if each == queue else ""), short(each))
-        for each in sorted({queue or "", *queues} - {""})
+        html('<option value="{}"{}>{}</option>', listed(name), html(" selected" if name == queue else ""), short(name))
+        for name in sorted({queue or "", *queues} - {""})
     )
     return html('<select id="queue" name="queue" data-keep><option value="">all</option>{}</select>', join(options))
 
@@ -120,11 +126,11 @@ def _row_id(queue: str, schedule: ComingRuns | None = None) -> str:
 
 
 def _as_json(unlisted: Sequence[Unlisted]) -> str:
-    return json.dumps([asdict(each) for each in unlisted])
+    return json.dumps([asdict(item) for item in unlisted])
 
 
 def _rows(visit: Visit, line: Timeline) -> Iterator[Html]:
-    """Yield the names beside the line: the queue's, and under it those of its schedules."""
+    """Yield the row labels of a queue's timeline: first the queue's, then one for each of its schedules."""
     queue = line.queue
     yield html(
         '<li id="{}" class="queue" data-undrawn="{}" data-unlisted="{}">{}<small class="slow">{}</small><b></b></li>',
@@ -152,10 +158,13 @@ def _rows(visit: Visit, line: Timeline) -> Iterator[Html]:
 def _table(visit: Visit, lines: Sequence[Timeline]) -> Html:
     rows: list[tuple[int, Html]] = []
     for line in lines:
-        marks = [*map(_of_job, line.jobs), *(mark for runs in line.schedules for mark in _of_runs(runs, line.now_ms))]
+        marks = [
+            *map(_job_mark, line.jobs),
+            *(mark for runs in line.schedules for mark in _run_marks(runs, line.now_ms)),
+        ]
         in_claim_order = sorted(marks, key=lambda mark: (-mark.priority, mark.created_ms, mark.id))
         rows += ((mark.score or 0, _row(visit, line, mark, rank)) for rank, mark in enumerate(in_claim_order))
-    partly = any(line.unlisted or any(each.unlisted for each in line.schedules) for line in lines)
+    partly = any(line.unlisted or any(runs.unlisted for runs in line.schedules) for line in lines)
     return html(
         """<section id="as-table"><details><summary>As a table: {:,} pending, and {}{:,} due within 24 hours</summary>
 <table id="marks" data-now="{}">
@@ -166,7 +175,7 @@ def _table(visit: Visit, lines: Sequence[Timeline]) -> Html:
         "the first " if partly else "",
         len(rows) - sum(job.state is State.PENDING for line in lines for job in line.jobs),
         max((line.now_ms for line in lines), default=visit.now_ms),
-        join(row for _, row in sorted(rows, key=lambda each: each[0])),
+        join(row for _, row in sorted(rows, key=lambda pair: pair[0])),
     )
 
 
@@ -192,21 +201,21 @@ def _row(visit: Visit, line: Timeline, mark: _Mark, rank: int) -> Html:
     )
 
 
-def _of_job(job: JobView) -> _Mark:
+def _job_mark(job: JobView) -> _Mark:
     return _Mark(
         row=_row_id(job.queue),
         kind="retry" if job.failures and not job.waits else "job",
         name=short(job_name(job)),
         created_ms=job.created_ms or 0,
         score=job.at_ms if job.state is State.SCHEDULED else None,
-        clock=_which_clock(job),
+        clock=_timed_by(job),
         in_lane=bool(job.lane_id),
         priority=job.priority,
         id=job.id,
     )
 
 
-def _which_clock(job: JobView) -> str:
+def _timed_by(job: JobView) -> str:
     if job.state is not State.SCHEDULED:
         return "none: it is pending already"
     if job.waits:
@@ -223,7 +232,7 @@ def _which_clock(job: JobView) -> str:
     return "not known"
 
 
-def _of_runs(runs: ComingRuns, now_ms: int) -> Iterator[_Mark]:
+def _run_marks(runs: ComingRuns, now_ms: int) -> Iterator[_Mark]:
     info, row = runs.schedule, _row_id(runs.schedule.queue, runs)
     if (timing := info.definition) is None:
         return

@@ -30,7 +30,10 @@ _COLUMNS: Final = {
 
 
 class _Counts:
-    """Writes the sizes of groups so that they agree with their queues' counts: `+` only where jobs went uncounted."""
+    """Formats the sizes of failure groups consistently with their queues' counts.
+
+    A `+` is appended only if some of the queue's jobs were not counted.
+    """
 
     def __init__(self, visit: Visit, only_newest: int | None) -> None:
         queues, read = shared_reads.queues(visit), only_newest or math.inf
@@ -69,32 +72,32 @@ def page(visit: Visit) -> Page:
     counts = _Counts(visit, only_newest)
     lead = html(
         '<p class="lead">{} and {} being retried, in {} by name and error.{}</p>',
-        counted(sum(each.dead for each in groups), "dead job"),
+        counted(sum(group.dead for group in groups), "dead job"),
         counts.retrying(*groups),
         counted(len(groups), "group"),
         partly,
     )
     shown, pager = page_parts.paged(visit, groups)
     rows = {
-        (each.queue, *key_of(each)): [
-            *_cells(visit, each, chosen, counts),
-            page_parts.relative(visit, each.first_failure),
-            page_parts.relative(visit, each.last_failure),
-            link(visit.url("job", queue=each.queue, id=each.example), html("<code>{}</code>", each.example)),
-            _run_buttons(visit, each, chosen) + _button(visit, "Delete", "remove", each, chosen),
+        (group.queue, *key_of(group)): [
+            *_cells(visit, group, chosen, counts),
+            page_parts.relative(visit, group.first_failure),
+            page_parts.relative(visit, group.last_failure),
+            link(visit.url("job", queue=group.queue, id=group.example), html("<code>{}</code>", group.example)),
+            _run_buttons(visit, group, chosen) + _button(visit, "Delete", "remove", group, chosen),
         ]
-        for each in shown
+        for group in shown
     }
     return Page("Failures", lead + form + table("Failures", _COLUMNS, rows, "stack") + pager, growing=growing)
 
 
 def brief(visit: Visit, most: int) -> Html:
-    """Return the largest groups of the last hour, for the overview."""
+    """Return a table of the last hour's largest failure groups, for the overview page."""
     chosen, (groups, only_newest, growing) = {"since": "1h"}, shared_reads.failed(visit, LAST_HOUR)
     counts = _Counts(visit, only_newest)
     rows = {
-        (each.queue, *key_of(each)): [*_cells(visit, each, chosen, counts), _run_buttons(visit, each, chosen)]
-        for each in groups[:most]
+        (group.queue, *key_of(group)): [*_cells(visit, group, chosen, counts), _run_buttons(visit, group, chosen)]
+        for group in groups[:most]
     }
     columns = {"Job and error": "name", "Dead": "n", "Retrying": "n m", "Actions": "acts"}
     if not rows:
@@ -104,7 +107,7 @@ def brief(visit: Visit, most: int) -> Html:
 
 
 def trouble_note(visit: Visit, queue: QueueInfo) -> Html:
-    """Return the headline for a queue that is in trouble."""
+    """Return the alert for a queue in which many jobs are failing."""
     why = link(visit.url("failures", queue=queue.name), "See why")
     if queue.behind_retries:
         why = html("<span>{} · {}</span>", why, link(visit.url("lanes", queue=queue.name), "See the lanes"))
@@ -112,7 +115,7 @@ def trouble_note(visit: Visit, queue: QueueInfo) -> Html:
 
 
 def blocked_notes(visit: Visit, queues: Sequence[QueueInfo], most: int = 3) -> list[Html]:
-    """Return the headlines for blocked schedules, and for blocked lanes that no `trouble_note` mentions."""
+    """Return the alerts for blocked schedules, and for blocked lanes that `trouble_note` does not already mention."""
     notes: list[Html] = []
     for queue in queues:
         name = short(queue.name)
@@ -143,14 +146,14 @@ def _filter(group: FailureInfo, chosen: dict[str, str]) -> dict[str, object]:
     return {"queue": group.queue, "failure": page_parts.digest(*key_of(group)), **chosen}
 
 
-def _retrying(group: FailureInfo, chosen: dict[str, str]) -> dict[str, object]:
-    """Jobs that are retrying count however long ago they were sent."""
+def _retrying_filter(group: FailureInfo, chosen: dict[str, str]) -> dict[str, object]:
+    """Return the URL filter for a group's retrying jobs. It drops `since`, as they count whenever they were sent."""
     return {"state": "failing", **_filter(group, chosen | {"since": ""})}
 
 
 def _cells(visit: Visit, group: FailureInfo, chosen: dict[str, str], counts: _Counts) -> list[Html]:
     dead = visit.url("jobs", state="dead", **_filter(group, chosen))
-    failing = visit.url("jobs", **_retrying(group, chosen))
+    failing = visit.url("jobs", **_retrying_filter(group, chosen))
     name = link(dead if group.dead else failing, short(group.name))
     queue = page_parts.queue_link(visit, group.queue)
     count = counts.retrying(group)
@@ -168,7 +171,7 @@ def _cells(visit: Visit, group: FailureInfo, chosen: dict[str, str], counts: _Co
 
 def _run_buttons(visit: Visit, group: FailureInfo, chosen: dict[str, str]) -> Html:
     subject = f"{counted(group.retrying, 'retrying job')} of {short(group.name)}"
-    now = page_parts.button(visit, "Run now", subject, "ask", "promote", **_retrying(group, chosen))
+    now = page_parts.button(visit, "Run now", subject, "ask", "promote", **_retrying_filter(group, chosen))
     return (now if group.retrying else Html()) + _button(visit, "Run again", "retry", group, chosen)
 
 

@@ -1,4 +1,4 @@
-"""One job: why it is where it is, its timeline, its flow and its arguments."""
+"""The page for one job: the reason for its state, its timeline, its flow and its arguments."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ from echomq.protocol.verbs import output
 from echomq.protocol.views.job_details import LONG, JobDetails, details
 from echomq.protocol.views.memo_view import Recorded, recorded
 
-_LARGEST: Final = 4 << 20
-"""Of a payload or result with more bytes, only the size is shown."""
-_FOLDED: Final = 5_000
+_MAX_SHOWN_BYTES: Final = 4 << 20
+"""The largest payload or result to display, in bytes. For a larger one, only the size is shown."""
+_MAX_EXPANDED_CHARS: Final = 5_000
 _RUN_NOW: Final = {"": "Run now", "sleep": "End its sleep now", "signal": "Go on without the signal"}
-"""By the kind of its wait. Only its children can end a gather."""
+"""The label of the "run now" button for each kind of wait. A gather has none, since only its children can end it."""
 
 
 def page(visit: Visit) -> Page:
@@ -44,7 +44,7 @@ def page(visit: Visit) -> Page:
     flow = visit.read(("flow", *place), lambda: flow_picture(*place, scope)) if may_be_in_a_flow(seen) else []
     payload = seen.payload
     log = "\n".join(cut_to(line, MAX_LOG_LINE) for line in seen.logs)
-    story = {
+    sections = {
         "Timeline": timeline_drawing.drawing(visit, job.timeline, entries) if job.timeline else Html(),
         "Arguments": _box("\n".join(arguments(visit, payload)) if payload else ""),
         "First items" if items.is_full else "Items": _items(yielded(visit, items.items)),
@@ -60,14 +60,14 @@ def page(visit: Visit) -> Page:
         _verdict(visit, job),
         join(_buttons(visit, job, seen)),
         section("Flow", flow_drawing.drawing(visit, flow, job.id)) if flow else None,
-        join(section(title, each) for title, each in story.items() if each),
+        join(section(title, content) for title, content in sections.items() if content),
         section("Job", _facts(visit, job)),
     )
     return Page(page_parts.short(job.name or job.id), body, place="jobs", live=len(body.text) < 2 * LONG)
 
 
 def _locate(visit: Visit) -> tuple[str, str]:
-    """Return the queue and the id of the job that the address names by its id, or else by its own id."""
+    """Return the queue and id of the job that the `id` parameter identifies, either as a job id or as an own id."""
     text, mq = visit.param("id"), visit.mq
     try:
         check_job(text)
@@ -83,7 +83,7 @@ def _locate(visit: Visit) -> tuple[str, str]:
 
 def _read(queue: str, job_id: str, scope: Scope) -> Plan[tuple[JobInfo, JobDetails, list[Recorded], output.Page]]:
     seen: JobDetails = yield details(queue, job_id, logs=100, children=1)
-    if LONG < max(each.size for each in (seen.result, *seen.row.values())) <= _LARGEST:
+    if LONG < max(field.size for field in (seen.result, *seen.row.values())) <= _MAX_SHOWN_BYTES:
         seen = yield details(queue, job_id, logs=100, children=1, whole=True)
     entries = yield from recorded(seen)
     items: output.Page = yield output.read(queue, job_id)
@@ -109,14 +109,14 @@ def _verdict(visit: Visit, job: JobInfo) -> Html:
 
 
 def _cause(visit: Visit, job: JobInfo) -> Html:
-    """If another job has failed it, that is one click away."""
+    """Render the cause of a job's failure, as a link to the failed child if a child caused it."""
     text, children = cut(job.cause or "", 400), failed_children(job.error)
     return html('<a href="{}">{}</a>', visit.url("job", id=children[-1]), text) if children else html("{}", text)
 
 
 def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
     if job.state is State.DEAD:
-        in_flow = seen.failed.total or (seen.job.parent and not seen.may_fail)  # then it may take others along
+        in_flow = seen.failed.total or (seen.job.parent and not seen.may_fail)  # a retry may include other jobs
         yield page_parts.job_button(visit, "Run again", "ask" if in_flow else "act", "retry", job)
     if send_again.why_not(seen) is None:
         yield page_parts.job_button(visit, "Send again", "ask", "resend", job)
@@ -127,7 +127,7 @@ def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
         yield page_parts.button(
             visit, "Send the signal", job.name, "ask", kind, queue=job.queue, id=job.id, signal=name
         )
-    if seen.job.hours:  # a deploy may have changed them
+    if seen.job.hours:  # a deployment may have changed the job's hours
         yield page_parts.job_button(visit, "Check its hours again", "act", "promote", job)
     elif (job.state is State.SCHEDULED or job.due) and (text := _RUN_NOW.get(kind)):
         yield page_parts.job_button(visit, text, "ask" if seen.job.waits else "act", "promote", job)
@@ -138,19 +138,26 @@ def _buttons(visit: Visit, job: JobInfo, seen: JobDetails) -> Iterator[Html]:
 
 
 def _items(written: str) -> Html:
-    """Show items as text if they all are. The list stays available, since it shows where each item ends."""
+    """Render yielded items, as joined text if they are all strings.
+
+    The list form is included too, collapsed, because it shows where each item ends.
+    """
     if text := as_text(written):
-        return _box(cut_to(text, MAX_TEXT)) + _collapsed("As a list", cut_to(written, _FOLDED))
+        return _box(cut_to(text, MAX_TEXT)) + _collapsed("As a list", cut_to(written, _MAX_EXPANDED_CHARS))
     return _box(cut_to(written, MAX_TEXT))
 
 
 def _result(visit: Visit, job: JobInfo, seen: JobDetails) -> Html:
-    """Show a result. Only the job's function, if it is known, tells a stream from any other list of texts."""
+    """Render a job's result.
+
+    A list of strings is shown primarily as joined text only if the job's function is known to be a generator. The
+    stored value alone does not distinguish a stream from an ordinary list.
+    """
     written, known = result(visit, seen.result), visit.mq.names.get(job.name or "")
     if not (text := as_text(written)):
         return _box(written)
     if known is not None and generator_in(known.function) is not None:
-        return _box(text) + _collapsed("As a list", cut_to(written, _FOLDED))
+        return _box(text) + _collapsed("As a list", cut_to(written, _MAX_EXPANDED_CHARS))
     return _box(written) + _collapsed("As text", cut_to(text, MAX_TEXT))
 
 
@@ -159,7 +166,7 @@ def _collapsed(summary: str, text: str) -> Html:
 
 
 def _box(text: str) -> Html:
-    if len(text) <= _FOLDED:
+    if len(text) <= _MAX_EXPANDED_CHARS:
         return html('<pre class="box">{}</pre>', text) if text else Html()
     return _box(cut(text, 500)) + _collapsed(f"All {len(text):,} characters", text)
 

@@ -1,4 +1,4 @@
-"""A list of jobs, with its filter in the address, and actions on the picked ones or on all that match."""
+"""The Jobs page: a list of jobs filtered by URL parameters, with actions on the selected jobs or on all matches."""
 
 from __future__ import annotations
 
@@ -69,21 +69,21 @@ def page(visit: Visit) -> Page:
         time_fields(visit),
         keep=("state", "failure", "error", "parent"),
     )
-    body += join(_leads(visit, query, counts["completed"])) + job_leads.by_id(visit, query.text)
+    body += join(_filter_notes(visit, query, counts["completed"])) + job_leads.by_id(visit, query.text)
     body += job_leads.waits(visit, counts["failing"]) if visit.param("state") == "scheduled" else Html()
-    body += _how_far(visit, query, found, counts) if found.searching else Html()
+    body += _search_progress(visit, query, found, counts) if found.searching else Html()
     needed = {"Pick": visit.request.may_write, "Lane": any(row.job.lane for row in found.rows)}
     shown = [needed.get(name, True) for name in _COLUMNS]
     columns = dict(compress(_COLUMNS.items(), shown))
     rows = {(row.job.queue, row.job.id): list(compress(_row(visit, row), shown)) for row in found.rows}
-    table = page_parts.table("Jobs", columns, rows) if rows else _nothing(query, found, counts["completed"])
-    bar = _bar(visit, found) if rows or visit.param("after") else None
+    table = page_parts.table("Jobs", columns, rows) if rows else _empty_message(query, found, counts["completed"])
+    bar = _action_bar(visit, found) if rows or visit.param("after") else None
     body += html('<form id="jobs" class="pickable" method="post">{}{}</form>', table, bar)
     return Page("Jobs", body, growing=found.searching)
 
 
-def _leads(visit: Visit, query: JobFilter, completed: int) -> Iterator[Html]:
-    """Say what the filter holds that its fields do not show."""
+def _filter_notes(visit: Visit, query: JobFilter, completed: int) -> Iterator[Html]:
+    """Yield notes that describe the parts of the active filter that the form's fields do not show."""
     hidden = (
         query.failure and "one group of failures",
         query.parent and f"the children of {short(query.parent)}",
@@ -94,18 +94,21 @@ def _leads(visit: Visit, query: JobFilter, completed: int) -> Iterator[Html]:
         yield html('<p class="lead soft typed">Only {}. {}</p>', only, everything)
     if query.times:
         ends = (("since", query.times.since), ("until", query.times.until))
-        said = (
+        bounds = (
             html("{} {}", word, page_parts.moment(instant(max(end.at(visit.now_ms), 0)))) for word, end in ends if end
         )
-        what = "Ended" if query.places in (("dead",), ("completed",)) else "Ended, or else sent,"
-        yield html('<p class="lead soft">{} {}.</p>', what, join(said, " and "))
+        label = "Ended" if query.places in (("dead",), ("completed",)) else "Ended, or else sent,"
+        yield html('<p class="lead soft">{} {}.</p>', label, join(bounds, " and "))
     if completed and query.filters and not query.waits_for and not visit.param("state"):
         others = link(visit.here(state="completed", after=""), "Search the completed jobs")
         yield html('<p class="lead soft">This leaves out what has completed. {}</p>', others)
 
 
-def _how_far(visit: Visit, query: JobFilter, found: Listing, counts: dict[str, int]) -> Html:
-    """The counts tell how long a search is, unless it covers only a part of its states."""
+def _search_progress(visit: Visit, query: JobFilter, found: Listing, counts: dict[str, int]) -> Html:
+    """Render the progress of a running search.
+
+    The total comes from the queues' counts, and is omitted if the search covers only some of the jobs in its states.
+    """
     total = sum(counts.get(place, 0) for place in query.places)
     is_part = visit.param("after") or query.lane_id or (query.times and "completed" in query.places)
     total = counts["scheduled"] if query.waits_for else total
@@ -119,19 +122,19 @@ def _how_far(visit: Visit, query: JobFilter, found: Listing, counts: dict[str, i
     )
 
 
-def _nothing(query: JobFilter, found: Listing, completed: int) -> Html:
+def _empty_message(query: JobFilter, found: Listing, completed: int) -> Html:
     if found.searching:
         return Html()
     if "completed" in query.places and not completed:
         return page_parts.empty(f"{NONE_KEPT}:", HOW_TO_KEEP)
-    said = f"No match among {counted(found.looked_at, 'job')}." if found.looked_at else "There is no such job."
-    return page_parts.empty(said)
+    message = f"No match among {counted(found.looked_at, 'job')}." if found.looked_at else "There is no such job."
+    return page_parts.empty(message)
 
 
 def _counts(visit: Visit) -> dict[str, int]:
     queues = shared_reads.queues(visit)
     fields = {state: "completed_kept" if state == "completed" else state for state in _COUNTED}
-    return {state: sum(getattr(each, name) for each in queues) for state, name in fields.items()}
+    return {state: sum(getattr(queue, name) for queue in queues) for state, name in fields.items()}
 
 
 def _tabs(visit: Visit, counts: dict[str, int]) -> Html:
@@ -152,8 +155,10 @@ def _row(visit: Visit, row: Row) -> list[object]:
         value = cut(result(visit, row.result), 120)
         reasons = below(" ".join(filter(None, [f"returned {value}" if value else "ran", took, where])))
     else:
-        said = [cut(job.cause or ""), cut(without_utc(row.why) or "")] if job.error or row.why else [where]
-        reasons = html('<small class="typed">{}</small>', join(filter(None, said), " · ")) if any(said) else Html()
+        remarks = [cut(job.cause or ""), cut(without_utc(row.why) or "")] if job.error or row.why else [where]
+        reasons = (
+            html('<small class="typed">{}</small>', join(filter(None, remarks), " · ")) if any(remarks) else Html()
+        )
     return [
         html(
             '<input type="checkbox" name="job" value="{}" aria-label="Pick {}">',
@@ -180,15 +185,15 @@ def _row(visit: Visit, row: Row) -> list[object]:
     ]
 
 
-def _bar(visit: Visit, found: Listing) -> Html:
-    def buttons(which: Html, **what: object) -> Html:
+def _action_bar(visit: Visit, found: Listing) -> Html:
+    def buttons(scope: Html, **params: object) -> Html:
         state = visit.param("state", "scheduled" if visit.param("waits_for") else "")
         offered = _ACTIONS.get(state, ("cancel", "remove")) if visit.request.may_write else ()
         return join(
             html(
                 '<button formaction="{0}">{2} {1}{3}</button>',
-                page_parts.action_url(visit, "ask", do, **what),
-                which,
+                page_parts.action_url(visit, "ask", do, **params),
+                scope,
                 *_BUTTONS[do],
             )
             for do in offered

@@ -1,4 +1,4 @@
-"""The lanes: who waits, under which limits, and which jobs hold a lane's places."""
+"""The Lanes page: each lane's waiting jobs, its limits, and the active jobs that count against its limit."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from echomq.protocol.composition import of_readable, one, together
 from echomq.protocol.views import job_view, lane_view
 from echomq.protocol.views.job_view import JobView
 
-_HOLDERS: Final = 3
+_MAX_ACTIVE_SHOWN: Final = 3
 _COLUMNS: Final = {
     "Lane": "name",
     "Pending": "n",
@@ -34,23 +34,25 @@ _COLUMNS: Final = {
 
 def page(visit: Visit) -> Page:
     names, text = visit.chosen_queues(), visit.param("lane")
-    queues = visit.read(("queues with lanes", visit.queue), lambda: of_readable([_if_in_use(each) for each in names]))
+    queues = visit.read(("queues with lanes", visit.queue), lambda: of_readable([_if_in_use(name) for name in names]))
     large = frozenset(
-        each.name for each in shared_reads.queues(visit) if each.lanes_estimated and not visit.param("all")
+        queue.name for queue in shared_reads.queues(visit) if queue.lanes_estimated and not visit.param("all")
     )
     wanted = text if large else ""
-    every, active = visit.read(("lanes", visit.queue, large, wanted), lambda: _read(queues, large, wanted))
+    all_lanes, active = visit.read(("lanes", visit.queue, large, wanted), lambda: _read(queues, large, wanted))
     form = page_parts.filter_form(
         visit,
         page_parts.field(visit, "lane", "Lane"),
         page_parts.field(visit, "queue", "Queue", visit.queues()),
         keep=("all",),
     )
-    if not every and not large:
+    if not all_lanes and not large:
         why = "No lane is in use. With one for each customer, nobody waits behind the many jobs of another:"
         return Page("Lanes", form + page_parts.empty(why, 'send.options(lane="acme").enqueue("ada@example.org")'))
     part = text.casefold()
-    found = [each for each in every if text == each.id or part in (each.name or "").casefold()] if text else every
+    found = (
+        [lane for lane in all_lanes if text == lane.id or part in (lane.name or "").casefold()] if text else all_lanes
+    )
     shown, pager = page_parts.paged(visit, found)
     holders: dict[tuple[str, str | None], list[JobInfo]] = {}
     for job in shared_reads.active(visit) if active else ():
@@ -68,9 +70,13 @@ def page(visit: Visit) -> Page:
         counted(len(found), "lane"),
     )
     if large:
-        how = f"Of a queue with over {MANY_LANES:,} lanes, only some are read. Any lane is found by its whole name."
+        explanation = (
+            f"Of a queue with over {MANY_LANES:,} lanes, only some are read. Any lane is found by its whole name."
+        )
         lead = (
-            page_parts.note("This is a sample.", how, page_parts.link(visit.here(all=1), "Read them all"), bad=False)
+            page_parts.note(
+                "This is a sample.", explanation, page_parts.link(visit.here(all=1), "Read them all"), bad=False
+            )
             + lead
         )
     return Page("Lanes", lead + form + page_parts.table("Lanes", _COLUMNS, rows, "lanes") + pager)
@@ -80,20 +86,22 @@ def _if_in_use(queue: str) -> Plan[list[str]]:
     return [queue] if (yield lane_view.any_in_use(queue)) else []
 
 
-def _some(queue: str, wanted: str) -> Plan[list[LaneInfo]]:
-    """Read the wanted lane, and some of those that are next in turn, paused or full."""
-    ids = {lane.id for each in (yield from lane_view.samples(queue, page_parts.ROWS)) for lane in each.lanes}
+def _sample_lanes(queue: str, wanted: str) -> Plan[list[LaneInfo]]:
+    """Read the `wanted` lane, plus a sample of the lanes that are next in turn, paused or full."""
+    ids = {lane.id for sample in (yield from lane_view.samples(queue, page_parts.ROWS)) for lane in sample.lanes}
     ids.update([id_of_lane(wanted)] if wanted else [])
     return (yield from lanes(queue, sorted(ids)))
 
 
 def _read(queues: Sequence[str], large: frozenset[str], wanted: str) -> Plan[tuple[list[LaneInfo], int]]:
-    found = yield from of_readable([_some(queue, wanted) if queue in large else lanes(queue) for queue in queues])
-    return sorted(found, key=lambda each: (-each.depth, -each.active)), sum(each.active for each in found)
+    found = yield from of_readable(
+        [_sample_lanes(queue, wanted) if queue in large else lanes(queue) for queue in queues]
+    )
+    return sorted(found, key=lambda lane: (-lane.depth, -lane.active)), sum(lane.active for lane in found)
 
 
 def _read_blockers(awaited: Sequence[tuple[str, str]]) -> Plan[dict[str, JobView]]:
-    """Read the jobs that ordered lanes wait for, given by queue and id."""
+    """Read the jobs that are blocking ordered lanes. `awaited` holds their (queue, job id) pairs."""
     found = yield from together(one(job_view.jobs(queue, [job_id])) for queue, job_id in awaited)
     return {job.id: job for (job,) in found}
 
@@ -102,7 +110,7 @@ def _row(
     visit: Visit, lane: LaneInfo, holders: Sequence[JobInfo], active: int, blocker: JobView | None
 ) -> list[object]:
     name = lane.name or lane.id
-    which = {"queue": lane.queue, "lane": lane.id, "name": short(name)}
+    lane_params = {"queue": lane.queue, "lane": lane.id, "name": short(name)}
 
     def jobs(state: str) -> str:
         return visit.url("jobs", state=state, queue=lane.queue, lane=name)
@@ -116,10 +124,12 @@ def _row(
             job.worker and f" on {short(job.worker)}",
             job.started and html(", started {}", page_parts.relative(visit, job.started)),
         )
-        for job in holders[:_HOLDERS]
+        for job in holders[:_MAX_ACTIVE_SHOWN]
     )
-    first = page_parts.button(visit, "Limit", name, "ask", "limit-lane", was=_own(lane.limit, lane.limit_from), **which)
-    if blocker is not None:  # a higher limit would only break the order
+    first = page_parts.button(
+        visit, "Limit", name, "ask", "limit-lane", was=_operator_value(lane.limit, lane.limit_from), **lane_params
+    )
+    if blocker is not None:  # raising the limit would only break the lane's order
         key = f"{blocker.state.value} {lane.queue} {blocker.id}"
         first = Html() if blocker.hours else page_parts.button(visit, "Run now", name, "act", "promote", job=key)
     return [
@@ -138,28 +148,33 @@ def _row(
         charts.share(lane.active, active, "the active jobs"),
         lane.weight or 1,
         first
-        + page_parts.button(visit, "Rate", name, "ask", "rate-lane", was=_own(lane.rate, lane.rate_from), **which)
-        + page_parts.button(visit, "Pause for", name, "ask", "pause_for-lane", **which)
-        + page_parts.pause_button(visit, "lane", name, paused=lane.paused, **which),
+        + page_parts.button(
+            visit, "Rate", name, "ask", "rate-lane", was=_operator_value(lane.rate, lane.rate_from), **lane_params
+        )
+        + page_parts.button(visit, "Pause for", name, "ask", "pause_for-lane", **lane_params)
+        + page_parts.pause_button(visit, "lane", name, paused=lane.paused, **lane_params),
     ]
 
 
-def _setting(what: str, value: str | None, source: str | None) -> str | None:
-    """Say a limit or a rate in force, and who has set it."""
+def _setting(label: str, value: str | None, source: str | None) -> str | None:
+    """Describe a lane's effective limit or rate, and whether the code or an operator set it."""
     if source is None:
         return None
     if value is None:
-        return f"exempt from the code's {what}"
-    return f"{what} {value} from {'the code' if source == 'code' else 'an operator'}"
+        return f"exempt from the code's {label}"
+    return f"{label} {value} from {'the code' if source == 'code' else 'an operator'}"
 
 
-def _own(value: object, source: str | None) -> object:
-    """Return the operator's setting alone: a form that offered the code's value would fix it unnoticed."""
+def _operator_value(value: object, source: str | None) -> object:
+    """Return the value to prefill in a form: only a value that an operator set.
+
+    Submitting a prefilled value from the code would silently turn it into an operator's override.
+    """
     return value if source == "operator" else None
 
 
 def _held(visit: Visit, lane: LaneInfo) -> Html:
-    """Say in one line what holds a lane back. Its row has the name, the limit and the rate already."""
+    """Explain in one line why a lane is blocked. The name, limit and rate are omitted, since its row shows them."""
     if lane.opens is None:
         return page_parts.below(lane.why and ("paused" if lane.paused else "full, at its limit"), "slow")
     soon = lane.opens.timestamp() * 1_000 < visit.now_ms + 1_000

@@ -1,4 +1,4 @@
-"""The first page: does anything fail, or wait that nobody will take?"""
+"""The overview page, which shows whether jobs are failing or are waiting with no worker to run them."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from echomq.dashboard.pages import failures, schedules
 from echomq.identity.text import counted, cut
 from echomq.identity.times import MS
 
-_FEW: Final = 5
-_NOTES: Final = 3
+_SUMMARY_ROWS: Final = 5
+_MAX_NOTES: Final = 3
 _COLUMNS: Final = {
     "Queue": "name",
     "Pending": "n",
@@ -42,14 +42,14 @@ class _Hour(NamedTuple):
 
 
 def page(visit: Visit) -> Page:
-    queues = sorted(shared_reads.queues(visit), key=lambda each: (not each.trouble, not _stuck(each)))
+    queues = sorted(shared_reads.queues(visit), key=lambda queue: (not queue.trouble, not _stuck(queue)))
     if not queues:
         first = empty("There is no queue yet. The first job makes one:", 'send.enqueue("ada@example.org")')
         return Page("Overview", _full_note(visit) + first if visit.read("full", any_is_full) else first)
     shown, pager = page_parts.paged(visit, queues)
-    names = tuple(sorted(each.name for each in shown))
+    names = tuple(sorted(queue.name for queue in shown))
     history = run_history.read(visit, names, "hour")
-    hours = {each.total.queue: _hour(each.total.points) for each in history or ()}
+    hours = {series.total.queue: _hour(series.total.points) for series in history or ()}
     waits = {queue: hour.waits_ms for queue, hour in hours.items()}
     nothing = run_history.STILL_READING if history is None else empty("No run was recorded in the last hour.")
     chart = charts.waits(waits) if waits else nothing
@@ -60,7 +60,7 @@ def page(visit: Visit) -> Page:
         page_parts.filter_form(visit, page_parts.field(visit, "queue", "Queue", visit.queues()))
         if pager or visit.queue
         else None,
-        table("Queues", _COLUMNS, {each.name: _row(visit, each, hours.get(each.name)) for each in shown}),
+        table("Queues", _COLUMNS, {queue.name: _row(visit, queue, hours.get(queue.name)) for queue in shown}),
         pager,
         section(
             "Failures in the last hour", _brief(visit, failures.brief), link(visit.url("failures"), "All failures")
@@ -76,13 +76,13 @@ def page(visit: Visit) -> Page:
 
 
 def _brief(visit: Visit, draw: Callable[[Visit, int], Html]) -> Html:
-    """A preview has time only for the queues."""
-    return empty("Still reading.") if visit.preview else draw(visit, _FEW)
+    """Render a summary section with `draw`, or a placeholder in a preview, which only has time to read the queues."""
+    return empty("Still reading.") if visit.preview else draw(visit, _SUMMARY_ROWS)
 
 
 def _stuck(queue: QueueInfo) -> bool:
-    """Return whether it has a problem of its own. A full server gets one note for all its queues."""
-    return any(each is not QueueProblem.SERVER_FULL for each in queue.problems)
+    """Return whether the queue has a problem other than a full server, which gets a single note for all queues."""
+    return any(problem is not QueueProblem.SERVER_FULL for problem in queue.problems)
 
 
 def _full_note(visit: Visit) -> Html:
@@ -91,19 +91,19 @@ def _full_note(visit: Visit) -> Html:
 
 
 def _verdict(visit: Visit, queues: Sequence[QueueInfo]) -> Html:
-    stuck = sorted(filter(_stuck, queues), key=lambda each: -each.pending)
-    failing = sorted((each for each in queues if each.trouble), key=lambda each: -each.failing)
-    notes = [failures.trouble_note(visit, each) for each in failing[:_NOTES]]
-    if len(failing) > _NOTES:
-        notes.append(page_parts.note(f"Jobs are failing in {counted(len(failing) - _NOTES, 'more queue')}."))
-    notes += (_stuck_note(visit, each) for each in stuck[:_NOTES])
-    if len(stuck) > _NOTES:
-        notes.append(page_parts.note(f"Jobs are stuck in {counted(len(stuck) - _NOTES, 'more queue')}."))
-    notes += failures.blocked_notes(visit, queues, _NOTES)
-    if any(QueueProblem.SERVER_FULL in each.problems for each in queues):
+    stuck = sorted(filter(_stuck, queues), key=lambda queue: -queue.pending)
+    failing = sorted((queue for queue in queues if queue.trouble), key=lambda queue: -queue.failing)
+    notes = [failures.trouble_note(visit, queue) for queue in failing[:_MAX_NOTES]]
+    if len(failing) > _MAX_NOTES:
+        notes.append(page_parts.note(f"Jobs are failing in {counted(len(failing) - _MAX_NOTES, 'more queue')}."))
+    notes += (_stuck_note(visit, queue) for queue in stuck[:_MAX_NOTES])
+    if len(stuck) > _MAX_NOTES:
+        notes.append(page_parts.note(f"Jobs are stuck in {counted(len(stuck) - _MAX_NOTES, 'more queue')}."))
+    notes += failures.blocked_notes(visit, queues, _MAX_NOTES)
+    if any(QueueProblem.SERVER_FULL in queue.problems for queue in queues):
         notes.insert(0, _full_note(visit))
     if not notes and not visit.preview:
-        held, retrying = sum(each.held for each in queues), sum(each.failing for each in queues)
+        held, retrying = sum(queue.held for queue in queues), sum(queue.failing for queue in queues)
         text = (
             f"Pauses or limits hold back {counted(held, 'job')}. Nothing else is stuck."
             if held
@@ -111,8 +111,8 @@ def _verdict(visit: Visit, queues: Sequence[QueueInfo]) -> Html:
         )
         few = html('<span class="bad">{} retrying.</span> ', counted(retrying, "job is", "jobs are"))
         notes.append(html('<p class="lead">{}{}</p>', few if retrying else None, text))
-    piles = [each.dead_warning for each in queues if each.dead_warning][:_NOTES]
-    return join([*notes, *(page_parts.note("Dead jobs pile up.", cut(each, 400), bad=False) for each in piles)])
+    piles = [queue.dead_warning for queue in queues if queue.dead_warning][:_MAX_NOTES]
+    return join([*notes, *(page_parts.note("Dead jobs pile up.", cut(warning, 400), bad=False) for warning in piles)])
 
 
 def _stuck_note(visit: Visit, queue: QueueInfo) -> Html:
@@ -167,9 +167,9 @@ def _running(visit: Visit, most: int) -> Html:
 
 
 def _hour(minutes: Sequence[HistoryPoint]) -> _Hour:
-    # A minute that has just begun says little, so the one before fills it up.
-    rates, begun = [each.rate for each in minutes], minutes[-1].length.total_seconds() / 60
-    rates[-1] = rates[-1] * begun + rates[-2] * (1 - begun)
-    failed = [each.failed / 60 for each in minutes]
-    failed[-1] += failed[-2] * (1 - begun)
-    return _Hour(rates, failed, [each.mean_wait / MS if each.mean_wait else 0 for each in minutes])
+    # The current minute is incomplete, so fill in its remainder from the previous minute.
+    rates, elapsed = [minute.rate for minute in minutes], minutes[-1].length.total_seconds() / 60
+    rates[-1] = rates[-1] * elapsed + rates[-2] * (1 - elapsed)
+    failed = [minute.failed / 60 for minute in minutes]
+    failed[-1] += failed[-2] * (1 - elapsed)
+    return _Hour(rates, failed, [minute.mean_wait / MS if minute.mean_wait else 0 for minute in minutes])

@@ -1,4 +1,4 @@
-"""One queue: its counts, its rates and times by job name, and its limits."""
+"""The page for one queue: its counts, its rates and times by job name, and its limits."""
 
 from __future__ import annotations
 
@@ -71,5 +71,5 @@ def _counts(visit: Visit, queue: QueueInfo) -> Html:
         "Schedules": count(queue.schedules, "schedules"),
         "Workers": count(queue.workers, "workers"),
     }
-    each = (html('<div><dt>{}</dt><dd class="big">{}</dd></div>', *pair) for pair in counts.items() if pair[1])
-    return html('<dl class="counts">{}</dl>', join(each))
+    items = (html('<div><dt>{}</dt><dd class="big">{}</dd></div>', *pair) for pair in counts.items() if pair[1])
+    return html('<dl class="counts">{}</dl>', join(items))

@@ -1,4 +1,4 @@
-"""One schedule: its arguments and options, its next runs, and how the last ones went."""
+"""The page for one schedule: its arguments and options, its next runs, and the outcomes of its recent runs."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from echomq.protocol.schedule_store import ScheduleStore
 from echomq.protocol.views import queue_view
 from echomq.protocol.views.job_details import LONG, Field
 
-_NEXT: Final = 5
+_NEXT_RUNS_SHOWN: Final = 5
 _OVERLAPS: Final = {
     "allow": "runs even if the last run has not ended",
     "skip": "leaves a run out if the last has not ended",
@@ -70,8 +70,8 @@ def page(visit: Visit) -> Page:
         paused if found.queue_paused else None,
         found.backfill and backfill_progress.drawn(visit, queue, found.backfill),
         section("Arguments", html('<pre class="box">{}</pre>', given) if given else empty("None.")),
-        section("Next runs", _coming(visit, found), link(visit.url("time", queue=queue), "On the clock")),
-        section("Last runs", _last(visit, found)),
+        section("Next runs", _next_runs(visit, found), link(visit.url("time", queue=queue), "On the clock")),
+        section("Last runs", _recent_runs(visit, found)),
         section("Schedule", _facts(visit, info)),
         info.job and run_history.of_job(visit, queue, info.job, visit.param("period", "month"), jobs),
     )
@@ -82,17 +82,17 @@ def _read(queue: str, name: str) -> Plan[_Details | None]:
     store, coming = ScheduleStore(queue), list[datetime]()
     if (info := (yield from schedule_info(store, name))) is None:
         return None
-    with suppress(InvalidInputError):  # this host cannot read its timing, so only the next run is known
-        coming = yield from preview(store, name, _NEXT)
+    with suppress(InvalidInputError):  # if this host cannot parse the timing, show only the next run
+        coming = yield from preview(store, name, _NEXT_RUNS_SHOWN)
     last = yield from last_runs(queue, (info.last_id, *info.earlier_ids))
     backfill = None
     if info.definition is not None:
-        with suppress(ServerError):  # the rest can be shown even if a set of jobs is damaged
+        with suppress(ServerError):  # show the rest of the page even if a job set is corrupt
             backfill = yield from backfill_progress.read(queue, name, info.definition)
     return _Details(info, coming, last, (yield queue_view.queue(queue)).paused, backfill)
 
 
-def _coming(visit: Visit, found: _Details) -> Html:
+def _next_runs(visit: Visit, found: _Details) -> Html:
     first = schedules.next_run(visit, found.info)
     if found.info.next_run is None:
         return html("<p>{}</p>", first)
@@ -100,7 +100,7 @@ def _coming(visit: Visit, found: _Details) -> Html:
     return html('<p class="lead">Next run: {}</p>', first) + page_parts.table("Next runs", {"Time": "name"}, rows)
 
 
-def _last(visit: Visit, found: _Details) -> Html:
+def _recent_runs(visit: Visit, found: _Details) -> Html:
     def row(run: JobInfo) -> list[object]:
         took = run.started and run.finished and duration(run.finished - run.started)
         if run.state is State.ABSENT:

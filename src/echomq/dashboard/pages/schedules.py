@@ -1,4 +1,4 @@
-"""The schedules: what runs next, and how the last run went."""
+"""The Schedules page: when each schedule runs next, and the outcome of its last run."""
 
 from __future__ import annotations
 
@@ -25,8 +25,9 @@ _COLUMNS: Final = {"Schedule": "name", "When": "full typed", "Next run": "", "La
 
 def page(visit: Visit) -> Page:
     text, needed = visit.param("name").casefold(), (visit.number("page") or 1) * page_parts.ROWS
-    # With few in each queue, the other pages have read them whole anyway.
-    is_brief = bool(text) and any(each.schedules > page_parts.ROWS for each in shared_reads.queues(visit))
+    # Search a brief listing only if some queue has many schedules. Otherwise other pages have already read the full
+    # records.
+    is_brief = bool(text) and any(queue.schedules > page_parts.ROWS for queue in shared_reads.queues(visit))
     found, total = shared_reads.recurring(visit, brief=is_brief) if text else shared_reads.recurring(visit, needed)
     if not total and not visit.queue:
         return Page(
@@ -36,25 +37,25 @@ def page(visit: Visit) -> Page:
             ),
         )
     if text:
-        found = [each for each in found if text in _names(each).casefold()]
+        found = [schedule for schedule in found if text in _names(schedule).casefold()]
         total = len(found)
     places, pager = page_parts.paged(visit, range(total))
     listed = [found[at] for at in places if at < len(found)]
     shown = _infos(visit, _with_records(visit, listed) if is_brief else listed)
     rows = {
-        (each.queue, each.kind, each.name): [
+        (schedule.queue, schedule.kind, schedule.name): [
             html(
                 "{}<small>{} in {}</small>",
-                page_parts.schedule_link(visit, each.queue, each.name),
-                page_parts.wrapping(short(each.job)),
-                page_parts.queue_link(visit, each.queue),
+                page_parts.schedule_link(visit, schedule.queue, schedule.name),
+                page_parts.wrapping(short(schedule.job)),
+                page_parts.queue_link(visit, schedule.queue),
             ),
-            _when(each),
-            next_run(visit, each),
-            html('<span class="unit soft">Last run: </span>') + _last(visit, each),
-            buttons(visit, each),
+            _timing(schedule),
+            next_run(visit, schedule),
+            html('<span class="unit soft">Last run: </span>') + _last_run(visit, schedule),
+            buttons(visit, schedule),
         ]
-        for each in shown
+        for schedule in shown
     }
     clock = link(visit.url("time", queue=visit.queue), "See them on a clock")
     lead = html('<p class="lead">{}, the next to run first. {}</p>', counted(total, "schedule"), clock)
@@ -67,15 +68,15 @@ def page(visit: Visit) -> Page:
 
 
 def brief(visit: Visit, most: int) -> Html:
-    """Return the next schedules for the overview, after those among them whose last run has failed."""
+    """Return a table of the next schedules to run, for the overview page. Those whose last run failed come first."""
     coming = _infos(visit, shared_reads.recurring(visit, page_parts.ROWS)[0][: page_parts.ROWS])
     rows = {
-        (each.queue, each.kind, each.name): [
-            page_parts.schedule_link(visit, each.queue, each.name),
-            _last(visit, each),
-            next_run(visit, each),
+        (schedule.queue, schedule.kind, schedule.name): [
+            page_parts.schedule_link(visit, schedule.queue, schedule.name),
+            _last_run(visit, schedule),
+            next_run(visit, schedule),
         ]
-        for each in sorted(coming, key=lambda each: not (each.last_died or each.last_retrying))[:most]
+        for schedule in sorted(coming, key=lambda schedule: not (schedule.last_died or schedule.last_retrying))[:most]
     }
     columns = {"Schedule": "name", "Last run": "", "Next run": "n"}
     return page_parts.table("Schedules", columns, rows) if rows else page_parts.empty("There is no schedule.")
@@ -83,9 +84,9 @@ def brief(visit: Visit, most: int) -> Html:
 
 def buttons(visit: Visit, schedule: ScheduleInfo) -> Html:
     """Return the buttons that run a schedule now, and pause or resume it."""
-    which = {"queue": schedule.queue, "name": schedule.name}
-    run = page_parts.button(visit, "Run now", schedule.name, "ask", "run-schedule", **which)
-    return run + page_parts.pause_button(visit, "schedule", schedule.name, paused=schedule.paused, **which)
+    params = {"queue": schedule.queue, "name": schedule.name}
+    run = page_parts.button(visit, "Run now", schedule.name, "ask", "run-schedule", **params)
+    return run + page_parts.pause_button(visit, "schedule", schedule.name, paused=schedule.paused, **params)
 
 
 def _names(schedule: ListedSchedule) -> str:
@@ -94,31 +95,31 @@ def _names(schedule: ListedSchedule) -> str:
 
 
 def _with_records(visit: Visit, schedules: Sequence[ListedSchedule]) -> list[ListedSchedule]:
-    """Read the records that a brief listing has left out."""
-    names = tuple((each.queue, each.view.name, each.kind is ScheduleKind.CRON) for each in schedules)
+    """Read the full records of schedules that came from a brief listing, which omits them."""
+    names = tuple((schedule.queue, schedule.view.name, schedule.kind is ScheduleKind.CRON) for schedule in schedules)
 
     def read() -> Plan[list[ListedSchedule]]:
         pages = yield from together(one(one_schedule(queue, name, cron=cron)) for queue, name, cron in names)
         return [
-            each._replace(view=page.recurrences[0], now_ms=page.now_ms) if page.recurrences else each
-            for each, page in zip(schedules, pages, strict=True)
+            schedule._replace(view=page.recurrences[0], now_ms=page.now_ms) if page.recurrences else schedule
+            for schedule, page in zip(schedules, pages, strict=True)
         ]
 
     return visit.read(("schedule records", names), read)
 
 
 def _infos(visit: Visit, schedules: Sequence[ListedSchedule]) -> list[ScheduleInfo]:
-    """Parse schedules, and add how their last runs went. The two readings may differ in age."""
-    infos = sorted((info_of_view(*each) for each in schedules), key=by_next_run)
-    runs = tuple((each.queue, each.last_id) for each in infos)
+    """Parse schedules and add the outcomes of their last runs, which are cached separately and may differ in age."""
+    infos = sorted((info_of_view(*schedule) for schedule in schedules), key=by_next_run)
+    runs = tuple((info.queue, info.last_id) for info in infos)
     judged = visit.read(("last runs", runs), lambda: together(map(with_last_run, infos)))
     return [
-        replace(each, last_died=then.last_died, last_retrying=then.last_retrying)
-        for each, then in zip(infos, judged, strict=True)
+        replace(info, last_died=outcome.last_died, last_retrying=outcome.last_retrying)
+        for info, outcome in zip(infos, judged, strict=True)
     ]
 
 
-def _when(schedule: ScheduleInfo) -> Html:
+def _timing(schedule: ScheduleInfo) -> Html:
     plain = schedule.definition is None or not (schedule.definition.exclude or schedule.definition.after_end)
     if schedule.line:
         return html("{}<small><code>{}</code></small>", schedule.text or "", short(schedule.line))
@@ -126,7 +127,7 @@ def _when(schedule: ScheduleInfo) -> Html:
 
 
 def next_run(visit: Visit, schedule: ScheduleInfo) -> Html:
-    """Say how far off the next run is, or why there is none."""
+    """Render the time until a schedule's next run, or the reason why it has none."""
     if schedule.resting:
         return html('<span class="soft">{}</span>', "resting, paused" if schedule.paused else "resting")
     if schedule.paused:
@@ -140,7 +141,7 @@ def next_run(visit: Visit, schedule: ScheduleInfo) -> Html:
     )
 
 
-def _last(visit: Visit, schedule: ScheduleInfo) -> Html:
+def _last_run(visit: Visit, schedule: ScheduleInfo) -> Html:
     when = page_parts.relative(visit, schedule.last_run)
     if schedule.last_id:
         when = link(visit.url("job", queue=schedule.queue, id=schedule.last_id), when or schedule.last_id)

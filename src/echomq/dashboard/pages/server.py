@@ -1,4 +1,4 @@
-"""The server, or each primary of a cluster: can it lose jobs, and how full is it?"""
+"""The Server page: memory use and any risk of losing jobs, for the server or for each primary of a cluster."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from echomq.protocol.errors import ServerError
 from echomq.wire.server_warnings import INSTEAD_OF_APPENDONLY, QUESTIONS, WITHOUT_CONFIG, parse_info, risks_of_loss
 
 _Reading: TypeAlias = tuple[str, dict[str, str], dict[Reply, Reply] | None]
-"""A primary's `Call.home`, its INFO, and its settings unless it refuses CONFIG."""
+"""A primary's `Call.home`, its INFO fields, and its settings (None if it denies CONFIG)."""
 
 
 def page(visit: Visit) -> Page:
@@ -71,7 +71,7 @@ def _read_primary(home: str) -> Plan[_Reading]:
 
 
 def _facts(visit: Visit, info: dict[str, str]) -> Iterator[tuple[str, object, str]]:
-    used, most, up_s = (int(info.get(name, 0)) for name in ("used_memory", "maxmemory", "uptime_in_seconds"))
+    used, max_memory, up_s = (int(info.get(name, 0)) for name in ("used_memory", "maxmemory", "uptime_in_seconds"))
     kind = "valkey" if "valkey_version" in info else "redis"
     yield (
         "Version",
@@ -83,7 +83,11 @@ def _facts(visit: Visit, info: dict[str, str]) -> Iterator[tuple[str, object, st
         "in use" if visit.mq.connection().wire == 6 else "not in use",
         "Without it, scripts do the same, more slowly",
     )
-    limit = html(" of {:,.0f} MB{}", most / 2**20, charts.share(used, most, "the memory")) if most else ", no limit"
+    limit = (
+        html(" of {:,.0f} MB{}", max_memory / 2**20, charts.share(used, max_memory, "the memory"))
+        if max_memory
+        else ", no limit"
+    )
     yield "Memory", html("{:,.1f} MB{}", used / 2**20, limit), "Every job and result is held in memory"
     yield "When memory is full", info.get("maxmemory_policy"), "With noeviction, writes are refused and no job vanishes"
     kept = {"1": "append-only file", "0": page_parts.dot("late", "no append-only file")}.get(

@@ -1,4 +1,4 @@
-"""Two rows of the server's page: its slowest command, and how far this host's clock is from its own."""
+"""Two rows of the Server page: the slowest command, and the offset between this host's clock and the server's."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ from echomq.protocol.replies import as_int, as_list, text_of
 
 
 def facts(visit: Visit, home: str) -> Iterator[tuple[str, object, str]]:
-    """Yield what, its value and its meaning, for the primary of `home`. A slow log that is denied is left out."""
+    """Yield (label, value, explanation) rows for the primary of `home`.
+
+    The row for the slowest command is omitted if the server denies SLOWLOG.
+    """
     call = Call("survey server", (), ("GET", 32), _slowest, command="SLOWLOG", home=home)
     slowest = visit.read(("slow log", home), lambda: or_refusal(one(call)))
     if slowest is None:
@@ -40,13 +43,19 @@ def facts(visit: Visit, home: str) -> Iterator[tuple[str, object, str]]:
 
 
 def _slowest(reply: Reply) -> tuple[int, int, str] | None:
-    """Keep only the command's name: its arguments may be a job's."""
+    """Return the slowest SLOWLOG entry as (microseconds, Unix time, command name), or None if the log is empty.
+
+    The command's arguments are dropped, because they may contain a job's arguments.
+    """
     entries = map(as_list, as_list(reply))
     return max(((as_int(us), as_int(at), text_of(as_list(words)[0])) for _, at, us, words, *_ in entries), default=None)
 
 
 def _ahead_s(home: str) -> Plan[int]:
-    """Return by how many seconds this host is surely ahead, however long the answer took."""
+    """Return how many seconds this host's clock is ahead of the server's, or a negative number if it is behind.
+
+    Only the part of the difference that the round-trip time cannot explain is counted.
+    """
     before = time.time()
     server_ms: int = yield replace(discovery.clock(), home=home)
     return round(max(before - server_ms / 1_000, 0) + min(time.time() - server_ms / 1_000, 0))

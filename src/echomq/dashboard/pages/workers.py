@@ -1,4 +1,4 @@
-"""The workers, and what each is running."""
+"""The Workers page, which lists the workers and their active jobs."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from echomq.dashboard.page_parts import duration, queue_link, short
 from echomq.identity.text import counted
 from echomq.identity.version import shown_version
 
-_JOBS: Final = 8
-_QUEUES: Final = 20
+_MAX_JOBS_SHOWN: Final = 8
+_MAX_QUEUES_SHOWN: Final = 20
 
 
 def page(visit: Visit) -> Page:
@@ -26,14 +26,14 @@ def page(visit: Visit) -> Page:
     jobs: dict[str | None, list[JobInfo]] = {}
     for job in shared_reads.active(visit):
         jobs.setdefault(job.worker, []).append(job)
-    shown, pager = page_parts.paged(visit, sorted(found, key=lambda each: (not each.alive, each.name)))
-    alive = [each for each in found if each.alive]
+    shown, pager = page_parts.paged(visit, sorted(found, key=lambda worker: (not worker.alive, worker.name)))
+    alive = [worker for worker in found if worker.alive]
     body = html(
         '<p class="lead">{} alive, running {}. {}</p><div class="two workers typed">{}</div>{}',
         counted(len(alive), "worker"),
-        counted(sum(each.in_hand or 0 for each in alive), "job"),
+        counted(sum(worker.in_hand or 0 for worker in alive), "job"),
         f"{len(found) - len(alive):,} went silent." if len(alive) < len(found) else None,
-        join(_worker(visit, each, jobs.get(each.name, [])) for each in shown),
+        join(_worker(visit, worker, jobs.get(worker.name, [])) for worker in shown),
         pager,
     )
     return Page("Workers", body)
@@ -46,7 +46,7 @@ def _worker(visit: Visit, worker: WorkerInfo, jobs: Sequence[JobInfo]) -> Html:
             + html("<small>in {}{}</small>", queue_link(visit, job.queue), job.lane and f", lane {short(job.lane)}"),
             page_parts.relative(visit, job.started) + page_parts.progress(job),
         ]
-        for job in jobs[:_JOBS]
+        for job in jobs[:_MAX_JOBS_SHOWN]
     }
     facts = {
         "host": worker.host,
@@ -64,8 +64,8 @@ def _worker(visit: Visit, worker: WorkerInfo, jobs: Sequence[JobInfo]) -> Html:
         page_parts.note("It is not ready.", page_parts.sentence(worker.load_problem))
         if worker.alive and worker.load_problem
         else None,
-        join((queue_link(visit, each) for each in worker.queues[:_QUEUES]), ", "),
-        f" and {len(worker.queues) - _QUEUES:,} more" if len(worker.queues) > _QUEUES else None,
+        join((queue_link(visit, queue) for queue in worker.queues[:_MAX_QUEUES_SHOWN]), ", "),
+        f" and {len(worker.queues) - _MAX_QUEUES_SHOWN:,} more" if len(worker.queues) > _MAX_QUEUES_SHOWN else None,
         page_parts.table(f"Active on {short(worker.name)}", {"Job": "name", "Started": "n"}, rows) if rows else None,
         ", ".join(f"{name} {short(str(value))}" for name, value in facts.items() if value),
     )

@@ -1,10 +1,10 @@
-// The backoff curve: drag its base, its cap and the last attempt; the line of Python follows.
+// The backoff curve. Dragging the base, the cap or the last attempt updates the curve and the Python snippet.
 (() => {
   const { $, set, put, long } = drawing
   const svg = $("plot"), TOP = 40, FLOOR = 262, LEFT = 56, LOW = 100, HIGH = 864e5
   if (!svg) return
   const NICE = [100, 200, 500, 1e3, 2e3, 5e3, 1e4, 15e3, 3e4, 6e4, 12e4, 3e5, 6e5, 9e5, 18e5, 36e5, 72e5, 144e5, 216e5, 432e5, 864e5]
-  // `own` lists the delays of a function. `most` is how many attempts the axis has room for.
+  // `own` lists the delays of a custom backoff policy. `most` is the number of attempts that fit on the axis.
   const it = JSON.parse($("curve").dataset.curve), most = Math.min(100, Math.ceil(it.tries / 25) * 25)
 
   const wait = (n) => it.own ? it.own[Math.min(n, it.own.length) - 1] : it.kind == "fixed" ? it.base : Math.min(it.cap, it.base * 2 ** (n - 1))
@@ -58,7 +58,7 @@
     put(back, "text", { x: 0, y: FLOOR + 17 }, "attempt")
     for (const n of [1, ...[1, 2, 3, 4, 5].map((i) => i * most / 5)]) put(back, "text", { x: x(n), y: FLOOR + 17, "text-anchor": "middle" }, n)
 
-    // The curve; with jitter, everything below it is as likely
+    // The curve. With jitter, any delay below it is equally likely, so that area is shaded
     const line = waits.map((ms, i) => `${x(i + 1)} ${y(ms)}`).join("L")
     if (line) {
       if (it.jitter) put(back, "path", { class: "band", d: `M${x(1)} ${FLOOR}L${line}L${x(waits.length)} ${FLOOR}Z` })
@@ -68,7 +68,7 @@
     }
     put(back, "path", { class: "thin", d: `M${x(it.tries)} ${TOP - 16}V${FLOOR}` + (it.own || it.kind == "fixed" ? "" : `M${x(1)} ${y(it.cap)}H${w - 10}`) })
 
-    // The same attempts on a clock
+    // The same attempts again, on a linear time axis
     const at = waits.reduce((all, ms) => [...all, all[all.length - 1] + ms], [0]), on = (ms) => 6 + ms / (sum || 1) * (w - 12)
     put(back, "path", { class: "zero", d: `M0 312H${w}` })
     at.forEach((ms, i) => put(back, "circle", { class: i == it.tries - 1 ? "last" : "now", cx: on(ms), cy: 312, r: 5 }))
@@ -103,7 +103,7 @@
   $("jitter").onchange = (e) => { it.jitter = e.target.checked; it.own = null; draw() }
   $("copy").onclick = async () => {
     getSelection().selectAllChildren($("code"))
-    // Only HTTPS and localhost have a clipboard
+    // The clipboard API is only available over HTTPS and on localhost
     const copied = await navigator.clipboard?.writeText($("code").textContent).then(() => true, () => false)
     $("copy").textContent = copied ? "Copied" : "Selected"
     setTimeout(() => { $("copy").textContent = "Copy" }, 1500)

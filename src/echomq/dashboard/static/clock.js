@@ -1,11 +1,12 @@
-// The schedule clock: draws the table of its page beside the names of its rows, and again whenever the page is refreshed.
+// The schedule clock. Draws the page's table of upcoming jobs as a timeline, and redraws it after every refresh.
 (() => {
   const { $, set, put, long } = drawing
   const svg = $("line")
   const STEP = 17
   const DELAYS = [10, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200, 86400]
   const zooms = [...document.getElementsByName("zoom")]
-  // `real` is the server's time, `now` the handle's. A row's `unlisted` and `undrawn` are only counted: coming, and pending.
+  // `real` is the server's time, and `now` is the time at the draggable handle.
+  // A row's `unlisted` (upcoming) and `undrawn` (pending) jobs are counted, but have no marks.
   let real, end, now, from, span, step, chosen, left, rows = [], marks = []
 
   const offset = (t) => new Date(t).getTimezoneOffset() * 6e4
@@ -21,7 +22,7 @@
   const back = put(svg, "g", {}), front = put(svg, "g", {})
   function read() {
     if (!$("marks")) return
-    if (!svg.isConnected) return location.reload() // an error has stood in the picture's place
+    if (!svg.isConnected) return location.reload() // an error page had replaced the drawing
     const old = new Map(marks.map((m) => [m.key, m])), stacks = {}, time = +$("marks").dataset.now
     if (now == real) now = time
     real = time
@@ -46,7 +47,7 @@
     if (!marks.includes(chosen)) chosen = null
   }
 
-  // How many of the unlisted are due by t, if they are evenly spread over their span
+  // Estimate how many unlisted jobs are due by t, assuming they are evenly spread over their time span
   const share = (u, t) => !u.count || t < u.from_ms ? 0 : t >= u.until_ms ? u.count : 1 + Math.floor((u.count - 1) * (t - u.from_ms) / (u.until_ms - u.from_ms))
   const dueBy = (t, some) => some.reduce((n, u) => n + share(u, t), 0)
   const adding = (some) => some.flatMap((r) => r.bounded ? [] : r.unlisted)
@@ -61,14 +62,14 @@
 
   function draw() {
     if (!svg.clientWidth) return
-    // On a phone, each name stands above its track
+    // On a phone, each row's label is above its track instead of beside it
     const w = svg.clientWidth, names = $("rows"), beside = names.offsetWidth < w
     left = beside ? names.offsetWidth + 16 : 0
     const x = (t) => left + (t - from) / span * (w - left), here = x(now)
     const waiting = marks.filter((m) => m.at <= now && m.kind != "maybe").sort((a, b) => a.rank - b.rank)
     const came = marks.filter((m) => m.at > real && m.at <= now && m.kind != "maybe"), gone = now - real
     const unlisted = adding(rows), hidden = notDrawn(rows), total = waiting.length + hidden
-    // Only the jobs of one queue stand in a line
+    // Pending jobs are only drawn as a waiting line if a single queue is shown
     const queues = rows.filter((r) => r.queue == r), lined = queues.length == 1
     const fresh = names.offsetHeight + (beside ? 8 : 24), floor = $("pricing").open ? fresh + 20 : names.offsetHeight
     const pending = floor + 14, start = left || 96, columns = Math.floor((w - start) / STEP), lines = Math.ceil(waiting.length / columns)
@@ -105,11 +106,11 @@
     if (lined) label(pending, "Pending", short(total))
     if (lined && hidden) put(back, "text", { x: start, y: pending + 10 + lines * STEP }, `${number(hidden)} not drawn`)
 
-    // The marks: on their track, and once due in line by id
+    // The marks. Each is drawn on its track until it is due, and then in the waiting line, in claim order
     const told = chosen || came.at(-1) || marks.find((m) => m.at > now)
     for (const m of marks) {
       const i = lined ? waiting.indexOf(m) : -1, p = x(m.at), y = m.row.y + [0, -4, 4][m.nth]
-      // The runs of a frequent schedule become thinner, so that they stay apart
+      // Draw the runs of a frequent schedule thinner, so that they don't overlap
       const width = i < 0 ? Math.min(12, Math.max(1.5, m.gap / span * (w - left) - 3)) : 12
       const spot = i < 0 ? { x: p - width / 2, y } : { x: start + i % columns * STEP, y: pending + Math.floor(i / columns) * STEP }
       if (i >= 0 && m.at > real && p > left) {
@@ -127,7 +128,7 @@
     if (facts.link) $("mark-id").href = facts.link
     else $("mark-id").removeAttribute("href")
 
-    // The handle
+    // The draggable handle and the summary text
     const begun = unlisted.filter((u) => u.from_ms <= now)
     const roughly = begun.some((u) => !u.count) ? "at least " : begun.some((u) => u.from_ms < now && now < u.until_ms) ? "about " : ""
     const due = number(came.length + dueBy(now, unlisted) - dueBy(real, unlisted))
@@ -138,7 +139,7 @@
     flag.textContent = `‹ ${clock(now)} ›`
     say("told", sum)
 
-    // A new job: after counts from the server's now, at from the caller's
+    // The example of a new job: after() counts from the server's clock, and at() from the caller's
     const delay = DELAYS[$("delay").value] * 1000, off = $("off").value * 6e4
     const good = now + delay, other = Math.max(now, good + off), gap = other - good
     const says = { delay: long(delay), off: off ? `${long(Math.abs(off))} ${off > 0 ? "fast" : "slow"}` : "right" }
@@ -154,7 +155,7 @@
     put(back, "circle", { class: "now", cx: a, cy, r: 6 })
   }
 
-  // Moving now
+  // Moving the handle and zooming
   function go(t, picked) {
     now = Math.min(Math.max(t, real), end)
     from = Math.max(real - span * .04, Math.min(from, now - span * .04), now - span * .96)

@@ -1,4 +1,4 @@
-// Keeps a page up to date, and shows its times in the reader's zone. Every page works without it.
+// Keeps a page up to date, and shows its times in the reader's zone. Every page also works without this script.
 (() => {
   const EVERY_MS = 3000, SOON_MS = 700, PATIENCE_MS = 20000;
   const main = document.getElementById("main");
@@ -14,12 +14,12 @@
     }
   }
 
-  // What the reader has typed, picked or opened stays.
+  // Preserve the reader's typed text, checked boxes and expanded sections across a refresh.
   const callbacks = {
     beforeNodeMorphed: (node) => !node.matches?.("form.filter, [data-keep]"),
     beforeAttributeUpdated: (name) => name !== "checked" && name !== "open",
   };
-  // Rows must not move away while they are picked, or while text is selected.
+  // Don't update the page while rows are checked or text is selected, since rows could move.
   const busy = () => main.querySelector(".pickable :checked") || String(getSelection());
 
   async function refresh() {
@@ -44,15 +44,15 @@
   }
 
   async function tick() {
-    // The server gives up a search that nobody asks about.
+    // Keep polling a running search even in a hidden tab, or the server would abandon it.
     if (!document.hidden || unfinished?.id === "searching") await refresh();
     setTimeout(tick, unfinished ? SOON_MS : EVERY_MS);
   }
 
-  // Times are typed as they are shown: in the reader's zone.
+  // Times in the filter are entered in the reader's zone, the same zone in which they are shown.
   for (const zone of main.querySelectorAll(".filter [name=tz]")) zone.value ||= Intl.DateTimeFormat().resolvedOptions().timeZone;
   localize(main);
-  // A long flow scrolls sideways. Show the job whose page this is when the flow appears, and when its width changes.
+  // A long flow scrolls sideways. Scroll to this page's job when the flow first appears, and when its width changes.
   let shownAtWidth = 0;
   function showOwnJob() {
     const flow = document.getElementById("flow"), here = flow?.querySelector("[aria-current] > rect");

@@ -1,4 +1,4 @@
-// What the schedule clock and the backoff curve share.
+// Drawing helpers that the schedule clock and the backoff curve share.
 const drawing = {
   $: (id) => document.getElementById(id),
   set(el, attrs) { for (const k in attrs) el.setAttribute(k, attrs[k]) },
@@ -8,7 +8,7 @@ const drawing = {
     el.textContent = text
     return parent.appendChild(el)
   },
-  // A duration in its two largest units, as the server writes it
+  // Format a duration with its two largest units, like format_duration in Python
   long(ms) {
     if (ms < 1e3) return Math.round(ms) + "ms"
     if (ms < 1e4) return Math.floor(ms / 100) / 10 + "s"
