@@ -1,6 +1,6 @@
 """EchoMQ in a Django project: the app `mq`, a backend for `django.tasks`, and `drain` for tests (docs/django.md).
 
-Django imports this package before it is set up, so the names load on first use.
+Django imports this package before Django itself is set up, so these names are loaded on first use.
 """
 
 from __future__ import annotations
@@ -27,7 +27,8 @@ if not TYPE_CHECKING:  # hidden from type checkers, so that they report a misspe
     def __getattr__(name: str) -> object:
         if name not in _MODULES:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        # Nobody else sets Django up for `echomq worker echomq.django:mq`, or for a worker's child process.
+        # Set Django up here, since nothing else does in `echomq worker echomq.django:mq` or in a worker's child
+        # process.
         if name != "Backend" and not (_registry.ready or _registry.loading):
             django.setup()
         return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)

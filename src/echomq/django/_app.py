@@ -1,4 +1,4 @@
-"""The project's `EchoMQ`, which its settings describe."""
+"""The project's `EchoMQ` instance, created from the Django settings."""
 
 from __future__ import annotations
 
@@ -42,26 +42,27 @@ mq: Final = _create()
 """The project's `EchoMQ`, made from the `TASKS` setting. Commands take it as `echomq.django:mq`."""
 TARGETS[mq] = TARGET
 _eager: Final[list[Eager]] = []
-"""The block that the setting has entered, if any."""
+"""The eager-mode context that was entered because of the `eager` option, if any."""
 
 
 @cache
 def sender_of_signals() -> type:
-    """Return the project's class of the backend."""
+    """Return the backend class that the project has configured, which is the sender of the task signals."""
     return cast("type", import_string(ENTRY.get("BACKEND", BACKEND)))
 
 
 def follow_eager_setting() -> None:
-    """Turn eager mode on or off, as the settings have it now."""
+    """Turn eager mode on or off to match the current settings."""
     entry = getattr(settings, "TASKS", {}).get(ALIAS, {})
     if entry.get("BACKEND") != ENTRY.get("BACKEND"):
         return
     is_wanted = entry.get("OPTIONS", {}).get("eager") is True
     if is_wanted and not _eager:
-        from echomq.app.testing.always_eager import AlwaysEager  # here: a program that only sends needs no runtime
+        # Imported late, because a program that only sends jobs does not need the runtime.
+        from echomq.app.testing.always_eager import AlwaysEager
 
         _eager.append(AlwaysEager(mq).__enter__())
-    elif not is_wanted and mq.backend.eager in _eager:  # or `mq.testing()` has taken its place for now
+    elif not is_wanted and mq.backend.eager in _eager:  # `mq.testing()` may have replaced it for now
         _eager.pop().__exit__(None, None, None)
 
 

@@ -50,7 +50,7 @@ class Backend(BaseTaskBackend):
 
     * `enqueue_on_commit`: Inside an atomic block, send a task only after the commit. Default: True.
     * `outbox`: Also store the task in that transaction, so that a crash cannot lose it. Default: False.
-    * `eager`: Run each task and job where it is sent, without a server. Default: False.
+    * `eager`: Run each task and job in the process that sends it, without a server. Default: False.
     * `mask`: A function, or its dotted path, that hides arguments in the admin. Default: None.
     """
 
@@ -73,19 +73,19 @@ class Backend(BaseTaskBackend):
             raise misconfigured(alias, why)
 
     def validate_task(self, task: base.Task[..., Any]) -> None:
-        """Check a task as Django does, and make it a job of the app. Raises `InvalidTask`."""
+        """Validate a task as Django does, and register it as a job of the app. Raises `InvalidTask`."""
         when: object = task.run_after
         if not isinstance(when, datetime | timedelta | None):
             raise InvalidTask(f"run_after must be a datetime or a timedelta, not {when!r:.200}")
         try:
-            # Django's reference allows a timedelta, but its check breaks on one.
+            # Django's documentation allows a timedelta, but its validation fails on one.
             super().validate_task(changed(task, run_after=None) if isinstance(when, timedelta) else task)
         except INVALID_TASK_CLASSES as error:
             raise InvalidTask(*error.args) from None
         job_of(task)
 
     def enqueue(self, task: base.Task[P, R], args: Sequence[Any], kwargs: Mapping[str, Any]) -> base.TaskResult[P, R]:
-        """Check the arguments and send the task: in an atomic block of the default database, after the commit."""
+        """Validate and send the task. In an atomic block of the default database, it is sent after the commit."""
         self.validate_task(task)
         args, kwargs = as_json(args), as_json(kwargs)
         db, has_outbox = connections[DEFAULT_DB_ALIAS], self._options.outbox
@@ -124,11 +124,14 @@ class Backend(BaseTaskBackend):
         self._announce(result)
 
     def _run_now(self, unsent: Bound[Any] | None, result: base.TaskResult[..., Any]) -> None:
-        """In eager mode sending runs the task, so the signal goes first, and the result is that of the run."""
+        """Run a task in eager mode, where sending it also runs it.
+
+        `task_enqueued` is therefore sent first, and `result` is refreshed afterwards with the outcome of the run.
+        """
         self._announce(result)
         if unsent is not None:
             unsent.enqueue()
-        with suppress(TaskResultDoesNotExist):  # it keeps no result
+        with suppress(TaskResultDoesNotExist):  # the task may not keep its result
             result.refresh()
 
     def _announce(self, result: base.TaskResult[..., Any]) -> None:
@@ -150,7 +153,7 @@ class Backend(BaseTaskBackend):
         return result_of(changed(as_sent(task, info), backend=self.alias), info)
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:  # noqa: ARG002
-        """Report that the app is not installed. Once it is, it has checks of its own."""
+        """Report an error if `echomq.django` is not in `INSTALLED_APPS`. That app registers the other checks."""
         if apps.is_installed("echomq.django"):
             return []
         why = f"TASKS[{self.alias!r}] uses EchoMQ, but without its app no worker finds the tasks."

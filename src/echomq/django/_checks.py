@@ -14,7 +14,7 @@ from echomq.django._settings import loaded_mask, misplaced
 
 
 def check_connections(**_: Any) -> list[checks.CheckMessage]:
-    """Warn of database connections that are used again without being tested."""
+    """Warn about persistent database connections that are reused without a health check."""
     return [
         checks.Warning(
             f"DATABASES[{alias!r}] keeps connections open, so each of them fails a job after the database restarts.",
@@ -29,7 +29,7 @@ def check_connections(**_: Any) -> list[checks.CheckMessage]:
 
 
 def check_mask(**_: Any) -> list[checks.CheckMessage]:
-    """Report a mask that cannot be used."""
+    """Report an error if the `mask` option cannot be imported or is not a suitable function."""
     try:
         loaded_mask(ALIAS, OPTIONS.mask)
     except ImproperlyConfigured as error:
@@ -38,7 +38,7 @@ def check_mask(**_: Any) -> list[checks.CheckMessage]:
 
 
 def check_modules(**_: Any) -> list[checks.CheckMessage]:
-    """Warn of the `tasks` modules that were skipped."""
+    """Warn about `tasks` modules that were skipped because they could not be imported."""
     hint = "If it is for another job queue, add this warning to SILENCED_SYSTEM_CHECKS."
     return [
         checks.Warning(f"{name} cannot be imported, so EchoMQ skips it: {error}", hint=hint, id="echomq.W002")
@@ -47,7 +47,7 @@ def check_modules(**_: Any) -> list[checks.CheckMessage]:
 
 
 def check_options(**_: Any) -> list[checks.CheckMessage]:
-    """Warn of options that stand beside `OPTIONS`."""
+    """Warn about keys that are directly in the `TASKS` entry instead of in its `OPTIONS`."""
     return [
         checks.Warning(
             f"TASKS[{ALIAS!r}] has {word!r} beside its OPTIONS, where it does nothing.",

@@ -1,7 +1,7 @@
-"""The names of `django.tasks`, or of its backport `django_tasks` before Django 6.
+"""Re-exports names from `django.tasks`, or from its backport `django_tasks` before Django 6.
 
-A project may use both at once, as Wagtail does. Both read `TASKS`, but their classes are different ones. So the
-backend's exceptions derive from those of both, and it sends the signals of both.
+A project may use both packages at once, as Wagtail does. Both read `TASKS`, but they define separate classes. The
+backend's exceptions therefore inherit from both packages' exceptions, and it sends both packages' signals.
 """
 
 # Under Django 5.2, `django.tasks` exists only as stubs.
@@ -30,7 +30,8 @@ else:
         from django_tasks.backends.base import BaseTaskBackend
         from django_tasks.utils import normalize_json
 
-    import_module("django_tasks.signals")  # it writes the log, which Django's own tasks do without being installed
+    # This module logs task events. Importing it matches `django.tasks`, which logs them without being an installed app.
+    import_module("django_tasks.signals")
 
 __all__ = [
     "INVALID_TASK_CLASSES",
@@ -47,31 +48,34 @@ __all__ = [
 ]
 
 
-def _from_each(module: str, *names: str) -> tuple[Any, ...]:
-    """Return what a module of each package has under one of these names."""
+def _from_packages(module: str, *names: str) -> tuple[Any, ...]:
+    """Return, for each installed tasks package, the first of `names` that its submodule `module` defines."""
     modules = [import_module(f"{package}.{module}") for package in _PACKAGES]
-    return tuple(next(getattr(each, name) for name in names if hasattr(each, name)) for each in modules)
+    return tuple(next(getattr(loaded, name) for name in names if hasattr(loaded, name)) for loaded in modules)
 
 
 def _exception(name: str, classes: tuple[type[Exception], ...] = ()) -> type[Exception]:
-    return type(name, classes or _from_each("exceptions", name), {"__module__": __name__})
+    return type(name, classes or _from_packages("exceptions", name), {"__module__": __name__})
 
 
-TASK_CLASSES: Final = _from_each("base", "Task")
-RESULT_CLASSES: Final = _from_each("base", "TaskResult")
-INVALID_TASK_CLASSES: Final[tuple[type[Exception], ...]] = _from_each("exceptions", "InvalidTask", "InvalidTaskError")
+TASK_CLASSES: Final = _from_packages("base", "Task")
+RESULT_CLASSES: Final = _from_packages("base", "TaskResult")
+INVALID_TASK_CLASSES: Final[tuple[type[Exception], ...]] = _from_packages(
+    "exceptions", "InvalidTask", "InvalidTaskError"
+)
 InvalidTask: Final = _exception("InvalidTask", INVALID_TASK_CLASSES)
 TaskResultDoesNotExist: Final = _exception("TaskResultDoesNotExist")
 TaskResultMismatch: Final = _exception("TaskResultMismatch")
 
 
 def reset_backport() -> None:
-    """Have the backport read `TASKS` again. By itself it does so only if its app is installed."""
+    """Make the backport reload `TASKS`. It only does so automatically if it is an installed app."""
     if "django_tasks" in _PACKAGES:
         import_module("django_tasks.signals").clear_tasks_handlers(setting="TASKS")
 
 
 def signals(name: str) -> list[Signal]:
-    """Return each package's signal of this name. One that was never imported has no receivers."""
+    """Return each package's signal of this name. Signal modules that were never imported have no receivers to
+    notify."""
     modules = (sys.modules.get(f"{package}.signals") for package in _PACKAGES)
     return [getattr(module, name) for module in modules if module is not None]

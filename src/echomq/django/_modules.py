@@ -20,10 +20,10 @@ from echomq.django._tasks import job_of
 
 log: Final = logging.getLogger("echomq.worker")
 
-_OUR_WORDS: Final = re.compile(rb"django[._]tasks|django import .*\btasks\b|echomq|mq\.job")
+_USAGE_PATTERN: Final = re.compile(rb"django[._]tasks|django import .*\btasks\b|echomq|mq\.job")
 
 skipped: Final[dict[str, str]] = {}
-"""The `tasks` modules of other job queues that cannot be imported, with their errors."""
+"""The import errors of `tasks` modules that were skipped because they belong to other job queues, by module name."""
 
 
 def import_at_startup() -> None:
@@ -32,7 +32,7 @@ def import_at_startup() -> None:
         try:
             _import(name)
         except Exception as error:
-            if _is_for_us(name):
+            if _mentions_tasks_or_echomq(name):
                 raise
             skipped[name] = f"{type(error).__name__}: {error}"
     for name in mq.imports:
@@ -52,16 +52,21 @@ def import_module_of(job_name: str) -> None:
 
 
 def _import(name: str) -> None:
-    """Also make jobs of the tasks for other backends, since `using(backend=...)` can send them here."""
-    for each in tuple(vars(import_module(name)).values()):
-        if ALIAS is not None and issubclass(type(each), TASK_CLASSES):  # isinstance() would evaluate lazy objects
-            with suppress(InvalidTask):  # raised again if it is ever sent here
-                job_of(each)
+    """Import a module and register all of its tasks as jobs.
+
+    This includes tasks declared for other backends, since `using(backend=...)` can send them to EchoMQ.
+    """
+    for value in tuple(vars(import_module(name)).values()):
+        if ALIAS is not None and issubclass(type(value), TASK_CLASSES):  # isinstance() would evaluate lazy objects
+            with suppress(InvalidTask):  # raised again if the task is ever sent to EchoMQ
+                job_of(value)
 
 
-def _is_for_us(name: str) -> bool:
+def _mentions_tasks_or_echomq(name: str) -> bool:
     """Whether the source of a module or package mentions Django's tasks or EchoMQ."""
     if (spec := find_spec(name)) is None:
         return False
     files = [file for folder in spec.submodule_search_locations or () for file in Path(folder).rglob("*.py")]
-    return any(file.is_file() and _OUR_WORDS.search(file.read_bytes()) for file in files or [Path(spec.origin or "")])
+    return any(
+        file.is_file() and _USAGE_PATTERN.search(file.read_bytes()) for file in files or [Path(spec.origin or "")]
+    )

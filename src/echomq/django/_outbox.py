@@ -1,6 +1,6 @@
-"""The outbox and `once` on Django's connections.
+"""The outbox and `once`, implemented on Django's database connections.
 
-It writes SQL, because a model would send signals, and their receivers may send tasks.
+This module uses raw SQL, because saving a model would send signals, whose receivers might send tasks.
 """
 
 from __future__ import annotations
@@ -40,7 +40,9 @@ R = TypeVar("R")
 _INSERT: Final = "INSERT INTO echomq_outbox (id, call, added_at) VALUES (%s, %s, %s)"
 _INSERT_KEY: Final = "INSERT INTO echomq_once (key, added_at) VALUES (%s, %s)"
 _IF_NEW: Final = " ON CONFLICT DO NOTHING"
-_FIRST_PATH: Final = "SELECT replace(reset_val, '$user', current_user) FROM pg_settings WHERE name = 'search_path'"
+_DEFAULT_SEARCH_PATH: Final = (
+    "SELECT replace(reset_val, '$user', current_user) FROM pg_settings WHERE name = 'search_path'"
+)
 
 _SEARCH_PATH: Final = (
     "a changed search_path has put a job into a table where workers may not look: "
@@ -77,14 +79,18 @@ class _Rows(Table):
         except OperationalError:
             if db.vendor != "postgresql" or not db.get_autocommit():
                 raise
-            with transaction.atomic():  # at a higher default_transaction_isolation, two that delete fail each other
+            # At a stricter default_transaction_isolation, concurrent deletes conflict. Retry at READ COMMITTED.
+            with transaction.atomic():
                 _execute(db, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
                 _execute(db, statement, *ids)
 
 
 @dataclass(slots=True)
 class _Added:
-    """A job that waits for a commit. It leads to those added after it, so that the first sends them all at once."""
+    """A job that is waiting for its transaction to commit.
+
+    The jobs form a linked list in the order they were added, so that the first commit callback sends them all at once.
+    """
 
     id: str
     next: _Added | None = None
@@ -110,7 +116,7 @@ def add(connection: BaseDatabaseWrapper, call: CallOrFlow[R]) -> Job[R]:
         raise InvalidInputError(f"the outbox is in the default database, where workers look; not in {db.alias!r}")
     job, text, is_new = _relay.row_of(call)
     _write(db, _INSERT if is_new else _INSERT + _IF_NEW, job.id, text, _now(db))
-    if _warn_if_manual(db) and not db.in_atomic_block:  # Django will tell of no commit
+    if _warn_if_manual(db) and not db.in_atomic_block:  # on_commit callbacks would not run
         return job
     added = _Added(job.id)
     if (last := _last_added.get(db)) is not None:
@@ -134,9 +140,9 @@ def once(connection: BaseDatabaseWrapper, key: str) -> bool:
 
 
 def flush() -> int:
-    """Send all that is in the outbox now, as workers do every five seconds. Return the number of rows sent.
+    """Send every job in the outbox now, as workers do every five seconds. Return the number of rows sent.
 
-    Raises the error of the database or the server if one of them is away, and `InvalidInputError` in an atomic block.
+    Raises the underlying error if the database or the server is down, and `InvalidInputError` in an atomic block.
     """
     _check_is_on()
     if connections[DEFAULT_DB_ALIAS].in_atomic_block and mq.backend.test is None:
@@ -146,14 +152,14 @@ def flush() -> int:
 
 
 def forget(older_than: Seconds, *, using: str = DEFAULT_DB_ALIAS) -> int:
-    """Delete the keys of `once` that are older than this, and return their number."""
+    """Delete the keys recorded by `once` that are older than `older_than`, and return how many were deleted."""
     db = connections[using]
     before = forget_before(datetime.now(UTC), older_than)
     return _execute(db, "DELETE FROM echomq_once WHERE added_at < %s", _time(db, before))
 
 
 def turn_on() -> None:
-    """Have workers sweep the outbox. Raises `ImproperlyConfigured` if the default database cannot have one."""
+    """Make workers sweep the outbox. Raises `ImproperlyConfigured` if the default database does not support it."""
     db = connections[DEFAULT_DB_ALIAS]
     try:
         check_database(db.vendor)
@@ -179,7 +185,7 @@ def _write(db: BaseDatabaseWrapper, insert: str, *values: Any) -> None:
     with transaction.mark_for_rollback_on_error(db.alias), db.cursor() as cursor:
         cursor.execute(f"{insert} RETURNING {SCHEMA_OF_TABLE}", values)
         for schema in {found for (found,) in cursor.fetchall()} - _checked_schemas:
-            cursor.execute(_FIRST_PATH)
+            cursor.execute(_DEFAULT_SEARCH_PATH)
             if schema not in re.split(r'[", ]+', cursor.fetchone()[0]):
                 _relay.warn(_SEARCH_PATH)
             _checked_schemas.add(schema)

@@ -1,4 +1,4 @@
-"""A job's info as Django's `TaskResult`."""
+"""Converts a `JobInfo` to Django's `TaskResult`."""
 
 from __future__ import annotations
 
@@ -33,19 +33,19 @@ _strict_json: Final = json.JSONEncoder(allow_nan=False, ensure_ascii=False).enco
 _LAST_CALLS: Final = re.compile(r'\n(  (?:File "|\.\.\. outer calls ).*(?:\n  .*)*)\Z')
 
 META: Final = "django"
-"""The key of a job's `meta` with what `using()` has chosen, as far as a worker cannot see it otherwise."""
+"""The key in a job's `meta` that stores the `using()` options that a worker could not otherwise recover."""
 
 
 def as_json(value: object, write: Callable[[Any], str | bytes] = json.dumps) -> Any:
-    """Return a value as it comes back from JSON. Raises Django's `TypeError` for one that has no such form."""
+    """Return a value after a round trip through JSON. Raises Django's `TypeError` if it is not serializable."""
     if value is None or type(value) is int:
         return value
     plain = None
-    with suppress(TypeError):  # few values hold lazy text, so only these are searched for it
+    with suppress(TypeError):  # lazy strings are rare, so only look for them after a failure
         plain = normalize_json(value)
     if plain is None:
-        plain = normalize_json(_with_text(value))
-    # Django leaves numbers as keys, and subclasses such as choices.
+        plain = normalize_json(_resolve_lazy_text(value))
+    # `normalize_json` leaves numeric keys and subclasses such as choices unchanged. The round trip converts them.
     return json.loads(write(plain)) if plain else plain
 
 
@@ -54,11 +54,14 @@ def as_stored(value: object) -> Any:
     return as_json(value, lambda plain: _strict_json(plain).encode())
 
 
-def _with_text(value: object) -> object:
+def _resolve_lazy_text(value: object) -> object:
     if isinstance(value, dict):
-        return {_with_text(key): _with_text(item) for key, item in cast("dict[object, object]", value).items()}
+        return {
+            _resolve_lazy_text(key): _resolve_lazy_text(item)
+            for key, item in cast("dict[object, object]", value).items()
+        }
     if isinstance(value, list | tuple):
-        return [*map(_with_text, cast("list[object]", value))]
+        return [*map(_resolve_lazy_text, cast("list[object]", value))]
     return str(value) if is_lazy_text(value) else value
 
 
@@ -70,14 +73,14 @@ def choices_of(task: base.Task[..., Any]) -> dict[str, object]:
 
 
 def with_choices(task: base.Task[P, R], choices: Mapping[str, Any]) -> base.Task[P, R]:
-    """The reverse of `choices_of`."""
+    """Return the task with the priority and `run_after` from `choices`. This is the inverse of `choices_of`."""
     when = choices["run_after"]
     run_after = timedelta(seconds=when) if isinstance(when, float) else when and datetime.fromisoformat(when)
     return changed(task, priority=choices["priority"], run_after=run_after)
 
 
 def as_sent(task: base.Task[P, R], info: JobInfo) -> base.Task[P, R]:
-    """Return the task with the backend, queue, priority and `run_after` that this job of it was sent with."""
+    """Return the task with the backend, queue, priority and `run_after` that the job `info` was sent with."""
     priority = task.priority if info.priority is None else info.priority
     is_moved = mq.queue_name(task.queue_name) != info.queue
     queue = info.queue.removeprefix(mq.scope()[0]) if is_moved else task.queue_name
@@ -89,19 +92,20 @@ def as_sent(task: base.Task[P, R], info: JobInfo) -> base.Task[P, R]:
 
 
 def changed(task: base.Task[P, R], **changes: object) -> base.Task[P, R]:
-    """Like `using()`, without its checks: a job that was sent stays valid when the settings change."""
+    """Like `using()`, but without validation, so that a job that was already sent survives a change of settings."""
     if all(getattr(task, name) == value for name, value in changes.items()):
         return task
     copy = object.__new__(type(task))
-    update(copy, **{each.name: getattr(task, each.name) for each in fields(task)} | changes)
+    update(copy, **{field.name: getattr(task, field.name) for field in fields(task)} | changes)
     return copy
 
 
 def result_of(task: base.Task[P, R], info: JobInfo) -> base.TaskResult[P, R]:
-    """Describe a job of this task. A field that `info` leaves out stays empty."""
+    """Build the `TaskResult` for a job of this task. Fields that `info` lacks are left empty."""
     failed = info.failed_attempts or ()
-    starts, workers = [each.started for each in failed], [each.worker or "" for each in failed]
-    # The server keeps only some of many failed attempts, and Django counts attempts by their workers.
+    starts, workers = [attempt.started for attempt in failed], [attempt.worker or "" for attempt in failed]
+    # Django counts attempts by the length of `worker_ids`, but the server keeps only some of many failed attempts. Pad
+    # the list for the missing ones.
     workers[1:1] = [""] * ((info.failures or 0) - len(failed))
     if info.state in (State.ACTIVE, State.COMPLETED):
         starts.append(info.started)
@@ -131,13 +135,16 @@ def update(frozen: object, **values: object) -> None:
 
 
 def _errors(info: JobInfo) -> list[base.TaskError]:
-    """Return an error for each failed attempt, and for a death outside of one. Only the latest has its traceback."""
-    errors = [_error(each, each.error) for each in info.failed_attempts or ()]
+    """Return an error for each failed attempt, plus one if the job died outside an attempt.
+
+    Only the latest error includes a traceback.
+    """
+    errors = [_error(attempt, attempt.error) for attempt in info.failed_attempts or ()]
     if info.error and info.state is not State.COMPLETED:
         last = info.failed_attempts[-1] if info.failed_attempts else None
         if last is not None and is_cancellation(last.error) == is_cancellation(info.error):
             errors[-1] = _error(last, info.error)
-        else:  # it has never run, or was cancelled between attempts
+        else:  # the job never ran, or was cancelled between attempts
             errors.append(_error(None, info.error))
     return errors
 
@@ -149,7 +156,11 @@ def _error(attempt: AttemptInfo | None, text: str) -> base.TaskError:
 
 
 def _as_python_prints(text: str, path: str) -> str:
-    """A stored error begins with its message. Then come its calls, or if it has a cause all that Python prints."""
+    """Reformat a stored error the way Python prints a traceback.
+
+    A stored error starts with its message. This is followed by its stack frames or, if the exception has a cause, by
+    Python's complete traceback.
+    """
     if calls := _LAST_CALLS.search(text):
         text, above = text[: calls.start()], f"Traceback (most recent call last):\n{calls[1]}\n"
     elif whole := split_traceback(text)[1]:
@@ -162,5 +173,5 @@ def _as_python_prints(text: str, path: str) -> str:
 
 
 def django_time(when: datetime | None) -> datetime | None:
-    """Return a time as the project has them: without `USE_TZ`, local and naive."""
+    """Convert a time to the project's convention: naive local time if `USE_TZ` is off, otherwise unchanged."""
     return when if when is None or settings.USE_TZ else timezone.make_naive(when, timezone.get_default_timezone())

@@ -1,4 +1,4 @@
-"""The job function of a task: it gives the task its context, and sends `task_started` and `task_finished`."""
+"""Wraps a Django task in a job function that passes its context and sends `task_started` and `task_finished`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from echomq.protocol.replies import State
 
 
 class _Run:
-    """One attempt, as Django's result."""
+    """One attempt of a task, tracked as a Django `TaskResult`."""
 
     def __init__(
         self,
@@ -53,14 +53,14 @@ class _Run:
         self.args = (base.TaskContext(task_result=self.result), *args) if task.takes_context else args
 
     def send(self, name: str) -> None:
-        """Send a signal. What a receiver raises is only logged."""
+        """Send the named Django signal. Exceptions from receivers are logged, not raised."""
         for signal in signals(name):
             signal.send_robust(sender_of_signals(), task_result=self.result)
 
     def returned(self, value: object) -> object:
-        """Note the task's success, and return what to store."""
+        """Record that the task succeeded, and return the value to store as its result."""
         if self._job.cancelled and (late := timeout_of(self._job)) is not None:
-            raise late  # the worker has failed this attempt already
+            raise late  # the worker has already failed this attempt
         check_return(self._job)
         try:
             value = as_stored(value)
@@ -72,8 +72,9 @@ class _Run:
         return value
 
     def has_failed(self, error: BaseException) -> bool:
-        """Note the task's failure and return True, unless it will run again."""
-        from echomq.runtime.error_text import class_path  # here: a program that only sends needs no runtime
+        """Record the task's failure and return True, or return False if the task will be retried."""
+        # Imported late, because a program that only sends jobs does not need the runtime.
+        from echomq.runtime.error_text import class_path
 
         error = ending_of(self._job) or error
         if self._job.will_retry(error):
@@ -85,16 +86,17 @@ class _Run:
 
 
 def job_function(task: base.Task[..., Any], lane_by: str | None) -> Callable[..., Any]:
-    """Return a function that runs the task. It has the task's name and parameters, without their annotations."""
+    """Return a job function that runs the task, with the task's name and parameters but no annotations."""
     function = (_async_function if inspect.iscoroutinefunction(collecting(task.func)) else _plain_function)(task)
     for name in ("__module__", "__name__", "__qualname__", "__doc__"):
         setattr(function, name, getattr(task.func, name))
     function.__annotations__ = {}
-    # A decorator may take other arguments than its function, so they are not checked, unless one names the lane.
+    # A decorator may accept different arguments than the function it wraps, so a decorated task gets no signature to
+    # check them against, unless `lane_by` needs one.
     if lane_by is not None or not hasattr(task.func, "__wrapped__"):
-        taker = inspect.unwrap(task.func, stop=lambda each: lane_by in _own_parameters(each))
+        taker = inspect.unwrap(task.func, stop=lambda wrapper: lane_by in _own_parameters(wrapper))
         parameters = list(_own_parameters(taker).values())[1 if task.takes_context else 0 :]
-        bare = [each.replace(annotation=each.empty) for each in parameters]
+        bare = [parameter.replace(annotation=parameter.empty) for parameter in parameters]
         vars(function)["__signature__"] = inspect.Signature(bare)
     return function
 
@@ -111,17 +113,17 @@ def _plain_function(task: base.Task[..., Any]) -> Callable[..., object]:
     def run_task(*args: object, **kwargs: object) -> object:
         job, earlier = current_job(), None
         if job.failures:
-            with suppress(EchoMQError):  # the task can do without
+            with suppress(EchoMQError):  # the task can run without its earlier attempts
                 earlier = mq.handle(job.id, queue=job.queue).info().failed_attempts
         run = _Run(task, job, args, kwargs, earlier)
         try:
             run.send("task_started")
             value = task_function(*run.args, **kwargs)
-            # A plain decorator on a coroutine function hides that it is one.
+            # A synchronous decorator can hide a coroutine function, so the result may be awaitable.
             value = run.returned(async_to_sync(_awaited)(value) if inspect.isawaitable(value) else value)
         except BaseException as error:
             if run.has_failed(error):
-                run.send("task_finished")  # in this block, where Django's log finds the traceback
+                run.send("task_finished")  # inside `except`, so that Django logs the traceback
             raise
         run.send("task_finished")
         return value

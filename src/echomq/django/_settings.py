@@ -18,7 +18,7 @@ from echomq.app.echomq import EchoMQ
 BACKEND: Final = "echomq.django.Backend"
 
 _SWITCHES: Final = {"enqueue_on_commit": True, "outbox": False, "eager": False}
-"""The options that are not those of `EchoMQ`, apart from `mask`, with their defaults."""
+"""The backend's own boolean options, with their defaults. All other options except `mask` go to `EchoMQ`."""
 _KNOWN: Final = (*inspect.signature(EchoMQ).parameters, *_SWITCHES, "mask")
 
 
@@ -32,11 +32,11 @@ class Options:
     outbox: bool
     eager: bool
     mask: object
-    """As it was given, for `loaded_mask`."""
+    """The `mask` option as configured. `loaded_mask` imports and validates it."""
 
 
 def own_entry() -> tuple[str | None, Mapping[str, Any]]:
-    """Return the alias that uses the backend, and its entry. Without one, these are None and empty."""
+    """Return the alias and entry in `TASKS` that use EchoMQ's backend, or None and an empty mapping if none does."""
     tasks: Mapping[str, Mapping[str, Any]] = getattr(settings, "TASKS", {})
     aliases = [alias for alias, entry in tasks.items() if entry.get("BACKEND") == BACKEND]
     if len(aliases) > 1:
@@ -49,10 +49,10 @@ def own_entry() -> tuple[str | None, Mapping[str, Any]]:
 
 
 def _is_subclass(path: str) -> bool:
-    """Whether a backend's module needs ours.
+    """Guess whether the backend at `path` subclasses EchoMQ's, from whether its module imports `echomq.django`.
 
-    Ours needs the app, which is being made, so a subclass cannot be had yet. Either its module is on its way here, or
-    importing it fails at our package.
+    The class itself cannot be inspected yet, because `Backend` needs the app, which is still being created. So either
+    the subclass's module is in the middle of being imported, or importing it fails at `echomq.django`.
     """
     module, _, name = path.rpartition(".")
     try:
@@ -62,7 +62,7 @@ def _is_subclass(path: str) -> bool:
 
 
 def options_of(alias: str | None, entry: Mapping[str, Any]) -> Options:
-    """Split an entry's `OPTIONS`. Raises `ImproperlyConfigured` for an unknown one, or a switch that is no bool."""
+    """Parse an entry's `OPTIONS`. Raises `ImproperlyConfigured` for an unknown option or a non-boolean switch."""
     given = {**_SWITCHES, **entry.get("OPTIONS", {})}
     if entry.get("BACKEND") != BACKEND:  # a subclass may have options of its own
         given = {word: value for word, value in given.items() if word in _KNOWN}
@@ -101,10 +101,10 @@ def _takes_two(function: Callable[..., object]) -> bool:
 
 
 def misplaced(entry: Mapping[str, Any]) -> dict[str, str]:
-    """Return the keys of an entry that nothing reads, each with the nearest options."""
+    """Return the unused keys of a `TASKS` entry, each with the option names that are most similar to it."""
     return {word: nearest(str(word).lower(), _KNOWN) for word in entry if word not in ("BACKEND", "QUEUES", "OPTIONS")}
 
 
 def misconfigured(alias: str | None, why: object) -> ImproperlyConfigured:
-    """Build the error for a wrong entry."""
+    """Build the `ImproperlyConfigured` error for an invalid `TASKS` entry."""
     return ImproperlyConfigured(f"TASKS[{alias!r}]: {why}")

@@ -1,4 +1,4 @@
-"""A `TaskResult` as JSON, so that a task's `enqueue` can be a step (protocol §15)."""
+"""Serializes a `TaskResult` as JSON, so that a task's `enqueue` can be recorded as a step (protocol §15)."""
 
 from __future__ import annotations
 
@@ -17,20 +17,20 @@ _TIMES: Final = ("enqueued_at", "started_at", "last_attempted_at", "finished_at"
 _PLAIN: Final = ("id", "args", "kwargs", "backend", "worker_ids")
 
 
-def _written(result: Any) -> dict[str, Any]:
+def _to_json(result: Any) -> dict[str, Any]:
     task = result.task
     return {
         **{name: getattr(result, name) for name in _PLAIN},
         **{name: (when := getattr(result, name)) and when.isoformat() for name in _TIMES},
         "task": {"path": task.module_path, "queue_name": task.queue_name, **choices_of(task)},
         "status": str(result.status),
-        "errors": [[each.exception_class_path, each.traceback] for each in result.errors],
+        "errors": [[error.exception_class_path, error.traceback] for error in result.errors],
         "return_value": result.return_value if result.status == "SUCCESSFUL" else None,
     }
 
 
 def _find_task(path: str) -> Any:
-    """Find a task by a stored path. Only the modules of installed apps are imported for it."""
+    """Find a task by its stored dotted path. Only modules of installed apps are imported in the process."""
     import_module_of(path)
     module, _, name = path.rpartition(".")
     # getattr() and isinstance() would run the code of lazy modules and objects.
@@ -43,7 +43,7 @@ def _find_task(path: str) -> Any:
     return task
 
 
-def _read(stored: dict[str, Any]) -> base.TaskResult[..., Any]:
+def _from_json(stored: dict[str, Any]) -> base.TaskResult[..., Any]:
     sent = stored["task"]
     task = task_named(sent["path"]) or _find_task(sent["path"])
     fields = {name: stored[name] for name in _PLAIN}
@@ -58,4 +58,4 @@ def _read(stored: dict[str, Any]) -> base.TaskResult[..., Any]:
     return result
 
 
-TASK_RESULT: Final = NamedType("TaskResult", RESULT_CLASSES, _written, _read)
+TASK_RESULT: Final = NamedType("TaskResult", RESULT_CLASSES, _to_json, _from_json)

@@ -1,4 +1,4 @@
-"""The class that `@task` builds, and the job that stands for each task."""
+"""The task class that `@task` creates, and the registration of each task as an EchoMQ job."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from echomq.identity.errors import EchoMQError
 _JOB_OPTIONS: Final = tuple(
     word for word in JobOptionsDict.__annotations__ if word not in ("name", "queue", "priority")
 )
-"""The options of `@mq.job` for which Django has no word of its own."""
+"""The options of `@mq.job` that have no equivalent in Django's `Task`."""
 _ASKS_FOR_RETRIES: Final = ("max_attempts", "backoff", "retry_on")
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 else:
     _WithOptions = make_dataclass(
         "_WithOptions",
-        # Not compared, or a list among them would make the task unhashable.
+        # Exclude the options from comparison, since a list value would make the task unhashable.
         [(word, Any, field(default=None, compare=False, repr=False)) for word in _JOB_OPTIONS],
         bases=(base.Task,),
         frozen=True,
@@ -39,7 +39,7 @@ class Task(_WithOptions):
     __slots__ = ()
 
     def get_result(self, result_id: str) -> base.TaskResult[..., Any]:
-        """Like Django's, with an exception that the backport knows too."""
+        """Like Django's `get_result`, but raises a `TaskResultMismatch` that is also the backport's exception."""
         return self._checked(self.get_backend().get_result(result_id))
 
     async def aget_result(self, result_id: str) -> base.TaskResult[..., Any]:
@@ -57,10 +57,10 @@ _tasks: Final[dict[str, base.Task[..., Any]]] = {}
 
 
 def job_of(task: base.Task[..., Any]) -> JobFunction[..., Any]:
-    """Return the task's job, which is registered the first time. Raises `InvalidTask` if it cannot be one."""
+    """Return the task's job function, registering it on first use. Raises `InvalidTask` if that fails."""
     name = task.module_path
     if (known := _tasks.get(name)) is None or known.func is not task.func:
-        words = _JOB_OPTIONS if isinstance(task, Task) else ()  # another backend's words may mean something else
+        words = _JOB_OPTIONS if isinstance(task, Task) else ()  # another backend's options may mean something else
         options = {word: _plain(getattr(task, word)) for word in words}
         if all(options.get(word) is None and OPTIONS.app.get(word) is None for word in _ASKS_FOR_RETRIES):
             options["max_attempts"] = 1
@@ -74,9 +74,10 @@ def job_of(task: base.Task[..., Any]) -> JobFunction[..., Any]:
 
 
 def meta_of(task: base.Task[..., Any]) -> dict[str, object] | None:
-    """Return the `meta` to send a task with, or None if that of its job will do."""
+    """Return the `meta` to send a task with, or None if the job function's default `meta` is enough."""
     declared = _tasks[task.module_path]
-    if not isinstance(declared, Task):  # it is for another backend, so this may not be how a worker knows it
+    # A task declared for another backend may have different defaults in a worker, so always send its options.
+    if not isinstance(declared, Task):
         return {META: choices_of(task)}
     if task.run_after is None and task.priority == declared.priority:
         return None
@@ -84,11 +85,11 @@ def meta_of(task: base.Task[..., Any]) -> dict[str, object] | None:
 
 
 def task_named(name: str | None) -> base.Task[..., Any] | None:
-    """Return the task that has, or once had, this name."""
+    """Return the task with this current or former name, or None."""
     job = mq.names.get(name or "")
     return None if job is None else _tasks.get(job.name)
 
 
 def _plain(value: Any) -> Any:
-    """A task that is given as a callback goes by its name."""
+    """Return an option's value, replacing a task (given as a callback) with its job name."""
     return value.module_path if isinstance(value, TASK_CLASSES) else value

@@ -1,4 +1,4 @@
-"""The dashboard, behind the admin's login and Django's permissions."""
+"""Serves the dashboard inside the Django admin, protected by its login and by Django's permissions."""
 
 from __future__ import annotations
 
@@ -30,16 +30,17 @@ def _allow(user: Any) -> Access:
 
 @cache
 def _control() -> AccessControl:
-    from echomq.dashboard.access_control import AccessControl  # here: every process of the project loads this module
+    # Imported late, because every process of the project loads this module.
+    from echomq.dashboard.access_control import AccessControl
 
     return AccessControl(mq, _allow, mask=loaded_mask(ALIAS, OPTIONS.mask), decode=False, hosts=None, prefix=None)
 
 
-@csrf_exempt  # its forms have no token; it refuses the requests of other sites by their origin
+@csrf_exempt  # the forms have no CSRF token; the dashboard rejects cross-site requests by their origin instead
 def _view(request: HttpRequest, rest: str = "") -> HttpResponse:
     from echomq.dashboard.visitor import Headers, Visitor
 
-    scope = {"user": str(request.user.get_username())}  # for the log of who did what
+    scope = {"user": str(request.user.get_username())}  # for the log of actions
     visitor = Visitor(Headers(request.headers.items()), request.META.get("REMOTE_ADDR", ""), scope)
     access, method = _allow(request.user), request.method or ""
     prefix, query = request.path.removesuffix(rest), request.GET.urlencode().encode()
@@ -52,11 +53,11 @@ def _view(request: HttpRequest, rest: str = "") -> HttpResponse:
 
 @admin.register(Dashboard)
 class DashboardAdmin(_ModelAdmin):
-    """Puts the dashboard in the place of a model's pages."""
+    """A `ModelAdmin` that serves the dashboard instead of the usual model pages."""
 
     def has_add_permission(self, request: HttpRequest) -> bool:  # noqa: ARG002
         return False
 
     def get_urls(self) -> list[URLPattern]:
-        view: Any = self.admin_site.admin_view(_view, cacheable=True)  # the dashboard says what may be cached
+        view: Any = self.admin_site.admin_view(_view, cacheable=True)  # the dashboard sets its own cache headers
         return [path("", view, name="echomq_dashboard_changelist"), path("<path:rest>", view)]

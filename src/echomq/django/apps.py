@@ -10,7 +10,7 @@ from django.core.signals import setting_changed
 
 
 class Config(AppConfig):
-    """Loads the project's tasks and jobs, so that every process knows them all."""
+    """Loads the project's tasks and jobs at startup, so that they are registered in every process."""
 
     name = "echomq.django"
     label = "echomq"
@@ -25,7 +25,7 @@ class Config(AppConfig):
         from echomq.django._outbox import turn_on
         from echomq.django._step_results import TASK_RESULT
 
-        if import_module_of not in IMPORTERS:  # a test that changes INSTALLED_APPS calls this again
+        if import_module_of not in IMPORTERS:  # ready() runs again if a test changes INSTALLED_APPS
             IMPORTERS.append(import_module_of)
             FRAMEWORK_TYPES.append(TASK_RESULT)
             follow_eager_setting()

@@ -11,14 +11,14 @@ from echomq.protocol.limits import MAX_ONCE_KEY
 
 
 class _NoRows(models.Manager["Dashboard"]):
-    """Keeps `dumpdata` from querying a table that does not exist."""
+    """A manager that returns no rows, which keeps `dumpdata` from querying a table that does not exist."""
 
     def get_queryset(self) -> models.QuerySet[Dashboard]:
         return super().get_queryset().none()
 
 
 class Dashboard(models.Model):
-    """Has no table. It gives the admin a link and two permissions."""
+    """A model without a table, which gives the dashboard a link in the admin and its two permissions."""
 
     id: models.AutoField[int, int] = models.AutoField(primary_key=True)
     objects: ClassVar[_NoRows] = _NoRows()

@@ -1,4 +1,7 @@
-"""A job and its data in one transaction of Django: `outbox.add(connection, send.s("ada"))` (docs/outbox.md)."""
+"""Send a job in the same Django transaction as its data (docs/outbox.md).
+
+For example: `outbox.add(connection, send.s("ada"))`.
+"""
 
 from echomq.django._outbox import add, flush, forget, once
 

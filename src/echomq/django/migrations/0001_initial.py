@@ -4,7 +4,7 @@ from django.db import migrations, models
 
 
 class Migration(migrations.Migration):
-    """See Django's migration files."""
+    """Creates the unmanaged `Dashboard` model, which carries the dashboard's permissions."""
 
     initial = True
     operations = (

@@ -4,7 +4,7 @@ from django.db import migrations, models
 
 
 class Migration(migrations.Migration):
-    """See Django's migration files."""
+    """Creates the `echomq_outbox` and `echomq_once` tables."""
 
     dependencies = (("echomq", "0001_initial"),)
     operations = (

@@ -17,12 +17,12 @@ from echomq.django._app import ALIAS, OPTIONS, TARGET
 @cache
 def _flags() -> list[Any]:
     commands: Any = typer.main.get_command(program.build("worker"))
-    options = [each for each in commands.commands["worker"].params if each.param_type_name == "option"]
-    return [each for each in options if each.name != "app"]
+    options = [param for param in commands.commands["worker"].params if param.param_type_name == "option"]
+    return [option for option in options if option.name != "app"]
 
 
 class Command(BaseCommand):
-    """Passes its flags on as text, so that they mean and refuse the same as those of `echomq worker`."""
+    """Runs `echomq worker`. The flags are passed on as text, so they are parsed and validated in the same way."""
 
     help = "Run the project's tasks and jobs, with their retries and schedules, until SIGTERM or SIGINT."
 
@@ -40,7 +40,8 @@ class Command(BaseCommand):
             raise CommandError(f'TASKS[{ALIAS!r}] has "eager": True, so jobs run where they are sent, without a worker')
         words = ["worker", TARGET]
         if isinstance(urls := getattr(settings, "ROOT_URLCONF", None), str) and urls in sys.modules:
-            words.append(f"--import={urls}")  # the checks have imported it, and child processes need the same tasks
+            # The system checks imported the URLconf, so child processes must import it too to see the same tasks.
+            words.append(f"--import={urls}")
         for flag in _flags():
             given: Any = options[flag.name]
             name = max(flag.opts, key=len)
