@@ -65,7 +65,7 @@ def test_a_search_goes_on_to_the_end_and_tells_a_terminal_how_far_it_is(
     needle = shop.dead("needle")
     with EchoMQ(cli_server.url, default_queue=shop.queue) as mq:
         mq.enqueue_many([mq.job(name="hay")(lambda: None).s()] * 10_000)
-    monkeypatch.setattr("echomq.cli.searching._EVERY_S", 0)
+    monkeypatch.setattr("echomq.cli.searching._PROGRESS_INTERVAL_S", 0)
     assert "searching" not in run_cli("jobs", "--name", "needle", "--scan", "200").err
     monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     result = run_cli("jobs", "--name", "needle", "--json")

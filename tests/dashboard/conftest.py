@@ -23,7 +23,7 @@ def browser_runner() -> Iterator[asyncio.Runner]:
 @pytest.fixture
 def short_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy machine readings are slow, and would be kept for a minute."""
-    monkeypatch.setattr("echomq.dashboard.read_cache._LONGEST_S", 0.5)
+    monkeypatch.setattr("echomq.dashboard.read_cache._MAX_FRESH_S", 0.5)
 
 
 @pytest.fixture

@@ -52,7 +52,7 @@ def test_the_page_counts_the_slots_and_links_to_the_failed_ones(mq, options):
 
 
 def test_it_says_when_it_has_not_seen_every_job(mq, monkeypatch):
-    monkeypatch.setattr(backfill_progress, "_SCAN", 1)
+    monkeypatch.setattr(backfill_progress, "_MAX_SCANNED", 1)
     backfilled(mq)
     assert "At least 23 slots left" in show(mq, PAGE).text
 

@@ -66,7 +66,7 @@ async def test_a_completed_job_is_found_in_three_clicks_and_sent_again(server_ur
 
 
 async def test_a_search_goes_on_by_itself_and_reads_times_in_the_browsers_zone(server_url, monkeypatch):
-    monkeypatch.setattr("echomq.dashboard.page_context._SEARCH_S", 0.001)
+    monkeypatch.setattr("echomq.dashboard.page_context._SEARCH_WAIT_S", 0.001)
     go_on = Event()
 
     def mask(_name, value):

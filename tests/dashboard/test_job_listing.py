@@ -45,7 +45,7 @@ class Gate:
 @pytest.fixture
 def held(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Site, Gate]]:
     """A search for "needle" that stands in its third step. One match is behind it, and one ahead."""
-    monkeypatch.setattr("echomq.dashboard.page_context._SEARCH_S", 0.001)
+    monkeypatch.setattr("echomq.dashboard.page_context._SEARCH_WAIT_S", 0.001)
     monkeypatch.setattr("echomq.dashboard.job_listing._STEP", 2)
     mq.enqueue_many(map(mq.job(name="send")(lambda to: to).s, ["needle-a", *"bcd", "gate", *"fgh", "needle-z"]))
     gate = Gate()
@@ -79,7 +79,7 @@ def test_a_search_ends_when_it_is_of_no_use_and_starts_anew(
     site, gate = held
     with monkeypatch.context() as meanwhile:
         if why == "unwatched":
-            meanwhile.setattr("echomq.dashboard.job_listing._UNWATCHED_S", 0)
+            meanwhile.setattr("echomq.dashboard.job_listing._IDLE_TIMEOUT_S", 0)
         else:
             site._readings.expire()
         before = gate.calls
@@ -93,7 +93,7 @@ def test_among_many_searches_those_that_were_left_end_sooner(
     held: tuple[Site, Gate], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     site, gate = held
-    monkeypatch.setattr("echomq.dashboard.job_listing._CROWDED_S", 0)
+    monkeypatch.setattr("echomq.dashboard.job_listing._BUSY_TIMEOUT_S", 0)
     for n in range(5):
         get(site, f"jobs?state=pending&text=other{n}")
     gate.open.set()
@@ -149,9 +149,9 @@ def test_many_failures_are_shown_by_their_newest_until_all_are_read(
         return failures(queues, times, scan, error)
 
     for name, value in (
-        ("shared_reads._GLANCE", 1),
+        ("shared_reads._FIRST_SCAN", 1),
         ("shared_reads.failures", slow_failures),
-        ("page_context._SEARCH_S", 0.001),
+        ("page_context._SEARCH_WAIT_S", 0.001),
     ):
         monkeypatch.setattr(f"echomq.dashboard.{name}", value)
     try:

@@ -13,13 +13,13 @@ from echomq.dashboard.site import Site
 def test_the_menu_keeps_its_counts_while_they_are_read_again(server, queue, monkeypatch):
     answer, read = Event(), shared_reads.workers
     monkeypatch.setattr(read_cache, "_FRESH_S", 0)
-    monkeypatch.setattr(read_cache, "_REST", 0)
+    monkeypatch.setattr(read_cache, "_FRESHNESS_FACTOR", 0)
     with EchoMQ(server.url, default_queue=queue) as mq:
         site, request = Site(mq), Request("GET", "/server", {})
         mq.run(jobs.enqueue(queue, mint(), b"{}"))
         mq.run(workers.beat(queue, "w", "{}"))
         before = site.respond(request)
-        monkeypatch.setattr(page_context, "_MENU_S", 0.001)
+        monkeypatch.setattr(page_context, "_MENU_TIMEOUT_S", 0.001)
         monkeypatch.setattr(shared_reads, "workers", lambda names: answer.wait() and read(names))
         during = site.respond(request)
         answer.set()

@@ -252,7 +252,7 @@ def test_the_slowest_command_is_shown_without_its_arguments(start_server: Any) -
 def test_a_change_is_refused_at_once_while_the_server_is_away(
     start_server: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("echomq.dashboard.page_context._ANSWER_S", 0.01)
+    monkeypatch.setattr("echomq.dashboard.page_context._PING_TIMEOUT_S", 0.01)
     server = start_server()
     with EchoMQ(server.url, patience=600) as mq:
         mq.connection()
@@ -456,7 +456,7 @@ def test_bad_input_gets_a_sentence(mq: EchoMQ) -> None:
 
 
 def test_the_last_numbers_stay_while_the_server_is_away(start_server: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("echomq.dashboard.read_cache._LONGEST_S", 0)
+    monkeypatch.setattr("echomq.dashboard.read_cache._MAX_FRESH_S", 0)
     server = start_server()
     with EchoMQ(server.url, patience=0) as mq:
         site = Site(mq)
@@ -471,13 +471,13 @@ def test_the_last_numbers_stay_while_the_server_is_away(start_server: Any, monke
 
 
 def test_a_frozen_server_holds_up_no_page(start_server: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("echomq.dashboard.read_cache._LONGEST_S", 0)
+    monkeypatch.setattr("echomq.dashboard.read_cache._MAX_FRESH_S", 0)
     server = start_server()
     with EchoMQ(server.url) as mq:
         site = Site(mq)
         dead(mq, "Refused: 550")
         Seen(site, "/q/failures")
-        monkeypatch.setattr("echomq.dashboard.page_context._PATIENCE_S", 0)
+        monkeypatch.setattr("echomq.dashboard.page_context._PAGE_TIMEOUT_S", 0)
         server.freeze()
         try:
             known, new = Seen(site, "/q/failures"), Seen(site, "/q/server")
@@ -495,7 +495,7 @@ def test_a_page_of_many_queues_answers_first_and_catches_up(mq: EchoMQ, monkeypa
 
     go, site = Event(), Site(mq)
     monkeypatch.setattr("echomq.dashboard.read_cache.MANY_QUEUES", 1)
-    monkeypatch.setattr("echomq.dashboard.page_context._HURRIED_S", 0.015)
+    monkeypatch.setattr("echomq.dashboard.page_context._SHORT_TIMEOUT_S", 0.015)
     monkeypatch.setattr("echomq.dashboard.shared_reads.queue_infos", slow)
     mq.run(jobs.enqueue(mq.default_queue, mint(), "{}"))
     for n in range(30):

@@ -57,7 +57,7 @@ def test_a_queues_runs_are_added_up_and_listed_by_name(mq, queue, period):
 
 def test_a_page_does_not_wait_for_the_history_of_very_many_names(mq, monkeypatch):
     go, site = Event(), Site(mq)
-    monkeypatch.setattr("echomq.dashboard.page_context._HURRIED_S", 0.015)
+    monkeypatch.setattr("echomq.dashboard.page_context._SHORT_TIMEOUT_S", 0.015)
     monkeypatch.setattr("echomq.dashboard.run_history.summaries", lambda *given: go.wait(60) and summaries(*given))
     record(mq, **{f"job{n}x": n for n in range(1, 161)})
     mq.queue(mq.default_queue).pause()

@@ -119,9 +119,9 @@ def _value(arguments: Arguments, place: int | str, given: str | _File) -> object
     if parameter.adapted.annotation in (bytes, bytes | None):  # a string would be decoded as base64
         return parameter.decode(os.fsencode(given) if isinstance(given, str) else given.read())
     text = given if isinstance(given, str) else given.text()
-    readings = _readings(parameter, text)
+    readings = _interpretations(parameter, text)
     if isinstance(given, _File):
-        readings += _readings(parameter, text.strip())  # a file usually ends in a newline, which breaks a date
+        readings += _interpretations(parameter, text.strip())  # a file usually ends in a newline, which breaks a date
     mistake = json_mistake(text)
     for reading in readings:
         try:
@@ -142,7 +142,7 @@ def _value(arguments: Arguments, place: int | str, given: str | _File) -> object
     )
 
 
-def _readings(parameter: Parameter, text: str) -> list[object]:
+def _interpretations(parameter: Parameter, text: str) -> list[object]:
     """Return the possible interpretations of a command-line word, most likely first."""
     found: list[object] = []
     with suppress(msgspec.DecodeError, UnicodeError, RecursionError):

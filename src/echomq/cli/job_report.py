@@ -74,7 +74,7 @@ _FORMATTED_FIELDS: Final = frozenset(
 )
 """The stored job fields that have dedicated formatting. Any others are printed as stored."""
 _BAR_WIDTH: Final = 20
-_SHOWN: Final = ("priority", "own_id", "progress", "dedup", "cancel")
+_PLAIN_FIELDS: Final = ("priority", "own_id", "progress", "dedup", "cancel")
 
 
 def _envelope(details: JobDetails) -> Envelope | str | None:
@@ -104,7 +104,7 @@ def _envelope_fields(envelope: Envelope | str | None, job: JobView) -> list[tupl
     fields += [
         (option.keyword.replace("_", " "), _option_text(option, value, job))
         for option in _SHOWN_OPTIONS
-        if option.name not in _SHOWN and (value := getattr(envelope, option.name)) is not None
+        if option.name not in _PLAIN_FIELDS and (value := getattr(envelope, option.name)) is not None
     ]
     if envelope.lane_ordered:
         fields.append(("lane ordered", "yes"))
@@ -164,7 +164,7 @@ def show_details(
         )
     elif holder:
         fields.append(("claimed by", holder))
-    fields += [(name.replace("_", " "), row[name].text) for name in _SHOWN if name in row and row[name].text]
+    fields += [(name.replace("_", " "), row[name].text) for name in _PLAIN_FIELDS if name in row and row[name].text]
     fields += _envelope_fields(_envelope(details), job)
     fields += _flow(details, payload=payload)
     fields += [

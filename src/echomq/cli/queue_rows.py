@@ -37,39 +37,39 @@ SPARE: Final = (">in lanes", ">died")
 """The columns that are omitted on a narrow terminal. `echomq queues QUEUE` still shows their values."""
 
 
-def notes(each: QueueOverview) -> str:
+def notes(overview: QueueOverview) -> str:
     """Summarise anything unusual about a queue."""
-    seen = each.seen
+    seen = overview.seen
     parts = ["paused"] if seen.paused else []
-    parts += blocked_notes(each)
+    parts += blocked_notes(overview)
     if seen.awaiting_children:
         parts.append(f"{seen.awaiting_children:,} awaiting children")
-    if each.estimated:
+    if overview.estimated:
         parts.append("jobs in lanes are estimated")
-    if each.unserved:
+    if overview.unserved:
         parts.append("no live worker")
     if seen.workers_stuck:
         parts.append("timed-out threads hold every slot")
-    if each.server_full:
+    if overview.server_full:
         parts.append("the server is full")
-    if each.lapsed_ms:
-        parts.append(lapsed_note(each))
-    if each.failing.jobs:
-        parts.append(failing_note(each))
+    if overview.lapsed_ms:
+        parts.append(lapsed_note(overview))
+    if overview.failing.jobs:
+        parts.append(failing_note(overview))
     if seen.outbox:
         parts.append(f"{seen.outbox:,} parent {'notice' if seen.outbox == 1 else 'notices'} to deliver")
     if seen.rejected:
         parts.append(f"{seen.rejected:,} malformed parent notices set aside")
-    if each.dead_warning:
-        parts.append(each.dead_warning)
+    if overview.dead_warning:
+        parts.append(overview.dead_warning)
     return ", ".join(parts)
 
 
-def blocked_notes(each: QueueOverview) -> list[str]:
+def blocked_notes(overview: QueueOverview) -> list[str]:
     """Describe the pending jobs that cannot be claimed, with one phrase per reason."""
     return [
-        f"{hold.jobs:,} blocked {_blocked_by(hold, each.seen)} (oldest {format_duration(each.age_ms(hold))})"
-        for hold in each.holds
+        f"{hold.jobs:,} blocked {_blocked_by(hold, overview.seen)} (oldest {format_duration(overview.age_ms(hold))})"
+        for hold in overview.holds
     ]
 
 
@@ -89,31 +89,31 @@ def _blocked_by(hold: Backlog, seen: QueueView) -> str:
     return "by the pause"
 
 
-def failing_note(each: QueueOverview) -> str:
+def failing_note(overview: QueueOverview) -> str:
     """Count the jobs that have failed and are being retried, and name the one that failed most often."""
-    count = f"{count_text(each.failing.jobs, at_least=each.failing.at_least)} retrying"
-    if (job := each.failing.worst) is None:
+    count = f"{count_text(overview.failing.jobs, at_least=overview.failing.at_least)} retrying"
+    if (job := overview.failing.worst) is None:
         return count
     failures = counted(job.failures, "failure")
     return f"{count} ({job_name(job) or 'job'} {job.id}, {failures}: {headline(job.last_error)})"
 
 
-def failing_json(each: QueueOverview) -> dict[str, object]:
-    job = each.failing.worst
+def failing_json(overview: QueueOverview) -> dict[str, object]:
+    job = overview.failing.worst
     worst = job and {"id": job.id, "name": job_name(job), "failures": job.failures, "last_error": job.last_error}
-    return {"failing": each.failing.jobs, "failing_at_least": each.failing.at_least, "failing_worst": worst}
+    return {"failing": overview.failing.jobs, "failing_at_least": overview.failing.at_least, "failing_worst": worst}
 
 
-def lapsed_note(each: QueueOverview) -> str:
+def lapsed_note(overview: QueueOverview) -> str:
     """Describe the active jobs whose leases have expired."""
-    clause = "whose lease lapsed" if each.seen.lapsed == 1 else "whose leases lapsed, the first"
-    return f"{counted(each.seen.lapsed, 'active job')} {clause} {format_duration(each.lapsed_ms)} ago"
+    clause = "whose lease lapsed" if overview.seen.lapsed == 1 else "whose leases lapsed, the first"
+    return f"{counted(overview.seen.lapsed, 'active job')} {clause} {format_duration(overview.lapsed_ms)} ago"
 
 
-def row(each: QueueOverview) -> list[str]:
-    numbers = [*map(counts(each).get, _COUNTS), each.seen.workers_alive]
-    oldest, late = format_duration(each.oldest_age_ms), format_duration(each.late_ms or None)
-    return [each.queue, *(f"{n:,}" for n in numbers), oldest, late, notes(each)]
+def row(overview: QueueOverview) -> list[str]:
+    numbers = [*map(counts(overview).get, _COUNTS), overview.seen.workers_alive]
+    oldest, late = format_duration(overview.oldest_age_ms), format_duration(overview.late_ms or None)
+    return [overview.queue, *(f"{n:,}" for n in numbers), oldest, late, notes(overview)]
 
 
 def total_row(overviews: Sequence[QueueOverview]) -> list[str]:
@@ -142,28 +142,28 @@ def stats_json(overviews: Sequence[QueueOverview], infos: Sequence[QueueInfo] = 
     return {"queues": queues, "total": total, "lanes_estimated": any(overview.estimated for overview in overviews)}
 
 
-def fields_of(each: QueueOverview) -> list[tuple[str, str]]:
+def fields_of(overview: QueueOverview) -> list[tuple[str, str]]:
     """Return the (label, value) lines of `echomq queues QUEUE`."""
-    seen, jobs = each.seen, each.pending_in_lanes
-    in_lanes = f" ({jobs:,} in {counted(each.lanes_waiting, 'lane')})" if jobs else ""
+    seen, jobs = overview.seen, overview.pending_in_lanes
+    in_lanes = f" ({jobs:,} in {counted(overview.lanes_waiting, 'lane')})" if jobs else ""
     known = f" ({seen.workers_known:,} registered)" if seen.workers_known != seen.workers_alive else ""
     return [
-        ("queue", each.queue + (" (paused)" if seen.paused else "")),
-        ("pending", f"{each.pending:,}{in_lanes}"),
+        ("queue", overview.queue + (" (paused)" if seen.paused else "")),
+        ("pending", f"{overview.pending:,}{in_lanes}"),
         ("active", f"{seen.active:,}"),
         ("scheduled", f"{seen.scheduled:,}"),
-        ("retrying", count_text(each.failing.jobs, at_least=each.failing.at_least)),
+        ("retrying", count_text(overview.failing.jobs, at_least=overview.failing.at_least)),
         ("awaiting children", f"{seen.awaiting_children:,}"),
         ("dead", f"{seen.dead:,}"),
         ("completed", f"{seen.completed:,}"),
         ("died", f"{seen.failed:,}"),
         ("schedules", f"{seen.schedules:,}"),
         ("workers", f"{seen.workers_alive:,}{known}"),
-        ("oldest job", format_duration(each.oldest_age_ms)),
-        ("next run", local_and_utc(each.next_run_ms)),
-        ("late", format_duration(each.late_ms or None)),
+        ("oldest job", format_duration(overview.oldest_age_ms)),
+        ("next run", local_and_utc(overview.next_run_ms)),
+        ("late", format_duration(overview.late_ms or None)),
         *settings_text(seen.settings),
-        ("notes", notes(each) or "-"),
+        ("notes", notes(overview) or "-"),
     ]
 
 
@@ -176,10 +176,10 @@ def warnings(overviews: Sequence[QueueOverview]) -> list[str]:
     ]
 
 
-def waiting_work(each: QueueOverview) -> str:
+def waiting_work(overview: QueueOverview) -> str:
     """Describe the work that is waiting for a worker."""
-    parts = [f"{counted(each.servable, 'job')} could start"] if each.servable else []
-    parts += [f"{lapsed_note(each)} could run again"] if each.lapsed_ms else []
+    parts = [f"{counted(overview.servable, 'job')} could start"] if overview.servable else []
+    parts += [f"{lapsed_note(overview)} could run again"] if overview.lapsed_ms else []
     return " and ".join(parts) or "something is due"
 
 
@@ -194,40 +194,40 @@ def settings_text(limits: QueueSettings) -> list[tuple[str, str]]:
     ]
 
 
-def as_json(each: QueueOverview, info: QueueInfo | None = None) -> dict[str, object]:
+def as_json(overview: QueueOverview, info: QueueInfo | None = None) -> dict[str, object]:
     """Return a queue as JSON. Times are Unix ms on the server's clock, or null."""
-    seen = each.seen
+    seen = overview.seen
     return {
         **(values.as_json(info) if info else {}),
-        "queue": each.queue,
+        "queue": overview.queue,
         "now_ms": seen.now_ms,
-        **counts(each),
-        "lanes_estimated": each.estimated,
-        "claimable": each.claimable,
+        **counts(overview),
+        "lanes_estimated": overview.estimated,
+        "claimable": overview.claimable,
         "held": [
             {
                 "why": hold.why and hold.why.value,
                 "jobs": hold.jobs,
                 "lanes": hold.lanes,
                 "oldest": hold.oldest,
-                "oldest_age_ms": each.age_ms(hold),
+                "oldest_age_ms": overview.age_ms(hold),
             }
-            for hold in each.holds
+            for hold in overview.holds
         ],
-        **failing_json(each),
-        "trouble": each.trouble,
+        **failing_json(overview),
+        "trouble": overview.trouble,
         "repeats": seen.schedules,
         "paused": seen.paused,
         "workers": seen.workers_alive,
         "workers_known": seen.workers_known,
-        "oldest": each.oldest,
-        "oldest_age_ms": each.oldest_age_ms,
-        "next_run_ms": each.next_run_ms,
-        "late_ms": each.late_ms,
+        "oldest": overview.oldest,
+        "oldest_age_ms": overview.oldest_age_ms,
+        "next_run_ms": overview.next_run_ms,
+        "late_ms": overview.late_ms,
         "lapsed": seen.lapsed,
-        "lapsed_ms": each.lapsed_ms,
+        "lapsed_ms": overview.lapsed_ms,
         "outbox": seen.outbox,
         "rejected": seen.rejected,
-        "unserved": each.unserved,
+        "unserved": overview.unserved,
         "settings": asdict(seen.settings),
     }

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from echomq.app.inspect.time_range import TimeRange
 
-_EVERY_S: Final = 0.25
+_PROGRESS_INTERVAL_S: Final = 0.25
 
 Since: TypeAlias = Annotated[
     str | None,
@@ -55,12 +55,12 @@ def name_hint(name: str) -> str | None:
 @contextmanager
 def progress() -> Generator[Callable[[int], None]]:
     """Yield a callback that shows the number of jobs searched so far on a terminal. The line is erased on exit."""
-    shown, next_at = "", time.monotonic() + _EVERY_S
+    shown, next_at = "", time.monotonic() + _PROGRESS_INTERVAL_S
 
     def show(looked_at: int) -> None:
         nonlocal shown, next_at
         if time.monotonic() >= next_at and sys.stderr.isatty():
-            shown, next_at = f"searching: {looked_at:,} jobs so far", time.monotonic() + _EVERY_S
+            shown, next_at = f"searching: {looked_at:,} jobs so far", time.monotonic() + _PROGRESS_INTERVAL_S
             print(f"\r{shown}", end="", file=sys.stderr, flush=True)
 
     try:

@@ -47,7 +47,7 @@ class CountingRelay:
         self._folder = tempfile.TemporaryDirectory(prefix="echomq-relay-")
         self._ended = threading.Event()
         self._threads: list[threading.Thread] = []
-        self._places: dict[str, dict[str, Any]] = {}
+        self._listener_fields: dict[str, dict[str, Any]] = {}
         """Maps each server's address to the `Target` fields (path, or host and port) of the relay's listener for it."""
         self.trips = 0
         """The number of round trips. One starts when the client sends its first data, or sends data after a reply."""
@@ -57,15 +57,15 @@ class CountingRelay:
         return self._relayed(self._source.prepare())
 
     def _relayed(self, target: Target) -> Target:
-        if (listener := self._places.get(target.address)) is None:
-            listener = self._places[target.address] = self._listen(target)
+        if (listener := self._listener_fields.get(target.address)) is None:
+            listener = self._listener_fields[target.address] = self._listen(target)
         settings = {target_field.name: getattr(target, target_field.name) for target_field in fields(Target)}
         settings.update(listener, service=None)
         return _RelayedTarget(**settings, through_relay=self._relayed)
 
     def _listen(self, target: Target) -> dict[str, Any]:
         if system.HAS_UNIX_SOCKETS:
-            path = str(Path(self._folder.name) / f"{len(self._places)}.sock")
+            path = str(Path(self._folder.name) / f"{len(self._listener_fields)}.sock")
             self._start(self._accept, socket.create_server(path, family=socket.AF_UNIX), target)
             return {"path": path}
         listener = socket.create_server(("127.0.0.1", 0))

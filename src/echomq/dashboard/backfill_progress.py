@@ -18,7 +18,7 @@ from echomq.protocol.verbs.lanes import lane_id
 from echomq.protocol.views import lane_view
 from echomq.protocol.views.job_view import JobView
 
-_SCAN: Final = 2_000
+_MAX_SCANNED: Final = 2_000
 """The maximum number of jobs to scan in each state."""
 _SHOWN: Final = 20
 
@@ -46,7 +46,7 @@ def read(queue: str, name: str, definition: ScheduleDefinition) -> Plan[Progress
         # In a dedicated backfill lane, the lane's depth gives the number of waiting jobs, so only the first is read.
         needs_only_first = place == "lane" and not definition.group
         search = Search([queue], Query((place,), lane_id=lane.id, reverse=place == "dead"))
-        jobs = yield from search.take(scan=1 if needs_only_first else _SCAN)
+        jobs = yield from search.take(scan=1 if needs_only_first else _MAX_SCANNED)
         found[place] = [job for job in jobs if job.dedup == key_of(name, job.slot_ms or 0)]
         is_exact &= needs_only_first or search.next is None
     failed = sorted(found.pop("dead"), key=lambda job: job.slot_ms or 0)

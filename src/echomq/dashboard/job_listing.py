@@ -19,10 +19,10 @@ from echomq.protocol.views.job_view import LONG
 
 _STEP: Final = 500
 """How many jobs a search scans between progress updates."""
-_UNWATCHED_S: Final = 30.0
+_IDLE_TIMEOUT_S: Final = 30.0
 """A search is abandoned if no request has polled it for this many seconds."""
 _MANY_SEARCHES: Final = 3
-_CROWDED_S: Final = 3.0
+_BUSY_TIMEOUT_S: Final = 3.0
 """The shorter timeout that applies while many searches are running, since they share one interpreter."""
 
 
@@ -63,7 +63,9 @@ def listing(visit: Visit, query: JobFilter) -> Listing:
         rows: list[Row] = []
         try:
             while search.next and len(rows) < ROWS:
-                until = progress.asked_at + (_CROWDED_S if len(readings.under_way) > _MANY_SEARCHES else _UNWATCHED_S)
+                until = progress.asked_at + (
+                    _BUSY_TIMEOUT_S if len(readings.under_way) > _MANY_SEARCHES else _IDLE_TIMEOUT_S
+                )
                 # Stop if nobody is polling, or if an action may have invalidated the rows so far. The next request
                 # starts a new search.
                 if query.filters and (readings.generation != generation or time.monotonic() > until):

@@ -25,17 +25,17 @@ T = TypeVar("T")
 
 Mask: TypeAlias = Callable[[str, Any], object]
 
-_PATIENCE_S: Final = 2.0
+_PAGE_TIMEOUT_S: Final = 2.0
 """How long a page waits for server reads before it falls back to cached data."""
-_HURRIED_S: Final = 0.015
+_SHORT_TIMEOUT_S: Final = 0.015
 """The read timeout for a page that covers so many queues that waiting for them would take seconds."""
 _PREVIEW_TIMEOUT_S: Final = 0.075
 """The read timeout for the preview of a page with very many queues, measured from the start of the request."""
-_MENU_S: Final = 0.02
+_MENU_TIMEOUT_S: Final = 0.02
 """The read timeout for the counts in the menu."""
-_SEARCH_S: Final = 0.03
+_SEARCH_WAIT_S: Final = 0.03
 """How long a page waits for a search, measured from when the page requests it."""
-_ANSWER_S: Final = 1.0
+_PING_TIMEOUT_S: Final = 1.0
 """How long an action waits for the server to respond to a connectivity check."""
 
 
@@ -128,7 +128,7 @@ class Visit:
 
     def read_if_ready(self, key: Hashable, plan: Callable[[], Plan[T]]) -> T | None:
         """Like `read`, but for slow reads: return None instead of waiting if the result is not available yet."""
-        brief = replace(self, wait_s=_HURRIED_S, _began=time.monotonic())
+        brief = replace(self, wait_s=_SHORT_TIMEOUT_S, _began=time.monotonic())
         try:
             return brief.read(key, plan)
         except StillReadingError:
@@ -138,8 +138,8 @@ class Visit:
 
     def read_in_a_moment(self, key: Hashable, plan: Callable[[], Plan[T]]) -> T | None:
         """Like `read_if_ready`, but also return None if the cached result is old or predates an action."""
-        waited_s = _SEARCH_S if key in self.readings.under_way else 0  # an earlier request already waited
-        brief = replace(self, wait_s=_SEARCH_S, outdated=False, _began=time.monotonic() - waited_s)
+        waited_s = _SEARCH_WAIT_S if key in self.readings.under_way else 0  # an earlier request already waited
+        brief = replace(self, wait_s=_SEARCH_WAIT_S, outdated=False, _began=time.monotonic() - waited_s)
         try:
             value, at = brief._get(key, lambda: self.readings.behind_pages(plan()))  # noqa: SLF001  (of its own class)
         except StillReadingError:
@@ -159,14 +159,16 @@ class Visit:
         If there are very many queues, it only uses data that pages have already read.
         """
         request = replace(self.request, query={}, form={})
-        return Visit(request, self.mq, self.readings, wait_s=_MENU_S, late=self.late or self.readings.many_queues)
+        return Visit(
+            request, self.mq, self.readings, wait_s=_MENU_TIMEOUT_S, late=self.late or self.readings.many_queues
+        )
 
     def check_server(self) -> None:
         """Raise `ConnectError` quickly if the server is down.
 
         Without this check, an action would keep retrying for the app's whole `patience` period.
         """
-        if not self.readings.answers(lambda: self.mq.run(discovery.clock()), _ANSWER_S):
+        if not self.readings.answers(lambda: self.mq.run(discovery.clock()), _PING_TIMEOUT_S):
             raise ConnectError("nothing was changed, because the server does not answer: try again when it is back")
 
     def count_queues(self) -> None:
@@ -185,7 +187,7 @@ class Visit:
 
         # After a read has timed out, start no further reads. They would be based on stale data, yet be cached as fresh.
         if not self.late:
-            wait_s = self.wait_s or (_HURRIED_S if self.hurried else _PATIENCE_S)
+            wait_s = self.wait_s or (_SHORT_TIMEOUT_S if self.hurried else _PAGE_TIMEOUT_S)
             left_s = max(0, self._began + wait_s - time.monotonic())
             try:
                 return self.readings.get(key, read, None if self.patient else left_s)

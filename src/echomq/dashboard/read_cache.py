@@ -21,14 +21,14 @@ AWAY: Final = (ConnectError, DisconnectedError, TimeoutError)
 MANY_QUEUES: Final = 500
 
 _FRESH_S: Final = 2.0
-_REST: Final = 250
+_FRESHNESS_FACTOR: Final = 250
 """A result stays fresh for this multiple of the CPU time that reading it took in this process.
 
 CPU time roughly tracks the cost to the server, and is not inflated by a slow network.
 """
 _FRESHNESS_FACTOR_MANY_QUEUES: Final = 1_000
 """The freshness multiple that applies when there are very many queues, which makes most reads expensive."""
-_LONGEST_S: Final = 150.0
+_MAX_FRESH_S: Final = 150.0
 _SLOW_S: Final = 0.03
 """A read that takes longer than this is refreshed in the background, while pages show its previous result."""
 _MAX_ENTRIES: Final = 128
@@ -169,7 +169,7 @@ class Readings:
         return reading.last
 
     def _is_recent(self, reading: _Reading) -> bool:
-        return reading.generation == self.generation and time.monotonic() < reading.fresh_until + _LONGEST_S
+        return reading.generation == self.generation and time.monotonic() < reading.fresh_until + _MAX_FRESH_S
 
     def _renewal(self, reading: _Reading, read: Callable[[], object]) -> Future[None] | None:
         """Return the future of the running refresh, starting one if necessary, or None if the value is still fresh."""
@@ -194,8 +194,8 @@ class Readings:
             now = time.monotonic()
             reading.last, reading.refusal, self.away_since = (value, now), None, None
             reading.took_s = time.thread_time() - worked_s
-            factor = _FRESHNESS_FACTOR_MANY_QUEUES if self.many_queues else _REST
-            reading.fresh_until = now + min(max(_FRESH_S, reading.took_s * factor), _LONGEST_S)
+            factor = _FRESHNESS_FACTOR_MANY_QUEUES if self.many_queues else _FRESHNESS_FACTOR
+            reading.fresh_until = now + min(max(_FRESH_S, reading.took_s * factor), _MAX_FRESH_S)
             reading.generation = generation
         finally:
             renewal.set_result(None)

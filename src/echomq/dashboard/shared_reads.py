@@ -18,7 +18,7 @@ from echomq.protocol.composition import of_readable
 
 SCAN: Final = 2_000
 """The maximum number of jobs per queue that a page reads for a summary."""
-_GLANCE: Final = 50
+_FIRST_SCAN: Final = 50
 """The number of jobs per queue to read first, so that the page has something to show quickly."""
 _QUEUES_PER_BATCH: Final = 100
 """How many queues to read per batch. Reading the details of thousands at once would delay other pages."""
@@ -67,7 +67,7 @@ def failed(visit: Visit, times: TimeRange, error: str | None = None) -> Failed:
         groups, unfinished = yield from failures(names, times, scan, error)
         return Failed(groups, scan if unfinished or any(group.at_least for group in groups) else None)
 
-    first = visit.read(("first failures", *key), lambda: read(min(_GLANCE, SCAN)))
+    first = visit.read(("first failures", *key), lambda: read(min(_FIRST_SCAN, SCAN)))
     if first.only_newest is None or visit.preview:
         return first
     return visit.read_in_a_moment(("failures", *key), lambda: read(SCAN)) or first._replace(growing=True)

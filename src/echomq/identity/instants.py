@@ -51,11 +51,11 @@ def parse_instant(option: str, text: str, now: datetime, *, day_at: time = time.
         days = _days(found["day"], now.astimezone(zone).date(), -1 if past else 1)
         choices = [datetime.combine(day, clock, zone) for day in days]
         if past:  # a day without a time counts as past once it starts, even before `day_at`
-            fitting = (choice for choice in choices if found["hour"] is None or min(_readings(choice)) <= now)
+            fitting = (choice for choice in choices if found["hour"] is None or min(_utc_candidates(choice)) <= now)
         else:
-            fitting = (choice for choice in choices if max(_readings(choice)) > now)
+            fitting = (choice for choice in choices if max(_utc_candidates(choice)) > now)
         when = next(fitting, choices[-1])
-        first, second = _readings(when)
+        first, second = _utc_candidates(when)
     except (ValueError, OverflowError) as error:
         raise InvalidInputError(f"{given} is not a time ({error}): {forms}") from None
     if first != second and found["hour"] is not None:
@@ -91,7 +91,7 @@ def _days(word: str | None, today: date, step: int) -> list[date]:
     raise ValueError(f"{word!r:.40} is not a day")
 
 
-def _readings(when: datetime) -> tuple[datetime, datetime]:
+def _utc_candidates(when: datetime) -> tuple[datetime, datetime]:
     """Convert a local time to UTC with the offsets before and after a clock change. Usually both results are equal."""
     return when.astimezone(UTC), when.replace(fold=1).astimezone(UTC)
 

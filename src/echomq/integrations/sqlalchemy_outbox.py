@@ -124,7 +124,7 @@ class Outbox:
         db = _connection(session, bind)
         row = {"id": job.id, "call": text, "added_at": datetime.now(UTC)}
         schema = self._write(db, _INSERT if is_new else _insert_if_new(db, _OUTBOX), row)
-        self._watch(session, db)
+        self._check_autocommit(session, db)
         session.info.setdefault(__name__, {}).setdefault((self._send_committed, bind, schema), []).append(job.id)
         return job
 
@@ -152,7 +152,7 @@ class Outbox:
             else:
                 db = _connection(session, self._bind_among(binds))
         is_new = db.execute(_insert_if_new(db, _ONCE).returning(_ONCE.c.key), row).first() is not None
-        self._watch(session, db)
+        self._check_autocommit(session, db)
         return is_new
 
     async def aonce(self, session: AsyncSession | async_scoped_session[Any], key: str) -> bool:
@@ -236,7 +236,7 @@ class Outbox:
                 self._relay.warn(_SEARCH_PATH)
         return schema
 
-    def _watch(self, session: Session, db: sa.Connection) -> None:
+    def _check_autocommit(self, session: Session, db: sa.Connection) -> None:
         """Warn if the last write was autocommitted. On SQLite, track the connection in case a savepoint commits it."""
         if autocommits(db):
             self._relay.warn(_AUTOCOMMIT)

@@ -27,13 +27,13 @@ def test_a_silent_first_address_is_passed_over_and_then_tried_last(server, tmp_p
         Authority(tmp_path).sign("server", "DNS:localhost")
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(tmp_path / "server.pem", tmp_path / "server.key")
-    open_tcp, within = async_connection.AsyncConnection._open_tcp, async_connection._within
+    open_tcp, within = async_connection.AsyncConnection._open_tcp, async_connection._with_timeout
     monkeypatch.setattr(
         async_connection.AsyncConnection, "_open_tcp", lambda self, ip, tls: tried.append(ip) or open_tcp(self, ip, tls)
     )
     # Only the silent address gets a short timeout, so that a busy machine cannot fail the test.
     monkeypatch.setattr(
-        async_connection, "_within", lambda s, work: within(0.05 if tried == ["127.0.0.2"] else s, work)
+        async_connection, "_with_timeout", lambda s, work: within(0.05 if tried == ["127.0.0.2"] else s, work)
     )
 
     async def two_addresses(_, port, **options):

@@ -32,7 +32,7 @@ _REGISTRY = re.compile(
 )
 
 
-def _busy(scene: ScenarioQueue) -> None:
+def _populate_queue(scene: ScenarioQueue) -> None:
     """Put a job into every set of the queue."""
     group = scene.lane("audit")
     dead_job(scene)
@@ -48,7 +48,7 @@ def _busy(scene: ScenarioQueue) -> None:
     "audit_sound", "The audit finds nothing wrong with a queue that has jobs in every state, put there by our verbs."
 )
 def _audit_consistent_queue(scene: ScenarioQueue) -> None:
-    _busy(scene)
+    _populate_queue(scene)
     scene.expect("the breaches", scene.run(audit(scene.queue)), ())
 
 
@@ -56,7 +56,7 @@ def _audit_consistent_queue(scene: ScenarioQueue) -> None:
     "audit", "The audit finds missing rows, jobs in no set or two, and wrong states; it repairs gactive and the ring."
 )
 def _audit(scene: ScenarioQueue) -> None:
-    _busy(scene)
+    _populate_queue(scene)
     ghost, stray = scene.mint_many(2)
     scene.raw("ZADD", scene.keys.dead, 0, ghost)
     scene.raw("HSET", scene.row_key(stray), "state", "pending", "attempts", "0", "payload", "p")
@@ -109,7 +109,7 @@ def _audit_waiting_parent(scene: ScenarioQueue) -> None:
 @scenario("registry", "Verbs write only keys that the protocol lists, all with the queue's hash tag.")
 def _registry(scene: ScenarioQueue) -> None:
     running = scene.active_job()
-    _busy(scene)
+    _populate_queue(scene)
     scene.run(workers.keep_leases(scene.queue, [(running.id, running.token)]))
     scene.run(workers.beat(scene.queue, "w", b"{}"))
     scene.run(admin.add_log(scene.queue, running.id, "line"))

@@ -85,7 +85,7 @@ async def _consuming(
         await _soon("a consumer stops", consumer.stop(0))
 
 
-async def _until(description: str, condition: Callable[[], object]) -> None:
+async def _wait_until(description: str, condition: Callable[[], object]) -> None:
     end = time.monotonic() + WAIT_S
     while not condition():
         if time.monotonic() > end:
@@ -99,11 +99,11 @@ def _parked_wakes(scene: ScenarioQueue) -> None:
 
     async def consume() -> None:
         async with _consuming(scene, lambda job: seen.append(job.id), beat_ms=FAR_MS) as consumer:
-            await _until("the consumer parks", lambda: consumer.parked.count)
+            await _wait_until("the consumer parks", lambda: consumer.parked.count)
             at_once = scene.job()
-            await _until("a job with a wake is started", lambda: seen == [at_once])
+            await _wait_until("a job with a wake is started", lambda: seen == [at_once])
             later = scene.scheduled_job(delay_ms=_SHORT_MS)
-            await _until("a job is started at its run-at", lambda: seen == [at_once, later])
+            await _wait_until("a job is started at its run-at", lambda: seen == [at_once, later])
 
     _run_silently(scene, consume())
 
@@ -114,11 +114,11 @@ def _parked_beats(scene: ScenarioQueue) -> None:
 
     async def consume() -> None:
         async with _consuming(scene, lambda job: seen.append(job.id), beat_ms=_SHORT_MS) as consumer:
-            await _until("the consumer parks", lambda: consumer.parked.count)
+            await _wait_until("the consumer parks", lambda: consumer.parked.count)
             job_id = scene.mint()
             scene.raw("HSET", scene.row_key(job_id), "state", "pending", "attempts", "0", "payload", "p")
             scene.raw("ZADD", scene.keys.pending, 0, job_id)
-            await _until("a job without a wake is started", lambda: seen == [job_id])
+            await _wait_until("a job without a wake is started", lambda: seen == [job_id])
 
     _run_silently(scene, consume())
 
@@ -135,7 +135,7 @@ def _loops_sweep(scene: ScenarioQueue) -> None:
         async with _consuming(
             scene, lambda job: seen.append((job.id, job.stalled)), beat_ms=_SHORT_MS, max_stalled=cap
         ):
-            await _until(f"a lapse under a cap of {cap} is recovered", ended)
+            await _wait_until(f"a lapse under a cap of {cap} is recovered", ended)
 
     _run_silently(scene, consume(2, lambda: seen))
     scene.expect("the claim after one lapse", seen, [(first, 1)])
@@ -159,7 +159,7 @@ def _budget(scene: ScenarioQueue) -> None:
     async def consume() -> None:
         options = {"max_attempts": 2, "retry_delay": Fixed(0), "beat_ms": _SHORT_MS}
         async with _consuming(scene, handler, **options):
-            await _until("it is dead", lambda: scene.score("dead", job.id) is not None)
+            await _wait_until("it is dead", lambda: scene.score("dead", job.id) is not None)
 
     _run_silently(scene, consume())
     scene.expect("attempts and failures at each claim", seen, [(2, 0), (3, 0), (4, 0), (5, 1)])

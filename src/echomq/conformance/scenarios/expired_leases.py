@@ -60,7 +60,7 @@ def _scheduled_or_dead(scene: ScenarioQueue) -> None:
 
 
 @scenario("holder_held", "Once a parent waits for children again, every verb of its old worker is refused.")
-def _held(scene: ScenarioQueue) -> None:
+def _awaiting_children(scene: ScenarioQueue) -> None:
     parent, _ = add_family(scene)
     scene.raw("HSET", scene.row_key(parent), "attempts", "1")
     for verb, call in by_holder(scene, parent).items():

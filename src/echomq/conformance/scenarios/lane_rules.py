@@ -19,7 +19,7 @@ def _send(scene: ScenarioQueue, group: str, rule: str, n: int = 1) -> None:
         scene.run(admission.with_lane_rule(call, rule))
 
 
-def _claimed(scene: ScenarioQueue) -> int:
+def _claim_count(scene: ScenarioQueue) -> int:
     return len(scene.run(jobs.claim_many(scene.queue, 10)).jobs)
 
 
@@ -29,14 +29,14 @@ def _lane_rule(scene: ScenarioQueue) -> None:
     _send(scene, group, "1 0 0", 4)
     rules = {group: b"1 0 0", f"{group}:by_code": b"1"}
     scene.expect("the rules", scene.hash(scene.keys.lanes_rules), rules)
-    scene.expect("claimed under the send's limit", _claimed(scene), 1)
+    scene.expect("claimed under the send's limit", _claim_count(scene), 1)
     scene.run(lanes.limit(scene.queue, group, 2))
     _send(scene, group, "3 0 0")
-    scene.expect("claimed under the operator's", _claimed(scene), 1)
+    scene.expect("claimed under the operator's", _claim_count(scene), 1)
     scene.run(lanes.limit(scene.queue, group, None))
-    scene.expect("claimed under the newest send's", _claimed(scene), 1)
+    scene.expect("claimed under the newest send's", _claim_count(scene), 1)
     scene.run(lanes.limit(scene.queue, group, math.inf))
-    scene.expect("claimed when exempt", _claimed(scene), 2)
+    scene.expect("claimed when exempt", _claim_count(scene), 2)
     scene.run(lanes.limit(scene.queue, group, None))
     scene.run(jobs.complete_many(scene.queue, [(job_id, 1) for job_id in scene.members(scene.keys.active)]))
     remaining = [scene.hash(key) for key in (scene.keys.lanes_rules, scene.keys.glimit, scene.keys.lanes)]
@@ -56,11 +56,11 @@ def _lane_rate(scene: ScenarioQueue) -> None:
     scene.expect("promoted before its time", scene.run(jobs.promote(scene.queue)), 0)
     scene.raw("ZADD", scene.keys.resting, 1, group)
     scene.expect("promoted, and the ring", (scene.run(jobs.promote(scene.queue)), scene.ring()), (1, [group]))
-    scene.expect("claimed from a lane that was opened early", _claimed(scene), 0)
+    scene.expect("claimed from a lane that was opened early", _claim_count(scene), 0)
     scene.raw("LSET", starts, 1, claims.now_ms - _HOUR_MS - 1)
     scene.raw("ZADD", scene.keys.resting, 1, group)
     scene.run(jobs.promote(scene.queue))
-    scene.expect("claimed once one start has left the window", _claimed(scene), 1)
+    scene.expect("claimed once one start has left the window", _claim_count(scene), 1)
 
 
 @scenario("lane_pause_for", "Of two pauses with an end the later counts; resume ends it, and promote does in time.")
@@ -72,11 +72,11 @@ def _lane_pause_for(scene: ScenarioQueue) -> None:
         scene.run(lanes.pause_for(scene.queue, group, span_ms))
     ends_ms = scene.score("resting", group)
     scene.expect_between("its end", ends_ms, now_ms + 3 * _HOUR_MS, scene.now_ms() + 3 * _HOUR_MS)
-    scene.expect("claimed", _claimed(scene), 0)
+    scene.expect("claimed", _claim_count(scene), 0)
     scene.run(lanes.resume(scene.queue, group))
     scene.expect("ring and wakes after resume", (scene.ring(), scene.wake_count()), ([group], 2))
     scene.run(lanes.pause_for(scene.queue, group, 0))
-    scene.expect("promoted, and claimed", (scene.run(jobs.promote(scene.queue)), _claimed(scene)), (1, 2))
+    scene.expect("promoted, and claimed", (scene.run(jobs.promote(scene.queue)), _claim_count(scene)), (1, 2))
     scene.expect("rules and limits", (scene.hash(scene.keys.lanes_rules), scene.hash(scene.keys.glimit)), ({}, {}))
 
 
@@ -95,7 +95,7 @@ def _lane_wait(scene: ScenarioQueue) -> None:
     scene.expect_between("the wait's end", ends_ms, now_ms + 2 * _HOUR_MS, scene.now_ms() + 2 * _HOUR_MS)
     pause = f"{first} {ends_ms - pause_ms} retry".encode()
     scene.expect("the rules", scene.hash(scene.keys.lanes_rules), {f"{group}:pause": pause})
-    scene.expect("claimed meanwhile", _claimed(scene), 0)
+    scene.expect("claimed meanwhile", _claim_count(scene), 0)
     scene.run(admin.cancel_job(scene.queue, first))
     scene.expect("the rest's end without the job", scene.score("resting", group), pause_ms)
     scene.expect("the rules then", scene.hash(scene.keys.lanes_rules), {f"{group}:pause": b"1"})
@@ -112,12 +112,12 @@ def _put_off(scene: ScenarioQueue) -> None:
     scene.expect_state(first, "pending", "lane")
     noted = scene.field(first, "hours"), scene.field(first, "failures")
     scene.expect("its hours and failures", noted, (b"1 at night", None))
-    scene.expect("the wait's end, and claimed", (scene.score("resting", group), _claimed(scene)), (at_ms, 0))
+    scene.expect("the wait's end, and claimed", (scene.score("resting", group), _claim_count(scene)), (at_ms, 0))
     scene.expect("the wait was ended", scene.run(lanes.end_wait(scene.queue, first)), True)
     scene.expect("promoted, and the next job", (scene.run(jobs.promote(scene.queue)), scene.claim().id), (1, first))
     scene.run(jobs.put_off(scene.queue, first, 2, at_ms=at_ms))
     scene.expect("its time when not in order", scene.score("schedule", first), at_ms)
-    scene.expect("claimed then", _claimed(scene), 1)
+    scene.expect("claimed then", _claim_count(scene), 1)
 
 
 @scenario("rate_refund", "A job that has not started gives its claim back to both rates, but only in its own window.")
@@ -131,9 +131,9 @@ def _rate_refund(scene: ScenarioQueue) -> None:
     refund = claim_time.for_put_off(second, claims.now_ms, refund=True)
     scene.run(refund)
     scene.expect_refused(refund, "EMQSTATE delay not active")
-    scene.expect("claimed after one refund", _claimed(scene), 1)
+    scene.expect("claimed after one refund", _claim_count(scene), 1)
     scene.run(admin.set_rate(scene.queue, 9, period_ms=_HOUR_MS))
-    scene.expect("claimed under the lane's rate alone", _claimed(scene), 0)
+    scene.expect("claimed under the lane's rate alone", _claim_count(scene), 0)
 
 
 @scenario("lane_turns", "A lane of weight w gets w jobs in a row, however many jobs each claim asks for.")

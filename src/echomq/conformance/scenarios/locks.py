@@ -40,7 +40,7 @@ def _extend_locks_batch(scene: ScenarioQueue) -> None:
 
 
 @scenario("keep", "One call extends every active job's lease and locks it, with its token, for two lease periods.")
-def _keep(scene: ScenarioQueue) -> None:
+def _keep_leases(scene: ScenarioQueue) -> None:
     live, stale = scene.active_job(), scene.active_job()
     gone = scene.mint()
     before = scene.now_ms()

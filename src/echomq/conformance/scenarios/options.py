@@ -29,12 +29,12 @@ def _parent_options(scene: ScenarioQueue) -> None:
     scene.expect_between("the parent's time", due_ms, sent_ms + 1 + FAR_MS, scene.now_ms() + FAR_MS)
     running = scene.active_job(group=group)
     scene.make_due(parent)
-    scene.expect("promoted, and claimed", (scene.run(jobs.promote(scene.queue)), _claimed(scene)), (1, []))
+    scene.expect("promoted, and claimed", (scene.run(jobs.promote(scene.queue)), _claim_ids(scene)), (1, []))
     scene.run(jobs.complete(scene.queue, running.id, 1))
     scene.expect("the parent's payload", scene.claim().payload, _EXPIRING % (due_ms + 7))
 
 
-def _claimed(scene: ScenarioQueue) -> list[str]:
+def _claim_ids(scene: ScenarioQueue) -> list[str]:
     return [job.id for job in scene.run(jobs.claim_many(scene.queue, 9)).jobs]
 
 
@@ -63,7 +63,7 @@ def _callback_options(scene: ScenarioQueue) -> None:
     scene.run(jobs.promote(scene.queue))
     scene.expect("its lane", scene.zset(scene.keys.lane(group)), {then.id: -5})
     scene.job(group=group)
-    scene.expect("claimed under its limit", _claimed(scene), [then.id])
+    scene.expect("claimed under its limit", _claim_ids(scene), [then.id])
 
 
 @scenario("expired_rate", "The claim of a job that has expired counts against neither its lane's rate nor its queue's.")
@@ -72,7 +72,7 @@ def _expired_rate(scene: ScenarioQueue) -> None:
     scene.run(admin.set_rate(scene.queue, 9, period_ms=FAR_MS))
     for job_id, expires_ms in zip(ids, (1, 1, 2**52, 2**52), strict=True):
         scene.run(admission.admit_with(scene.queue, job_id, _EXPIRING % expires_ms, options))
-    scene.expect("claimed, and spent", (_claimed(scene), scene.raw("GET", scene.keys.limiter)), (ids[:3], b"1"))
+    scene.expect("claimed, and spent", (_claim_ids(scene), scene.raw("GET", scene.keys.limiter)), (ids[:3], b"1"))
 
 
 @scenario("reprocess_expiry", "A job that is reprocessed no longer expires.")

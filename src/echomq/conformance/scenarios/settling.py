@@ -133,7 +133,7 @@ def _backoff(scene: ScenarioQueue) -> None:
     delays: list[int] = []
     verdicts: list[RetryReply] = []
     for attempt in (1, 2, 3):
-        scene.until(f"attempt {attempt} falls due", lambda: _due(scene))
+        scene.until(f"attempt {attempt} falls due", lambda: _promote_and_check_pending(scene))
         job = scene.claim()
         scene.expect("the token", job.attempts, attempt)
         delays.append(backoff.delay_ms(policy, attempt))
@@ -150,7 +150,7 @@ def _backoff(scene: ScenarioQueue) -> None:
     scene.expect("the error", scene.field(job_id, "last_error"), b"error 3")
 
 
-def _due(scene: ScenarioQueue) -> bool:
+def _promote_and_check_pending(scene: ScenarioQueue) -> bool:
     scene.run(jobs.promote(scene.queue))
     return bool(scene.raw("ZCARD", scene.keys.pending))
 

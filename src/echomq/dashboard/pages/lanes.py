@@ -138,7 +138,7 @@ def _row(
             page_parts.link(jobs(""), short(name)),
             page_parts.queue_link(visit, lane.queue),
             page_parts.below("; ".join(filter(None, settings))),
-            _held(visit, lane),
+            _blocked_note(visit, lane),
             page_parts.below(headline(blocker.last_error) if blocker and blocker.failures else None, "bad"),
             join(held),
         ),
@@ -173,7 +173,7 @@ def _operator_value(value: object, source: str | None) -> object:
     return value if source == "operator" else None
 
 
-def _held(visit: Visit, lane: LaneInfo) -> Html:
+def _blocked_note(visit: Visit, lane: LaneInfo) -> Html:
     """Explain in one line why a lane is blocked. The name, limit and rate are omitted, since its row shows them."""
     if lane.opens is None:
         return page_parts.below(lane.why and ("paused" if lane.paused else "full, at its limit"), "slow")

@@ -44,7 +44,7 @@ HOME_WAIT_S: Final = 0.25
 """How long a call waits for the preceding housekeeping call on the home node, which may be down."""
 
 _MOVED_AGAIN_S: Final = 0.01
-_LONGEST_PAUSE_S: Final = 0.2
+_MAX_PAUSE_S: Final = 0.2
 
 
 class RoutedCall(PendingCall[S]):
@@ -113,7 +113,7 @@ class RoutingRules:
             awaits_map = may_follow and slots.refreshed_at < entry.tries_until - REFRESH_EVERY_S
             slots.refresh_soon()
         if now < entry.tries_until:
-            return min(outage.pause_s(), _LONGEST_PAUSE_S, entry.tries_until - now)
+            return min(outage.pause_s(), _MAX_PAUSE_S, entry.tries_until - now)
         return _MOVED_AGAIN_S if awaits_map else None
 
 

@@ -101,13 +101,13 @@ class AsyncConnection(asyncio.Protocol):
         """Try each of the host's addresses for `timeout_s`. If none works, raise the last error."""
         target = self.target
         if target.path is not None:
-            await _within(timeout_s, self._loop.create_unix_connection(lambda: self, target.path))
+            await _with_timeout(timeout_s, self._loop.create_unix_connection(lambda: self, target.path))
             return
         context = tls or (target.tls.context() if target.tls is not None else None)
-        ips = await _within(timeout_s, host_addresses.resolve(target))
+        ips = await _with_timeout(timeout_s, host_addresses.resolve(target))
         for ip in ips:
             try:
-                await _within(timeout_s, self._open_tcp(ip, context))
+                await _with_timeout(timeout_s, self._open_tcp(ip, context))
             except OSError as error:
                 host_addresses.record(target, ip, has_failed=True)
                 if ip == ips[-1] or isinstance(error, ssl.SSLError):
@@ -296,7 +296,7 @@ def call_in_thread(loop: asyncio.AbstractEventLoop, function: Callable[[], T]) -
         return loop.create_task(on_the_loop())
 
 
-async def _within(seconds: float, work: Coroutine[Any, Any, T]) -> T:
+async def _with_timeout(seconds: float, work: Coroutine[Any, Any, T]) -> T:
     task = asyncio.create_task(work)
     await _wait_or_cancel([task], seconds)
     return task.result()
