@@ -88,20 +88,22 @@ def counts(text: str) -> list[int]:
         "root.addHandler(queued(Bridge()))",
     ],
 )
-def test_what_a_hook_sets_up_replaces_the_workers_log(run: Run, set_up: str) -> None:
+def test_logging_configured_in_a_hook_replaces_the_workers_handler(run: Run, set_up: str) -> None:
     done = run(set_up)
     assert (counts(done.stdout), counts(done.stderr)) == (ONCE, NEVER)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("flags", "process", "hooks"), [((), False, 1), (("-p2",), False, 2), ((), True, 2)])
-def test_it_does_so_in_every_process(run: Run, tmp_path: Path, flags: tuple[str], process: bool, hooks: int) -> None:
+def test_hook_logging_applies_in_every_process(
+    run: Run, tmp_path: Path, flags: tuple[str], process: bool, hooks: int
+) -> None:
     done = run("basicConfig(filename='own.log', level='INFO')", "--pool=1", *flags, process=process)
     assert (counts((tmp_path / "own.log").read_text()), counts(done.stderr)) == ([hooks, *ONCE[1:]], NEVER)
 
 
 @pytest.mark.slow
-def test_the_workers_log_stays_beside_a_handler_that_does_not_print(run: Run, tmp_path: Path) -> None:
+def test_workers_handler_is_kept_when_a_hook_adds_only_non_console_handlers(run: Run, tmp_path: Path) -> None:
     done = run("root.addHandler(logging.FileHandler('own.log')); root.addHandler(logging.handlers.MemoryHandler(9))")
     assert (counts((tmp_path / "own.log").read_text()), counts(done.stderr)) == (ONCE, ONCE)
 
@@ -115,7 +117,7 @@ def test_the_workers_log_stays_beside_a_handler_that_does_not_print(run: Run, tm
         "root.handlers = [queued(*root.handlers)]",
     ],
 )
-def test_a_hook_may_use_the_workers_log(run: Run, set_up: str) -> None:
+def test_hook_can_use_or_wrap_the_workers_handler(run: Run, set_up: str) -> None:
     said = run(set_up).stderr
     assert counts(said) == ONCE
     assert "Z WARNING shop: said by the hook" in said
@@ -123,19 +125,19 @@ def test_a_hook_may_use_the_workers_log(run: Run, set_up: str) -> None:
 
 
 @pytest.mark.slow
-def test_what_one_logger_prints_is_not_repeated(run: Run) -> None:
+def test_logger_with_a_console_handler_is_not_printed_twice(run: Run) -> None:
     done = run("to_stdout(loggers=dict(shop=dict(handlers=['own'])))")
     assert (counts(done.stdout), counts(done.stderr)) == ([1, 1, 0, 0, 0], [0, 0, 1, 1, 1])
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("flags", "done_lines"), [((), 0), (("--log-level=info",), 1)])
-def test_the_hooks_level_counts_unless_a_flag_gives_one(run: Run, flags: tuple[str], done_lines: int) -> None:
+def test_log_level_flag_overrides_the_level_set_by_a_hook(run: Run, flags: tuple[str], done_lines: int) -> None:
     said = run("basicConfig(stream=sys.stdout, level='WARNING')", *flags).stdout
     assert counts(said) == [1, 0, done_lines, 1, 1]
 
 
-def test_the_flag_for_a_format_wins_and_says_so(run: Run) -> None:
+def test_log_format_flag_overrides_basic_config_with_a_warning(run: Run) -> None:
     done = run("basicConfig(stream=sys.stdout)", "--log-format=json")
     assert (counts(done.stdout), counts(done.stderr)) == (NEVER, ONCE)
     assert "basicConfig in a startup hook has no effect" in done.stderr

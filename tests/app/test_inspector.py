@@ -38,7 +38,7 @@ def ids(found: Any) -> list[str]:
     return [job.id for job in found]
 
 
-def test_a_search_matches_everything_that_is_given(mq: EchoMQ, send: Any) -> None:
+def test_search_returns_jobs_that_match_all_filters(mq: EchoMQ, send: Any) -> None:
     timed_out, renamed = fail(mq, "send", "TimeoutError: no"), fail(mq, "post", "ValueError")
     other = fail(mq, "other", "TimeoutError: no")
     long = send.enqueue("x" * 10_000 + '"Zoë"')
@@ -54,7 +54,9 @@ def test_a_search_matches_everything_that_is_given(mq: EchoMQ, send: Any) -> Non
 
 @pytest.mark.parametrize("removing", [False, True])
 @pytest.mark.parametrize("state", [None, "awaiting_children"])
-def test_pages_meet_each_job_once(mq: EchoMQ, queue: str, send: Any, state: str | None, removing: bool) -> None:
+def test_pagination_returns_each_job_exactly_once(
+    mq: EchoMQ, queue: str, send: Any, state: str | None, removing: bool
+) -> None:
     when = datetime.now(UTC) + timedelta(hours=1)
     if state:
         sent = [chain(send.s(), send.s()).enqueue().job for _ in range(7)]
@@ -72,7 +74,9 @@ def test_pages_meet_each_job_once(mq: EchoMQ, queue: str, send: Any, state: str 
     assert sorted(met) == ids(sent)
 
 
-def test_a_search_says_how_far_it_has_looked_and_goes_on(mq: EchoMQ, send: Any, monkeypatch: Any) -> None:
+def test_search_page_reports_its_scan_count_and_the_next_page_continues(
+    mq: EchoMQ, send: Any, monkeypatch: Any
+) -> None:
     monkeypatch.setattr("echomq.app.inspector.SCAN", 150)
     needle = send.enqueue("the needle")
     mq.enqueue_many(send.s() for _ in range(200))
@@ -83,7 +87,7 @@ def test_a_search_says_how_far_it_has_looked_and_goes_on(mq: EchoMQ, send: Any, 
     assert ids(second.jobs) == ids(found) == [needle.id]
 
 
-def test_a_step_ends_after_a_megabyte(mq: EchoMQ, queue: str, send: Any) -> None:
+def test_job_walk_read_stops_after_one_megabyte(mq: EchoMQ, queue: str, send: Any) -> None:
     from echomq.protocol.views import job_walk
 
     mq.enqueue_many(send.s("x" * 600_000) for _ in range(3))
@@ -91,7 +95,7 @@ def test_a_step_ends_after_a_megabyte(mq: EchoMQ, queue: str, send: Any) -> None
     assert [(job.name, job.args) for job in mq.inspect.jobs()] == [("send", None)] * 3
 
 
-def test_all_that_match_are_cancelled_retried_and_removed(mq: EchoMQ, queue: str, send: Any) -> None:
+def test_cancel_retry_and_remove_apply_to_all_matching_jobs(mq: EchoMQ, queue: str, send: Any) -> None:
     spared = fail(mq, "other", "no")
     mq.enqueue_many(send.s() for _ in range(120))
     send.options(lane="acme").enqueue()
@@ -146,7 +150,7 @@ def test_failures_are_grouped_by_name_and_first_line(mq: EchoMQ, queue: str, sen
     assert [each.at_least for each in mq.inspect.failures(scan=2)] == [True]
 
 
-def test_jobs_and_queues_say_why_they_wait(mq: EchoMQ, queue: str, send: Any) -> None:
+def test_why_explains_what_a_job_or_queue_is_waiting_for(mq: EchoMQ, queue: str, send: Any) -> None:
     handle = mq.queue(queue)
     assert handle.info().why is None
     later = send.at(datetime(2080, 1, 1, tzinfo=UTC)).enqueue()
@@ -178,7 +182,9 @@ def test_jobs_and_queues_say_why_they_wait(mq: EchoMQ, queue: str, send: Any) ->
     assert handle.info().held == 1
 
 
-async def test_everything_can_be_awaited_beside_a_worker(mq: EchoMQ, queue: str, send: Any, working: Any) -> None:
+async def test_async_inspect_methods_report_a_running_worker_and_its_jobs(
+    mq: EchoMQ, queue: str, send: Any, working: Any
+) -> None:
     began, end = asyncio.Event(), asyncio.Event()
 
     @mq.job(name="film")
@@ -202,7 +208,7 @@ async def test_everything_can_be_awaited_beside_a_worker(mq: EchoMQ, queue: str,
         end.set()
 
 
-def test_an_app_with_a_prefix_keeps_to_its_own(mq: EchoMQ, send: Any, server: Server) -> None:
+def test_app_with_a_prefix_inspects_only_queues_with_that_prefix(mq: EchoMQ, send: Any, server: Server) -> None:
     job = send.enqueue()
     with EchoMQ(server.url, prefix="staging") as staging:
         staging.run(jobs.enqueue("staging:mail", mint(), b"x"))

@@ -52,7 +52,7 @@ def test_a_batch_is_one_write_in_order_even_if_it_ends_with_an_error() -> None:
     assert writes == ["one\ntwo\nthree\n", "alone\n"]
 
 
-def test_another_thread_is_not_held_back() -> None:
+def test_batch_does_not_buffer_lines_from_another_thread() -> None:
     log, writes = logger()
     with log_batch:
         thread = threading.Thread(target=log.warning, args=("now",))
@@ -62,7 +62,7 @@ def test_another_thread_is_not_held_back() -> None:
 
 
 @pytest.mark.parametrize("letter", ["x", "語"])
-def test_no_write_is_longer_than_a_pipe_takes_whole(letter: str) -> None:
+def test_no_write_exceeds_pipe_buf(letter: str) -> None:
     log, writes = logger()
     lines = [f"{number} {letter * 100}" for number in range(200)]
     with log_batch:
@@ -77,7 +77,9 @@ def test_no_write_is_longer_than_a_pipe_takes_whole(letter: str) -> None:
     "extra", [{}, {"lane": "語\ud800", "duration_ms": 0.5, "traceback": "one\nredis://u:hush@h\x1b"}]
 )
 @pytest.mark.parametrize("message", ["100 %s done", "redis://user:hush@host", "two\nlines \x1b\u202e"])
-def test_a_line_is_the_same_without_a_record(formatter: LineFormatter, extra: dict[str, object], message: str) -> None:
+def test_formatting_without_a_log_record_gives_the_same_line(
+    formatter: LineFormatter, extra: dict[str, object], message: str
+) -> None:
     record = logging.root.makeRecord("jobs", logging.WARNING, "", 0, "%s", (message,), None, extra=extra)
     (line,) = formatter.lines("jobs", logging.WARNING, [(message, extra)])
     assert re.sub(r"\d", "0", line) == re.sub(r"\d", "0", formatter.format(record))
@@ -103,7 +105,7 @@ CHANGES: dict[str, Callable[[logging.Logger, pytest.MonkeyPatch], object]] = {
 
 
 @pytest.mark.parametrize("change", CHANGES)
-def test_records_are_needed_once_the_user_has_changed_anything(change: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_custom_logging_configuration_disables_the_fast_path(change: str, monkeypatch: pytest.MonkeyPatch) -> None:
     log = logging.Logger("batch.jobs")  # noqa: LOG001  (as above)
     log.parent, _ = logger()
     assert only_reader(log, logging.INFO) is log.parent.handlers[0]

@@ -9,7 +9,7 @@ import pytest
 from echomq import EchoMQ, mint
 
 
-def test_names_and_options_of_other_queues_are_answered() -> None:
+def test_celery_style_names_and_options_raise_with_the_echomq_equivalent() -> None:
     mq = EchoMQ()
     send = mq.job(name="send")(lambda: None)
     for thing, name, way in (
@@ -27,7 +27,7 @@ def test_names_and_options_of_other_queues_are_answered() -> None:
         send.options(countdown=5)
 
 
-def test_a_program_may_still_define_those_names() -> None:
+def test_user_code_can_still_define_task_and_delay_attributes() -> None:
     class Shim:
         task = "mine"
 

@@ -24,23 +24,23 @@ def work() -> None: ...
 
 @pytest.mark.slow
 @given(st.datetimes(min_value=datetime(1970, 1, 1), timezones=st.timezones()))  # noqa: DTZ001
-def test_an_instant_is_never_early_and_less_than_a_millisecond_late(when: datetime) -> None:
+def test_datetime_is_rounded_up_to_the_next_millisecond(when: datetime) -> None:
     ms = instant_ms("at", when)
     late = timedelta(milliseconds=ms) - (when - EPOCH)
     assert timedelta(0) <= late < timedelta(milliseconds=1) or ms == 0
 
 
 @given(st.timedeltas(min_value=timedelta(microseconds=1), max_value=timedelta(days=100_000_000)))
-def test_a_span_is_never_short(span: timedelta) -> None:
+def test_duration_is_rounded_up_to_the_next_millisecond(span: timedelta) -> None:
     assert timedelta(0) <= timedelta(milliseconds=span_ms("after", span)) - span < timedelta(milliseconds=1)
 
 
-def test_the_zone_counts() -> None:
+def test_instant_ms_respects_the_time_zone() -> None:
     berlin = datetime(2026, 7, 1, 12, tzinfo=ZoneInfo("Europe/Berlin"))
     assert instant_ms("at", berlin) == instant_ms("at", datetime(2026, 7, 1, 10, tzinfo=UTC))
 
 
-def test_an_instant_before_1970_is_the_beginning() -> None:
+def test_datetime_before_1970_is_clamped_to_zero() -> None:
     assert instant_ms("at", datetime(1969, 1, 1, tzinfo=UTC)) == 0
     assert instant_ms("at", datetime(1, 1, 1, tzinfo=timezone(timedelta(hours=14)))) == 0
 
@@ -70,30 +70,30 @@ class TestSpans:
             ({"days": 10**9 - 1}, r"is 86399999913600 s; at most 9002801208229887 ms are allowed"),
         ],
     )
-    def test_a_span_that_is_none_is_refused(self, make, options, message) -> None:
+    def test_missing_or_invalid_duration_keywords_are_rejected(self, make, options, message) -> None:
         with pytest.raises(InvalidInputError, match=message):
             make(**options)
 
     @pytest.mark.parametrize("wrong", [True, float("nan"), float("inf"), "5 minutes"])
-    def test_a_timedelta_or_a_number_is_asked_for(self, make, wrong) -> None:
+    def test_duration_must_be_a_timedelta_or_a_finite_number(self, make, wrong) -> None:
         with pytest.raises(InvalidInputError):
             make(wrong)
 
-    def test_a_word_that_is_none_is_pythons_own_type_error(self, make) -> None:
+    def test_unknown_unit_keyword_raises_type_error_with_a_suggestion(self, make) -> None:
         message = r"unexpected keyword argument 'minuets'; did you mean minutes"
         with pytest.raises(TypeError, match=message):
             make(minuets=5)
 
-    def test_a_span_beyond_what_a_score_can_say_is_refused_for_its_size(self, make) -> None:
+    def test_duration_above_the_maximum_is_rejected(self, make) -> None:
         with pytest.raises(InvalidInputError, match=r"is 86399999999999\.999999 s; at most 9002801208229887 ms"):
             make(timedelta.max)
 
-    def test_both_ways_at_once_are_refused(self, make) -> None:
+    def test_timedelta_combined_with_unit_keywords_is_rejected(self, make) -> None:
         with pytest.raises(InvalidInputError, match="not both"):
             make(timedelta(seconds=1), minutes=1)
 
 
-def test_a_period_is_a_whole_number_of_milliseconds() -> None:
+def test_schedule_period_must_be_a_whole_number_of_milliseconds() -> None:
     with pytest.raises(InvalidInputError, match="whole number of milliseconds"):
         work.every(seconds=1 / 3, name="n")
     with pytest.raises(InvalidInputError, match=r"not 86400\.000001 s$"):
@@ -102,22 +102,22 @@ def test_a_period_is_a_whole_number_of_milliseconds() -> None:
 
 
 @pytest.mark.parametrize("wrong", ["5", True])
-def test_first_in_is_a_span(wrong) -> None:
+def test_first_in_must_be_a_duration(wrong) -> None:
     with pytest.raises(InvalidInputError, match="first_in"):
         work.every(hours=1, name="n", first_in=wrong)
 
 
 @pytest.mark.parametrize("wrong", ["", "a\0b", 5, None, "a\nb"])
-def test_a_schedule_has_a_printable_name(wrong) -> None:
+def test_schedule_name_must_be_printable_text(wrong) -> None:
     with pytest.raises(InvalidInputError, match="name of a schedule"):
         work.every(hours=1, name=wrong)
 
 
-def test_a_keyword_takes_any_real_number() -> None:
+def test_duration_keyword_accepts_a_fraction() -> None:
     assert span_ms("after", None, {"minutes": Fraction(1, 2)}) == 30_000
 
 
-def test_a_backoff_may_be_one_span_and_zero_moves_nothing(server) -> None:
+def test_backoff_accepts_seconds_and_extend_or_advance_by_zero_is_a_no_op(server) -> None:
     mq = EchoMQ()
 
     @mq.job(name="extends", backoff=5, timeout=600)
@@ -132,7 +132,7 @@ def test_a_backoff_may_be_one_span_and_zero_moves_nothing(server) -> None:
         assert job.get(0) is True
 
 
-def test_a_missing_time_of_pandas_is_refused_by_name() -> None:
+def test_pandas_nat_is_rejected_with_a_specific_error() -> None:
     class NaTType(datetime): ...
 
     @EchoMQ().job(name="remind")

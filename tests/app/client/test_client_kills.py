@@ -50,7 +50,7 @@ def tell(ids):
 
 @pytest.mark.chaos
 @pytest.mark.parametrize("kind", PRODUCERS)
-def test_a_killed_producer_loses_nothing_that_was_confirmed_to_it(server: Server, queue: str, kind: str) -> None:
+def test_killed_producer_loses_no_confirmed_job(server: Server, queue: str, kind: str) -> None:
     env = os.environ | {"PYTHONPATH": str(Path(echomq.__file__).parents[1])}
     confirmed: list[str] = []
     for lines in (1, 40, 200):  # so many confirmations before each death

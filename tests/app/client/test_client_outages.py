@@ -71,7 +71,9 @@ def demote(server: Server) -> None:
 
 
 @every_way
-async def test_a_demoted_server_is_left(way: str, server: Server, start_server: StartServer) -> None:
+async def test_send_reconnects_to_the_new_primary_after_a_demotion(
+    way: str, server: Server, start_server: StartServer
+) -> None:
     old = start_server()
     with Proxy(old) as proxy:
         async with connected(proxy.url) as hello:
@@ -82,7 +84,7 @@ async def test_a_demoted_server_is_left(way: str, server: Server, start_server: 
             assert ids(await sending) == stored(server)
 
 
-async def test_a_worker_follows_to_the_new_primary(server: Server, start_server: StartServer) -> None:
+async def test_worker_reconnects_to_the_new_primary_after_a_demotion(server: Server, start_server: StartServer) -> None:
     old = start_server()
     with Proxy(old) as proxy:
         async with connected(proxy.url) as hello:
@@ -98,7 +100,7 @@ async def test_a_worker_follows_to_the_new_primary(server: Server, start_server:
 
 
 @both_ways
-async def test_a_replica_can_be_read_but_even_a_writable_one_gets_no_job(way: str, start_server: StartServer) -> None:
+async def test_writable_replica_allows_reads_but_not_sends_or_workers(way: str, start_server: StartServer) -> None:
     server = start_server(options=["--replica-read-only", "no"])
     async with connected(server.url) as hello:
         first = await hello.aenqueue()
@@ -114,7 +116,7 @@ async def test_a_replica_can_be_read_but_even_a_writable_one_gets_no_job(way: st
 
 
 @both_ways
-async def test_a_busy_server_is_asked_again(way: str, start_server: StartServer) -> None:
+async def test_send_is_retried_after_a_busy_error(way: str, start_server: StartServer) -> None:
     server = start_server(options=["--busy-reply-threshold", "1"])
     async with connected(server.url) as hello, connected(server.url, patience=0.1) as impatient:
         with server.client() as client:
@@ -129,7 +131,7 @@ async def test_a_busy_server_is_asked_again(way: str, start_server: StartServer)
 
 
 @every_way
-async def test_a_server_that_cannot_save_is_asked_again(way: str, start_server: StartServer) -> None:
+async def test_send_is_retried_after_a_misconf_error(way: str, start_server: StartServer) -> None:
     server = start_server(options=["--save", "3600 1", "--hz", "100"])
     async with connected(server.url) as hello:
         (server.folder / "dump.rdb").mkdir()
@@ -142,7 +144,7 @@ async def test_a_server_that_cannot_save_is_asked_again(way: str, start_server: 
         assert b"cmdstat_hello:calls=2," in ask(server, "INFO", "commandstats")
 
 
-async def test_a_silent_connection_is_replaced(server: Server) -> None:
+async def test_send_replaces_an_unresponsive_connection(server: Server) -> None:
     with Proxy(server) as proxy:
         async with connected(f"{proxy.url}?call_timeout=0.3") as hello:
             proxy.forget()
@@ -152,7 +154,7 @@ async def test_a_silent_connection_is_replaced(server: Server) -> None:
             assert ids([job for sent in ways for job in sent]) == stored(server)
 
 
-async def test_a_silent_subscription_is_restored(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unresponsive_subscription_is_restored(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     # The short timeout is for the pings. A first SUBSCRIBE that misses it would raise.
     submit, exchange = Reconnector.submit, BlockingConnection.exchange
     with Proxy(server) as proxy:
@@ -178,7 +180,7 @@ async def test_a_send_whose_reply_is_lost_makes_one_job(way: str, server: Server
 
 
 @both_ways
-async def test_a_job_that_was_done_before_the_repeat_does_not_run_again(way: str, server: Server) -> None:
+async def test_send_retried_after_a_lost_reply_does_not_requeue_a_completed_job(way: str, server: Server) -> None:
     def work() -> None:
         with connect(server.url) as conn:
             job = conn.run(jobs.claim("default"))
@@ -195,7 +197,9 @@ async def test_a_job_that_was_done_before_the_repeat_does_not_run_again(way: str
 @pytest.mark.parametrize(
     "options", [{"result_ttl": timedelta(0)}, {"result_ttl": timedelta(seconds=1)}, {"dedup": Dedup("k", replace=True)}]
 )
-async def test_an_id_that_the_server_may_not_know_is_not_repeated(way: str, options: Any, server: Server) -> None:
+async def test_lost_reply_raises_disconnected_error_if_resending_could_duplicate(
+    way: str, options: Any, server: Server
+) -> None:
     with Proxy(server) as proxy:
         async with connected(proxy.url) as hello:
             proxy.lose_next_reply()
@@ -204,7 +208,7 @@ async def test_an_id_that_the_server_may_not_know_is_not_repeated(way: str, opti
             assert lost.value.sent
 
 
-async def test_a_flow_whose_reply_is_lost_is_neither_a_duplicate_nor_called_unsent(start_server: StartServer) -> None:
+async def test_lost_flow_reply_is_not_reported_as_duplicate_or_unsent(start_server: StartServer) -> None:
     server = start_server()
     with Proxy(server) as proxy:
         async with connected(proxy.url, patience=0) as hello:
@@ -218,7 +222,7 @@ async def test_a_flow_whose_reply_is_lost_is_neither_a_duplicate_nor_called_unse
             assert lost.value.sent
 
 
-async def test_of_a_mixed_bulk_only_the_safe_jobs_are_repeated(server: Server) -> None:
+async def test_enqueue_many_resends_only_idempotent_jobs_after_a_lost_reply(server: Server) -> None:
     with Proxy(server) as proxy:
         async with connected(proxy.url) as hello:
             proxy.lose_next_reply()
@@ -228,7 +232,7 @@ async def test_of_a_mixed_bulk_only_the_safe_jobs_are_repeated(server: Server) -
 
 
 @both_ways
-async def test_patience_is_used_up_once_for_the_whole_app(way: str, start_server: StartServer) -> None:
+async def test_sends_fail_fast_across_the_app_once_patience_has_run_out(way: str, start_server: StartServer) -> None:
     server = start_server()
     with Proxy(server) as proxy:
         async with connected(proxy.url, patience=0.2) as hello:
@@ -248,7 +252,7 @@ async def test_patience_is_used_up_once_for_the_whole_app(way: str, start_server
 
 
 @both_ways
-async def test_patience_may_be_endless(way: str, start_server: StartServer) -> None:
+async def test_send_with_infinite_patience_waits_for_a_server_restart(way: str, start_server: StartServer) -> None:
     server = start_server()
     async with connected(server.url, patience=math.inf) as hello:
         await hello.mq.aclose()
@@ -260,14 +264,14 @@ async def test_patience_may_be_endless(way: str, start_server: StartServer) -> N
 
 
 @both_ways
-async def test_a_server_that_never_answered_is_not_waited_for(way: str, server: Server) -> None:
+async def test_first_connection_failure_raises_without_waiting_for_patience(way: str, server: Server) -> None:
     async with EchoMQ(f"unix://{server.folder}/none", patience=timedelta(hours=1)) as mq:
         with pytest.raises(ConnectError):
             await send(way, hello_of(mq))
 
 
 @pytest.mark.parametrize("bad", [-1, "soon", True, None, float("nan")])
-def test_limits_are_checked(bad: Any) -> None:
+def test_invalid_patience_and_timeouts_are_rejected(bad: Any) -> None:
     with pytest.raises(InvalidInputError, match="patience="):
         EchoMQ(patience=bad)
     for name in ("connect_timeout", "call_timeout"):

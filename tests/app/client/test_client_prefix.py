@@ -66,7 +66,7 @@ def test_every_queue_that_the_app_touches_has_the_prefix(pair, queue: str) -> No
     assert sorted(seen) == sorted([here] * 3 + [there] * 3)
 
 
-def test_two_environments_on_one_server_never_meet(pair, queue: str) -> None:
+def test_apps_with_different_prefixes_do_not_see_each_others_jobs(pair, queue: str) -> None:
     staging, production, seen = pair
     staging.jobs["work"].enqueue()
     job = production.jobs["work"].enqueue()
@@ -78,7 +78,7 @@ def test_two_environments_on_one_server_never_meet(pair, queue: str) -> None:
     assert seen == [f"staging:{queue}", f"production:{queue}"]
 
 
-def test_a_name_is_taken_with_its_prefix_and_without(pair, queue: str) -> None:
+def test_queue_name_is_accepted_with_or_without_the_prefix(pair, queue: str) -> None:
     mq, _, _ = pair
     whole = f"staging:{queue}"
     assert mq.queue_name(queue) == mq.queue_name(whole) == whole
@@ -89,7 +89,7 @@ def test_a_name_is_taken_with_its_prefix_and_without(pair, queue: str) -> None:
     assert mq.jobs["work"].options(queue=whole).enqueue().queue == whole
 
 
-def test_declared_queues_have_it_too(server: Server) -> None:
+def test_declared_queues_get_the_prefix(server: Server) -> None:
     mq = EchoMQ(server.url, prefix="staging", queues=["ops"])
     mq.job(name="work")(lambda: None)
     assert mq.queues == ("staging:default", "staging:ops")
@@ -107,7 +107,7 @@ def test_declared_queues_have_it_too(server: Server) -> None:
         ),
     ],
 )
-def test_a_prefix_that_makes_no_queue_name_is_refused(prefix, why) -> None:
+def test_invalid_prefix_raises_queue_name_error(prefix, why) -> None:
     with pytest.raises(QueueNameError, match=why):
         EchoMQ(prefix=prefix)
     assert issubclass(QueueNameError, InvalidInputError)

@@ -60,7 +60,7 @@ async def awaited(way: Callable[..., Coroutine[Any, Any, object]], mq: EchoMQ, *
 
 
 @pytest.mark.parametrize("way", [*BLOCKING, *AWAITED])
-def test_a_queue_that_nobody_has_is_said_once_where_it_was_named(server: Server, queue: str, way: str) -> None:
+def test_undeclared_queue_warns_once_at_the_call_site(server: Server, queue: str, way: str) -> None:
     with EchoMQ(server.url, default_queue=queue, queues=[f"{queue}-own"]) as mq:
 
         @mq.job(name="work")
@@ -86,14 +86,14 @@ def test_a_queue_that_nobody_has_is_said_once_where_it_was_named(server: Server,
             go(f"{queue}-owm")
 
 
-def test_the_default_queue_is_no_job_s_unless_one_is_in_it(server: Server, queue: str) -> None:
+def test_default_queue_counts_as_undeclared_if_no_job_uses_it(server: Server, queue: str) -> None:
     with EchoMQ(server.url) as mq:
         mq.job(name="work", queue=queue)(print)
         with pytest.warns(UndeclaredQueueWarning, match=f"in queue 'default', .* one of '{queue}'"):
             mq.lane("acme").depth()
 
 
-def test_an_app_without_a_queue_steers_those_of_others(server: Server, queue: str) -> None:
+def test_undeclared_queue_warning_starts_only_once_the_app_has_a_job(server: Server, queue: str) -> None:
     with EchoMQ(server.url) as mq:
         mq.lane("acme", queue=queue).pause()
         mq.lane("acme", queue=queue).resume()
@@ -103,7 +103,7 @@ def test_an_app_without_a_queue_steers_those_of_others(server: Server, queue: st
             lane.depth()
 
 
-def test_run_now_of_a_schedule_is_warned_about_where_it_was_written(server: Server, queue: str) -> None:
+def test_schedule_run_now_warns_of_an_undeclared_queue_at_the_call_site(server: Server, queue: str) -> None:
     with EchoMQ(server.url, default_queue=queue) as mq:
         job = mq.job(name="work")(print)
         hourly = job.options(queue=f"{queue}-typo").every(HOUR, name="a")

@@ -31,7 +31,7 @@ def native_calls(server: Server) -> dict[str, int]:
 
 
 @pytest.mark.parametrize("native", [True, False])
-async def test_an_app_and_its_worker_use_what_the_server_has(
+async def test_app_and_worker_use_native_commands_only_if_the_server_has_them(
     start_server: StartServer, queue: str, native: bool
 ) -> None:
     server = start_server(module=native)
@@ -60,7 +60,7 @@ async def test_an_app_and_its_worker_use_what_the_server_has(
     ("in_url", "given", "wire"),
     [("", None, 6), ("4", None, 4), ("6", None, 6), ("6", 4, 4), ("4", "auto", 6), ("", 4, 4)],
 )
-def test_the_program_goes_before_the_url_and_both_before_auto(
+def test_wire_argument_overrides_the_url_and_both_override_auto(
     start_server: StartServer, in_url: str, given: Wire | None, wire: int
 ) -> None:
     server = start_server(module=True)
@@ -71,7 +71,7 @@ def test_the_program_goes_before_the_url_and_both_before_auto(
             assert conn.wire == wire
 
 
-def test_another_wire_or_server_can_be_named_before_anything_is_sent(start_server: StartServer) -> None:
+def test_use_server_switches_the_wire_version_or_the_server(start_server: StartServer) -> None:
     server, bare = start_server(module=True), start_server(module=False)
     with EchoMQ(where(server), wire=4) as mq:
         mq.use_server(wire=6)
@@ -85,13 +85,15 @@ def test_another_wire_or_server_can_be_named_before_anything_is_sent(start_serve
         assert mq.connection().wire == 6
 
 
-def test_a_wire_that_is_none_is_refused_where_it_is_written() -> None:
+def test_unknown_wire_version_is_rejected_by_the_constructor() -> None:
     with pytest.raises(InvalidInputError, match=r"wire=5: 4 \(scripts\), 6"):
         EchoMQ("valkey://h", wire=5)  # type: ignore[arg-type]
 
 
 @pytest.mark.slow
-def test_a_worker_takes_the_wire_from_its_command_line(start_server: StartServer, queue: str, tmp_path: Path) -> None:
+def test_worker_wire_flag_overrides_the_apps_wire_version(
+    start_server: StartServer, queue: str, tmp_path: Path
+) -> None:
     server, bare = start_server(module=True), start_server(module=False)
     (tmp_path / "tasks.py").write_text(
         f"from echomq import EchoMQ\nmq = EchoMQ(wire=4)\n@mq.job(queue={queue!r})\ndef note(word: str) -> None: ...\n"

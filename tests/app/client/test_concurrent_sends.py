@@ -33,7 +33,7 @@ def calls(server: Server) -> int:
 @pytest.mark.parametrize(
     ("count", "commands"), [(FLUSH_AT - 1, 1), (FLUSH_AT, 1), (FLUSH_AT + 1, 2), (15 * FLUSH_AT, 5)]
 )
-async def test_they_leave_as_few_commands_in_their_order(
+async def test_concurrent_sends_are_batched_into_few_commands_in_order(
     mq: EchoMQ, server: Server, queue: str, work, count: int, commands: int
 ) -> None:
     await work.aenqueue()
@@ -46,7 +46,7 @@ async def test_they_leave_as_few_commands_in_their_order(
     await mq.aclose()
 
 
-async def test_one_whose_fresh_id_is_taken_is_sent_again_alone(
+async def test_only_the_send_with_a_colliding_id_is_resent_with_a_new_id(
     mq: EchoMQ, queue: str, work, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first = await work.aenqueue()
@@ -57,7 +57,9 @@ async def test_one_whose_fresh_id_is_taken_is_sent_again_alone(
     await mq.aclose()
 
 
-async def test_each_has_an_error_of_its_own_that_names_its_id(start_server: Callable[..., Server], queue: str) -> None:
+async def test_disconnect_gives_each_send_a_separate_error_with_its_job_id(
+    start_server: Callable[..., Server], queue: str
+) -> None:
     server = start_server()
     async with EchoMQ(server.url, default_queue=queue, patience=0) as mq:
         work = mq.job(name="work")(lambda: None)
@@ -80,7 +82,9 @@ async def test_each_has_an_error_of_its_own_that_names_its_id(start_server: Call
     assert len({note[0] for note in notes}) == 3
 
 
-async def test_a_full_server_refuses_each_of_them(start_server: Callable[..., Server], queue: str) -> None:
+async def test_each_concurrent_send_raises_server_full_error_at_maxmemory(
+    start_server: Callable[..., Server], queue: str
+) -> None:
     server = start_server()
     async with EchoMQ(server.url, default_queue=queue) as mq:
         work = mq.job(name="work")(lambda: None)
@@ -96,7 +100,7 @@ async def test_a_full_server_refuses_each_of_them(start_server: Callable[..., Se
         assert (await mq.arun(metrics.counts(queue))).pending == 2
 
 
-async def test_who_gives_up_before_the_batch_leaves_sends_nothing(mq: EchoMQ, queue: str, work) -> None:
+async def test_send_cancelled_before_the_flush_enqueues_no_job(mq: EchoMQ, queue: str, work) -> None:
     await work.aenqueue()
     sends = [asyncio.ensure_future(work.aenqueue()) for _ in range(3)]
     await asyncio.sleep(0)
@@ -107,14 +111,14 @@ async def test_who_gives_up_before_the_batch_leaves_sends_nothing(mq: EchoMQ, qu
     await mq.aclose()
 
 
-async def test_a_verb_that_is_awaited_behind_a_send_finds_its_job(mq: EchoMQ, queue: str, work) -> None:
+async def test_command_awaited_after_a_buffered_send_sees_the_job(mq: EchoMQ, queue: str, work) -> None:
     await work.aenqueue()
     _, now, _ = await asyncio.gather(work.aenqueue(), mq.arun(metrics.counts(queue)), work.aenqueue())
     assert now.pending == 2
     await mq.aclose()
 
 
-async def test_what_waits_when_the_app_is_closed_leaves_before(mq: EchoMQ, queue: str, work) -> None:
+async def test_aclose_flushes_buffered_sends(mq: EchoMQ, queue: str, work) -> None:
     await work.aenqueue()
     send = asyncio.ensure_future(work.aenqueue())
     await asyncio.sleep(0)
@@ -123,7 +127,7 @@ async def test_what_waits_when_the_app_is_closed_leaves_before(mq: EchoMQ, queue
     assert ahead(mq, queue) == (2, 0)
 
 
-async def test_a_large_payload_goes_alone_and_its_refusal_is_its_own(server: Server, queue: str) -> None:
+async def test_concurrent_sends_of_large_and_small_payloads_all_arrive(server: Server, queue: str) -> None:
     async with EchoMQ(server.url, default_queue=queue, max_payload=8 << 20) as mq:
         work = mq.job(name="work")(lambda text: None)
         await work.aenqueue("")
@@ -137,7 +141,7 @@ def unreadable(answers: object) -> object:
 
 
 @pytest.mark.parametrize("decode", [unreadable, lambda answers: (Admission.ADMITTED,)], ids=["unreadable", "too few"])
-async def test_an_answer_that_cannot_be_handed_out_is_an_error_for_each(
+async def test_malformed_batch_reply_raises_unexpected_reply_error_for_each_send(
     mq: EchoMQ, work, monkeypatch: pytest.MonkeyPatch, decode: Callable[[object], object]
 ) -> None:
     await work.aenqueue()
@@ -149,7 +153,7 @@ async def test_an_answer_that_cannot_be_handed_out_is_an_error_for_each(
     await mq.aclose()
 
 
-async def test_what_cannot_leave_is_an_error_for_each_and_the_others_leave(
+async def test_error_building_a_batch_fails_its_sends_but_not_other_queues(
     mq: EchoMQ, work, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     other = mq.job(name="other", queue="other")(lambda: None)

@@ -78,7 +78,9 @@ def test_sends_from_signal_handlers_exit_hooks_and_finalizers_arrive() -> None:
 @pytest.mark.slow
 @pytest.mark.usefixtures("server")  # so that it is emptied afterwards
 @pytest.mark.parametrize("servers", ["server", "cluster", "sentinels"])
-def test_the_first_send_may_come_when_nothing_can_be_imported(request: pytest.FixtureRequest, servers: str) -> None:
+def test_first_send_works_from_a_finalizer_at_interpreter_shutdown(
+    request: pytest.FixtureRequest, servers: str
+) -> None:
     url = request.getfixturevalue(servers).url + ("" if servers == "server" else "?replicas=1&connect_timeout=20")
     program = APP + "class Last:\n    def __del__(self): print(hello.enqueue().id)\nlast = Last()"
     done = python("-c", program, ECHOMQ_URL=url)
@@ -86,7 +88,7 @@ def test_the_first_send_may_come_when_nothing_can_be_imported(request: pytest.Fi
 
 
 @pytest.mark.slow
-def test_under_gevent_sends_and_waits_work_and_a_worker_names_the_way() -> None:
+def test_under_gevent_sends_and_waits_work_but_worker_run_is_rejected() -> None:
     said, arrived = run(GEVENT)
     assert (said.count("waited"), arrived) == (5, 6)
     assert "`echomq worker` as a separate process" in said
@@ -110,7 +112,7 @@ send_and_wait()
     assert done.stdout.split() == ["160", "waited"], done.stderr
 
 
-async def test_results_beyond_the_limit_for_subscribers_arrive_in_portions(start_server) -> None:
+async def test_results_larger_than_the_pubsub_buffer_limit_are_fetched_in_chunks(start_server) -> None:
     server: Server = start_server()
     with server.client() as client:
         client.execute("CONFIG", "SET", "client-output-buffer-limit", "pubsub 100000 0 0")
@@ -128,7 +130,7 @@ async def test_results_beyond_the_limit_for_subscribers_arrive_in_portions(start
         assert len(await mq.arun(statuses("default", [job.id for job in jobs], max_bytes=1_000_000))) == 2
 
 
-def test_a_url_that_conflicts_with_another_option_is_not_quoted() -> None:
+def test_url_conflict_error_does_not_leak_the_password() -> None:
     with pytest.raises(InvalidInputError, match="not both") as caught:
         EchoMQ("unix://ada:hunter2@/nowhere.sock", durable=True)
     assert "hunter2" not in str(caught.value)

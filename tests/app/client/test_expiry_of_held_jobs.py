@@ -17,7 +17,7 @@ def pass_ms(server: Server, span_ms: int) -> int:
 
 
 @pytest.mark.parametrize("sends", [1, 2])
-def test_a_follower_does_not_expire_while_the_job_before_it_runs(
+def test_dedup_follower_does_not_expire_while_the_previous_job_runs(
     mq: EchoMQ, server: Server, queue: str, sends: int
 ) -> None:
     index = mq.job(name="index")(lambda: None).options(dedup=Dedup("k", replace=True))
@@ -33,7 +33,7 @@ def test_a_follower_does_not_expire_while_the_job_before_it_runs(
 
 
 @pytest.mark.slow
-def test_an_occurrence_does_not_expire_while_it_waits_for_the_run_before(
+def test_schedule_run_does_not_expire_while_waiting_for_the_previous_run(
     mq: EchoMQ, server: Server, queue: str
 ) -> None:
     backup = mq.job(name="backup", lane="held")(lambda: None)
@@ -50,7 +50,7 @@ def test_an_occurrence_does_not_expire_while_it_waits_for_the_run_before(
 
 
 @pytest.mark.parametrize("whose", ["lane", "queue"])
-def test_an_expired_job_spends_no_rate(mq: EchoMQ, server: Server, queue: str, whose: str) -> None:
+def test_expired_job_does_not_count_against_the_rate_limit(mq: EchoMQ, server: Server, queue: str, whose: str) -> None:
     push = mq.job(name="push", **({"lane": "api", "lane_rate": "1/1h"} if whose == "lane" else {}))(lambda: None)
     if whose == "queue":
         mq.run(admin.set_rate(queue, 1, period_ms=3_600_000))
@@ -62,7 +62,7 @@ def test_an_expired_job_spends_no_rate(mq: EchoMQ, server: Server, queue: str, w
     assert [job.state() for job in (*stale, *fresh)] == [State.ABSENT] * 4 + [State.PENDING]
 
 
-def test_a_retry_by_hand_runs_a_job_that_has_expired(mq: EchoMQ, server: Server) -> None:
+def test_manual_retry_runs_an_expired_job(mq: EchoMQ, server: Server) -> None:
     job = mq.job(name="charge", expires=0.001)(lambda: "charged").enqueue()
     pass_ms(server, 5)
     burst(mq)

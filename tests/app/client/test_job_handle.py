@@ -96,7 +96,9 @@ def returning(mq: EchoMQ, annotation: Any, value: object, **options: Any) -> Any
 
 
 @pytest.mark.parametrize(("annotation", "value"), VALUES)
-async def test_a_result_arrives_as_its_annotation_says(mq: EchoMQ, working, annotation: Any, value: object) -> None:
+async def test_result_is_decoded_as_the_annotated_return_type(
+    mq: EchoMQ, working, annotation: Any, value: object
+) -> None:
     job = returning(mq, annotation, value)
     async with working():
         got = await (await job.aenqueue()).result(SOON)
@@ -104,7 +106,7 @@ async def test_a_result_arrives_as_its_annotation_says(mq: EchoMQ, working, anno
     assert type(got) is type(value)
 
 
-async def test_a_plain_function_returns_too_and_so_does_one_in_a_thread_that_waits(mq: EchoMQ, working) -> None:
+async def test_sync_job_result_is_returned_by_both_get_and_result(mq: EchoMQ, working) -> None:
     @mq.job
     def order() -> Order:
         return ORDER
@@ -114,7 +116,7 @@ async def test_a_plain_function_returns_too_and_so_does_one_in_a_thread_that_wai
         assert await (await order.aenqueue()).result(SOON) == ORDER
 
 
-async def test_a_pydantic_model_comes_back(mq: EchoMQ, working) -> None:
+async def test_pydantic_model_result_round_trips(mq: EchoMQ, working) -> None:
     pydantic = pytest.importorskip("pydantic")
     model = pydantic.create_model("Model", number=(int, ...), at=(datetime, ...))
     job = returning(mq, model, model(number=1, at=NOON))
@@ -134,7 +136,7 @@ UNKEPT = [
 
 
 @pytest.mark.parametrize(("annotation", "value", "why"), UNKEPT)
-async def test_a_value_that_cannot_be_kept_costs_the_job_nothing_and_the_waiter_learns_why(
+async def test_unstorable_result_completes_the_job_and_raises_result_error(
     mq: EchoMQ, queue: str, working, annotation: Any, value: object, why: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     job = returning(mq, annotation, value)
@@ -150,7 +152,7 @@ async def test_a_value_that_cannot_be_kept_costs_the_job_nothing_and_the_waiter_
     assert len(logged) == 1, "the log says it once for a job"
 
 
-async def test_a_result_that_does_not_fit_its_annotation_is_an_error_that_says_so(mq: EchoMQ, working) -> None:
+async def test_result_that_mismatches_its_annotation_raises_result_error(mq: EchoMQ, working) -> None:
     job = returning(mq, int, "seven")
     async with working():
         sent = await job.aenqueue()
@@ -158,7 +160,7 @@ async def test_a_result_that_does_not_fit_its_annotation_is_an_error_that_says_s
             await sent.result(SOON)
 
 
-async def test_an_annotation_that_is_not_there_at_run_time_harms_no_job(mq: EchoMQ, working) -> None:
+async def test_unresolvable_return_annotation_falls_back_to_plain_json(mq: EchoMQ, working) -> None:
     async def function() -> Any:
         return [1]
 
@@ -168,7 +170,7 @@ async def test_an_annotation_that_is_not_there_at_run_time_harms_no_job(mq: Echo
         assert await (await job.aenqueue()).result(SOON) == [1]
 
 
-async def test_a_result_is_kept_for_an_hour_and_for_as_long_as_configured(
+async def test_result_ttl_defaults_to_an_hour_and_can_be_overridden(
     mq: EchoMQ, queue: str, server: Server, working
 ) -> None:
     began = time.monotonic()
@@ -188,7 +190,7 @@ async def test_a_result_is_kept_for_an_hour_and_for_as_long_as_configured(
         assert most - took_ms < ttl_ms <= most
 
 
-async def test_a_late_waiter_learns_that_a_job_that_returned_nothing_is_done(mq: EchoMQ, working) -> None:
+async def test_none_result_can_be_read_again_after_the_job_completes(mq: EchoMQ, working) -> None:
     @mq.job
     async def nothing() -> None: ...
 
@@ -199,7 +201,9 @@ async def test_a_late_waiter_learns_that_a_job_that_returned_nothing_is_done(mq:
     assert await job.astate() is State.COMPLETED
 
 
-async def test_a_job_that_keeps_nothing_is_not_waited_for(mq: EchoMQ, queue: str, server: Server, working) -> None:
+async def test_zero_result_ttl_raises_no_result_error_without_waiting(
+    mq: EchoMQ, queue: str, server: Server, working
+) -> None:
     kept_not = returning(mq, int, 1, result_ttl=timedelta(0))
     kept = await kept_not.options(result_ttl=timedelta(hours=1)).aenqueue()
     (many,) = await mq.aenqueue_many([kept_not.s()])
@@ -218,7 +222,7 @@ async def test_a_job_that_keeps_nothing_is_not_waited_for(mq: EchoMQ, queue: str
         assert client.execute("KEYS", f"{keys(queue).base}*:result") == [f"{keys(queue).job(kept.id)}:result".encode()]
 
 
-async def test_a_removed_job_and_an_unknown_one_have_no_result(mq: EchoMQ, queue: str) -> None:
+async def test_removed_or_unknown_job_raises_no_result_error(mq: EchoMQ, queue: str) -> None:
     from echomq import admin
 
     job = await returning(mq, int, 1).aenqueue()
@@ -230,7 +234,9 @@ async def test_a_removed_job_and_an_unknown_one_have_no_result(mq: EchoMQ, queue
             await asyncio.to_thread(gone.get)
 
 
-async def test_a_handle_from_an_id_knows_the_type_or_gives_plain_json(mq: EchoMQ, queue: str, working) -> None:
+async def test_job_handle_decodes_the_result_type_and_app_handle_returns_plain_json(
+    mq: EchoMQ, queue: str, working
+) -> None:
     job = returning(mq, Order, ORDER)
     async with working():
         sent = await job.aenqueue()
@@ -246,7 +252,7 @@ async def test_a_handle_from_an_id_knows_the_type_or_gives_plain_json(mq: EchoMQ
 
 
 @pytest.mark.parametrize("wrong", ["1", float("nan"), True, timedelta.max])
-async def test_a_wrong_span_is_refused_before_anything_is_asked(mq: EchoMQ, wrong: Any) -> None:
+async def test_invalid_timeout_or_result_ttl_is_rejected(mq: EchoMQ, wrong: Any) -> None:
     one = returning(mq, int, 1)
     job = one.handle(mint())
     with pytest.raises(InvalidInputError, match="timeout"):
@@ -262,7 +268,7 @@ async def test_a_wrong_span_is_refused_before_anything_is_asked(mq: EchoMQ, wron
             one.options(result_ttl=wrong)
 
 
-async def test_a_result_that_another_client_left_is_read_or_refused(mq: EchoMQ, queue: str) -> None:
+async def test_raw_stored_result_is_decoded_or_raises_result_error_if_malformed(mq: EchoMQ, queue: str) -> None:
     job = returning(mq, int, 1)
     for left, expected in ((b"5", 5), (b"", None), (b"\xff", ResultError), (b"{", ResultError)):
         sent = await job.aenqueue()
@@ -291,7 +297,7 @@ async def test_the_result_of_a_child_reaches_its_parent(mq: EchoMQ, queue: str, 
     assert processed == [b"2", b"4", b""]
 
 
-async def test_failures_are_distinct_from_results(mq: EchoMQ, working) -> None:
+async def test_result_of_a_failed_job_raises_job_failed(mq: EchoMQ, working) -> None:
     @mq.job(max_attempts=1)
     async def fails() -> int:
         raise ValueError("no")
@@ -311,7 +317,7 @@ class Upside:
         return data[::-1]
 
 
-async def test_a_codec_has_the_last_word_on_results_too(queue: str, server: Server) -> None:
+async def test_codec_encodes_and_decodes_results(queue: str, server: Server) -> None:
     async with (
         EchoMQ(server.url, default_queue=queue, codec=Upside()) as mq,
         EchoMQ(server.url, default_queue=queue) as plain,
@@ -329,7 +335,7 @@ async def test_a_codec_has_the_last_word_on_results_too(queue: str, server: Serv
             await plain.handle(sent.id).result(SOON)
 
 
-async def test_a_codec_that_fails_costs_the_job_nothing(queue: str, server: Server) -> None:
+async def test_codec_failure_on_the_result_raises_result_error_not_job_failed(queue: str, server: Server) -> None:
     class Broken(Upside):
         def encode(self, data: bytes) -> bytes:
             raise RuntimeError("no key")

@@ -29,7 +29,7 @@ from support.servers import wait_until
 
 
 @pytest.mark.parametrize("kind", ["now", "later", "in a lane"])
-def test_a_job_that_does_not_run_is_dead_at_once(mq: EchoMQ, queue: str, dead_rows: Rows, kind: str) -> None:
+def test_cancel_makes_a_waiting_job_dead_immediately(mq: EchoMQ, queue: str, dead_rows: Rows, kind: str) -> None:
     @mq.job(name="work")
     def work() -> None: ...
 
@@ -43,7 +43,7 @@ def test_a_job_that_does_not_run_is_dead_at_once(mq: EchoMQ, queue: str, dead_ro
     assert job.cancel() is Cancellation.DEAD
 
 
-def test_a_job_that_is_gone_cannot_be_cancelled(mq: EchoMQ, queue: str) -> None:
+def test_cancel_of_a_finished_or_unknown_job_returns_gone(mq: EchoMQ, queue: str) -> None:
     @mq.job(name="work")
     def work() -> None: ...
 
@@ -56,7 +56,7 @@ def test_a_job_that_is_gone_cannot_be_cancelled(mq: EchoMQ, queue: str) -> None:
     assert mq.cancel(mint()) is Cancellation.GONE
 
 
-def test_an_app_cancels_by_the_id(mq: EchoMQ, queue: str) -> None:
+def test_app_cancels_a_job_by_id(mq: EchoMQ, queue: str) -> None:
     @mq.job(name="work")
     def work() -> None: ...
 
@@ -71,7 +71,7 @@ def test_an_app_cancels_by_the_id(mq: EchoMQ, queue: str) -> None:
         other.cancel(reason)
 
 
-async def test_a_coroutine_that_runs_is_ended(mq: EchoMQ, working, dead_rows: Rows) -> None:
+async def test_cancel_interrupts_a_running_async_job(mq: EchoMQ, working, dead_rows: Rows) -> None:
     started = asyncio.Event()
     ended = list[tuple[bool, str | None]]()
 
@@ -94,7 +94,7 @@ async def test_a_coroutine_that_runs_is_ended(mq: EchoMQ, working, dead_rows: Ro
     await mq.aclose()
 
 
-async def test_a_plain_function_that_runs_is_asked_to_stop(mq: EchoMQ, working, dead_rows: Rows) -> None:
+async def test_running_sync_job_sees_the_cancellation_and_stops(mq: EchoMQ, working, dead_rows: Rows) -> None:
     started, seen = threading.Event(), list[tuple[bool, str | None]]()
 
     @mq.job(name="work")
@@ -119,7 +119,7 @@ async def test_a_plain_function_that_runs_is_asked_to_stop(mq: EchoMQ, working, 
     await mq.aclose()
 
 
-async def test_a_job_that_does_not_look_ends_as_it_ends(mq: EchoMQ, queue: str, working) -> None:
+async def test_sync_job_that_ignores_cancellation_completes(mq: EchoMQ, queue: str, working) -> None:
     started, go = threading.Event(), threading.Event()
 
     @mq.job(name="work")
@@ -137,7 +137,7 @@ async def test_a_job_that_does_not_look_ends_as_it_ends(mq: EchoMQ, queue: str, 
     await mq.aclose()
 
 
-async def test_a_job_that_is_cancelled_has_no_further_attempt(mq: EchoMQ, queue: str, working) -> None:
+async def test_cancelled_job_that_then_fails_is_not_retried(mq: EchoMQ, queue: str, working) -> None:
     started, go = threading.Event(), threading.Event()
 
     @mq.job(name="work")
@@ -160,7 +160,9 @@ async def test_a_job_that_is_cancelled_has_no_further_attempt(mq: EchoMQ, queue:
 @pytest.mark.parametrize(
     ("reason", "text"), [((), b"cancelled"), (("the order is gone",), b"cancelled: the order is gone")]
 )
-async def test_a_job_may_cancel_itself(mq: EchoMQ, working, dead_rows: Rows, reason, text) -> None:
+async def test_job_that_raises_cancelled_is_dead_with_its_reason(
+    mq: EchoMQ, working, dead_rows: Rows, reason, text
+) -> None:
     @mq.job(name="work")
     async def work() -> None:
         raise Cancelled(*reason)
@@ -173,13 +175,13 @@ async def test_a_job_may_cancel_itself(mq: EchoMQ, working, dead_rows: Rows, rea
     await mq.aclose()
 
 
-def test_a_reason_is_text() -> None:
+def test_cancelled_rejects_a_non_string_reason() -> None:
     reason: Any = 5
     with pytest.raises(InvalidInputError, match="the reason of Cancelled must be str, not int: 5"):
         Cancelled(reason)
 
 
-async def test_a_lost_lease_tells_the_job_and_kills_nothing(
+async def test_lost_lease_cancels_the_run_without_making_the_job_dead(
     mq: EchoMQ, queue: str, working, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # The lease is too long to lapse, but is renewed often from the keeper's first beat on.
@@ -214,9 +216,7 @@ async def test_a_lost_lease_tells_the_job_and_kills_nothing(
     await mq.aclose()
 
 
-async def test_a_coroutine_that_cancels_its_own_task_fails_by_its_jobs_own_rules(
-    mq: EchoMQ, working, dead_rows: Rows
-) -> None:
+async def test_job_that_cancels_its_asyncio_task_fails_and_is_retried(mq: EchoMQ, working, dead_rows: Rows) -> None:
     seen: list[int] = []
 
     @mq.job(name="work", max_attempts=2, backoff=Fixed(0))

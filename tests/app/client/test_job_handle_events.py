@@ -40,7 +40,7 @@ def names_of(received: list[Event]) -> list[str]:
 
 
 @FACES
-async def test_progress_and_the_end_are_reported_where_nothing_else_is_published(
+async def test_progress_and_completion_are_reported_with_events_disabled(
     mq: EchoMQ, queue: str, server: Server, working, follow
 ) -> None:
     @mq.job(name="works")
@@ -65,7 +65,7 @@ async def test_progress_and_the_end_are_reported_where_nothing_else_is_published
 
 
 @FACES
-async def test_with_events_every_step_is_reported_and_the_end_once(server: Server, queue: str, follow) -> None:
+async def test_events_enabled_reports_each_transition_and_one_completion(server: Server, queue: str, follow) -> None:
     from echomq import Worker
 
     with EchoMQ(server.url, default_queue=queue, events=True) as mq:
@@ -92,7 +92,7 @@ async def test_with_events_every_step_is_reported_and_the_end_once(server: Serve
 
 
 @FACES
-async def test_a_death_is_the_last_event_with_its_reason(mq: EchoMQ, queue: str, server: Server, follow) -> None:
+async def test_dead_job_ends_the_events_with_its_error(mq: EchoMQ, queue: str, server: Server, follow) -> None:
     job = await mq.job(name="dies")(_nothing).aenqueue()
     following = asyncio.ensure_future(follow(job))
     await until(lambda: listeners(server, queue))
@@ -104,7 +104,9 @@ async def test_a_death_is_the_last_event_with_its_reason(mq: EchoMQ, queue: str,
 
 
 @FACES
-async def test_a_cancelled_job_ends_it(mq: EchoMQ, queue: str, server: Server, follow) -> None:
+async def test_cancelled_job_ends_the_events_with_a_cancelled_event(
+    mq: EchoMQ, queue: str, server: Server, follow
+) -> None:
     job = await mq.job(name="waits")(_nothing).aenqueue()
     following = asyncio.ensure_future(follow(job))
     await until(lambda: listeners(server, queue))
@@ -114,13 +116,13 @@ async def test_a_cancelled_job_ends_it(mq: EchoMQ, queue: str, server: Server, f
 
 
 @FACES
-async def test_a_job_that_is_gone_ends_it_at_once(mq: EchoMQ, follow) -> None:
+async def test_unknown_job_yields_no_events(mq: EchoMQ, follow) -> None:
     done = mq.job(name="done")(_nothing)
     assert await follow(done.handle("JOB0KHTOWnGLuC")) == []
 
 
 @FACES
-async def test_a_completed_job_is_reported_late(mq: EchoMQ, queue: str, follow) -> None:
+async def test_already_completed_job_yields_one_completed_event(mq: EchoMQ, queue: str, follow) -> None:
     job = await mq.job(name="done")(_nothing).aenqueue()
     claimed = await mq.arun(jobs.claim(queue))
     assert claimed is not None
@@ -128,7 +130,7 @@ async def test_a_completed_job_is_reported_late(mq: EchoMQ, queue: str, follow) 
     assert await follow(job) == [Event("completed", job.id, {})]
 
 
-async def test_a_time_that_is_over_ends_it_with_an_error(mq: EchoMQ) -> None:
+async def test_events_timeout_raises_result_timeout_error(mq: EchoMQ) -> None:
     job = await mq.job(name="waits")(_nothing).aenqueue()
     with pytest.raises(ResultTimeoutError, match=r"has not ended after 0\.05 s: it is pending"):
         async for _ in job.events(timedelta(milliseconds=50)):
@@ -137,7 +139,7 @@ async def test_a_time_that_is_over_ends_it_with_an_error(mq: EchoMQ) -> None:
         await asyncio.to_thread(lambda: list(job.events(timedelta(milliseconds=50))))
 
 
-async def test_who_stops_listening_leaves_nothing(mq: EchoMQ, queue: str, server: Server) -> None:
+async def test_abandoned_events_iterator_leaks_no_subscription_or_task(mq: EchoMQ, queue: str, server: Server) -> None:
     job = await mq.job(name="waits")(_nothing).aenqueue()
     before = asyncio.all_tasks()
     following = asyncio.ensure_future(followed(job))
@@ -160,7 +162,7 @@ async def test_who_stops_listening_leaves_nothing(mq: EchoMQ, queue: str, server
     await until(lambda: not listeners(server, queue))
 
 
-async def test_what_is_no_event_and_what_is_about_others_is_left_out(mq: EchoMQ, queue: str, server: Server) -> None:
+async def test_malformed_messages_and_other_jobs_events_are_ignored(mq: EchoMQ, queue: str, server: Server) -> None:
     job = await mq.job(name="waits")(_nothing).aenqueue()
     following = asyncio.ensure_future(followed(job))
     await until(lambda: listeners(server, queue))
@@ -174,7 +176,7 @@ async def test_what_is_no_event_and_what_is_about_others_is_left_out(mq: EchoMQ,
 async def _nothing() -> None: ...
 
 
-async def test_no_time_to_wait_is_one_poll(mq: EchoMQ, queue: str) -> None:
+async def test_events_with_zero_timeout_polls_once(mq: EchoMQ, queue: str) -> None:
     @mq.job(name="works")
     async def works() -> int:
         return 1

@@ -11,7 +11,7 @@ from echomq import EchoMQ, InvalidInputError, JobCancelled, jobs, mint
 from support.servers import Server
 
 
-def test_a_handle_finds_a_queue_that_its_app_does_not_know(mq: EchoMQ) -> None:
+def test_handle_finds_its_job_in_an_undeclared_queue(mq: EchoMQ) -> None:
     job = mq.handle(mint())
     handles = {job}
     assert job.info().state == "absent"
@@ -23,7 +23,7 @@ def test_a_handle_finds_a_queue_that_its_app_does_not_know(mq: EchoMQ) -> None:
     assert (job.retry(), job.remove(), job.remove()) == (True, True, False)
 
 
-def test_an_id_in_two_queues_needs_its_queue(mq: EchoMQ) -> None:
+def test_id_found_in_two_queues_requires_the_queue_argument(mq: EchoMQ) -> None:
     job_id = mint()
     for queue in "ab":
         mq.run(jobs.enqueue(queue, job_id, b"x"))
@@ -31,7 +31,9 @@ def test_an_id_in_two_queues_needs_its_queue(mq: EchoMQ) -> None:
         mq.cancel(job_id)
 
 
-async def test_what_is_known_of_a_completed_job(mq: EchoMQ, server: Server, working: Any) -> None:
+async def test_info_of_a_completed_job_has_the_result_but_no_name_or_args(
+    mq: EchoMQ, server: Server, working: Any
+) -> None:
     @mq.job(name="double")
     async def double(number: int) -> int:
         return 2 * number
@@ -45,7 +47,7 @@ async def test_what_is_known_of_a_completed_job(mq: EchoMQ, server: Server, work
     assert (info.name, info.args) == (None, None)
 
 
-async def test_a_wait_that_begins_in_an_outage_finds_its_job_afterwards(start_server: Any) -> None:
+async def test_result_wait_started_during_an_outage_finds_the_job_after_restart(start_server: Any) -> None:
     server, job_id = start_server(aof=True), mint()
     async with EchoMQ(server.url, patience=0) as mq:
         await mq.arun(jobs.enqueue("elsewhere", job_id, b"x"))

@@ -14,7 +14,7 @@ from echomq.protocol.backoff import delay_ms
 from support.apps import burst
 
 
-def test_waits_of_nothing_and_endless_limits(mq: EchoMQ) -> None:
+def test_zero_negative_and_infinite_durations_are_accepted(mq: EchoMQ) -> None:
     todo = [Snooze(0), Retry(seconds=-3)]
 
     @mq.job(retry_on=OSError, timeout=0.001, result_ttl=None, max_attempts=None)
@@ -31,7 +31,7 @@ def test_waits_of_nothing_and_endless_limits(mq: EchoMQ) -> None:
 
 
 @pytest.mark.parametrize("value", [3, 0.5, "42"])
-def test_a_bare_handle_tells_the_name_and_the_progress(mq: EchoMQ, value: float | str) -> None:
+def test_handle_from_an_id_reports_the_job_name_and_progress(mq: EchoMQ, value: float | str) -> None:
     @mq.job(name="work", max_attempts=1)
     def work() -> None:
         current_job().progress(1)

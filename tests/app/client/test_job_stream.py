@@ -60,7 +60,9 @@ def messages(items: Any) -> list[tuple[str, Any]]:
         ("a", "", StreamRestartedError),
     ],
 )
-def test_a_retry_is_noticed_only_if_it_yields_other_items(mq: EchoMQ, second: str, rest: str, error: Any) -> None:
+def test_retry_raises_stream_restarted_error_only_if_its_items_differ(
+    mq: EchoMQ, second: str, rest: str, error: Any
+) -> None:
     job = say(mq, "ab!", second)
     burst(mq)
     items, heard, raised = iter(job.stream(60)), "", None
@@ -75,7 +77,7 @@ def test_a_retry_is_noticed_only_if_it_yields_other_items(mq: EchoMQ, second: st
     assert (heard, raised) == (rest, error)
 
 
-def test_a_browser_goes_on_after_its_last_event_or_is_told_to_restart(mq: EchoMQ) -> None:
+def test_sse_resumes_after_the_last_event_id_or_restarts_if_it_is_invalid(mq: EchoMQ) -> None:
     job = say(mq, "ab!", "abc")
     burst(mq)
     body = b"".join(job.stream().sse_blocking())
@@ -88,13 +90,13 @@ def test_a_browser_goes_on_after_its_last_event_or_is_told_to_restart(mq: EchoMQ
         assert events(job.stream().sse_blocking(odd)) == [("restart", None), *messages("abc"), ("end", "completed")]
 
 
-async def test_items_stay_data_whatever_they_hold(mq: EchoMQ, working) -> None:
+async def test_sse_escapes_items_that_contain_newlines_or_field_names(mq: EchoMQ, working) -> None:
     job = await asyncio.to_thread(say, mq, ODD)
     async with working():
         assert events([part async for part in job.stream().sse()]) == [*messages(ODD), ("end", "completed")]
 
 
-def test_the_end_says_cancelled_or_absent(mq: EchoMQ) -> None:
+def test_sse_end_event_reports_a_cancelled_or_absent_job(mq: EchoMQ) -> None:
     job = say(mq)
     job.cancel("a secret")
     assert events(job.stream().sse_blocking()) == [("end", "cancelled")]
@@ -104,7 +106,7 @@ def test_the_end_says_cancelled_or_absent(mq: EchoMQ) -> None:
         list(job.stream())
 
 
-def test_a_silence_gets_a_comment_and_a_timeout_ends_the_body(mq: EchoMQ, monkeypatch) -> None:
+def test_idle_sse_sends_keep_alive_comments_and_ends_on_timeout(mq: EchoMQ, monkeypatch) -> None:
     job = say(mq)
     assert [*job.stream(0).sse_blocking()] == []
     with pytest.raises(ResultTimeoutError, match=r"after 0\.01 s: it is pending"):
@@ -114,13 +116,13 @@ def test_a_silence_gets_a_comment_and_a_timeout_ends_the_body(mq: EchoMQ, monkey
     assert next(body) == next(body) == b":\n\n"
 
 
-async def test_the_body_of_a_waiting_job_begins_with_a_comment(mq: EchoMQ, monkeypatch) -> None:
+async def test_sse_body_of_a_pending_job_begins_with_a_comment(mq: EchoMQ, monkeypatch) -> None:
     monkeypatch.setattr("echomq.app.client.job_stream._KEEP_ALIVE_S", 3_600)
     stream = (await asyncio.to_thread(say, mq)).stream(30)
     assert await anext(stream.sse()) == await asyncio.to_thread(next, stream.sse_blocking(), None) == b":\n\n"
 
 
-def test_a_reconnected_browser_restarts_at_the_first_item_that_a_later_retry_changes(mq: EchoMQ) -> None:
+def test_resumed_sse_sends_restart_when_a_retry_changes_an_earlier_item(mq: EchoMQ) -> None:
     job = say(mq, "abc!", "ax!")
     burst(mq)
     second_id = b"".join(job.stream().sse_blocking()).split(b"id: ")[2].split()[0].decode()
@@ -131,7 +133,7 @@ def test_a_reconnected_browser_restarts_at_the_first_item_that_a_later_retry_cha
     assert events(body) == [("restart", None), *messages("ax"), ("end", "dead")]
 
 
-def test_a_job_without_a_list_or_a_result_has_no_stream(mq: EchoMQ) -> None:
+def test_stream_raises_if_the_job_does_not_yield_or_keeps_no_result(mq: EchoMQ) -> None:
     number = mq.job(name="number")(lambda: 1)
     job = number.enqueue()
     burst(mq)
@@ -141,7 +143,7 @@ def test_a_job_without_a_list_or_a_result_has_no_stream(mq: EchoMQ) -> None:
         number.options(result_ttl=0).enqueue().stream()
 
 
-def test_a_test_that_forgets_to_drain_is_told_so(server, monkeypatch) -> None:
+def test_stream_in_testing_mode_times_out_with_a_hint_to_drain(server, monkeypatch) -> None:
     monkeypatch.setattr("echomq.app.client.blocking_wait.PATIENCE_S", 0.01)
     mq = EchoMQ()
     with mq.testing(server.url), pytest.raises(ResultTimeoutError, match="drain"):
@@ -149,7 +151,7 @@ def test_a_test_that_forgets_to_drain_is_told_so(server, monkeypatch) -> None:
 
 
 @pytest.mark.parametrize(("size", "count", "on_a_page"), [(1, 1_100, 500), (40_000, 5, 2)])
-def test_a_page_is_limited_by_count_and_by_bytes(mq: EchoMQ, size: int, count: int, on_a_page: int) -> None:
+def test_stream_page_is_limited_by_item_count_and_bytes(mq: EchoMQ, size: int, count: int, on_a_page: int) -> None:
     items = [str(number).zfill(size) for number in range(count)]
     job = say(mq, [*items, "!"])
     burst(mq)
@@ -157,7 +159,7 @@ def test_a_page_is_limited_by_count_and_by_bytes(mq: EchoMQ, size: int, count: i
     assert events(job.stream().sse_blocking()) == [*messages(items), ("end", "dead")]
 
 
-def test_the_items_of_a_completed_job_soon_expire_and_those_of_a_dead_one_go_with_it(mq: EchoMQ) -> None:
+def test_items_expire_soon_after_completion_but_last_until_a_dead_job_is_removed(mq: EchoMQ) -> None:
     completed, dead = say(mq, "a"), say(mq, "a!")
     burst(mq)
 
@@ -169,7 +171,7 @@ def test_the_items_of_a_completed_job_soon_expire_and_those_of_a_dead_one_go_wit
     assert ttl(dead) == -2
 
 
-async def test_listeners_that_stop_reading_hold_up_no_job_and_leave_nothing(mq: EchoMQ, working, server) -> None:
+async def test_idle_listeners_do_not_block_the_job_or_leak_subscriptions(mq: EchoMQ, working, server) -> None:
     go_on = asyncio.Event()
 
     @mq.job
@@ -194,7 +196,7 @@ async def test_listeners_that_stop_reading_hold_up_no_job_and_leave_nothing(mq: 
 
 
 @pytest.mark.slow
-async def test_an_outage_holds_up_no_yield_and_what_the_server_has_lost_is_written_again(start_server, queue) -> None:
+async def test_outage_does_not_block_yield_and_lost_items_are_rewritten(start_server, queue) -> None:
     server = start_server(aof=True)
     is_down, has_yielded, go_on = threading.Event(), threading.Event(), threading.Event()
     async with EchoMQ(server.url, default_queue=queue, patience=3_600) as mq:
@@ -226,7 +228,7 @@ async def test_an_outage_holds_up_no_yield_and_what_the_server_has_lost_is_writt
         assert [item async for item in items] == []
 
 
-async def test_the_other_nodes_of_a_cluster_hear_nothing_of_the_items(cluster, queue) -> None:
+async def test_stream_items_are_not_broadcast_to_other_cluster_nodes(cluster, queue) -> None:
     def published() -> object:
         return cluster.primary_of(queue).info("commandstats").get("cmdstat_publish")
 
@@ -266,7 +268,7 @@ SHORT_LEASE = "-c", "from tasks import Worker, mq; Worker(mq, lease=2).run()"
 
 
 @pytest.mark.chaos
-def test_a_listener_outlasts_a_worker_that_is_killed(mq: EchoMQ, server, queue, tmp_path) -> None:
+def test_stream_continues_after_its_worker_is_killed(mq: EchoMQ, server, queue, tmp_path) -> None:
     items = iter(mq.remote("apart").enqueue(str(tmp_path / "ran")).stream(50))
     with closing(Process(tmp_path, IN_A_PROCESS, server, queue, command=SHORT_LEASE)) as worker:
         assert next(items) == "before", worker.log

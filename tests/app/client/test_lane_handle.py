@@ -20,7 +20,7 @@ def send(mq: EchoMQ):
     return send
 
 
-def test_a_lane_is_known_by_its_name(mq: EchoMQ, queue: str) -> None:
+def test_lane_handle_exposes_its_id_name_and_queue(mq: EchoMQ, queue: str) -> None:
     lane = mq.lane("acme")
     assert isinstance(lane, Lane)
     assert (lane.id, lane.name, lane.queue) == (lanes.lane_id("acme"), "acme", queue)
@@ -42,7 +42,7 @@ def test_a_paused_lane_keeps_its_jobs(mq: EchoMQ, queue: str, send) -> None:
     assert lane.depth() == 2
 
 
-def test_a_limit_holds_over_all_claims_until_it_is_lifted(mq: EchoMQ, queue: str, send) -> None:
+def test_lane_limit_caps_claims_until_it_is_removed(mq: EchoMQ, queue: str, send) -> None:
     lane = mq.lane("acme")
     lane.limit(2)
     for n in range(5):
@@ -53,14 +53,14 @@ def test_a_limit_holds_over_all_claims_until_it_is_lifted(mq: EchoMQ, queue: str
     assert mq.run(lanes.claim(queue)) is not None
 
 
-def test_a_weight_is_the_share_of_a_weighted_turn(mq: EchoMQ, queue: str, send) -> None:
+def test_lane_weight_sets_the_number_of_jobs_per_weighted_claim(mq: EchoMQ, queue: str, send) -> None:
     mq.lane("acme").weight(3)
     for n in range(5):
         send.options(lane="acme").enqueue(n)
     assert len(mq.run(lanes.claim_weighted(queue)).jobs) == 3
 
 
-async def test_the_awaited_twins_do_the_same(mq: EchoMQ, queue: str, send) -> None:
+async def test_async_lane_methods_pause_resume_limit_and_weight_the_lane(mq: EchoMQ, queue: str, send) -> None:
     lane = mq.lane("acme")
     await asyncio.gather(*(send.options(lane="acme").aenqueue(n) for n in range(3)))
     await lane.apause()
@@ -74,7 +74,9 @@ async def test_the_awaited_twins_do_the_same(mq: EchoMQ, queue: str, send) -> No
     await mq.aclose()
 
 
-def test_a_worker_serves_lanes_and_flat_work_and_minds_the_limit(mq: EchoMQ, server: Server, working) -> None:
+def test_worker_runs_jobs_with_and_without_lanes_and_respects_the_lane_limit(
+    mq: EchoMQ, server: Server, working
+) -> None:
     running, most, seen = 0, 0, list[str]()
 
     @mq.job(name="work")
@@ -101,12 +103,12 @@ def test_a_worker_serves_lanes_and_flat_work_and_minds_the_limit(mq: EchoMQ, ser
 
 
 @pytest.mark.parametrize("name", ["", "a\nb", 5, None])
-def test_a_name_that_is_no_text_is_refused(mq: EchoMQ, name) -> None:
+def test_invalid_lane_name_is_rejected(mq: EchoMQ, name) -> None:
     with pytest.raises(InvalidInputError, match="lane"):
         mq.lane(name)
 
 
-def test_wrong_numbers_and_queues_are_refused_before_anything_is_sent(mq: EchoMQ) -> None:
+def test_invalid_limit_weight_or_queue_name_is_rejected(mq: EchoMQ) -> None:
     mq.job(name="work")(print)
     lane = mq.lane("acme")
     for wrong in (0, -1, 1.5, "2", True):

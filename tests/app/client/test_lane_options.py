@@ -51,18 +51,18 @@ def sync(mq: EchoMQ):
     return sync
 
 
-def test_an_argument_names_the_lane_however_it_is_given(sync) -> None:
+def test_lane_by_reads_a_positional_keyword_or_default_argument(sync) -> None:
     assert [sync.s(1, "a").options.lane, sync.s(shop="b").options.lane, sync.s().options.lane] == ["a", "b", "default"]
 
 
-def test_a_keyword_that_only_shares_the_parameters_name_names_no_lane(mq: EchoMQ) -> None:
+def test_lane_by_ignores_a_kwarg_named_like_its_positional_only_parameter(mq: EchoMQ) -> None:
     @mq.job(name="update", lane_by="shop")
     def update(shop: str, /, **fields: str) -> None: ...
 
     assert update.s("acme", shop="renamed").options.lane == "acme"
 
 
-def test_text_integers_uuids_and_enums_name_lanes(mq: EchoMQ) -> None:
+def test_lane_by_accepts_integers_uuids_and_enums(mq: EchoMQ) -> None:
     @mq.job(name="typed", lane="crm", lane_by="key")
     def typed(key: int | UUID) -> None: ...
 
@@ -74,13 +74,13 @@ def test_text_integers_uuids_and_enums_name_lanes(mq: EchoMQ) -> None:
 
 
 @pytest.mark.parametrize("value", [None, True, 1.5, ["a"], "", "a\nb", "x" * 5_000])
-def test_another_value_is_refused_at_the_send(mq: EchoMQ, sync, value: object) -> None:
+def test_invalid_lane_by_value_is_rejected_at_enqueue(mq: EchoMQ, sync, value: object) -> None:
     with pytest.raises(InvalidInputError, match=r"argument 'shop' of job 'sync', which names its lane|at most 4,096"):
         sync.enqueue(1, value)
     assert mq.inspect.lanes() == []
 
 
-async def test_every_way_to_send_brings_the_limits(mq: EchoMQ, sync) -> None:
+async def test_every_send_method_applies_lane_limit_and_lane_rate(mq: EchoMQ, sync) -> None:
     await sync.aenqueue(shop="awaited")
     await sync.s(shop="bound").aenqueue()
     await sync.after(hours=1).aenqueue(shop="later")
@@ -100,7 +100,7 @@ def test_a_stored_call_keeps_its_lane_and_limits(mq: EchoMQ, sync) -> None:
     assert limits(mq) == {"acme": OF_CODE}
 
 
-def test_the_newest_send_that_names_either_sets_both(mq: EchoMQ, server: Server, queue: str, sync) -> None:
+def test_latest_send_with_lane_limit_or_lane_rate_overwrites_both(mq: EchoMQ, server: Server, queue: str, sync) -> None:
     sync.enqueue(shop="acme")
     for words, then in (
         ({}, OF_CODE),
@@ -112,7 +112,7 @@ def test_the_newest_send_that_names_either_sets_both(mq: EchoMQ, server: Server,
         assert limits(mq) == {"acme": then}
 
 
-async def test_an_operator_wins_word_by_word(mq: EchoMQ, sync) -> None:
+async def test_operator_limit_and_rate_each_override_the_code_independently(mq: EchoMQ, sync) -> None:
     async def seen() -> tuple[object, ...]:
         await sync.aenqueue(shop="acme")
         (each,) = await mq.inspect.alanes()
@@ -149,7 +149,7 @@ async def test_an_operator_wins_word_by_word(mq: EchoMQ, sync) -> None:
         ({"lane_by": "shop", "schedule": Every(hours=1, args=[None])}, "which names its lane, is None"),
     ],
 )
-def test_what_cannot_hold_is_refused_where_it_is_written(mq: EchoMQ, words: dict[str, Any], error: str) -> None:
+def test_invalid_lane_options_are_rejected_at_job_definition(mq: EchoMQ, words: dict[str, Any], error: str) -> None:
     def bad(shop: str | None = "", *rest: int, given: int = Depends(int)) -> None: ...
 
     with pytest.raises(InvalidInputError, match=re.escape(error)):
@@ -157,7 +157,7 @@ def test_what_cannot_hold_is_refused_where_it_is_written(mq: EchoMQ, words: dict
 
 
 @pytest.mark.usefixtures("sync")
-def test_jobs_that_share_lanes_agree_in_their_limits(mq: EchoMQ, queue: str) -> None:
+def test_jobs_that_share_lanes_must_declare_the_same_limits(mq: EchoMQ, queue: str) -> None:
     def other(order: int) -> None: ...
 
     both = "'sync' (lane_limit=2, lane_rate='10/1s') and 'other' (lane_limit=3) share lanes"
@@ -172,7 +172,7 @@ def test_jobs_that_share_lanes_agree_in_their_limits(mq: EchoMQ, queue: str) -> 
     mq.job(name="elsewhere", queue=f"{queue}-other", lane_by="order", lane_limit=3)(other)
 
 
-def test_a_remote_job_has_the_limits_that_it_repeats(mq: EchoMQ) -> None:
+def test_remote_job_applies_its_declared_lane_limits(mq: EchoMQ) -> None:
     untyped = mq.remote("sync", lane_by="shop", lane_limit=2, lane_rate="10/s")
     untyped.enqueue(1, shop="untyped")
     with pytest.raises(InvalidInputError, match="which names its lane, is missing: give it as a keyword"):
@@ -195,7 +195,7 @@ def test_a_schedule_stores_its_lane_and_limits(mq: EchoMQ, server: Server) -> No
         assert limits(mq) == dict.fromkeys(("declared", "registered"), (None, "1/1d", None, "code"))
 
 
-def test_a_lane_that_is_paused_for_a_while_collects_one_occurrence(mq: EchoMQ, server: Server, sync) -> None:
+def test_schedule_queues_only_one_run_while_its_lane_is_paused(mq: EchoMQ, server: Server, sync) -> None:
     with mq.testing(server.url):
         sync.every(hours=1, name="hourly").register(shop="acme")
         mq.lane("acme").pause(days=1)
@@ -233,7 +233,7 @@ def test_a_callback_cannot_have_lane_by(mq: EchoMQ, server: Server, caplog: pyte
         burst(mq)
 
 
-def test_why_names_the_rate_or_the_pause_and_when_it_ends(mq: EchoMQ, queue: str) -> None:
+def test_why_reports_an_exhausted_rate_or_a_pause_and_its_end_time(mq: EchoMQ, queue: str) -> None:
     locate = mq.job(name="locate", lane="geo", lane_rate="1/1h")(lambda: None)
     _, waits = locate.enqueue(), locate.enqueue()
     opens = datetime.fromtimestamp((mq.run(jobs.claim_many(queue, 2)).now_ms + 3_600_001) / 1_000, UTC)
@@ -256,7 +256,7 @@ def test_why_names_the_rate_or_the_pause_and_when_it_ends(mq: EchoMQ, queue: str
 
 
 @pytest.mark.slow
-def test_many_resting_lanes_are_counted_from_a_sample(mq: EchoMQ, queue: str) -> None:
+def test_many_rate_limited_lanes_are_counted_from_a_sample(mq: EchoMQ, queue: str) -> None:
     sync = mq.job(name="sync", lane_by="shop", lane_rate="1/1h")(lambda shop: None)
     mq.enqueue_many(sync.s(shop) for shop in range(1_100) for _ in range(2))
     mq.run(jobs.complete_many(queue, [(job.id, 1) for job in mq.run(jobs.claim_many(queue, 2_000)).jobs]))
@@ -266,7 +266,9 @@ def test_many_resting_lanes_are_counted_from_a_sample(mq: EchoMQ, queue: str) ->
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_a_job_pauses_its_own_lane_and_is_first_again(mq: EchoMQ, server: Server, is_async: bool) -> None:
+def test_job_that_pauses_its_lane_and_snoozes_runs_first_after_the_pause(
+    mq: EchoMQ, server: Server, is_async: bool
+) -> None:
     ran: list[tuple[str, int]] = []
 
     def plain(shop: str, page: int) -> None:
@@ -291,7 +293,7 @@ def test_a_job_pauses_its_own_lane_and_is_first_again(mq: EchoMQ, server: Server
         assert (ran[2:], mq.inspect.lanes()) == ([("a", 1), ("a", 2)], [])
 
 
-def test_eager_mode_ignores_limits_and_pauses_but_not_a_missing_lane(mq: EchoMQ) -> None:
+def test_eager_mode_ignores_lane_limits_but_pause_lane_requires_a_lane(mq: EchoMQ) -> None:
     def pull() -> None:
         current_job().pause_lane(hours=1)
 

@@ -32,7 +32,7 @@ except EchoMQError as error:
 
 @pytest.mark.slow
 @pytest.mark.deadline(60)
-def test_a_program_that_has_blocked_on_a_result_ends_silently(tmp_path: Path) -> None:
+def test_program_exits_cleanly_after_a_blocking_get(tmp_path: Path) -> None:
     environment = os.environ | {"PYTHONPATH": str(Path(echomq.__file__).parents[1])}
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM, str(tmp_path)],

@@ -18,7 +18,9 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("polls", [False, True])
-def test_it_warns_once_and_the_result_still_arrives(mq: EchoMQ, caplog, monkeypatch, polls: bool) -> None:
+def test_get_without_a_worker_warns_once_and_still_returns_the_result(
+    mq: EchoMQ, caplog, monkeypatch, polls: bool
+) -> None:
     monkeypatch.setattr("echomq.app.client.blocking_wait.must_poll", lambda: polls)
     job = mq.job(name="five")(lambda: 5).enqueue()
     with ThreadPoolExecutor() as threads:
@@ -30,7 +32,7 @@ def test_it_warns_once_and_the_result_still_arrives(mq: EchoMQ, caplog, monkeypa
     assert (result.result(), caplog.text.count("still waiting")) == (5, 1)
 
 
-def test_with_a_worker_only_a_pause_is_worth_a_warning(mq: EchoMQ, queue: str, caplog) -> None:
+def test_queue_with_a_worker_warns_only_when_paused(mq: EchoMQ, queue: str, caplog) -> None:
     warning = NoWorkerWarning(queue)
     mq.run(workers.beat(queue, "w", "{}"))
     mq.run(warning.check())

@@ -57,7 +57,7 @@ def listeners(server: Server, queue: str) -> int:
         return int(client.execute("PUBSUB", "NUMSUB", keys(queue).results)[1])
 
 
-async def test_a_result_comes_when_it_is_reported_and_not_at_the_next_poll(
+async def test_result_arrives_by_notification_without_waiting_for_a_poll(
     mq: EchoMQ, queue: str, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.app.client.result_waiter.POLL_S", 3_600.0)
@@ -68,7 +68,7 @@ async def test_a_result_comes_when_it_is_reported_and_not_at_the_next_poll(
     assert await waiting == 1
 
 
-async def test_a_thousand_that_wait_cost_one_subscription_and_a_poll_a_message(
+async def test_thousand_waiters_share_one_subscription_and_one_poll_per_message(
     mq: EchoMQ, queue: str, server: Server
 ) -> None:
     sent = await mq.aenqueue_many([number(mq).s(n) for n in range(1_000)])
@@ -109,7 +109,7 @@ async def test_a_thousand_idle_waits_cost_one_poll_per_interval(
     await asyncio.wait(waiting)
 
 
-async def test_a_lost_message_costs_a_second_at_most(
+async def test_result_arrives_by_polling_when_the_notification_is_lost(
     mq: EchoMQ, queue: str, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     job = await number(mq).aenqueue(1)
@@ -121,9 +121,7 @@ async def test_a_lost_message_costs_a_second_at_most(
     assert await waiting == 1
 
 
-async def test_a_result_comes_though_the_connection_is_killed_while_it_is_waited_for(
-    mq: EchoMQ, queue: str, server: Server
-) -> None:
+async def test_result_arrives_after_the_pubsub_connection_is_killed(mq: EchoMQ, queue: str, server: Server) -> None:
     send = number(mq)
     for _ in range(3):
         job = await send.aenqueue(1)
@@ -136,7 +134,7 @@ async def test_a_result_comes_though_the_connection_is_killed_while_it_is_waited
         assert await waiting == 1
 
 
-def test_a_programs_first_wait_outlasts_an_outage_too(start_server: Any) -> None:
+def test_first_get_during_an_outage_waits_until_its_timeout(start_server: Any) -> None:
     own = start_server()
     with EchoMQ(own.url, patience=0) as mq:
         job = mq.job(name="work")(lambda: None).enqueue()
@@ -145,7 +143,7 @@ def test_a_programs_first_wait_outlasts_an_outage_too(start_server: Any) -> None
             job.get(0.5)
 
 
-async def test_a_wait_that_begins_during_an_outage_outlasts_it(
+async def test_wait_started_during_an_outage_gets_the_result_after_recovery(
     start_server: Any, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(result_waiter, "_PAUSES_S", (0.001,))
@@ -162,7 +160,7 @@ async def test_a_wait_that_begins_during_an_outage_outlasts_it(
         assert await waiting == 1
 
 
-async def test_where_nobody_may_listen_results_come_all_the_same(
+async def test_result_arrives_by_polling_when_acl_forbids_subscribing(
     queue: str, server: Server, caplog: pytest.LogCaptureFixture
 ) -> None:
     with server.client() as client:
@@ -180,7 +178,7 @@ async def test_where_nobody_may_listen_results_come_all_the_same(
             client.execute("ACL", "DELUSER", "deaf")
 
 
-async def test_a_time_that_is_over_says_where_the_job_is_and_leaves_it_alone(mq: EchoMQ, queue: str) -> None:
+async def test_result_timeout_error_reports_the_state_and_leaves_the_job_unchanged(mq: EchoMQ, queue: str) -> None:
     job = await number(mq).aenqueue(1)
     for timeout in (timedelta(milliseconds=1), timedelta(0), timedelta(milliseconds=50)):
         with pytest.raises(ResultTimeoutError, match=f"{job.id} .*has not ended after .* s: it is pending") as caught:
@@ -210,7 +208,7 @@ async def test_a_timeout_between_attempts_says_where_to_find_the_error(mq: EchoM
     assert "no such customer" in str(info.error)
 
 
-async def test_who_gives_up_leaves_nothing_behind_and_others_wait_on(mq: EchoMQ, queue: str, server: Server) -> None:
+async def test_cancelling_some_waiters_does_not_affect_the_others(mq: EchoMQ, queue: str, server: Server) -> None:
     job = await number(mq).aenqueue(1)
     waiting = [asyncio.ensure_future(job.result()) for _ in range(3)]
     await until(lambda: listeners(server, queue))
@@ -237,7 +235,7 @@ async def test_the_subscription_ends_when_nobody_waits_for_a_while(
 
 
 @pytest.mark.slow
-async def test_ten_thousand_handles_and_waits_leave_nothing(mq: EchoMQ, queue: str) -> None:
+async def test_ten_thousand_finished_waits_leak_no_state_or_futures(mq: EchoMQ, queue: str) -> None:
     job = await number(mq).aenqueue(1)
     await finish(mq, queue, job)
     handles = [number(mq).handle(job.id) for _ in range(10_000)]
@@ -249,7 +247,7 @@ async def test_ten_thousand_handles_and_waits_leave_nothing(mq: EchoMQ, queue: s
     assert sum(isinstance(each, asyncio.Future) and not each.done() for each in gc.get_objects()) < 50
 
 
-async def test_whoever_waits_when_all_is_closed_gets_an_error(mq: EchoMQ, queue: str, server: Server) -> None:
+async def test_aclose_raises_disconnected_error_in_pending_waiters(mq: EchoMQ, queue: str, server: Server) -> None:
     job = await number(mq).aenqueue(1)
     waiting = asyncio.ensure_future(job.result())
     blocked = asyncio.ensure_future(asyncio.to_thread(job.get))
@@ -288,7 +286,7 @@ def test_threads_share_one_connection_and_one_thread(mq: EchoMQ, queue: str, ser
     assert set(threading.enumerate()) <= before
 
 
-def test_a_result_that_is_there_costs_one_command_and_no_thread(mq: EchoMQ, queue: str, server: Server) -> None:
+def test_get_of_a_stored_result_starts_no_thread_or_subscription(mq: EchoMQ, queue: str, server: Server) -> None:
     job = number(mq).enqueue(1)
     (claimed,) = mq.run(jobs.claim_many(queue, 1)).jobs
     mq.run(jobs.complete(queue, claimed.id, claimed.attempts, result=b"1", result_ttl_ms=HOUR_MS))
@@ -298,7 +296,7 @@ def test_a_result_that_is_there_costs_one_command_and_no_thread(mq: EchoMQ, queu
     assert listeners(server, queue) == 0
 
 
-def test_loops_one_after_the_other_and_at_once(mq: EchoMQ, queue: str) -> None:
+def test_result_can_be_awaited_from_concurrent_and_successive_event_loops(mq: EchoMQ, queue: str) -> None:
     job = number(mq).enqueue(1)
     (claimed,) = mq.run(jobs.claim_many(queue, 1)).jobs
 
@@ -316,7 +314,7 @@ def test_loops_one_after_the_other_and_at_once(mq: EchoMQ, queue: str) -> None:
     assert [*got, asyncio.run(wait()), asyncio.run(wait())] == [1] * 5
 
 
-def test_nothing_is_kept_for_loops_that_have_ended(mq: EchoMQ) -> None:
+def test_finished_event_loops_are_garbage_collected(mq: EchoMQ) -> None:
     loops = list[weakref.ref[Any]]()
 
     async def use() -> None:
@@ -331,7 +329,7 @@ def test_nothing_is_kept_for_loops_that_have_ended(mq: EchoMQ) -> None:
     assert sum(loop() is not None for loop in loops) <= 1, "the last one goes with the next"
 
 
-def test_a_forked_child_waits_for_itself(
+def test_forked_child_waits_for_a_result_on_a_new_subscription(
     mq: EchoMQ, queue: str, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(result_waiter, "LINGER_S", 3_600.0)  # the parent's subscription is counted below
@@ -378,7 +376,7 @@ async def test_a_failure_has_the_text_of_the_workers_traceback(mq: EchoMQ, worki
     assert error.traceback in "".join(error.__notes__)
 
 
-def test_errors_can_be_handed_to_another_process() -> None:
+def test_job_errors_survive_pickling() -> None:
     for error in (JobFailed("JOB1", "n", "q", 2, 'V: no\n  File "x"'), JobCancelled("JOB1", "", "q", 0, "cancelled")):
         again = pickle.loads(pickle.dumps(error))
         assert type(again) is type(error)
@@ -387,7 +385,7 @@ def test_errors_can_be_handed_to_another_process() -> None:
     assert (str(late), late.state) == ("late", State.ACTIVE)
 
 
-async def test_the_longest_span_is_waited_for(mq: EchoMQ, queue: str, server: Server) -> None:
+async def test_maximum_timeout_is_accepted_by_result_and_get(mq: EchoMQ, queue: str, server: Server) -> None:
     job = await number(mq).aenqueue(1)
     most = timedelta(milliseconds=MAX_SPAN_MS)
     waiting = asyncio.gather(job.result(most), asyncio.to_thread(job.get, most))
@@ -396,7 +394,7 @@ async def test_the_longest_span_is_waited_for(mq: EchoMQ, queue: str, server: Se
     assert await waiting == [1, 1]
 
 
-async def test_a_cancelled_job_says_so_whether_it_ran_or_not(mq: EchoMQ, working) -> None:
+async def test_result_raises_job_cancelled_for_pending_and_running_jobs(mq: EchoMQ, working) -> None:
     started = asyncio.Event()
 
     @mq.job(name="long")
@@ -420,7 +418,7 @@ async def test_a_cancelled_job_says_so_whether_it_ran_or_not(mq: EchoMQ, working
             await waiting
 
 
-async def test_a_job_that_lapsed_too_often_has_failed_at_the_attempt_that_it_had_begun(mq: EchoMQ, queue: str) -> None:
+async def test_job_failed_after_max_stalled_reports_the_interrupted_attempt(mq: EchoMQ, queue: str) -> None:
     job = await number(mq).aenqueue(1)
     waiting = asyncio.ensure_future(job.result(SOON))
     await mq.arun(jobs.claim_many(queue, 1, lease_ms=1))
@@ -434,7 +432,7 @@ async def test_a_job_that_lapsed_too_often_has_failed_at_the_attempt_that_it_had
     assert caught.value.attempt == 1
 
 
-async def test_a_job_that_is_tried_again_by_hand_can_be_waited_for_again(mq: EchoMQ, queue: str) -> None:
+async def test_manually_retried_job_can_be_awaited_again(mq: EchoMQ, queue: str) -> None:
     job = await number(mq).aenqueue(1)
     await job.acancel()
     with pytest.raises(JobCancelled):
@@ -445,7 +443,7 @@ async def test_a_job_that_is_tried_again_by_hand_can_be_waited_for_again(mq: Ech
     assert await waiting == 1
 
 
-async def test_blocking_on_a_running_loop_warns(mq: EchoMQ, queue: str) -> None:
+async def test_blocking_get_on_a_running_event_loop_warns(mq: EchoMQ, queue: str) -> None:
     job = await number(mq).aenqueue(1)
     message = r"get\(\) blocks the running event loop .*; await result\(\) instead"
     with pytest.raises(ResultTimeoutError), pytest.warns(BlockingCallWarning, match=message):

@@ -42,9 +42,7 @@ async def sent(server: Server, queue: str) -> AsyncGenerator[tuple[EchoMQ, Job[i
         yield mq, await number.aenqueue()
 
 
-async def test_a_result_comes_though_nobody_serves_its_queue_for_a_while(
-    start_server: Callable[..., Server], queue: str
-) -> None:
+async def test_result_arrives_after_a_temporary_clusterdown(start_server: Callable[..., Server], queue: str) -> None:
     server = node(start_server)
     async with sent(server, queue) as (mq, job):
         with server.client() as client:
@@ -59,7 +57,7 @@ async def test_a_result_comes_though_nobody_serves_its_queue_for_a_while(
         assert await waiting == 1
 
 
-async def test_whoever_waits_follows_the_queue_to_another_node(cluster: ClusterServers, queue: str) -> None:
+async def test_result_arrives_after_the_queue_moves_to_another_node(cluster: ClusterServers, queue: str) -> None:
     async with EchoMQ(cluster.url, default_queue=queue, patience=50) as mq:
 
         @mq.job

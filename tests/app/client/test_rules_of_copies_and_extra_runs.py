@@ -15,7 +15,7 @@ def snooze() -> None:
     raise Snooze(days=1)
 
 
-def test_a_copy_keeps_its_lanes_limit_without_the_code(mq: EchoMQ, server: Server, queue: str) -> None:
+def test_send_again_restores_the_lane_limit_without_the_job_definition(mq: EchoMQ, server: Server, queue: str) -> None:
     job = mq.job(name="sync", lane="crm", lane_limit=1, keep_info=True)(lambda: None).enqueue()
     burst(mq)
     with EchoMQ(server.url, default_queue=queue) as tool:
@@ -29,7 +29,9 @@ def test_a_copy_keeps_its_lanes_limit_without_the_code(mq: EchoMQ, server: Serve
 
 @pytest.mark.parametrize("overlap", ["skip", "wait", "cancel"])
 @pytest.mark.parametrize("unfinished", range(3))
-def test_extra_runs_hide_no_unfinished_one(mq: EchoMQ, server: Server, overlap: str, unfinished: int) -> None:
+def test_overlap_policy_sees_any_unfinished_run_now_job(
+    mq: EchoMQ, server: Server, overlap: str, unfinished: int
+) -> None:
     with mq.testing(server.url):
         schedule = mq.job(name="backup")(snooze).every(hours=1, name="backup", overlap=overlap)
         schedule.register()
@@ -45,7 +47,7 @@ def test_extra_runs_hide_no_unfinished_one(mq: EchoMQ, server: Server, overlap: 
             assert waiting == [left.id]
 
 
-def test_a_schedule_passes_on_options_that_have_no_field_in_its_record(mq: EchoMQ, server: Server) -> None:
+def test_schedule_passes_extra_stored_options_to_its_runs(mq: EchoMQ, server: Server) -> None:
     definition = with_options(ScheduleDefinition(b"p", every_ms=1), {"priority": "3", "colour": "red"})
     assert (definition.priority, definition.options) == (3, '{"colour": "red"}')
     stored = {
@@ -64,7 +66,7 @@ def test_a_schedule_passes_on_options_that_have_no_field_in_its_record(mq: EchoM
 
 @pytest.mark.parametrize("key", ["own_id", "dedup"])
 @pytest.mark.parametrize("how", ["waiting", "in a flow", "completed", "eager"])
-def test_two_functions_under_one_key_are_warned_of(mq: EchoMQ, caplog, key: str, how: str) -> None:
+def test_two_functions_sharing_an_own_id_or_dedup_key_log_a_warning(mq: EchoMQ, caplog, key: str, how: str) -> None:
     receipt, ship = (mq.job(name=f"{name} {mint()}")(lambda: None) for name in ("receipt", "ship"))
     with mq.eager() if how == "eager" else mq:
         receipt.options(**{key: "order-17"}).enqueue()

@@ -31,14 +31,14 @@ def send(mq: EchoMQ):
 # What they change
 
 
-def test_a_send_without_options_is_as_plain_as_before(mq: EchoMQ, send) -> None:
+def test_empty_options_add_no_fields_to_the_job(mq: EchoMQ, send) -> None:
     job = send.options().enqueue()
     assert envelope(mq, job) == {"v": 1, "job": "send", "args": [], "kwargs": {}}
     assert set(mq.run(metrics.row(job.queue, job.id))) == {"state", "attempts", "payload"}
     assert not job.duplicate
 
 
-def test_limits_and_meta_travel_in_the_envelope(mq: EchoMQ, server: Server, send) -> None:
+def test_limits_and_meta_are_stored_in_the_envelope(mq: EchoMQ, server: Server, send) -> None:
     meta: dict[str, Any] = {"trace": "a1", "hops": [1, {"x": None}]}
     bound = send.options(max_attempts=7, timeout=timedelta(seconds=1.5), expires=HOUR, meta=meta)
     meta["hops"].append("after the fact")
@@ -58,7 +58,7 @@ def test_limits_and_meta_travel_in_the_envelope(mq: EchoMQ, server: Server, send
     }
 
 
-def test_expires_counts_from_the_instant_that_a_job_is_sent_for(mq: EchoMQ, send) -> None:
+def test_expires_counts_from_the_due_time(mq: EchoMQ, send) -> None:
     when = datetime(2040, 1, 1, tzinfo=UTC)
     expected = int(when.timestamp() * 1_000) + 60_000
     for bound in (
@@ -74,14 +74,14 @@ def test_expires_counts_from_the_instant_that_a_job_is_sent_for(mq: EchoMQ, send
     assert envelope(mq, longest.at(datetime(9999, 1, 1, tzinfo=UTC)).enqueue())["expires_ms"] == MAX_MS
 
 
-def test_a_queue_of_this_send(mq: EchoMQ, queue: str, send) -> None:
+def test_queue_option_overrides_the_queue_for_one_send(mq: EchoMQ, queue: str, send) -> None:
     job = send.options(queue=f"{queue}-other").enqueue()
     assert (job.queue, send.queue) == (f"{queue}-other", queue)
     assert (ahead(mq, queue), ahead(mq, job.queue)) == ((0, 0), (1, 0))
     assert job.state() is State.PENDING
 
 
-def test_a_lane_is_named_by_any_text(mq: EchoMQ, server: Server, queue: str, send) -> None:
+def test_lane_name_may_contain_unicode_and_punctuation(mq: EchoMQ, server: Server, queue: str, send) -> None:
     for name in ("acme", "Größe & Söhne", "a:b/c"):
         job = send.options(lane=name).enqueue()
         group = lanes.lane_id(name)
@@ -92,7 +92,7 @@ def test_a_lane_is_named_by_any_text(mq: EchoMQ, server: Server, queue: str, sen
         assert (job.state(), job.duplicate) == (State.PENDING, False)
 
 
-def test_options_and_time_go_together_in_any_order(mq: EchoMQ, queue: str, send) -> None:
+def test_options_combine_with_at_and_after_in_any_order(mq: EchoMQ, queue: str, send) -> None:
     group = lanes.lane_id("acme").encode()
     when = datetime(2040, 1, 1, tzinfo=UTC)
     for bound in (
@@ -106,7 +106,7 @@ def test_options_and_time_go_together_in_any_order(mq: EchoMQ, queue: str, send)
     assert ahead(mq, queue) == (0, 4)
 
 
-def test_the_last_word_counts_and_nothing_changes_what_it_was_made_from(mq: EchoMQ, send) -> None:
+def test_later_options_override_earlier_ones_without_mutating_them(mq: EchoMQ, send) -> None:
     first = send.options(max_attempts=2, meta={"a": 1})
     second = first.options(max_attempts=5)
     assert {k: envelope(mq, second.enqueue())[k] for k in ("max_attempts", "meta")} == {
@@ -130,14 +130,14 @@ async def test_awaited_sends_take_the_same_options(mq: EchoMQ, queue: str, send)
     await mq.aclose()
 
 
-def test_a_bound_job_shows_its_options(send) -> None:
+def test_repr_of_a_bound_job_shows_its_options(send) -> None:
     assert "lane='acme'" in repr(send.options(lane="acme"))
 
 
 # Deduplication
 
 
-def test_a_key_is_one_living_job(mq: EchoMQ, queue: str, send) -> None:
+def test_second_send_with_a_dedup_key_returns_the_existing_job(mq: EchoMQ, queue: str, send) -> None:
     bound = send.options(dedup="k")
     first, second = bound.enqueue("a"), bound.enqueue("b")
     assert (first.duplicate, second.duplicate) == (False, True)
@@ -147,7 +147,7 @@ def test_a_key_is_one_living_job(mq: EchoMQ, queue: str, send) -> None:
     assert ahead(mq, queue) == (2, 0)
 
 
-def test_a_key_is_free_when_its_job_is_done(mq: EchoMQ, queue: str, send) -> None:
+def test_dedup_key_is_released_when_its_job_completes(mq: EchoMQ, queue: str, send) -> None:
     first = send.options(dedup="k").enqueue()
     claimed = mq.run(jobs.claim(queue))
     assert claimed is not None
@@ -168,7 +168,7 @@ def test_replace_gives_the_waiting_job_the_new_arguments(mq: EchoMQ, queue: str,
     assert envelope(mq, first)["args"] == ["b"]
 
 
-def test_a_window_is_kept_by_the_server(mq: EchoMQ, server: Server, queue: str, send) -> None:
+def test_dedup_window_sets_the_ttl_of_the_dedup_key(mq: EchoMQ, server: Server, queue: str, send) -> None:
     send.options(dedup=Dedup("k", window=HOUR)).enqueue()
     with server.client() as client:
         assert 0 < client.execute("PTTL", f"emq:{{{queue}}}:de:k") <= 3_600_000
@@ -177,7 +177,7 @@ def test_a_window_is_kept_by_the_server(mq: EchoMQ, server: Server, queue: str, 
         assert client.execute("PTTL", f"emq:{{{queue}}}:de:forever") == -1
 
 
-def test_a_key_goes_with_a_lane_and_a_time(mq: EchoMQ, queue: str, send) -> None:
+def test_dedup_key_combines_with_a_lane_and_a_delay(mq: EchoMQ, queue: str, send) -> None:
     bound = send.options(lane="acme", dedup="k").after(hours=1)
     job = bound.enqueue()
     row = mq.run(metrics.row(queue, job.id))
@@ -185,7 +185,7 @@ def test_a_key_goes_with_a_lane_and_a_time(mq: EchoMQ, queue: str, send) -> None
     assert bound.enqueue() == Job(job.id, "send", queue, True, mq)
 
 
-def test_a_taken_id_is_minted_again_with_options_too(mq: EchoMQ, send, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_colliding_id_is_regenerated_for_a_send_with_options(mq: EchoMQ, send, monkeypatch: pytest.MonkeyPatch) -> None:
     first = send.enqueue()
     ids = iter([first.id, fresh := mint()])
     monkeypatch.setattr("echomq.app.client.sending.mint", lambda: next(ids))
@@ -221,7 +221,7 @@ def test_a_taken_id_is_minted_again_with_options_too(mq: EchoMQ, send, monkeypat
         ({"lain": "acme"}, TypeError, "unexpected keyword argument 'lain'; did you mean lane"),
     ],
 )
-def test_a_wrong_option_is_refused_where_it_is_written(mq: EchoMQ, queue: str, send, options, error, why) -> None:
+def test_invalid_option_is_rejected_by_the_options_call(mq: EchoMQ, queue: str, send, options, error, why) -> None:
     for bound in (send, send.options(lane="acme"), send.after(hours=1)):
         with pytest.raises(error, match=why):
             bound.options(**options)
@@ -238,17 +238,17 @@ def test_a_wrong_option_is_refused_where_it_is_written(mq: EchoMQ, queue: str, s
         (lambda: Dedup("k", replace="yes"), "replace of a Dedup must be True or False, not 'yes'"),
     ],
 )
-def test_a_wrong_key_is_refused_where_it_is_written(make: Callable[[], object], why: str) -> None:
+def test_dedup_rejects_invalid_arguments(make: Callable[[], object], why: str) -> None:
     with pytest.raises(InvalidInputError, match=why):
         make()
 
 
-def test_options_come_by_name(send) -> None:
+def test_options_are_keyword_only(send) -> None:
     with pytest.raises(TypeError):
         send.options("acme")
 
 
-def test_one_job_has_one_time(send) -> None:
+def test_second_at_or_after_is_rejected(send) -> None:
     when = datetime(2040, 1, 1, tzinfo=UTC)
     timed: list[TimedJob[Any, Any]] = [send.at(when), send.after(hours=1), send.options(lane="a").at(when).options()]
     for bound in timed:
@@ -257,7 +257,7 @@ def test_one_job_has_one_time(send) -> None:
                 getattr(bound, again)(when)
 
 
-def test_an_argument_that_is_wrong_is_still_a_type_error(mq: EchoMQ, queue: str, send) -> None:
+def test_unknown_job_argument_raises_type_error_after_options(mq: EchoMQ, queue: str, send) -> None:
     with pytest.raises(TypeError):
         send.options(lane="acme").enqueue(nothing=1)
     assert ahead(mq, queue) == (0, 0)

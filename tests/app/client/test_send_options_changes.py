@@ -54,14 +54,14 @@ def s(server: Server, request: pytest.FixtureRequest) -> Iterator[Scene]:
         yield Scene(mq, request.param)
 
 
-def test_the_newest_arguments_count_and_the_earlier_time(s: Scene) -> None:
+def test_replace_keeps_the_newest_arguments_and_the_earliest_due_time(s: Scene) -> None:
     sent = [s.newest.after(minutes=minutes).enqueue(minutes) for minutes in (30, 10, 20)]
     assert len({job.id for job in sent}) == 1
     assert (s.runs(9), s.runs(1)) == ([], [20])
 
 
 @pytest.mark.parametrize("end", ["complete", "die", "remove"])
-def test_one_more_run_follows_however_long_the_first_takes_and_however_it_ends(s: Scene, end: str) -> None:
+def test_replace_during_a_run_queues_one_follower_however_the_run_ends(s: Scene, end: str) -> None:
     s.newest.enqueue(1)
     running = s.claim()
     second, third = s.newest.enqueue(2), s.newest.enqueue(3)
@@ -86,7 +86,7 @@ def test_a_follower_runs_even_if_an_older_worker_does_not_release_it(s: Scene, s
     assert s.runs(1) == [2]
 
 
-def test_a_retry_never_runs_older_arguments_or_holds_up_the_newer(s: Scene) -> None:
+def test_retry_takes_the_replaced_arguments_and_skips_its_backoff(s: Scene) -> None:
     s.newest.enqueue(1)
     running = s.claim()
     s.newest.enqueue(2)
@@ -99,7 +99,7 @@ def test_a_retry_never_runs_older_arguments_or_holds_up_the_newer(s: Scene) -> N
     assert s.runs() == [3, 3]
 
 
-def test_a_cancelled_follower_gives_the_key_back(s: Scene) -> None:
+def test_replace_after_a_cancelled_follower_still_waits_for_the_running_job(s: Scene) -> None:
     s.newest.enqueue(1)
     running = s.claim()
     s.newest.enqueue(2).cancel()
@@ -109,7 +109,7 @@ def test_a_cancelled_follower_gives_the_key_back(s: Scene) -> None:
     assert s.runs() == [3]
 
 
-def test_a_worker_whose_lease_lapsed_cannot_complete_the_change_away(s: Scene) -> None:
+def test_worker_with_an_expired_lease_cannot_complete_a_replaced_job(s: Scene) -> None:
     job = s.newest.enqueue(1)
     late = s.claim(lease_ms=1)
     wait_until(
@@ -121,7 +121,7 @@ def test_a_worker_whose_lease_lapsed_cannot_complete_the_change_away(s: Scene) -
     assert s.runs() == [2]
 
 
-def test_a_job_that_can_never_run_holds_no_key(s: Scene) -> None:
+def test_expired_or_cancelled_job_releases_its_dedup_key(s: Scene) -> None:
     keyed = s.index.options(dedup="k", expires=MINUTE)
     retried = keyed.enqueue(1)
     assert keyed.enqueue(1).id == retried.id
@@ -136,7 +136,7 @@ def test_a_job_that_can_never_run_holds_no_key(s: Scene) -> None:
 
 
 @pytest.mark.parametrize(("max_wait", "expected"), [(None, []), (180, [2, 5])])
-def test_debounce_puts_the_job_off_up_to_max_wait(s: Scene, max_wait: int | None, expected: list[int]) -> None:
+def test_debounce_postpones_the_job_up_to_max_wait(s: Scene, max_wait: int | None, expected: list[int]) -> None:
     seen: list[int] = []
     for version in range(7):
         s.index.debounce("k", minutes=2, max_wait=max_wait).enqueue(version)
@@ -144,7 +144,7 @@ def test_debounce_puts_the_job_off_up_to_max_wait(s: Scene, max_wait: int | None
     assert (seen, s.runs(1)) == (expected, [6])
 
 
-def test_debounce_puts_off_a_pending_job_and_a_follower(s: Scene) -> None:
+def test_debounce_postpones_a_pending_job_and_a_follower(s: Scene) -> None:
     debounced = s.index.debounce("k", 2 * MINUTE)
     s.newest.enqueue(1)
     debounced.enqueue(2)
@@ -158,7 +158,7 @@ def test_debounce_puts_off_a_pending_job_and_a_follower(s: Scene) -> None:
     assert (s.runs(), s.runs(1)) == ([], [4])
 
 
-def test_a_throttle_outlasts_its_job(s: Scene) -> None:
+def test_throttle_drops_sends_for_the_whole_window_after_its_job_completes(s: Scene) -> None:
     throttled = s.index.throttle("k", hours=1)
     first = throttled.enqueue(1)
     assert throttled.enqueue(2).duplicate
@@ -213,7 +213,7 @@ def test_a_throttle_runs_the_newest_arguments_last_when_its_job_outlives_the_win
 
 
 @pytest.mark.parametrize("how", ["debounce", "throttle", "throttle, after the first has ended"])
-async def test_one_key_for_two_functions_is_warned_of_once(
+async def test_two_functions_sharing_a_debounce_or_throttle_key_warn_once(
     s: Scene, how: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     names = f"reindex {s.queue}", f"notify {s.queue}"
@@ -256,12 +256,12 @@ def test_eager_mode_skips_the_waits_and_keeps_the_throttle() -> None:
         (lambda job: chain(job.throttle("k", 5).s(), job.s()), "debounce or throttle"),
     ],
 )
-def test_what_cannot_be_meant_is_refused(write: Callable[[Any], object], why: str) -> None:
+def test_invalid_debounce_or_throttle_usage_is_rejected(write: Callable[[Any], object], why: str) -> None:
     with pytest.raises(InvalidInputError, match=why):
         write(EchoMQ().job(name="work")(lambda: None))
 
 
-def test_a_retry_does_not_hold_up_a_change_with_the_same_arguments(s: Scene) -> None:
+def test_replace_with_identical_arguments_skips_the_retry_backoff(s: Scene) -> None:
     s.newest.enqueue(7)
     running = s.claim()
     s.newest.enqueue(7)

@@ -18,7 +18,7 @@ def names(kind: Any) -> set[str]:
     return {each.name for each in fields(kind)}
 
 
-def test_keywords_fields_and_flags_agree_with_the_table() -> None:
+def test_keywords_fields_and_cli_flags_match_the_options_table() -> None:
     assert SendOptionsDict.__annotations__.keys() == BY_KEYWORD.keys()
     assert names(SendOptions) - {"before_hooks"} == {each.name for each in OPTIONS}
     on_jobs = {keyword for keyword, each in BY_KEYWORD.items() if each.uses & (Use.JOB | Use.CODE)}
@@ -41,7 +41,7 @@ def test_the_fields_of_an_envelope_keep_their_order() -> None:
     )
 
 
-def test_what_is_worked_out_once_does_not_pass_to_changed_options() -> None:
+def test_updated_options_do_not_inherit_cached_properties() -> None:
     first = SendOptions().updated({"timeout": 1})
     assert (first.is_bulk, first.envelope_fields) == (True, {"timeout_ms": 1_000})
     second = first.updated({"timeout": 2, "lane": "a"})

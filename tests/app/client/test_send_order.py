@@ -62,7 +62,7 @@ def test_calls_and_flows_run_in_the_order_given(mq: EchoMQ, way: str, is_paused:
 
 
 @pytest.mark.parametrize("way", TOGETHER)
-def test_they_do_on_a_cluster(cluster, queue: str, way: str) -> None:
+def test_calls_and_flows_run_in_the_order_given_on_a_cluster(cluster, queue: str, way: str) -> None:
     with EchoMQ(cluster.url, default_queue=queue, queues=[f"{queue}-other"]) as mq:
         ledger = Ledger(mq)
         with live_worker(mq):
@@ -109,7 +109,7 @@ def send_again_knowing_one_function(mq: EchoMQ) -> None:
     ],
     ids=["a search", "the dashboard", "an app that knows one function"],
 )
-def test_copies_run_in_the_order_of_their_originals(mq: EchoMQ, send_again) -> None:
+def test_send_again_keeps_the_order_of_the_original_jobs(mq: EchoMQ, send_again) -> None:
     ledger = Ledger(mq)
     mq.enqueue_many((ledger.book if number % 2 else ledger.refund).s(number) for number in range(12))
     burst(mq)

@@ -51,7 +51,7 @@ def test_an_observer_is_notified_of_each_node_of_a_flow(server: Server, queue: s
     assert seen == [Added(*node, verdict) for verdict in (first, second) for node in nodes(alone)]
 
 
-def test_what_a_refused_flow_has_added_is_reported(server: Server, queue: str, seen: list[Step]) -> None:
+def test_observer_sees_the_nodes_added_before_a_flow_is_rejected(server: Server, queue: str, seen: list[Step]) -> None:
     with EchoMQ(server.url) as mq:
         root = flow(mq, queue)
         taken = root.children[1].id
@@ -77,7 +77,9 @@ def test_what_a_refused_flow_has_added_is_reported(server: Server, queue: str, s
     assert seen == [Added(*node, Admission.ADMITTED) for node in nodes(root)[:2]]
 
 
-async def test_an_awaited_flow_is_published_and_reported(server: Server, queue: str, seen: list[Step]) -> None:
+async def test_async_flow_add_publishes_events_and_notifies_observers(
+    server: Server, queue: str, seen: list[Step]
+) -> None:
     async with EchoMQ(server.url, events=True) as mq:
         with connect(server.url) as conn, events(conn, queue) as stream:
             root = flow(mq, queue)
@@ -87,7 +89,7 @@ async def test_an_awaited_flow_is_published_and_reported(server: Server, queue: 
     assert [(event.event, event.job) for event in published] == [("enqueued", job_id) for _, job_id in nodes(root)[:2]]
 
 
-def test_an_occurrence_run_by_hand_is_reported(server: Server, queue: str, seen: list[Step]) -> None:
+def test_schedule_run_now_notifies_observers(server: Server, queue: str, seen: list[Step]) -> None:
     with EchoMQ(server.url, default_queue=queue) as mq:
         send = mq.job(name="send")(lambda: None)
         send.every(hours=1, name="n").register()
@@ -95,7 +97,7 @@ def test_an_occurrence_run_by_hand_is_reported(server: Server, queue: str, seen:
     assert seen == [Added(queue, job.id, Admission.ADMITTED)]
 
 
-def test_a_cancel_of_a_job_that_waits_is_reported_once(server: Server, queue: str, seen: list[Step]) -> None:
+def test_cancelling_a_waiting_job_notifies_observers_once(server: Server, queue: str, seen: list[Step]) -> None:
     with (
         connect(server.url) as conn,
         EchoMQ(server.url, default_queue=queue, events=True) as mq,
@@ -115,7 +117,7 @@ def test_a_cancel_of_a_job_that_waits_is_reported_once(server: Server, queue: st
     assert [(event.event, event.job) for event in published] == [("cancelled", each.id) for each in (job, later, other)]
 
 
-async def test_an_awaited_cancel_is_reported(server: Server, queue: str, seen: list[Step]) -> None:
+async def test_acancel_notifies_observers(server: Server, queue: str, seen: list[Step]) -> None:
     async with EchoMQ(server.url, default_queue=queue) as mq:
         job = await mq.job(name="send")(lambda: None).aenqueue()
         seen.clear()
@@ -143,7 +145,7 @@ def deaths(root: Node) -> list[Step]:
     ]
 
 
-def test_a_cancel_tells_of_the_parents_that_die_with_the_job(server: Server, queue: str, seen: list[Step]) -> None:
+def test_cancel_reports_the_parents_that_die_with_the_job(server: Server, queue: str, seen: list[Step]) -> None:
     with connect(server.url) as conn, EchoMQ(server.url, default_queue=queue, events=True) as mq:
         root = family(mq, queue)
         leaf = root.children[0].children[0]
@@ -160,7 +162,7 @@ def test_a_cancel_tells_of_the_parents_that_die_with_the_job(server: Server, que
     ]
 
 
-async def test_an_awaited_cancel_tells_of_the_parents(server: Server, queue: str, seen: list[Step]) -> None:
+async def test_acancel_reports_the_parents_that_die_with_the_job(server: Server, queue: str, seen: list[Step]) -> None:
     with EchoMQ(server.url) as sync:
         root = family(sync, queue)
     seen.clear()
@@ -169,7 +171,7 @@ async def test_an_awaited_cancel_tells_of_the_parents(server: Server, queue: str
     assert seen == deaths(root)
 
 
-def test_when_nobody_listens_the_verbs_run_as_they_are(server: Server, queue: str) -> None:
+def test_commands_are_not_wrapped_when_there_are_no_observers(server: Server, queue: str) -> None:
     with EchoMQ(server.url) as mq:
         call = jobs.enqueue(queue, mq.connection().mint(), b"p")
         decoded: list[object] = []
@@ -204,7 +206,7 @@ def test_an_app_with_events_publishes_each_send(server: Server, queue: str) -> N
     assert [(event.event, event.job) for event in published] == [("enqueued", jobs[0].id), ("scheduled", jobs[1].id)]
 
 
-async def test_an_awaited_send_is_reported_too(server: Server, queue: str) -> None:
+async def test_aenqueue_notifies_observers(server: Server, queue: str) -> None:
     seen: list[Step] = []
     end = hub.observe(seen.append)
     try:

@@ -20,7 +20,7 @@ def echo_of(mq: EchoMQ) -> Any:
     return mq.job(name="echo")(lambda text: text)
 
 
-def test_a_taken_id_is_replaced_in_a_bulk_of_lanes(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_enqueue_many_regenerates_a_colliding_id_for_a_lane_job(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
     echo = echo_of(mq)
     taken = echo.enqueue("taken")
     monkeypatch.setattr("echomq.identity.minter.minter.mint_many", lambda n: [taken.id] * n)
@@ -28,7 +28,9 @@ def test_a_taken_id_is_replaced_in_a_bulk_of_lanes(mq: EchoMQ, monkeypatch: pyte
     assert (job.duplicate, envelope(mq, job)["args"]) == (False, ["new"])
 
 
-def test_a_send_under_a_second_id_is_repeated_too(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_send_with_a_regenerated_id_is_retried_after_a_lost_reply(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with Proxy(server) as proxy, EchoMQ(proxy.url) as mq:
         echo = echo_of(mq)
         taken = [echo.enqueue("taken").id]
@@ -44,7 +46,9 @@ def test_a_send_under_a_second_id_is_repeated_too(server: Server, monkeypatch: p
         assert (job.duplicate, envelope(mq, job)["args"]) == (False, ["new"])
 
 
-async def test_the_repeats_of_concurrent_sends_share_a_call(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_concurrent_sends_are_retried_in_one_batch_after_a_lost_reply(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     spy = Mock(wraps=jobs.enqueue_fresh)
     monkeypatch.setattr(jobs, "enqueue_fresh", spy)
     with Proxy(server) as proxy:
@@ -56,7 +60,7 @@ async def test_the_repeats_of_concurrent_sends_share_a_call(server: Server, monk
     assert [list(call.args[1]) for call in spy.call_args_list] == [[job.id for job in sent]] * 2
 
 
-def test_a_throttled_call_is_a_duplicate_in_an_eager_bulk() -> None:
+def test_eager_enqueue_many_marks_a_throttled_call_as_duplicate() -> None:
     mq = EchoMQ("valkey://127.0.0.1")
     throttled = echo_of(mq).throttle("key", hours=1)
     with mq.eager():
@@ -64,7 +68,7 @@ def test_a_throttled_call_is_a_duplicate_in_an_eager_bulk() -> None:
     assert (first.duplicate, second.duplicate, second.id) == (False, True, first.id)
 
 
-def test_a_payload_that_has_an_expiry_gets_a_new_one(mq: EchoMQ) -> None:
+def test_sending_a_payload_replaces_its_existing_expiry(mq: EchoMQ) -> None:
     call = echo_of(mq).options(expires=3_600).s("a")
     job = call.job.handle(mq.admit("echo", call.queue, call.options.with_expiry(call.encoded, 0), call.options).id)
     assert mq.connection().execute("HGET", f"emq:{{{job.queue}}}:job:{job.id}", "payload").count(b"expires_ms") == 1

@@ -35,7 +35,7 @@ def own_keys(server: Server) -> dict[bytes, int]:
         return {key: raw.execute("PTTL", key) for key in raw.execute("KEYS", "emq:*}:id:*")}
 
 
-def test_racing_senders_make_one_job(mq: EchoMQ, ship: Any, under: dict[str, str]) -> None:
+def test_concurrent_sends_with_the_same_id_create_one_job(mq: EchoMQ, ship: Any, under: dict[str, str]) -> None:
     call = ship.options(**under).s(17)
 
     async def awaited() -> list[Any]:
@@ -48,7 +48,7 @@ def test_racing_senders_make_one_job(mq: EchoMQ, ship: Any, under: dict[str, str
     assert [job.duplicate for job in sent].count(False) == 1
 
 
-def test_it_is_taken_while_the_job_waits_or_has_a_result(mq: EchoMQ, ship: Any, under: dict[str, str]) -> None:
+def test_id_stays_reserved_while_the_job_waits_or_has_a_result(mq: EchoMQ, ship: Any, under: dict[str, str]) -> None:
     first = ship.options(**under, lane="acme").after(milliseconds=1).enqueue(17)
     assert first.info().own_id == under.get("own_id")
     assert ship.options(**under).enqueue(18).duplicate
@@ -58,7 +58,7 @@ def test_it_is_taken_while_the_job_waits_or_has_a_result(mq: EchoMQ, ship: Any, 
     assert (again.id, again.duplicate, again.get(10)) == (first.id, True, [17, under.get("own_id")])
 
 
-def test_the_key_lasts_as_long_as_its_job_and_result(mq: EchoMQ, ship: Any, server: Server, queue: str) -> None:
+def test_own_id_key_lasts_as_long_as_its_job_or_result(mq: EchoMQ, ship: Any, server: Server, queue: str) -> None:
     dead = ship.options(own_id="dead").enqueue(-1)
     ship.options(own_id="kept", result_ttl=600).enqueue(1)
     ship.options(own_id="not kept", result_ttl=0).enqueue(1)
@@ -74,14 +74,16 @@ def test_the_key_lasts_as_long_as_its_job_and_result(mq: EchoMQ, ship: Any, serv
         assert raw.execute("KEYS", f"emq:{{{queue}}}:de:*") == []
 
 
-def test_a_key_that_an_older_client_left_behind_does_not_count(mq: EchoMQ, ship: Any, server: Server) -> None:
+def test_orphaned_own_id_key_is_ignored(mq: EchoMQ, ship: Any, server: Server) -> None:
     with server.client() as raw:
         raw.execute("SET", f"emq:{{{ship.queue}}}:id:order", mint())
     assert mq.find("order") is None
     assert ship.options(own_id="order").enqueue(1).id == mq.find("order").id
 
 
-async def test_find_searches_all_queues_and_asks_which(mq: EchoMQ, ship: Any, server: Server, queue: str) -> None:
+async def test_find_searches_all_queues_and_requires_a_queue_if_ambiguous(
+    mq: EchoMQ, ship: Any, server: Server, queue: str
+) -> None:
     far = await ship.options(own_id="order", queue=f"{queue}-other").aenqueue(1)
     async with EchoMQ(server.url) as stranger:
         found = await stranger.afind("order")
@@ -93,7 +95,9 @@ async def test_find_searches_all_queues_and_asks_which(mq: EchoMQ, ship: Any, se
 
 
 @pytest.mark.parametrize("mode", ["testing", "eager"])
-def test_in_a_test(mq: EchoMQ, ship: Any, server: Server, under: dict[str, str], mode: str) -> None:
+def test_id_and_own_id_deduplicate_in_testing_and_eager_mode(
+    mq: EchoMQ, ship: Any, server: Server, under: dict[str, str], mode: str
+) -> None:
     with mq.testing(server.url) if mode == "testing" else mq.eager():
         first, again = ship.options(**under).enqueue(17), ship.options(**under).enqueue(18)
         assert (first.duplicate, again.duplicate, again.id) == (False, True, first.id)
@@ -120,17 +124,17 @@ def test_in_a_test(mq: EchoMQ, ship: Any, server: Server, under: dict[str, str],
         (lambda job: job.options(id=mint()).every(60, name="n"), "an id, which no occurrence"),
     ],
 )
-def test_what_cannot_work_is_refused_where_it_is_written(ship: Any, write: Callable[[Any], Any], said: str) -> None:
+def test_invalid_id_or_own_id_usage_is_rejected(ship: Any, write: Callable[[Any], Any], said: str) -> None:
     with pytest.raises(InvalidInputError, match=said):
         write(ship)
 
 
-def test_unconnected_processes_that_drew_one_node_still_mint_apart(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_minters_with_the_same_random_node_generate_different_ids(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("echomq.identity.minter._random_node", lambda: 7)
     assert len({Minter(clock_ms=lambda: 1_800_000_000_000).mint() for _ in range(20)}) > 1
 
 
 @pytest.mark.parametrize("own_id", ["東京\u3000店", "می\u200cروم"])
-def test_an_own_id_takes_the_text_that_a_lane_takes(mq: EchoMQ, ship: Any, own_id: str) -> None:
+def test_own_id_accepts_the_same_unicode_text_as_a_lane_name(mq: EchoMQ, ship: Any, own_id: str) -> None:
     job = ship.options(own_id=own_id, lane=own_id).enqueue(17)
     assert (mq.find(own_id).id, job.info().own_id) == (job.id, own_id)

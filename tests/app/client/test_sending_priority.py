@@ -36,7 +36,7 @@ def claimed(mq: EchoMQ, queue: str) -> list[str]:
 
 
 @pytest.mark.parametrize("bad", [101, -101, 1.5, "9", True])
-def test_a_wrong_priority_is_refused_where_it_is_written(mq: EchoMQ, step: Any, bad: Any) -> None:
+def test_invalid_priority_is_rejected_by_options_and_the_decorator(mq: EchoMQ, step: Any, bad: Any) -> None:
     with pytest.raises(InvalidInputError, match="priority must be"):
         step.options(priority=bad)
     with pytest.raises((InvalidInputError, JobDefinitionError), match="priority must be"):
@@ -44,7 +44,9 @@ def test_a_wrong_priority_is_refused_where_it_is_written(mq: EchoMQ, step: Any, 
 
 
 @pytest.mark.parametrize("in_bulk", [False, True])
-def test_larger_goes_first_then_older(mq: EchoMQ, queue: str, step: Any, lane: str | None, in_bulk: bool) -> None:
+def test_jobs_are_claimed_by_highest_priority_then_oldest_first(
+    mq: EchoMQ, queue: str, step: Any, lane: str | None, in_bulk: bool
+) -> None:
     calls = [step.options(priority=each, lane=lane).s() for each in (0, -100, None, 100, 5, 0)]
     sent = mq.enqueue_many(calls) if in_bulk else [call.enqueue() for call in calls]
     assert [job.info().priority for job in sent] == [0, -100, 5, 100, 5, 0]
@@ -60,7 +62,7 @@ def test_lanes_take_turns_whatever_their_priorities(mq: EchoMQ, queue: str, step
 
 
 @pytest.mark.parametrize("way", ["retry", "snooze", "stall", "release", "revival"])
-def test_a_job_that_comes_back_keeps_it(
+def test_requeued_job_keeps_its_priority(
     mq: EchoMQ, server: Server, queue: str, step: Any, lane: str | None, way: str
 ) -> None:
     less, more = (step.options(lane=lane, priority=each).enqueue() for each in (8, 9))
@@ -82,14 +84,14 @@ def test_a_job_that_comes_back_keeps_it(
     assert claimed(mq, queue) == [more.id, less.id]
 
 
-def test_a_job_whose_payload_is_replaced_keeps_it(mq: EchoMQ, queue: str, step: Any) -> None:
+def test_dedup_replace_keeps_the_original_priority(mq: EchoMQ, queue: str, step: Any) -> None:
     less, key = step.enqueue(), Dedup("k", replace=True)
     more = step.options(priority=9, dedup=key).after(hours=1).enqueue()
     assert step.options(priority=-9, dedup=key).enqueue("new").id == more.id
     assert claimed(mq, queue) == [more.id, less.id]
 
 
-def test_occurrences_have_their_schedules(mq: EchoMQ, queue: str, step: Any) -> None:
+def test_schedule_run_has_the_priority_of_its_schedule(mq: EchoMQ, queue: str, step: Any) -> None:
     less = step.enqueue()
     schedule = step.options(priority=9).every(hours=1, name="hourly")
     schedule.register()
@@ -98,7 +100,7 @@ def test_occurrences_have_their_schedules(mq: EchoMQ, queue: str, step: Any) -> 
 
 
 @pytest.mark.parametrize("leaves", [3, 600])
-def test_steps_of_flows_keep_it(mq: EchoMQ, queue: str, step: Any, leaves: int) -> None:
+def test_jobs_in_a_flow_keep_their_priority(mq: EchoMQ, queue: str, step: Any, leaves: int) -> None:
     middle = step.options(priority=2).enqueue()
     sent = flow(
         step.options(priority=7).s(), [step.options(priority=n % 2 * 4 - 1).s() for n in range(leaves)]
@@ -110,7 +112,7 @@ def test_steps_of_flows_keep_it(mq: EchoMQ, queue: str, step: Any, leaves: int) 
     assert claimed(mq, queue) == [sent.job.id, less.id]
 
 
-def test_jobs_that_a_claim_puts_back_keep_it(mq: EchoMQ, server: Server, queue: str, step: Any) -> None:
+def test_priority_order_holds_when_a_claim_releases_a_parent(mq: EchoMQ, server: Server, queue: str, step: Any) -> None:
     less, more = (step.options(priority=each).enqueue() for each in (1, 3))
     child = Node(queue, mint(), b"p", on_death=flows.OnDeath.IGNORE, priority=9)
     parent = Node(queue, mint(), b"p", (child,), priority=2)
@@ -120,14 +122,16 @@ def test_jobs_that_a_claim_puts_back_keep_it(mq: EchoMQ, server: Server, queue: 
     assert [job.id for job in mq.run(jobs.claim_many(queue, 3)).jobs] == [more.id, parent.id, less.id]
 
 
-def test_the_copy_of_a_flow_keeps_it_in_entries_that_older_workers_can_read() -> None:
+def test_flow_backup_keeps_priorities_in_a_backward_compatible_format() -> None:
     root = Node("a", mint(), b"p", (Node("b", mint(), b"p", priority=-3), Node("b", mint(), b"p")), priority=9)
     part = flows._packed([(root, None), *((child, root) for child in root.children)])
     assert {len(entry) for entry in msgspec.msgpack.decode(part)} == {5}
     assert flows._unpacked([part]) == [root]
 
 
-def test_urgent_jobs_do_not_hide_the_oldest(mq: EchoMQ, queue: str, step: Any, lane: str | None) -> None:
+def test_oldest_pending_job_is_found_behind_higher_priority_jobs(
+    mq: EchoMQ, queue: str, step: Any, lane: str | None
+) -> None:
     oldest = "JOB0000000001A"
     step.options(priority=1, lane=lane, id=oldest).enqueue()
     mq.enqueue_many(step.options(priority=each, lane=lane).s() for each in [100] * 60 + [-4])
@@ -139,7 +143,9 @@ def test_urgent_jobs_do_not_hide_the_oldest(mq: EchoMQ, queue: str, step: Any, l
     assert (mq.queue(queue).info().oldest_age or timedelta()) > timedelta(days=1)
 
 
-def test_the_audit_finds_a_job_that_lost_its_place(mq: EchoMQ, server: Server, queue: str, step: Any) -> None:
+def test_audit_finds_a_pending_score_that_does_not_match_the_priority(
+    mq: EchoMQ, server: Server, queue: str, step: Any
+) -> None:
     job = step.enqueue()
     with server.client() as raw:
         raw.execute("ZADD", f"emq:{{{queue}}}:pending", 0, job.id)
@@ -148,7 +154,7 @@ def test_the_audit_finds_a_job_that_lost_its_place(mq: EchoMQ, server: Server, q
 
 
 @pytest.mark.parametrize("mode", ["testing", "eager"])
-def test_a_test_can_assert_it(mq: EchoMQ, step: Any, mode: str) -> None:
+def test_assert_enqueued_checks_the_priority(mq: EchoMQ, step: Any, mode: str) -> None:
     with getattr(mq, mode)():
         assert step.options(priority=50).enqueue("a").info().priority == 50
         step.options(priority=0).enqueue("b")

@@ -27,7 +27,7 @@ def wrong_host(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) 
 
 @pytest.mark.parametrize("way", ["one", "many", "flow"])
 @pytest.mark.parametrize("awaited", [False, True])
-def test_the_first_send_expires_by_the_server(mq: EchoMQ, server: Server, way: str, awaited: bool) -> None:
+def test_first_send_computes_expiry_from_the_server_clock(mq: EchoMQ, server: Server, way: str, awaited: bool) -> None:
     job = mq.job(name="work", expires=600)(lambda: None)
 
     def send(target: object, method: str, *args: object):
@@ -43,7 +43,9 @@ def test_the_first_send_expires_by_the_server(mq: EchoMQ, server: Server, way: s
     assert stored["expires_ms"] == pytest.approx(before + 600_000, abs=120_000)
 
 
-def test_a_worker_goes_by_the_server(mq: EchoMQ, caplog: pytest.LogCaptureFixture) -> None:
+def test_worker_computes_expiry_and_lateness_from_the_server_clock(
+    mq: EchoMQ, caplog: pytest.LogCaptureFixture
+) -> None:
     ran: list[str] = []
     callback = mq.job(name="after", expires=600)(lambda ended: ran.append("callback"))
 
@@ -60,7 +62,7 @@ def test_a_worker_goes_by_the_server(mq: EchoMQ, caplog: pytest.LogCaptureFixtur
 
 
 @pytest.mark.parametrize(("step_ms", "is_stale"), [(-HOUR_MS, True), (1_000, False), (HOUR_MS, True)])
-def test_a_large_step_of_the_hosts_clock_either_way_makes_a_reading_due(
+def test_large_host_clock_jump_makes_the_server_clock_reading_stale(
     mq: EchoMQ, monkeypatch: pytest.MonkeyPatch, step_ms: int, is_stale: bool
 ) -> None:
     clock = ServerClock()

@@ -37,7 +37,7 @@ def sent(mq: EchoMQ, row: dict[str, Any], waited_ms: int = 0) -> Job[Any]:
     return handle_of(mq, job, send(mq, job, payload))
 
 
-def test_every_option_survives_or_is_refused(mq: EchoMQ, queue: str, mail) -> None:
+def test_each_send_option_round_trips_or_is_rejected(mq: EchoMQ, queue: str, mail) -> None:
     kept = {
         "queue": f"{queue}-other",
         "lane": "acme ü",
@@ -72,7 +72,7 @@ def test_every_option_survives_or_is_refused(mq: EchoMQ, queue: str, mail) -> No
             stored(each.s())
 
 
-def test_so_do_a_lane_from_an_argument_and_its_limits(mq: EchoMQ) -> None:
+def test_stored_call_keeps_its_lane_by_lane_and_limits(mq: EchoMQ) -> None:
     @mq.job(name="sync", lane="crm", lane_by="shop", lane_limit=2, lane_rate="10/1s")
     def sync(shop: str) -> None: ...
 
@@ -83,24 +83,26 @@ def test_so_do_a_lane_from_an_argument_and_its_limits(mq: EchoMQ) -> None:
     assert (lane.name, lane.limit, lane.rate, lane.limit_from) == ("crm:acme", 2, "10/1s", "code")
 
 
-def test_a_repeat_is_a_duplicate_under_the_id_that_was_given(mq: EchoMQ, mail) -> None:
+def test_sending_a_stored_call_twice_is_a_duplicate_with_the_given_id(mq: EchoMQ, mail) -> None:
     job_id = mint()
     row = stored(mail.options(id=job_id).s())
     assert [(job.id, job.duplicate) for job in (sent(mq, row), sent(mq, row))] == [(job_id, False), (job_id, True)]
 
 
 @pytest.mark.parametrize(("own", "stored_ms"), [(None, None), (0, HOUR_MS), (3_599, HOUR_MS), (7_200, 2 * HOUR_MS)])
-def test_the_result_is_kept_for_an_hour_at_least(mail, own: int | None, stored_ms: int | None) -> None:
+def test_stored_call_extends_result_ttl_to_at_least_an_hour(mail, own: int | None, stored_ms: int | None) -> None:
     assert stored(mail.options(result_ttl=own).s())["envelope"].get("result_ttl_ms") == stored_ms
 
 
-def test_so_is_that_of_a_job_that_keeps_none_or_whose_code_is_elsewhere(mq: EchoMQ) -> None:
+def test_stored_call_of_a_zero_ttl_or_remote_job_keeps_its_result_for_an_hour(mq: EchoMQ) -> None:
     for job in (mq.job(name="brief", result_ttl=0)(lambda: None), mq.remote("reports.make")):
         assert stored(job.s())["envelope"]["result_ttl_ms"] == HOUR_MS
 
 
 @pytest.mark.parametrize("waited_hours", [0, 1, 3, 6])
-def test_after_and_expires_count_from_storing(mq: EchoMQ, server: Server, mail, waited_hours: int) -> None:
+def test_after_and_expires_count_from_when_the_call_was_stored(
+    mq: EchoMQ, server: Server, mail, waited_hours: int
+) -> None:
     with server.client() as client:
         before = client.now_ms() - waited_hours * HOUR_MS - 2
         job = sent(mq, stored(mail.options(expires=3 * 3_600).after(hours=2).s()), waited_hours * HOUR_MS)
@@ -126,6 +128,6 @@ def test_after_and_expires_count_from_storing(mq: EchoMQ, server: Server, mail, 
     ],
     ids=range(8),
 )
-def test_what_is_not_wholly_understood_is_not_sent(mail, change: dict[str, Any]) -> None:
+def test_load_call_rejects_unknown_versions_fields_and_invalid_options(mail, change: dict[str, Any]) -> None:
     with pytest.raises(InvalidInputError, match="cannot read the stored call"):
         load_call(json.dumps(stored(mail.s()) | change))

@@ -84,7 +84,7 @@ def iterate(request):
 
 
 @pytest.mark.parametrize("is_async", [True, False])
-async def test_a_workers_items_and_result_arrive_without_gathering_or_timed_polls(
+async def test_items_and_result_are_pushed_without_buffering_or_polling(
     mq, server, working, no_timers, monkeypatch, iterate, is_async
 ):
     for name in ("_PAUSE_PER_WRITER_S", "_LONGEST_PAUSE_S"):
@@ -144,7 +144,7 @@ async def test_lost_repeated_large_and_malformed_pushes_give_each_item_once(stre
     assert await next_of(items) == "c"
 
 
-async def test_a_run_that_has_lost_its_job_reaches_no_listener(stream, no_timers):
+async def test_write_with_a_stale_token_reaches_no_listener(stream, no_timers):
     items = await stream.subscribed(aiter(stream.job.stream()))
     stream.execute("HINCRBY", stream.row, "attempts", 1)
     with pytest.raises(StaleTokenError):
@@ -163,7 +163,7 @@ async def test_the_push_of_a_retry_is_not_appended_to_the_items_of_the_earlier_r
     await until(lambda: not stream.subscribers())
 
 
-async def test_a_job_with_the_same_id_in_another_database_is_not_heard(stream, no_timers):
+async def test_push_from_another_database_does_not_reach_the_listener(stream, no_timers):
     items = await stream.subscribed(aiter(stream.job.stream()))
     assert not (await stream.write("foreign", database=1)).was_pushed
     await items.aclose()
@@ -202,7 +202,7 @@ async def test_listeners_share_a_connection_and_unsubscribe_when_dropped(stream,
     await until(lambda: not [task for task in asyncio.all_tasks() if stream.job.id in task.get_name()])
 
 
-async def test_a_listener_that_stops_reading_is_unsubscribed_and_can_go_on(stream, monkeypatch, iterate):
+async def test_idle_listener_is_unsubscribed_and_can_resume(stream, monkeypatch, iterate):
     monkeypatch.setattr(stream_pushes, "_IDLE_S", 0.1)
     items = await stream.subscribed(iterate(stream.job.stream()))
     await until(lambda: not stream.subscribers())
@@ -234,7 +234,7 @@ async def test_constant_pushes_do_not_postpone_the_timeout(stream):
         await write_after_each_item()
 
 
-async def test_a_listener_goes_on_after_the_app_is_closed(mq, stream, no_timers, iterate):
+async def test_listener_keeps_receiving_items_after_aclose(mq, stream, no_timers, iterate):
     items = await stream.subscribed(iterate(stream.job.stream()))
     await mq.aclose()
     for word in "ab":
@@ -242,7 +242,7 @@ async def test_a_listener_goes_on_after_the_app_is_closed(mq, stream, no_timers,
         assert await next_of(items) == word
 
 
-async def test_losing_the_permission_for_channels_leaves_polling_and_one_warning(server, queue, caplog, monkeypatch):
+async def test_revoked_channel_permission_falls_back_to_polling_and_warns_once(server, queue, caplog, monkeypatch):
     monkeypatch.setattr(stream_reader, "_PAUSE_WITH_PUSHES_S", 0.01)
     stream_pushes._warn_once_of_refusal.cache_clear()
     with server.client() as client:

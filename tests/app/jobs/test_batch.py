@@ -52,7 +52,7 @@ def yields(items: list[int]) -> Iterator[int]:
 
 
 @pytest.mark.parametrize("function", [one, nothing, by_keyword, starred, with_default, filled_in, yields])
-def test_a_function_must_take_a_list_first_and_return(mq: EchoMQ, function: Any) -> None:
+def test_batch_function_must_take_a_list_first_and_not_be_a_generator(mq: EchoMQ, function: Any) -> None:
     with pytest.raises(JobDefinitionError, match="is a batch function, so it"):
         mq.batch(queue="rows", size=5)(function)
     assert not mq.jobs
@@ -72,12 +72,12 @@ def test_a_function_must_take_a_list_first_and_return(mq: EchoMQ, function: Any)
         ({"timeot": 1}, "timeout"),
     ],
 )
-def test_bad_options_are_refused_where_they_are_written(mq: EchoMQ, options: dict[str, Any], words: str) -> None:
+def test_invalid_batch_options_are_rejected_by_the_decorator(mq: EchoMQ, options: dict[str, Any], words: str) -> None:
     with pytest.raises((InvalidInputError, TypeError), match=words):
         mq.batch(**{"queue": "rows", "size": 5} | options)
 
 
-def test_a_queue_has_batch_functions_or_other_jobs(mq: EchoMQ) -> None:
+def test_batch_functions_and_ordinary_jobs_cannot_share_a_queue(mq: EchoMQ) -> None:
     mq.batch(queue="rows", size=5)(rows)
     mq.batch(queue="rows", size=5)(wide)
     mq.job(queue="plain")(nothing)
@@ -87,7 +87,7 @@ def test_a_queue_has_batch_functions_or_other_jobs(mq: EchoMQ) -> None:
         mq.batch(queue="plain", size=5)(awaited)
 
 
-def test_what_has_no_meaning_in_a_send_is_refused(mq: EchoMQ, queue: str) -> None:
+def test_batch_job_rejects_a_list_argument_child_results_and_schedules(mq: EchoMQ, queue: str) -> None:
     store = mq.batch(queue=queue, size=5)(rows)
     with pytest.raises(SerializationError, match="does not fit its annotation"):
         store.enqueue([Row(1)])
@@ -101,7 +101,9 @@ def test_what_has_no_meaning_in_a_send_is_refused(mq: EchoMQ, queue: str) -> Non
 
 @pytest.mark.parametrize("function", [rows, wide, awaited])
 @pytest.mark.parametrize("mode", ["worker", "eager"])
-def test_items_and_results_have_their_types(mq: EchoMQ, queue: str, function: Any, mode: str) -> None:
+def test_items_and_results_are_decoded_as_their_annotated_types(
+    mq: EchoMQ, queue: str, function: Any, mode: str
+) -> None:
     store = mq.batch(queue=queue, size=5, max_attempts=1)(function)
 
     def check() -> None:
@@ -119,7 +121,7 @@ def test_items_and_results_have_their_types(mq: EchoMQ, queue: str, function: An
             check()
 
 
-def test_a_direct_call_takes_the_list(mq: EchoMQ) -> None:
+def test_direct_call_of_a_batch_function_takes_a_list(mq: EchoMQ) -> None:
     store = mq.batch(queue="rows", size=5)(rows)
     assert (store([Row(1), Row(2)]), store.__name__) == ([Row(1), Row(2)], "rows")
 
@@ -143,7 +145,7 @@ def test_a_job_can_become_a_batch_function_while_its_jobs_wait(mq: EchoMQ, serve
     assert [store.handle(job.id).get(0) for job in sent] == [Row(1), Row(2)]
 
 
-def test_an_empty_list_for_a_single_item_fails_its_job(mq: EchoMQ, queue: str) -> None:
+def test_returning_no_results_for_one_item_fails_the_job(mq: EchoMQ, queue: str) -> None:
     job = mq.batch(name="drops", queue=queue, size=5, max_attempts=1)(lambda items: []).enqueue("a")
     burst(mq)
     assert "got 1 item and returned 0 results" in job.info().error
@@ -159,7 +161,9 @@ def test_an_empty_list_for_a_single_item_fails_its_job(mq: EchoMQ, queue: str) -
         (lambda: current_jobs()[0].extend(5), "extend()"),
     ],
 )
-def test_what_has_no_meaning_in_a_call_raises(mq: EchoMQ, queue: str, does: Any, words: str, mode: str) -> None:
+def test_current_job_steps_waits_and_extend_raise_in_a_batch_function(
+    mq: EchoMQ, queue: str, does: Any, words: str, mode: str
+) -> None:
     tries = mq.batch(name="tries", queue=queue, size=5, max_attempts=1)(lambda items: does())
     if mode == "eager":
         with mq.eager():
@@ -171,6 +175,6 @@ def test_what_has_no_meaning_in_a_call_raises(mq: EchoMQ, queue: str, does: Any,
     assert words in error
 
 
-def test_current_jobs_needs_a_job() -> None:
+def test_current_jobs_raises_outside_a_job() -> None:
     with pytest.raises(InvalidInputError, match="no job runs here"):
         current_jobs()

@@ -31,7 +31,7 @@ def send(mq: EchoMQ):
 
 
 @pytest.mark.parametrize("awaited", [False, True])
-def test_plain_calls_lie_in_their_queue_in_order_in_one_call(mq: EchoMQ, queue: str, send, awaited: bool) -> None:
+def test_enqueue_many_stores_plain_calls_in_order(mq: EchoMQ, queue: str, send, awaited: bool) -> None:
     calls = (send.s("a@b.c", n) for n in range(3))
     sent = asyncio.run(mq.aenqueue_many(calls)) if awaited else mq.enqueue_many(calls)
     assert tuple(job.id for job in sent) == mq.run(jobs.browse(queue, newest_first=False))
@@ -39,7 +39,7 @@ def test_plain_calls_lie_in_their_queue_in_order_in_one_call(mq: EchoMQ, queue: 
     assert {(job.name, job.queue, job.duplicate) for job in sent} == {("send", queue, False)}
 
 
-def test_calls_of_all_kinds_keep_their_order(mq: EchoMQ, queue: str, send) -> None:
+def test_enqueue_many_returns_handles_in_call_order_with_mixed_options(mq: EchoMQ, queue: str, send) -> None:
     when = datetime(2040, 1, 1, tzinfo=UTC)
     other = f"{queue}-other"
     sent = mq.enqueue_many(
@@ -63,11 +63,11 @@ def test_calls_of_all_kinds_keep_their_order(mq: EchoMQ, queue: str, send) -> No
     assert envelope(mq, sent[2])["max_attempts"] == 7
 
 
-def test_nothing_to_send_is_no_error(mq: EchoMQ) -> None:
+def test_enqueue_many_of_an_empty_list_returns_an_empty_list(mq: EchoMQ) -> None:
     assert mq.enqueue_many([]) == []
 
 
-def test_a_call_can_be_sent_again_and_expires_from_its_sending(mq: EchoMQ, send, monkeypatch) -> None:
+def test_reused_call_gets_a_new_expiry_on_each_send(mq: EchoMQ, send, monkeypatch) -> None:
     call = send.options(expires=timedelta(hours=1)).s("a")
     one = envelope(mq, mq.enqueue_many([call])[0])["expires_ms"]
     monkeypatch.setattr(mq.backend.server_clock, "now_ms", lambda: one)
@@ -75,7 +75,7 @@ def test_a_call_can_be_sent_again_and_expires_from_its_sending(mq: EchoMQ, send,
     assert [envelope(mq, job)["expires_ms"] for job in later] == [one + 3_600_000] * 2
 
 
-def test_the_arguments_are_those_of_the_moment_of_the_call(mq: EchoMQ) -> None:
+def test_call_snapshots_its_arguments_when_it_is_created(mq: EchoMQ) -> None:
     @mq.job(name="take")
     def take(names: list[str]) -> None: ...
 
@@ -85,7 +85,7 @@ def test_the_arguments_are_those_of_the_moment_of_the_call(mq: EchoMQ) -> None:
     assert envelope(mq, mq.enqueue_many([call])[0])["args"] == [["a"]]
 
 
-def test_more_than_a_batch_is_taken_as_it_goes(mq: EchoMQ, queue: str, send) -> None:
+def test_enqueue_many_consumes_an_iterator_one_batch_at_a_time(mq: EchoMQ, queue: str, send) -> None:
     waiting: list[int] = []
     count = 2 * BATCH_SIZE + 100
 
@@ -101,7 +101,7 @@ def test_more_than_a_batch_is_taken_as_it_goes(mq: EchoMQ, queue: str, send) -> 
 
 
 @pytest.mark.parametrize("awaited", [False, True])
-def test_a_failure_hides_no_success(mq: EchoMQ, queue: str, send, awaited: bool) -> None:
+def test_enqueue_many_error_lists_both_sent_and_failed_jobs(mq: EchoMQ, queue: str, send, awaited: bool) -> None:
     call = send.options(lane="acme").s("refused")
     broken = send.options(queue=f"{queue}-other")
     calls = [send.s("a"), broken.s("b"), call, broken.s("c"), send.s("d")]
@@ -120,7 +120,7 @@ def test_a_failure_hides_no_success(mq: EchoMQ, queue: str, send, awaited: bool)
     assert error.sent == [error.jobs[0], error.jobs[2], error.jobs[4]]
 
 
-def test_calls_that_end_with_an_error_tell_what_was_sent(mq: EchoMQ, queue: str, send) -> None:
+def test_error_raised_by_the_iterator_reports_the_jobs_already_sent(mq: EchoMQ, queue: str, send) -> None:
     def calls(n: int) -> Iterator[Bound[str]]:
         for each in range(n):
             yield send.s("a", each)
@@ -137,7 +137,7 @@ def test_calls_that_end_with_an_error_tell_what_was_sent(mq: EchoMQ, queue: str,
     assert len(caught.value.sent) == BATCH_SIZE == mq.run(metrics.counts(queue)).pending
 
 
-async def test_the_parts_of_awaited_batches_keep_order_and_places(mq: EchoMQ, queue: str, send) -> None:
+async def test_aenqueue_many_keeps_order_and_error_indexes_across_batches(mq: EchoMQ, queue: str, send) -> None:
     broken, key = send.options(queue=f"{queue}-other"), f"emq:{{{queue}-other}}:pending"
     refused = [PART_SIZE - 1, PART_SIZE, BATCH_SIZE + PART_SIZE]
     calls = [(broken if n in refused else send).s("a", n) for n in range(BATCH_SIZE + PART_SIZE + 2)]
@@ -154,14 +154,14 @@ async def test_the_parts_of_awaited_batches_keep_order_and_places(mq: EchoMQ, qu
     await mq.aclose()
 
 
-async def test_no_part_leaves_of_a_batch_with_a_wrong_call(mq: EchoMQ, queue: str, send) -> None:
+async def test_invalid_call_prevents_its_whole_batch_from_being_sent(mq: EchoMQ, queue: str, send) -> None:
     with pytest.raises(InvalidInputError, match="'to'"):
         await mq.aenqueue_many(send.s("a" if n < 3 * PART_SIZE else n) for n in range(BATCH_SIZE))
     assert (await mq.arun(metrics.counts(queue))).pending == 0
     await mq.aclose()
 
 
-def test_a_fresh_id_that_is_taken_is_minted_again(mq: EchoMQ, queue: str, send, monkeypatch) -> None:
+def test_colliding_generated_ids_are_regenerated(mq: EchoMQ, queue: str, send, monkeypatch) -> None:
     taken = send.enqueue("taken")
     with monkeypatch.context() as patch:
         patch.setattr("echomq.app.client.sending.minter.mint_many", lambda n: [taken.id] * n)
@@ -171,7 +171,7 @@ def test_a_fresh_id_that_is_taken_is_minted_again(mq: EchoMQ, queue: str, send, 
     assert [envelope(mq, job)["args"] for job in sent] == [["a"], ["b"]]
 
 
-def test_what_is_no_call_is_refused(mq: EchoMQ, server: Server, queue: str, send) -> None:
+def test_enqueue_many_rejects_non_calls_and_calls_of_another_app(mq: EchoMQ, server: Server, queue: str, send) -> None:
     with pytest.raises(InvalidInputError, match=r"takes calls such as send\.s"):
         mq.enqueue_many([send])  # type: ignore[list-item]  # the point of the test
     with pytest.raises(InvalidInputError, match="takes many calls"):
@@ -186,7 +186,7 @@ def test_what_is_no_call_is_refused(mq: EchoMQ, server: Server, queue: str, send
 
 
 @pytest.mark.parametrize("kind", ["plain", "lane", "time", "key"])
-def test_a_thousand_calls_are_four_script_calls(mq: EchoMQ, send, monkeypatch, kind: str) -> None:
+def test_thousand_jobs_are_sent_in_four_script_calls(mq: EchoMQ, send, monkeypatch, kind: str) -> None:
     def shaped(n: int) -> Any:
         if kind == "key":
             return send.options(dedup=f"key {n % 900}", lane="acme" if n % 2 else None)
@@ -201,9 +201,7 @@ def test_a_thousand_calls_are_four_script_calls(mq: EchoMQ, send, monkeypatch, k
 
 
 @pytest.mark.parametrize("awaited", [False, True])
-def test_a_held_key_returns_its_holder_and_is_free_once_that_has_run(
-    mq: EchoMQ, queue: str, send, awaited: bool
-) -> None:
+def test_dedup_key_returns_the_existing_job_until_it_completes(mq: EchoMQ, queue: str, send, awaited: bool) -> None:
     def send_all(*keys: str) -> list[Any]:
         calls = [send.options(dedup=key).s("a") for key in keys]
         return asyncio.run(mq.aenqueue_many(calls)) if awaited else mq.enqueue_many(calls)
@@ -219,7 +217,7 @@ def test_a_held_key_returns_its_holder_and_is_free_once_that_has_run(
     assert not any(job.duplicate for job in send_all("earlier", "new"))
 
 
-def test_a_key_that_another_function_holds_is_warned_of(
+def test_dedup_key_shared_by_two_functions_logs_a_warning(
     mq: EchoMQ, queue: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     names = [f"{queue} {number}" for number in range(2)]
@@ -235,7 +233,7 @@ def test_lanes_take_turns_in_the_order_of_their_first_calls(mq: EchoMQ, queue: s
     assert set(mq.connection().execute("HVALS", f"emq:{{{queue}}}:lanes")) == {name.encode() for name in names}
 
 
-def test_a_server_that_cannot_be_reached_is_said_as_it_is() -> None:
+def test_unreachable_server_raises_connect_error() -> None:
     mq = EchoMQ("valkey://127.0.0.1:1")
 
     @mq.job(name="send")
@@ -247,7 +245,7 @@ def test_a_server_that_cannot_be_reached_is_said_as_it_is() -> None:
         asyncio.run(mq.aenqueue_many([send.s()]))
 
 
-def test_others_have_their_turn_while_many_are_made_ready(mq: EchoMQ, send) -> None:
+def test_aenqueue_many_yields_to_the_event_loop_while_encoding(mq: EchoMQ, send) -> None:
     turns = 0
 
     async def others() -> None:
@@ -266,7 +264,9 @@ def test_others_have_their_turn_while_many_are_made_ready(mq: EchoMQ, send) -> N
 
 
 @pytest.mark.parametrize("awaited", [False, True])
-def test_each_job_is_reported_and_published(server: Server, queue: str, awaited: bool) -> None:
+def test_enqueue_many_notifies_observers_and_publishes_an_event_per_job(
+    server: Server, queue: str, awaited: bool
+) -> None:
     steps: list[Step] = []
     end = hub.observe(steps.append)
     try:

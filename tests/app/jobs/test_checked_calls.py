@@ -37,7 +37,7 @@ def increment(job: JobContext) -> None:
         (lambda job: job.step("s", len), "TypeError: len() takes exactly one argument (0 given)\n"),
     ],
 )
-def test_a_wrong_call_says_what_to_write_and_is_retried_since_a_deploy_can_mend_it(mq: EchoMQ, call, advice) -> None:
+def test_misused_context_method_fails_with_a_usage_hint_and_is_retried(mq: EchoMQ, call, advice) -> None:
     job = mq.job(name="work", backoff=3_600)(lambda: call(current_job())).enqueue()
     burst(mq)
     info = job.info()
@@ -45,7 +45,7 @@ def test_a_wrong_call_says_what_to_write_and_is_retried_since_a_deploy_can_mend_
     assert advice in f"{info.error}\n"
 
 
-def test_a_function_in_the_place_of_the_name_says_what_to_write(mq: EchoMQ) -> None:
+def test_step_with_a_function_as_its_name_fails_with_a_usage_hint(mq: EchoMQ) -> None:
     job = mq.job(name="work")(lambda: current_job().step(int, "7")).enqueue()
     burst(mq)
     assert "write step('a name', ...)" in death(job)
@@ -122,7 +122,7 @@ def test_an_unawaited_call_kept_in_a_variable_makes_the_job_dead(mq: EchoMQ, is_
     assert "areceive('paid', ...) was never awaited" in death(job)
 
 
-def test_a_call_may_be_awaited_later_or_be_cancelled_or_be_left_to_a_skipped_step(mq: EchoMQ) -> None:
+def test_deferred_cancelled_or_skipped_awaits_are_not_reported_as_forgotten(mq: EchoMQ) -> None:
     async def run_all(calls: list) -> None:
         await asyncio.gather(*calls)
 
@@ -144,7 +144,7 @@ def test_a_call_may_be_awaited_later_or_be_cancelled_or_be_left_to_a_skipped_ste
     assert job.get(0) == 7
 
 
-def test_a_mock_of_the_context_knows_which_methods_are_awaited() -> None:
+def test_mock_of_job_context_uses_async_mock_for_async_methods() -> None:
     for job in (mock.Mock(spec=JobContext), mock.create_autospec(JobContext, instance=True)):
         assert (isinstance(job.astep, mock.AsyncMock), isinstance(job.step, mock.AsyncMock)) == (True, False)
 

@@ -21,7 +21,7 @@ HOUR = timedelta(hours=1)
 # Names
 
 
-def test_a_renamed_function_still_runs_what_waits_under_its_old_names(mq: EchoMQ, queue: str) -> None:
+def test_jobs_enqueued_under_an_alias_run_the_renamed_function(mq: EchoMQ, queue: str) -> None:
     seen: list[tuple[str, str]] = []
 
     @mq.job(name="mail.send", aliases=["tasks.send", "old.send"])
@@ -36,7 +36,7 @@ def test_a_renamed_function_still_runs_what_waits_under_its_old_names(mq: EchoMQ
     assert list(mq.jobs) == ["mail.send"]
 
 
-def test_a_new_argument_with_a_default_takes_old_payloads(mq: EchoMQ, queue: str) -> None:
+def test_old_payloads_still_run_after_adding_a_parameter_with_a_default(mq: EchoMQ, queue: str) -> None:
     seen: list[tuple[str, str, int]] = []
 
     @mq.job(name="send")
@@ -64,7 +64,7 @@ def two() -> None: ...
         ({"name": "a", "aliases": ["old"]}, {"name": "b", "aliases": ["old"]}, "'old' is an alias of .* an alias of"),
     ],
 )
-def test_a_name_that_would_mean_two_jobs_is_refused(mq: EchoMQ, first, second, why) -> None:
+def test_conflicting_job_names_or_aliases_are_rejected(mq: EchoMQ, first, second, why) -> None:
     job = mq.job(**first)(one)
     with pytest.raises(JobDefinitionError, match=why):
         mq.job(**second)(two)
@@ -72,7 +72,7 @@ def test_a_name_that_would_mean_two_jobs_is_refused(mq: EchoMQ, first, second, w
     assert set(mq.names.values()) == {job}
 
 
-def test_a_module_that_is_imported_again_changes_its_aliases(mq: EchoMQ) -> None:
+def test_redefining_a_job_replaces_its_aliases(mq: EchoMQ) -> None:
     def work() -> None: ...
 
     mq.job(name="work", aliases=["old", "older"])(work)
@@ -83,7 +83,7 @@ def test_a_module_that_is_imported_again_changes_its_aliases(mq: EchoMQ) -> None
 # What every send begins with
 
 
-def test_what_a_job_says_of_its_sends_is_where_each_begins(mq: EchoMQ, queue: str) -> None:
+def test_decorator_options_are_the_defaults_for_each_send(mq: EchoMQ, queue: str) -> None:
     @mq.job(name="work", lane="acme", expires=HOUR, meta={"team": "ops"})
     def work() -> None: ...
 
@@ -97,7 +97,7 @@ def test_what_a_job_says_of_its_sends_is_where_each_begins(mq: EchoMQ, queue: st
     assert mq.run(metrics.row(queue, other.id))["group"].decode() == mq.lane("zeta").id
 
 
-def test_a_timeout_of_the_job_holds_where_nothing_else_was_sent(mq: EchoMQ) -> None:
+def test_decorator_timeout_applies_unless_the_send_overrides_it(mq: EchoMQ) -> None:
     seen: list[int | None] = []
 
     @mq.job(name="work", timeout=HOUR)
@@ -130,12 +130,12 @@ def test_a_timeout_of_the_job_holds_where_nothing_else_was_sent(mq: EchoMQ) -> N
         ({"max_attempt": 5}, TypeError, "'max_attempt'; did you mean max_attempts"),
     ],
 )
-def test_what_is_wrong_is_refused_where_it_is_written(mq: EchoMQ, options, error, why) -> None:
+def test_invalid_options_are_rejected_by_the_decorator(mq: EchoMQ, options, error, why) -> None:
     with pytest.raises(error, match=why):
         mq.job(**options)
 
 
-def test_a_mebibyte_is_the_limit_by_default(mq: EchoMQ) -> None:
+def test_default_max_payload_is_one_mebibyte(mq: EchoMQ) -> None:
     @mq.job(name="work")
     def work(text: str) -> None: ...
 
@@ -150,7 +150,7 @@ def test_a_mebibyte_is_the_limit_by_default(mq: EchoMQ) -> None:
 
 
 @pytest.mark.parametrize("way", ["enqueue", "aenqueue", "s"])
-def test_a_queue_that_no_worker_of_the_app_serves_is_warned_of_once(server: Server, queue: str, way: str) -> None:
+def test_send_to_an_undeclared_queue_warns_once(server: Server, queue: str, way: str) -> None:
     with EchoMQ(server.url, default_queue=queue) as mq:
 
         @mq.job(name="work")
@@ -206,7 +206,7 @@ def test_a_queue_that_the_app_declares_is_served(server: Server, queue: str) -> 
         ([5], "queue name must be str"),
     ],
 )
-def test_what_declares_no_queue_is_refused(queues, why) -> None:
+def test_invalid_queues_argument_is_rejected(queues, why) -> None:
     with pytest.raises(InvalidInputError, match=why):
         EchoMQ(queues=queues)
 

@@ -13,7 +13,7 @@ from echomq import Discard, EchoMQ, Failure, InvalidInputError
 from support.servers import Server
 
 
-def test_a_job_has_what_it_says_else_what_the_app_says() -> None:
+def test_job_options_override_the_app_defaults() -> None:
     mq = EchoMQ("valkey://127.0.0.1", timeout=60, max_attempts=5, backoff=7, result_ttl=0)
     silent = mq.job(name="silent", timeout=None)(lambda: None).defaults
     said = EchoMQ("valkey://127.0.0.1").job(name="silent", timeout=60, max_attempts=5, backoff=7, result_ttl=0)
@@ -22,7 +22,7 @@ def test_a_job_has_what_it_says_else_what_the_app_says() -> None:
     assert (own.timeout_ms, own.max_attempts, own.result_ttl_ms, own.backoff) == (None, 2, 1_000, silent.backoff)
 
 
-def test_on_dead_hears_of_every_death_but_its_own(server: Server) -> None:
+def test_default_on_dead_runs_for_every_dead_job_except_itself(server: Server) -> None:
     mq, runs, told = EchoMQ(max_attempts=2, on_dead="old.alert"), Counter(), []
 
     @mq.job(name="work")
@@ -44,7 +44,7 @@ def test_on_dead_hears_of_every_death_but_its_own(server: Server) -> None:
     assert sorted(told) == [("work", ["app"]), ("work", ["cancelled"]), ("work", ["send"])]
 
 
-def test_a_refusal_says_that_a_default_may_be_its_cause() -> None:
+def test_option_conflict_error_mentions_the_app_default() -> None:
     with pytest.raises(InvalidInputError, match="the app's default"):
         EchoMQ("valkey://127.0.0.1", max_attempts=1).job(retry_on=OSError)
 
@@ -53,7 +53,7 @@ def fails_to_alert(failure: Failure) -> None:
     raise Discard(failure.name)
 
 
-def test_on_dead_skips_the_job_that_it_names_by_another_path(server: Server) -> None:
+def test_default_on_dead_named_by_another_import_path_skips_itself(server: Server) -> None:
     mq = EchoMQ(on_dead=f"{'.'.join(Path(__file__).with_suffix('').parts[-4:])}.fails_to_alert")
     alert = mq.job(fails_to_alert)
     assert alert.defaults.callbacks.on_dead is None
@@ -66,6 +66,6 @@ def test_on_dead_skips_the_job_that_it_names_by_another_path(server: Server) -> 
     "wrong",
     [{"max_attempts": 0}, {"timeout": -1}, {"backoff": []}, {"result_ttl": "1h"}, {"on_dead": print}, {"on_dead": ""}],
 )
-def test_a_wrong_default_is_refused_where_the_app_is_made(wrong: dict[str, Any]) -> None:
+def test_invalid_default_is_rejected_by_the_app_constructor(wrong: dict[str, Any]) -> None:
     with pytest.raises(InvalidInputError, match=next(iter(wrong))):
         EchoMQ("valkey://127.0.0.1", **wrong)

@@ -26,14 +26,14 @@ def delays(of_job: dict[str, Any], of_send: dict[str, Any]) -> list[int]:
         out.append(outcome.delay_ms or 0)
 
 
-def test_the_shortest_delays_add_up_to_an_hour(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_default_retry_delays_add_up_to_at_least_an_hour(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(random, "randint", min)
     shortest = delays({}, {})
     assert shortest[:3] == [1_000, 2_000, 4_000]
     assert sum(shortest) >= 3_600_000
 
 
-def test_jobs_that_failed_together_do_not_return_together() -> None:
+def test_default_retry_delays_have_jitter() -> None:
     assert delays({}, {}) != delays({}, {})
 
 
@@ -46,7 +46,7 @@ def test_jobs_that_failed_together_do_not_return_together() -> None:
         ({"backoff": Fixed(5)}, {"max_attempts": 4}, [5, 5, 5]),
     ],
 )
-def test_giving_one_option_leaves_three_attempts_or_one_second(
+def test_setting_only_backoff_or_max_attempts_implies_three_attempts_or_one_second(
     of_job: dict[str, Any], of_send: dict[str, Any], expected: list[int]
 ) -> None:
     assert delays(of_job, of_send) == expected

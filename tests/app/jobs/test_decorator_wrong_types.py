@@ -66,7 +66,7 @@ def asserting(**options: Any) -> object:
         (eager, "raise_errors"),
     ],
 )
-def test_a_word_that_is_on_or_off_takes_true_or_false_and_nothing_that_counts_as_one(
+def test_boolean_options_reject_truthy_and_falsy_non_booleans(
     made: Callable[..., object], word: str, wrong: object
 ) -> None:
     with pytest.raises(InvalidInputError, match=f"^{word} must be True or False, not "):
@@ -74,7 +74,7 @@ def test_a_word_that_is_on_or_off_takes_true_or_false_and_nothing_that_counts_as
 
 
 @pytest.mark.parametrize("word", ["retries", "schedules", "raise_errors"])
-def test_a_drain_takes_a_boolean(word: str) -> None:
+def test_drain_flags_reject_non_booleans(word: str) -> None:
     with pytest.raises(InvalidInputError, match=f"^{word} must be True or False, not 5$"):
         drain(**{word: 5})
 
@@ -99,7 +99,7 @@ def test_a_drain_takes_a_boolean(word: str) -> None:
         (asserting, {"lane": 5}, r"^lane must be str, not int: 5$"),
     ],
 )
-def test_a_word_of_the_wrong_type_is_named_with_what_it_takes(
+def test_wrong_type_error_names_the_option_and_the_expected_type(
     made: Callable[..., object], options: dict[str, object], message: str
 ) -> None:
     with pytest.raises(InvalidInputError, match=message) as caught:
@@ -108,29 +108,29 @@ def test_a_word_of_the_wrong_type_is_named_with_what_it_takes(
 
 
 @pytest.mark.parametrize("wrong", [5, None, "", b"nightly", UNTYPED])
-def test_a_schedule_is_asked_for_by_text(wrong: Any) -> None:
+def test_schedule_name_must_be_a_non_empty_string(wrong: Any) -> None:
     with pytest.raises(InvalidInputError, match=r"^the name of a schedule must be text, at least one character"):
         app().schedule(wrong)
 
 
 @pytest.mark.parametrize("wrong", [5, None, URL, UNTYPED])
-def test_a_worker_takes_an_app(wrong: Any) -> None:
+def test_worker_rejects_a_non_app_argument(wrong: Any) -> None:
     with pytest.raises(InvalidInputError, match=r"^a worker takes the EchoMQ whose jobs it runs, not "):
         Worker(wrong)
 
 
 @pytest.mark.parametrize("wrong", [5, None, b"tasks:mq", UNTYPED])
-def test_a_supervisor_takes_an_app_or_where_it_is(wrong: Any) -> None:
+def test_supervisor_rejects_an_argument_that_is_not_an_app_or_address(wrong: Any) -> None:
     with pytest.raises(InvalidInputError, match=r"^a supervisor takes an EchoMQ, MODULE:OBJECT as text, or an Address"):
         Supervisor(wrong)
 
 
-def test_a_word_that_a_supervisor_does_not_know_is_refused_before_a_process_is_started() -> None:
+def test_supervisor_rejects_an_unknown_keyword_with_a_suggestion() -> None:
     with pytest.raises(TypeError, match=r"^Supervisor\(\) got an .* argument 'proceses'; did you mean processes\?"):
         supervisor("tasks:mq", proceses=2)
 
 
-def test_a_class_in_the_list_of_middleware_is_an_instance_of_it_as_with_the_decorator() -> None:
+def test_middleware_class_is_instantiated_by_both_the_list_and_the_decorator() -> None:
     class Counting(Middleware):
         def before(self, job: object) -> None: ...
 

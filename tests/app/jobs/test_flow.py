@@ -57,7 +57,7 @@ def jobs_of(mq: EchoMQ):
     return page, bind
 
 
-async def test_a_parent_runs_once_its_children_are_done_and_takes_their_results_as_annotated(mq, working) -> None:
+async def test_parent_runs_after_its_children_and_receives_typed_results(mq, working) -> None:
     page, bind = jobs_of(mq)
     sent = await flow(bind.s(results(), title="atlas"), [page.s(3), page.s(1), page.s(2)]).aenqueue()
     assert await sent.job.astate() is State.AWAITING_CHILDREN
@@ -67,7 +67,7 @@ async def test_a_parent_runs_once_its_children_are_done_and_takes_their_results_
         assert await sent.children[0].result(SOON) == Page(3, datetime(2026, 1, 3, tzinfo=UTC))
 
 
-def test_a_blocking_enqueue_gives_the_same_handles(mq) -> None:
+def test_blocking_enqueue_returns_handles_for_parent_and_children(mq) -> None:
     page, bind = jobs_of(mq)
     sent = chord([page.s(1)], bind.s(results())).enqueue()
     assert isinstance(sent, FlowJobs)
@@ -75,7 +75,7 @@ def test_a_blocking_enqueue_gives_the_same_handles(mq) -> None:
     assert [job.name for job in sent] == ["bind", "page"]
 
 
-async def test_plain_functions_take_results_in_their_threads(mq, working) -> None:
+async def test_sync_jobs_receive_results_and_previous(mq, working) -> None:
     @mq.job(name="double")
     def double(value: int) -> int:
         return 2 * value
@@ -109,7 +109,7 @@ async def test_a_chain_may_begin_with_a_group_or_a_flow_and_may_itself_be_a_chil
 
 
 @pytest.mark.parametrize("where", ["", "-other"])
-async def test_a_child_that_is_cancelled_tells_a_parent_in_another_queue_once_a_worker_serves_its_own(
+async def test_cancelled_child_kills_a_cross_queue_parent_once_its_queue_is_served(
     mq, queue: str, working, where: str
 ) -> None:
     page, bind = jobs_of(mq)
@@ -124,7 +124,7 @@ async def test_a_child_that_is_cancelled_tells_a_parent_in_another_queue_once_a_
     assert await sent.job.astate() is State.DEAD
 
 
-async def test_across_queues(mq, queue, working) -> None:
+async def test_parent_receives_results_from_children_in_other_queues(mq, queue, working) -> None:
     page, bind = jobs_of(mq)
     other = f"{queue}-other"
     sent = await flow(bind.s(results()), [page.options(queue=other).s(1), page.s(2)]).aenqueue()
@@ -133,7 +133,7 @@ async def test_across_queues(mq, queue, working) -> None:
         assert await sent.result(SOON) == "book: [(1, 1), (2, 2)]"
 
 
-async def test_a_death_is_the_parents_unless_it_was_allowed(mq, working) -> None:
+async def test_dead_child_kills_the_parent_unless_marked_may_fail(mq, working) -> None:
     @mq.job(name="fail", max_attempts=1)
     async def fail() -> int:
         raise ValueError("no paper")
@@ -155,7 +155,7 @@ async def test_a_death_is_the_parents_unless_it_was_allowed(mq, working) -> None
         assert await lives.result(SOON) == "[None, 5] [True, None]"
 
 
-async def test_the_children_can_be_read_by_a_job_in_a_thread(mq, working) -> None:
+async def test_sync_job_can_read_the_results_of_its_children(mq, working) -> None:
     @mq.job(name="one")
     def one() -> dict[str, int]:
         return {"n": 1}
@@ -169,7 +169,7 @@ async def test_the_children_can_be_read_by_a_job_in_a_thread(mq, working) -> Non
         assert await (await reader.aenqueue()).result(SOON) == []
 
 
-async def test_a_result_that_does_not_fit_the_parent_kills_it_and_says_why(mq, working) -> None:
+async def test_mistyped_or_unstorable_child_result_kills_the_parent_with_the_reason(mq, working) -> None:
     @mq.job(name="text")
     async def text() -> str:
         return "seven"
@@ -189,7 +189,7 @@ async def test_a_result_that_does_not_fit_the_parent_kills_it_and_says_why(mq, w
             await (await chain(odd.s(), needs.s(previous())).aenqueue()).result(SOON)
 
 
-async def test_a_parent_that_fails_takes_the_same_results_again(mq, working) -> None:
+async def test_retried_parent_receives_the_same_child_results(mq, working) -> None:
     seen: list[int] = []
 
     @mq.job(name="one")
@@ -225,7 +225,7 @@ def total(values: list[int]) -> int:
 
 
 @pytest.mark.slow
-def test_a_job_in_a_process_of_its_own_takes_results_too(tmp_path, server, queue, mq) -> None:
+def test_process_job_receives_the_results_of_its_children(tmp_path, server, queue, mq) -> None:
     worker = Process(tmp_path, PROCESSES, server, queue)
     try:
         square = mq.job(name="tasks.square")(lambda value: value)
@@ -235,7 +235,7 @@ def test_a_job_in_a_process_of_its_own_takes_results_too(tmp_path, server, queue
         worker.close()
 
 
-async def test_a_group_gives_a_handle_of_each(mq, working) -> None:
+async def test_group_returns_one_handle_per_member(mq, working) -> None:
     page, bind = jobs_of(mq)
     async with working():
         sent = await group(page.s(1), flow(bind.s(results()), [page.s(2)]), page.s(3)).aenqueue()
@@ -245,7 +245,7 @@ async def test_a_group_gives_a_handle_of_each(mq, working) -> None:
         assert [job.name for job in group([page.s(4)]).enqueue()] == ["page"]
 
 
-async def test_a_lost_answer_does_not_leave_half_a_flow(mq, queue, server, working) -> None:
+async def test_flow_is_added_completely_and_once_when_the_connection_is_killed(mq, queue, server, working) -> None:
     """The flow is added again under the same ids: nothing is there twice."""
     page, bind = jobs_of(mq)
     connector = await mq.aconnection()
@@ -322,7 +322,7 @@ def test_bad_input_is_refused_before_anything_is_sent(mq: EchoMQ, queue: str, ca
 
 
 @pytest.mark.parametrize("ttl_s", [0, 60, 7 * 86_400])
-def test_childrens_values_stay_as_long_as_the_parents_result_and_their_ids_a_day(mq, server, ttl_s: int) -> None:
+def test_child_results_expire_with_the_parent_result_and_their_ids_last_a_day(mq, server, ttl_s: int) -> None:
     fetch = mq.job(name="fetch", result_ttl=0)(lambda: "the page")
     store = mq.job(name="store", result_ttl=ttl_s)(lambda pages: len(pages))
     sent = flow(store.s(results()), [fetch.s(), fetch.s()]).enqueue()
@@ -340,7 +340,7 @@ def test_childrens_values_stay_as_long_as_the_parents_result_and_their_ids_a_day
 
 
 @pytest.mark.parametrize("ttl_s", [0, 0.001])
-def test_a_stalled_run_of_a_completed_parent_takes_no_expired_value_for_none(mq, ttl_s: float) -> None:
+def test_reading_expired_child_results_raises_result_error(mq, ttl_s: float) -> None:
     step = mq.job(name="step", result_ttl=ttl_s)(lambda value=None: 1)
     sent = chain(step.s(), step.s(previous())).enqueue()
     burst(mq)
@@ -349,7 +349,7 @@ def test_a_stalled_run_of_a_completed_parent_takes_no_expired_value_for_none(mq,
         mq.run(read_children(sent.job.queue, Claimed(sent.job.id, b"", 1, 0, 0, None), mq.codecs))
 
 
-def test_a_flow_whose_reply_was_lost_is_not_called_refused_by_the_server_that_it_filled(mq) -> None:
+def test_resent_flow_raises_server_full_error_only_if_the_first_send_was_lost(mq) -> None:
     step = mq.job(name="step")(lambda: None)
     tops = checked_tops([flow(step.s(), [step.s()])])
     for arrives in (False, True):
@@ -363,7 +363,7 @@ def test_a_flow_whose_reply_was_lost_is_not_called_refused_by_the_server_that_it
             plan.send(mq.run(look))
 
 
-def test_removing_a_child_tells_its_parent_at_once_and_that_one_stays_dead(mq, caplog) -> None:
+def test_removing_a_child_kills_its_parent_and_prevents_its_retry(mq, caplog) -> None:
     step, far = mq.job(name="step")(lambda: None), mq.job(name="far", queue=f"{mq.default_queue}-far")(lambda: None)
     sent, other = flow(step.s(), [far.s()]).enqueue(), step.enqueue()
     other.cancel()

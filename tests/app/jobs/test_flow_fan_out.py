@@ -71,13 +71,13 @@ async def test_a_chain_that_ends_with_a_group_gives_a_handle_for_each(mq: EchoMQ
         assert [await job.result(30) for job in handles] == [13, 23, 33]
 
 
-def test_such_a_chain_is_a_group_like_any(mq: EchoMQ, shop: Any) -> None:
+def test_chain_that_ends_with_a_group_can_be_the_children_of_a_chord(mq: EchoMQ, shop: Any) -> None:
     sent = chord(chain(shop.add.s(0, 1), three(shop)), shop.total.s(results())).enqueue()
     burst(mq)
     assert sent.get(10) == 63
 
 
-def test_a_death_takes_all_later_steps_and_a_retry_mends_them(mq: EchoMQ, shop: Any) -> None:
+def test_dead_step_kills_all_later_steps_and_retrying_them_completes_the_chain(mq: EchoMQ, shop: Any) -> None:
     shop.broken.add(1)
     middle = shop.total.options(queue=shop.far.queue).s(results())
     sent = chain(shop.add.s(0, 1), three(shop), middle, three(shop), shop.total.s(results())).enqueue()
@@ -90,14 +90,14 @@ def test_a_death_takes_all_later_steps_and_a_retry_mends_them(mq: EchoMQ, shop: 
     assert sent.get(10) == 3 * 63 + 60
 
 
-def test_a_step_that_may_fail_gives_none_to_all(mq: EchoMQ, shop: Any) -> None:
+def test_failed_may_fail_step_passes_none_to_every_group_member(mq: EchoMQ, shop: Any) -> None:
     shop.broken.add(2)
     handles = chain(shop.add.s(0, 1), may_fail(shop.far.s(previous(), 2)), three(shop)).enqueue()
     burst(mq)
     assert [job.get(10) for job in handles] == [10, 20, 30]
 
 
-def test_a_retry_takes_back_the_notices_of_its_death(mq: EchoMQ, shop: Any) -> None:
+def test_retrying_a_dead_step_withdraws_its_undelivered_death_notices(mq: EchoMQ, shop: Any) -> None:
     first, _, _ = (sent := chain(shop.add.s(0, 1), three(shop), shop.total.s(results())).enqueue()).children
     step = first.children[0].job
     step.cancel()
@@ -108,7 +108,9 @@ def test_a_retry_takes_back_the_notices_of_its_death(mq: EchoMQ, shop: Any) -> N
     assert sent.get(10) == 63
 
 
-def test_obliterating_the_step_leaves_nobody_waiting(mq: EchoMQ, queue: str, shop: Any, server: Server) -> None:
+def test_obliterating_a_steps_queue_leaves_no_dependent_job_waiting(
+    mq: EchoMQ, queue: str, shop: Any, server: Server
+) -> None:
     _, far, _ = chain(shop.add.s(0, 1), three(shop)).enqueue()
     mq.queue(queue).pause()
     mq.run(admin.obliterate(queue))
@@ -118,7 +120,7 @@ def test_obliterating_the_step_leaves_nobody_waiting(mq: EchoMQ, queue: str, sho
 
 
 @pytest.mark.slow
-def test_a_wide_group_and_a_long_chain(mq: EchoMQ, shop: Any) -> None:
+def test_long_chain_followed_by_a_wide_group_completes(mq: EchoMQ, shop: Any) -> None:
     wide = group(shop.far.s(previous(), by) for by in range(1, 121))
     sent = chain(shop.add.s(0, 0), *[shop.add.s(previous(), 1) for _ in range(97)], wide, shop.total.s(results()))
     last = sent.enqueue()
@@ -127,7 +129,9 @@ def test_a_wide_group_and_a_long_chain(mq: EchoMQ, shop: Any) -> None:
 
 
 @pytest.mark.parametrize("calls", range(3))
-def test_a_worker_adds_what_a_dead_sender_left_out(mq: EchoMQ, queue: str, server: Server, calls: int) -> None:
+def test_worker_finishes_adding_a_flow_after_its_sender_dies(
+    mq: EchoMQ, queue: str, server: Server, calls: int
+) -> None:
     step = mq.job(name="step")(lambda number: number + 1)
     far = step.options(queue=f"{queue}-other")
     nodes = nodes_of(*chain(far.s(1), group(step.s(previous()), far.s(previous()))).members)
@@ -142,7 +146,7 @@ def test_a_worker_adds_what_a_dead_sender_left_out(mq: EchoMQ, queue: str, serve
     assert [mq.handle(node.id, queue=node.queue).get(10) for node in nodes] == [3, 3]
 
 
-def test_what_cannot_work_is_refused_where_it_is_written(mq: EchoMQ) -> None:
+def test_oversized_too_deep_or_ambiguous_chain_is_rejected(mq: EchoMQ) -> None:
     step = mq.job(name="step")(lambda number=0: number)
     with pytest.raises(InvalidInputError, match="a group of 1,001 follows a step of a chain; at most 1,000"):
         chain(step.s(), group([step.s()] * 1_001))

@@ -55,7 +55,7 @@ def say(mq: EchoMQ, ran: list[str]):
     return say
 
 
-def test_a_parents_delay_and_expiry_count_from_its_last_child(mq: EchoMQ, server: Server, say) -> None:
+def test_parent_delay_and_expiry_start_when_its_last_child_ends(mq: EchoMQ, server: Server, say) -> None:
     last = chain(say.s("a"), say.options(expires=0.001).after(hours=1).s("b")).enqueue().job
     assert "it starts 1h after the last" in last.info().why
     with server.client() as client:
@@ -67,7 +67,7 @@ def test_a_parents_delay_and_expiry_count_from_its_last_child(mq: EchoMQ, server
     assert envelope(mq, last)["expires_ms"] == due_ms + 1
 
 
-def test_the_test_clock_moves_the_time_of_a_waiting_parent(mq: EchoMQ, server: Server, say, ran: list[str]) -> None:
+def test_advancing_the_test_clock_makes_a_delayed_parent_due(mq: EchoMQ, server: Server, say, ran: list[str]) -> None:
     with mq.testing(server.url):
         later = say.options(expires=60).at(datetime.now(UTC) + timedelta(hours=2))
         chain(say.after(hours=1).s("a"), later.s("b")).enqueue()
@@ -92,7 +92,9 @@ def test_a_lane_whose_only_job_is_a_waiting_parent_keeps_its_limit(mq: EchoMQ, q
 
 @pytest.mark.parametrize("shape", ["small", "large", "across queues"])
 @pytest.mark.parametrize("key", ["dedup", "throttle", "own_id", "id"])
-def test_a_key_on_the_last_job_names_the_whole_flow(mq: EchoMQ, queue: str, say, ran, shape: str, key: str) -> None:
+def test_dedup_key_or_id_on_the_last_job_deduplicates_the_whole_flow(
+    mq: EchoMQ, queue: str, say, ran, shape: str, key: str
+) -> None:
     last = say.throttle("k", hours=1) if key == "throttle" else say.options(**{key: mint()})
     child = say.options(queue=f"{queue}-other" if shape == "across queues" else queue)
     whole = flow(last.s("last"), [child.s("child")] * (150 if shape == "large" else 2))
@@ -103,7 +105,9 @@ def test_a_key_on_the_last_job_names_the_whole_flow(mq: EchoMQ, queue: str, say,
     assert ran == ["child"] * len(first.children) + ["last"]
 
 
-def test_a_replacing_send_follows_a_flow_and_leaves_its_last_job_alone(mq: EchoMQ, say, ran: list[str]) -> None:
+def test_debounce_with_a_flows_dedup_key_runs_after_the_flow_without_replacing_it(
+    mq: EchoMQ, say, ran: list[str]
+) -> None:
     last = chain(say.s("a"), say.options(dedup="k").after(hours=1).s("b")).enqueue().job
     follower = say.debounce("k", 0.001).enqueue("new")
     burst(mq)
@@ -114,7 +118,9 @@ def test_a_replacing_send_follows_a_flow_and_leaves_its_last_job_alone(mq: EchoM
 
 
 @pytest.mark.parametrize("eager", [False, True])
-def test_flows_follow_a_step(mq: EchoMQ, say, ran: list[str], eager: bool) -> None:
+def test_nested_chords_groups_and_chains_receive_the_previous_result(
+    mq: EchoMQ, say, ran: list[str], eager: bool
+) -> None:
     def after(word: str):
         return say.s(word, previous())
 
@@ -132,7 +138,9 @@ def test_flows_follow_a_step(mq: EchoMQ, say, ran: list[str], eager: bool) -> No
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_any_nesting_runs_each_job_once_and_after_those_before_it(mq: EchoMQ, queue: str, say, ran, seed: int) -> None:
+def test_randomly_nested_flow_runs_each_job_once_in_dependency_order(
+    mq: EchoMQ, queue: str, say, ran, seed: int
+) -> None:
     rng, order = random.Random(seed), list[tuple[set[str], set[str]]]()
 
     def call():
@@ -158,7 +166,9 @@ def test_any_nesting_runs_each_job_once_and_after_those_before_it(mq: EchoMQ, qu
     assert all(max(map(ran.index, early)) < min(map(ran.index, late)) for early, late in order)
 
 
-def test_a_worker_that_finishes_adding_a_flow_keeps_its_options(mq: EchoMQ, queue: str, server: Server, say) -> None:
+def test_interrupted_flow_keeps_its_options_when_a_worker_finishes_adding_it(
+    mq: EchoMQ, queue: str, server: Server, say
+) -> None:
     far = say.options(queue=f"{queue}-other", lane="acme", priority=3)
     inner = chord(
         [say.s("b", previous()), chain(far.s("c", previous()), say.s("d", previous()))], say.s("e", results())
@@ -179,12 +189,12 @@ def test_a_worker_that_finishes_adding_a_flow_keeps_its_options(mq: EchoMQ, queu
     assert last.get(10) == "e(b(a),d(c(a)))"
 
 
-def test_a_drain_of_scheduled_jobs_takes_the_parents_that_it_releases(mq: EchoMQ, queue: str, say) -> None:
+def test_drain_of_scheduled_jobs_also_removes_the_parents_it_releases(mq: EchoMQ, queue: str, say) -> None:
     last = flow(say.after(hours=1).s("b"), [may_fail(say.s("a"))]).enqueue().job
     assert (mq.run(admin.drain(queue, scheduled=True)), last.state()) == (2, State.ABSENT)
 
 
-def test_a_keyed_flow_whose_reply_was_lost_is_finished_by_its_repeat(mq: EchoMQ, queue: str, say, ran) -> None:
+def test_flow_with_an_explicit_id_is_fully_added_after_a_lost_reply(mq: EchoMQ, queue: str, say, ran) -> None:
     whole = chain(say.options(queue=f"{queue}-other").s("a"), say.options(id=mint()).s("b"))
     plan, answer = flow_plan(mq.backend, checked_tops([whole]), mint()), None
     last = mq.handle(whole.parent.options.id, queue=queue)
@@ -207,7 +217,7 @@ def test_a_keyed_flow_whose_reply_was_lost_is_finished_by_its_repeat(mq: EchoMQ,
     assert ran == ["a", "b"]
 
 
-def test_empty_shapes(mq: EchoMQ, say) -> None:
+def test_empty_group_or_chord_is_allowed_only_at_the_start_of_a_chain(mq: EchoMQ, say) -> None:
     total = say.s("total", results())
     sent = [chord([], total).enqueue(), chain(group(), total).enqueue(), chain(say.s("one")).enqueue()]
     nested = chain(chord([], total), say.s("then", previous())).enqueue()
@@ -219,7 +229,7 @@ def test_empty_shapes(mq: EchoMQ, say) -> None:
             chain(say.s("a"), empty)
 
 
-def test_gathered_flows_get_their_own_results_in_any_order_and_resume_after_a_death(mq: EchoMQ, say, ran) -> None:
+def test_gathered_flows_match_results_after_reordering_and_a_manual_retry(mq: EchoMQ, say, ran) -> None:
     words, broken = ["a", "b", "c"], [True]
 
     @mq.job(name="flaky", max_attempts=1)
@@ -244,7 +254,7 @@ def test_gathered_flows_get_their_own_results_in_any_order_and_resume_after_a_de
     assert ran == ["page"] * 3
 
 
-async def test_a_death_in_an_eager_flow(mq: EchoMQ, say, ran: list[str]) -> None:
+async def test_failed_child_in_eager_mode_kills_the_parent_unless_may_fail(mq: EchoMQ, say, ran: list[str]) -> None:
     heard = list[str]()
 
     @mq.job(name="alert")

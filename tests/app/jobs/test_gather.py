@@ -45,7 +45,7 @@ def gatherer(mq: EchoMQ, calls, **options):
     return book
 
 
-def test_children_have_any_queue_lane_time_and_priority_and_their_results_come_in_order(mq, queue) -> None:
+def test_children_keep_their_send_options_and_results_come_in_call_order(mq, queue) -> None:
     ran = list[int]()
     page = pages(mq, ran, {5})
     book = gatherer(
@@ -69,7 +69,7 @@ def test_children_have_any_queue_lane_time_and_priority_and_their_results_come_i
     assert mq.connection().execute("KEYS", f"*{job.id}*") == [f"emq:{{{queue}}}:job:{job.id}:result".encode()]
 
 
-def test_gathers_follow_each_other_and_nest(mq: EchoMQ) -> None:
+def test_gathers_can_be_sequential_and_nested(mq: EchoMQ) -> None:
     @mq.job(name="tree")
     def tree(depth: int) -> int:
         job = current_job()
@@ -81,7 +81,7 @@ def test_gathers_follow_each_other_and_nest(mq: EchoMQ) -> None:
 
 
 @pytest.mark.parametrize("far", [False, True])
-def test_a_dead_child_kills_the_parent_and_a_retry_of_either_takes_both(mq: EchoMQ, queue: str, far: bool) -> None:
+def test_dead_child_kills_the_parent_and_retrying_either_retries_both(mq: EchoMQ, queue: str, far: bool) -> None:
     ran, torn, where = list[int](), {2}, f"{queue}-other" if far else queue
     page = pages(mq, ran, torn).options(queue=where)
     job = gatherer(mq, lambda: [page.s(1), page.s(2), page.after(60).s(3)]).enqueue()
@@ -106,7 +106,7 @@ def test_a_removed_child_kills_the_parent(mq: EchoMQ) -> None:
     assert f"child {child} failed: removed" in death(job)
 
 
-def test_the_children_of_a_cancelled_job_go_on_and_count_at_its_retry(mq: EchoMQ) -> None:
+def test_children_of_a_cancelled_parent_finish_and_are_reused_on_retry(mq: EchoMQ) -> None:
     ran = list[int]()
     page = pages(mq, ran)
     job = gatherer(mq, lambda: [page.after(60).s(1)]).enqueue()
@@ -119,7 +119,7 @@ def test_the_children_of_a_cancelled_job_go_on_and_count_at_its_retry(mq: EchoMQ
     assert (ran, job.get(0)) == ([1], [1])
 
 
-def test_another_number_of_calls_is_dead(mq: EchoMQ) -> None:
+def test_changed_number_of_calls_on_resume_makes_the_job_dead(mq: EchoMQ) -> None:
     ran = list[int]()
     page = pages(mq, ran)
     job = gatherer(mq, lambda: [page.s(n) for n in range(1 + len(ran))]).enqueue()
@@ -139,7 +139,7 @@ def test_another_number_of_calls_is_dead(mq: EchoMQ) -> None:
         (lambda page: [page.s(1)] * (MAX_GATHERED + 1), "more than 10,000 calls"),
     ],
 )
-def test_calls_that_no_gather_takes_are_dead_before_any_is_sent(mq: EchoMQ, calls, why: str) -> None:
+def test_invalid_gather_calls_make_the_job_dead_before_any_child_is_sent(mq: EchoMQ, calls, why: str) -> None:
     ran = list[int]()
     page = pages(mq, ran)
     job = gatherer(mq, lambda: calls(page)).enqueue()
@@ -168,7 +168,7 @@ def test_after_an_interrupted_send_only_the_missing_children_are_sent(mq, queue,
     assert (job.get(0), sorted(ran)) == ([n % 28 for n in range(260)], list(range(260)))
 
 
-def test_a_renamed_gather_is_woken_whatever_the_children_of_the_old_one_do(mq: EchoMQ) -> None:
+def test_renamed_gather_resumes_without_waiting_for_the_old_children(mq: EchoMQ) -> None:
     page, name = pages(mq, []), ["old"]
 
     @mq.job(name="book")
@@ -185,7 +185,7 @@ def test_a_renamed_gather_is_woken_whatever_the_children_of_the_old_one_do(mq: E
     assert job.state() is State.COMPLETED
 
 
-def test_a_flows_parent_may_gather_and_keeps_its_own_children_apart(mq: EchoMQ) -> None:
+def test_flow_parent_keeps_gathered_children_separate_from_flow_children(mq: EchoMQ) -> None:
     page = pages(mq, [])
 
     @mq.job(name="book")
@@ -198,7 +198,7 @@ def test_a_flows_parent_may_gather_and_keeps_its_own_children_apart(mq: EchoMQ) 
     assert sent.get(0) == [2, 3, 4, 1]
 
 
-def test_a_child_is_sent_like_any_job_with_hooks_and_events(mq: EchoMQ) -> None:
+def test_gathered_child_triggers_before_enqueue_hooks_and_observers(mq: EchoMQ) -> None:
     class Stamp(Middleware):
         def before_enqueue(self, sending: Sending) -> None:
             sending.meta["trace"] = sending.name
@@ -222,7 +222,7 @@ def test_a_child_is_sent_like_any_job_with_hooks_and_events(mq: EchoMQ) -> None:
     assert len([step for step in steps if isinstance(step, Added)]) == 1
 
 
-def test_a_full_server_puts_a_gather_off_without_a_failure(start_server, queue: str, monkeypatch) -> None:
+def test_full_server_postpones_a_gather_without_counting_a_failure(start_server, queue: str, monkeypatch) -> None:
     monkeypatch.setattr("echomq.app.jobs.gather._SERVER_FULL_RETRY_MS", 600_000)
     server, ran = start_server(), list[int]()
     with EchoMQ(server.url, default_queue=queue) as mq:

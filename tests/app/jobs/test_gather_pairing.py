@@ -55,7 +55,7 @@ class Trace(Middleware):
 
 
 @pytest.mark.parametrize("codec", [None, Salted()])
-def test_calls_are_known_by_their_arguments_lane_and_meta(server: Server, queue: str, caplog, codec) -> None:
+def test_reordered_calls_are_matched_by_arguments_lane_and_meta(server: Server, queue: str, caplog, codec) -> None:
     with EchoMQ(server.url, default_queue=queue, codec=codec, middleware=[Trace()]) as mq:
         echo = echo_job(mq)
 
@@ -74,7 +74,7 @@ def test_calls_are_known_by_their_arguments_lane_and_meta(server: Server, queue:
     assert (lanes[6:8], shops[8:], "by position" in caplog.text) == ((True, False), ("a", "b"), False)
 
 
-def test_other_calls_get_the_results_by_position_with_a_warning(mq: EchoMQ, caplog) -> None:
+def test_changed_calls_get_results_by_position_with_a_warning(mq: EchoMQ, caplog) -> None:
     echo = echo_job(mq)
     job = reversing(mq, lambda is_later: [echo.s(n + is_later) for n in range(3)])
     burst(mq)
@@ -108,7 +108,7 @@ def test_after_an_interrupted_send_each_call_is_sent_once(mq: EchoMQ, monkeypatc
     assert [each[0] for each in job.get(0)] == list(range(150))
 
 
-def test_fingerprints_take_no_room_from_the_jobs_values(server: Server, queue: str) -> None:
+def test_fingerprints_do_not_count_against_max_payload(server: Server, queue: str) -> None:
     with EchoMQ(server.url, default_queue=queue, max_payload=100) as mq:
         child = mq.job(name="child")(lambda: None)
 

@@ -51,25 +51,25 @@ def stored(mq: EchoMQ, job: Any) -> list[bytes]:
 
 
 @pytest.mark.parametrize("function", [lines, alines, passing_on(lines), passing_on(alines)])
-def test_the_result_is_the_list_of_the_items(mq: EchoMQ, function: Any) -> None:
+def test_generator_result_is_the_list_of_yielded_items(mq: EchoMQ, function: Any) -> None:
     job = mq.job(name="lines")(function).enqueue(3)
     burst(mq)
     assert job.get(0) == [*job.stream(0)] == [Line(0), Line(1), Line(2)]
     assert [*mq.handle(job.id).stream(0)] == [{"number": 0}, {"number": 1}, {"number": 2}]
 
 
-def test_a_function_that_only_returns_an_iterator_is_left_as_it_is(mq: EchoMQ) -> None:
+def test_function_that_returns_an_iterator_is_not_treated_as_a_generator(mq: EchoMQ) -> None:
     assert next(mq.job(returns_an_iterator)(3)) == Line(0)
 
 
-def test_a_name_that_is_taken_names_the_lines_of_both_functions(mq: EchoMQ) -> None:
+def test_duplicate_name_error_shows_the_source_location_of_both_generators(mq: EchoMQ) -> None:
     mq.job(name="lines")(lines)
     mq.job(name="lines")(lines)
     with pytest.raises(JobDefinitionError, match=r"lines \(.*test_generators.py:.* and alines \(.*test_generators.py:"):
         mq.job(name="lines")(alines)
 
 
-def test_a_partial_yields_too_and_needs_a_name(mq: EchoMQ) -> None:
+def test_partial_of_a_generator_works_but_requires_an_explicit_name(mq: EchoMQ) -> None:
     with pytest.raises(JobDefinitionError, match="no name of its own"):
         mq.job(functools.partial(lines, 1))
     job = mq.job(name="one")(functools.partial(lines, 1)).enqueue()
@@ -123,7 +123,7 @@ def test_an_item_that_cannot_be_stored_makes_the_job_dead_at_once(server, queue,
             list(items)
 
 
-def test_flows_and_callbacks_get_the_list(mq: EchoMQ) -> None:
+def test_flows_and_callbacks_receive_the_list_of_yielded_items(mq: EchoMQ) -> None:
     heard: list[object] = []
 
     @mq.job
@@ -140,7 +140,7 @@ def test_flows_and_callbacks_get_the_list(mq: EchoMQ) -> None:
     assert ([*sent.job.stream(0)], heard) == ([1, 2], [[1, 2]])
 
 
-def test_a_job_that_resumes_goes_on_unnoticed(server) -> None:
+def test_stream_continues_without_repeats_when_the_job_resumes(server) -> None:
     mq, word, draws = EchoMQ(), Signal("word", str), iter("abc")
 
     @mq.job
@@ -195,7 +195,7 @@ def test_a_generator_that_saves_a_cursor_twice_is_warned_once(mq: EchoMQ, queue,
 
 
 @pytest.mark.parametrize("function", [lines, alines])
-def test_eager_mode_has_streams(function: Any) -> None:
+def test_generator_job_can_be_streamed_in_eager_mode(function: Any) -> None:
     mq = EchoMQ()
     with mq.eager():
         job = mq.job(function).enqueue(2)
@@ -270,7 +270,7 @@ async def test_a_cancelled_generator_stops_at_a_yield(mq: EchoMQ, working, is_as
     assert not went_on
 
 
-async def test_a_thread_that_has_timed_out_stops_and_stores_nothing_more(mq: EchoMQ, working, may_time_out) -> None:
+async def test_timed_out_sync_generator_is_closed_and_stores_no_more_items(mq: EchoMQ, working, may_time_out) -> None:
     go_on, closed = threading.Event(), threading.Event()
 
     @mq.job(timeout=0.05, max_attempts=1)
@@ -293,7 +293,7 @@ async def test_a_thread_that_has_timed_out_stops_and_stores_nothing_more(mq: Ech
     assert (await mq.arun(output.read(job.queue, job.id))).items == [b"[1]"]
 
 
-async def test_a_job_that_a_stopping_worker_hands_back_goes_on_unnoticed(mq: EchoMQ, working) -> None:
+async def test_stream_continues_without_repeats_after_a_worker_shutdown(mq: EchoMQ, working) -> None:
     go_on = asyncio.Event()
 
     @mq.job
@@ -323,7 +323,7 @@ def test_a_stub_types_the_stream_of_a_remote_job(mq: EchoMQ, server, queue) -> N
 
 
 @pytest.mark.slow
-def test_a_sender_loads_neither_the_runtime_nor_the_listener(server) -> None:
+def test_enqueueing_a_generator_imports_no_runtime_or_stream_module(server) -> None:
     program = f"""
 import sys
 from echomq import EchoMQ

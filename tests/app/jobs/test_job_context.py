@@ -27,7 +27,7 @@ from support.consumer_scene import until
 # What it knows
 
 
-async def test_every_kind_of_job_knows_itself(mq: EchoMQ, queue: str, working) -> None:
+async def test_current_job_describes_the_job_in_sync_and_async_functions(mq: EchoMQ, queue: str, working) -> None:
     seen = dict[str, tuple[object, ...]]()
 
     @mq.job(name="coroutine")
@@ -68,7 +68,7 @@ async def test_every_kind_of_job_knows_itself(mq: EchoMQ, queue: str, working) -
     await mq.aclose()
 
 
-async def test_jobs_beside_each_other_are_not_mixed_up(mq: EchoMQ, working) -> None:
+async def test_concurrent_jobs_each_see_their_own_current_job(mq: EchoMQ, working) -> None:
     seen = set[tuple[str, str]]()
 
     @mq.job(name="work")
@@ -89,7 +89,7 @@ async def test_jobs_beside_each_other_are_not_mixed_up(mq: EchoMQ, working) -> N
     await mq.aclose()
 
 
-async def test_attempts_are_counted_by_failures(mq: EchoMQ, working) -> None:
+async def test_attempt_number_is_failures_plus_one(mq: EchoMQ, working) -> None:
     seen = list[tuple[int, int]]()
 
     @mq.job(name="work", backoff=lambda n: 1)
@@ -106,7 +106,7 @@ async def test_attempts_are_counted_by_failures(mq: EchoMQ, working) -> None:
     await mq.aclose()
 
 
-async def test_the_deadline_is_when_its_timeout_is_over(mq: EchoMQ, working) -> None:
+async def test_deadline_is_the_start_time_plus_the_timeout(mq: EchoMQ, working) -> None:
     seen = dict[str, datetime | None]()
 
     @mq.job(name="work")
@@ -134,7 +134,7 @@ async def test_the_deadline_is_when_its_timeout_is_over(mq: EchoMQ, working) -> 
     await mq.aclose()
 
 
-async def test_a_coroutine_is_ended_at_its_deadline(mq: EchoMQ, working, dead_rows: Rows) -> None:
+async def test_async_job_fails_with_timeout_error_at_its_deadline(mq: EchoMQ, working, dead_rows: Rows) -> None:
     @mq.job(name="work", max_attempts=1)
     async def work() -> None:
         await asyncio.Event().wait()
@@ -147,7 +147,7 @@ async def test_a_coroutine_is_ended_at_its_deadline(mq: EchoMQ, working, dead_ro
     await mq.aclose()
 
 
-async def test_whoever_asks_first_shares_its_state_with_the_rest_of_the_job(mq: EchoMQ, working) -> None:
+async def test_job_state_is_shared_across_the_jobs_tasks_and_threads(mq: EchoMQ, working) -> None:
     seen = list[object]()
 
     @mq.job(name="work")
@@ -167,7 +167,7 @@ async def test_whoever_asks_first_shares_its_state_with_the_rest_of_the_job(mq: 
     await mq.aclose()
 
 
-async def test_a_worker_in_a_job_has_jobs_of_its_own(mq: EchoMQ, queue: str, working) -> None:
+async def test_worker_nested_in_a_job_does_not_change_the_outer_current_job(mq: EchoMQ, queue: str, working) -> None:
     seen = list[str]()
 
     @mq.job(name="inner", queue=f"{queue}-other")
@@ -188,12 +188,12 @@ async def test_a_worker_in_a_job_has_jobs_of_its_own(mq: EchoMQ, queue: str, wor
     await mq.aclose()
 
 
-def test_outside_of_a_job_there_is_none() -> None:
+def test_current_job_raises_outside_a_job() -> None:
     with pytest.raises(InvalidInputError, match="no job runs here"):
         current_job()
 
 
-async def test_calling_the_function_itself_is_not_running_the_job(mq: EchoMQ, working) -> None:
+async def test_direct_call_of_a_job_function_creates_no_job_context(mq: EchoMQ, working) -> None:
     seen = list[BaseException | str]()
 
     @mq.job(name="inner")
@@ -226,7 +226,7 @@ async def test_calling_the_function_itself_is_not_running_the_job(mq: EchoMQ, wo
 # Progress and log
 
 
-async def test_progress_and_log_can_be_read_while_it_runs(mq: EchoMQ, queue: str, working) -> None:
+async def test_progress_and_log_can_be_read_while_the_job_runs(mq: EchoMQ, queue: str, working) -> None:
     go = asyncio.Event()
     reported = threading.Event()
 
@@ -266,7 +266,7 @@ async def test_progress_and_log_can_be_read_while_it_runs(mq: EchoMQ, queue: str
     await mq.aclose()
 
 
-async def test_a_log_is_bounded_by_default(mq: EchoMQ, queue: str, working) -> None:
+async def test_job_log_keeps_only_the_newest_lines_by_default(mq: EchoMQ, queue: str, working) -> None:
     ended = asyncio.Event()
 
     @mq.job(name="work", backoff=lambda n: 3_600_000)
@@ -285,7 +285,7 @@ async def test_a_log_is_bounded_by_default(mq: EchoMQ, queue: str, working) -> N
     await mq.aclose()
 
 
-async def test_a_coroutine_that_blocks_is_warned(mq: EchoMQ, working) -> None:
+async def test_blocking_progress_call_in_an_async_job_warns(mq: EchoMQ, working) -> None:
     caught = list[warnings.WarningMessage]()
 
     @mq.job(name="work")
@@ -314,7 +314,9 @@ async def test_a_coroutine_that_blocks_is_warned(mq: EchoMQ, working) -> None:
         ("\ud800", "progress is no text"),
     ],
 )
-async def test_wrong_progress_fails_the_job_with_a_sentence(mq: EchoMQ, working, dead_rows: Rows, value, why) -> None:
+async def test_invalid_progress_value_fails_the_job_with_invalid_input_error(
+    mq: EchoMQ, working, dead_rows: Rows, value, why
+) -> None:
     @mq.job(name="work", max_attempts=1)
     async def work() -> None:
         await current_job().aprogress(value)
@@ -327,7 +329,7 @@ async def test_wrong_progress_fails_the_job_with_a_sentence(mq: EchoMQ, working,
     await mq.aclose()
 
 
-async def test_a_log_line_that_is_no_text_is_refused(mq: EchoMQ, working, dead_rows: Rows) -> None:
+async def test_non_string_log_line_fails_the_job(mq: EchoMQ, working, dead_rows: Rows) -> None:
     @mq.job(name="work", max_attempts=1)
     def work() -> None:
         line: Any = 5

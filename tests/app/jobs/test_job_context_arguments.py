@@ -53,7 +53,7 @@ def test_middleware_sees_the_arguments_as_sent_and_with_their_types(kind: str, s
     ]
 
 
-def test_a_job_sees_them_too(mq: EchoMQ) -> None:
+def test_current_job_exposes_args_and_kwargs(mq: EchoMQ) -> None:
     async def later() -> list[object]:
         return [current_job().args, dict(current_job().kwargs)]
 

@@ -28,7 +28,7 @@ def outlive(may_time_out: threading.Event) -> None:
     wait_until(lambda: time.monotonic() > end, what="the first deadline has gone by")
 
 
-def test_a_coroutine_goes_on_past_its_first_deadline(mq: EchoMQ, may_time_out: threading.Event) -> None:
+def test_extended_async_job_runs_past_its_original_deadline(mq: EchoMQ, may_time_out: threading.Event) -> None:
     seen: list[object] = []
 
     @mq.job(timeout=SHORT)
@@ -47,7 +47,7 @@ def test_a_coroutine_goes_on_past_its_first_deadline(mq: EchoMQ, may_time_out: t
     assert (seen, job.state()) == ([timedelta(hours=1), True], State.COMPLETED)
 
 
-def test_a_coroutine_is_extended_from_a_thread_of_its_own(mq: EchoMQ, may_time_out: threading.Event) -> None:
+def test_async_job_can_call_extend_from_another_thread(mq: EchoMQ, may_time_out: threading.Event) -> None:
     @mq.job(timeout=SHORT)
     async def work() -> None:
         job = current_job()
@@ -59,7 +59,7 @@ def test_a_coroutine_is_extended_from_a_thread_of_its_own(mq: EchoMQ, may_time_o
     assert job.state() is State.COMPLETED
 
 
-def test_a_plain_function_goes_on_past_its_first_deadline(mq: EchoMQ, may_time_out: threading.Event) -> None:
+def test_extended_sync_job_runs_past_its_original_deadline(mq: EchoMQ, may_time_out: threading.Event) -> None:
     @mq.job(timeout=SHORT)
     def work() -> None:
         job = current_job()
@@ -72,7 +72,7 @@ def test_a_plain_function_goes_on_past_its_first_deadline(mq: EchoMQ, may_time_o
     assert job.state() is State.COMPLETED
 
 
-def test_the_new_deadline_holds(mq: EchoMQ, may_time_out: threading.Event) -> None:
+def test_job_times_out_at_the_extended_deadline(mq: EchoMQ, may_time_out: threading.Event) -> None:
     @mq.job(timeout=SHORT, max_attempts=1)
     async def work() -> None:
         current_job().extend(milliseconds=50)
@@ -97,7 +97,7 @@ def test_the_new_deadline_holds(mq: EchoMQ, may_time_out: threading.Event) -> No
     assert first_line(mq, sent[1]).startswith("TimeoutError: not done after 150 ms; its function still runs")
 
 
-def test_a_coroutine_whose_time_is_over_gets_no_more(mq: EchoMQ) -> None:
+def test_extend_after_the_timeout_raises_cancelled(mq: EchoMQ) -> None:
     seen: list[str] = []
 
     @mq.job(timeout=SHORT, max_attempts=1)
@@ -118,7 +118,7 @@ def test_a_coroutine_whose_time_is_over_gets_no_more(mq: EchoMQ) -> None:
     assert first_line(mq, sent) == "TimeoutError: not done after 100 ms"
 
 
-def test_without_a_timeout_there_is_nothing_to_move(mq: EchoMQ) -> None:
+def test_extend_without_a_timeout_returns_none(mq: EchoMQ) -> None:
     seen: list[datetime | None] = []
 
     @mq.job
@@ -130,7 +130,7 @@ def test_without_a_timeout_there_is_nothing_to_move(mq: EchoMQ) -> None:
     assert seen == [None]
 
 
-def test_a_job_that_is_cancelled_gets_no_more_time(mq: EchoMQ) -> None:
+def test_extend_in_a_cancelled_job_raises_cancelled(mq: EchoMQ) -> None:
     ready = threading.Event()
     seen: list[str] = []
 
@@ -161,7 +161,7 @@ def test_a_job_that_is_cancelled_gets_no_more_time(mq: EchoMQ) -> None:
 
 
 @pytest.mark.parametrize("parts", [{}, {"minutes": -1}, {"minutes": "5"}])
-def test_what_is_no_time_is_refused(mq: EchoMQ, parts) -> None:
+def test_extend_rejects_a_missing_or_invalid_duration(mq: EchoMQ, parts) -> None:
     seen: list[type[Exception]] = []
 
     @mq.job
@@ -175,7 +175,7 @@ def test_what_is_no_time_is_refused(mq: EchoMQ, parts) -> None:
     assert seen
 
 
-def test_a_deadline_beyond_the_calendar_is_its_end(mq: EchoMQ) -> None:
+def test_extended_deadline_is_capped_at_datetime_max(mq: EchoMQ) -> None:
     seen: list[datetime | None] = []
 
     @mq.job(timeout=timedelta(hours=1))

@@ -48,7 +48,7 @@ class Foresight(Middleware):
     ],
 )
 @pytest.mark.usefixtures("patient_unwinding")
-def test_will_retry_says_what_then_happens(mq: EchoMQ, error, options, again) -> None:
+def test_will_retry_predicts_the_outcome_of_the_error(mq: EchoMQ, error, options, again) -> None:
     mq.middleware(foresight := Foresight())
 
     @mq.job(name="fails", backoff=3_600, **options)
@@ -63,7 +63,7 @@ def test_will_retry_says_what_then_happens(mq: EchoMQ, error, options, again) ->
 
 
 @pytest.mark.usefixtures("patient_unwinding")
-async def test_a_cancelled_job_will_not_retry_but_one_that_is_handed_back_will(mq: EchoMQ, working) -> None:
+async def test_will_retry_is_false_after_cancel_and_true_after_worker_shutdown(mq: EchoMQ, working) -> None:
     mq.middleware(foresight := Foresight())
     started = []
 
@@ -82,7 +82,7 @@ async def test_a_cancelled_job_will_not_retry_but_one_that_is_handed_back_will(m
 
 
 @pytest.mark.parametrize(("ahead_s", "attempts"), [(3_600, 1), (-3_600, 2)])
-def test_a_run_has_timed_out_when_the_worker_says_so_whatever_the_wall_clock_does(
+def test_will_retry_detects_a_timeout_independently_of_the_wall_clock(
     mq: EchoMQ, monkeypatch: pytest.MonkeyPatch, ahead_s: int, attempts: int
 ) -> None:
     monkeypatch.setattr(job_context, "time", SimpleNamespace(time=lambda: time.time() + ahead_s))
@@ -104,7 +104,7 @@ def test_a_run_has_timed_out_when_the_worker_says_so_whatever_the_wall_clock_doe
 
 
 @pytest.mark.usefixtures("patient_unwinding")
-async def test_whatever_a_job_raises_after_it_is_handed_back_it_will_run_again(mq: EchoMQ, working) -> None:
+async def test_job_handed_back_at_shutdown_is_requeued_even_if_it_raises(mq: EchoMQ, working) -> None:
     mq.middleware(foresight := Foresight())
     started, stopped = [], threading.Event()
 
@@ -130,7 +130,7 @@ async def test_whatever_a_job_raises_after_it_is_handed_back_it_will_run_again(m
     assert (foresight.said, [await job.astate() for job in jobs]) == ([True] * 2, [State.PENDING] * 2)
 
 
-def test_a_run_knows_its_worker_and_its_times(mq: EchoMQ) -> None:
+def test_current_job_exposes_worker_enqueued_and_due(mq: EchoMQ) -> None:
     seen = []
 
     @mq.job(name="twice", max_attempts=2, backoff=0, keep_info=True)

@@ -23,7 +23,7 @@ def mq() -> EchoMQ:
     return EchoMQ("valkey://localhost:1")
 
 
-def test_it_stays_callable_and_looks_like_itself(mq: EchoMQ) -> None:
+def test_decorated_function_stays_callable_and_keeps_its_metadata(mq: EchoMQ) -> None:
     @mq.job
     def add(a: int, b: int = 2) -> int:
         """Adds."""
@@ -77,7 +77,7 @@ def test_a_decorated_function_keeps_its_signature(mq: EchoMQ) -> None:
     ],
     ids=["below the current folder", "in it", "as a module", "not importable", "on the path"],
 )
-def test_a_script_names_its_jobs_as_a_worker_would_import_them(tmp_path: Path, path, argv, cwd, name) -> None:
+def test_jobs_defined_in_a_script_are_named_by_its_import_path(tmp_path: Path, path, argv, cwd, name) -> None:
     file = tmp_path / path
     file.parent.mkdir(parents=True)
     file.write_text(
@@ -92,7 +92,7 @@ def test_a_script_names_its_jobs_as_a_worker_would_import_them(tmp_path: Path, p
     assert out.stdout.strip() == name
 
 
-def test_a_program_without_a_file_is_main() -> None:
+def test_module_without_a_file_has_no_script_module_name() -> None:
     main = types.ModuleType("__main__")
     assert script_module(main) is None
     assert script_module(None) is None
@@ -114,13 +114,13 @@ class Thing:
         (lambda: None, "no name of its own"),
     ],
 )
-def test_what_cannot_be_a_job_is_refused(mq: EchoMQ, function, why) -> None:
+def test_classes_methods_unnamed_lambdas_and_non_callables_are_rejected(mq: EchoMQ, function, why) -> None:
     with pytest.raises(JobDefinitionError, match=why):
         mq.job(function)
     assert not mq.jobs
 
 
-def test_a_job_is_decorated_once(mq: EchoMQ) -> None:
+def test_decorating_a_job_twice_is_rejected(mq: EchoMQ) -> None:
     @mq.job
     def work() -> None: ...
 
@@ -128,7 +128,7 @@ def test_a_job_is_decorated_once(mq: EchoMQ) -> None:
         mq.job(work)
 
 
-def test_two_functions_do_not_share_a_name(mq: EchoMQ) -> None:
+def test_two_functions_with_the_same_job_name_are_rejected(mq: EchoMQ) -> None:
     @mq.job(name="work")
     def one() -> None: ...
 
@@ -140,7 +140,7 @@ def test_two_functions_do_not_share_a_name(mq: EchoMQ) -> None:
     assert mq.jobs["work"] is one
 
 
-def test_a_function_that_is_made_anew_is_another_one(mq: EchoMQ) -> None:
+def test_second_closure_from_the_same_factory_is_a_name_conflict(mq: EchoMQ) -> None:
     def make(number: int):
         @mq.job
         def work() -> int:
@@ -184,7 +184,7 @@ def test_a_module_that_is_imported_again_replaces_its_jobs(mq: EchoMQ) -> None:
         ({"backoff": []}, InvalidInputError, "backoff is empty"),
     ],
 )
-def test_an_option_that_is_wrong_is_refused_with_its_value(mq: EchoMQ, options, error, why) -> None:
+def test_invalid_job_option_is_rejected_with_a_specific_message(mq: EchoMQ, options, error, why) -> None:
     with pytest.raises(error, match=why):
         mq.job(**options)
 
@@ -200,12 +200,12 @@ def test_an_option_that_is_wrong_is_refused_with_its_value(mq: EchoMQ, options, 
         ({"max_payload": 2**40}, "max_payload"),
     ],
 )
-def test_an_app_that_is_set_up_wrongly_is_refused_where_it_is_written(options, why) -> None:
+def test_invalid_app_options_are_rejected_by_the_constructor(options, why) -> None:
     with pytest.raises(InvalidInputError, match=why):
         EchoMQ(**options)
 
 
-def test_the_environment_names_the_server_where_the_code_does_not(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_echomq_url_variable_is_used_when_the_code_names_no_server(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ECHOMQ_URL", "valkey://somewhere:7000")
     assert "somewhere:7000" in repr(EchoMQ())
     assert "elsewhere:6379" in repr(EchoMQ("valkey://elsewhere"))
@@ -214,6 +214,6 @@ def test_the_environment_names_the_server_where_the_code_does_not(monkeypatch: p
     assert "embedded server" in repr(EchoMQ())
 
 
-def test_a_backoff_is_a_value_or_a_function(mq: EchoMQ) -> None:
+def test_backoff_accepts_a_policy_object_or_a_function(mq: EchoMQ) -> None:
     assert mq.job(name="a", backoff=Fixed(5))(lambda: None).defaults.backoff == Fixed(5)
     assert mq.job(name="b", backoff=lambda n: n)(lambda: None).defaults.max_attempts == 3

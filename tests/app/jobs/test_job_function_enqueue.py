@@ -23,7 +23,7 @@ def payload(mq: EchoMQ, job: Job[object]) -> object:
     return json.loads(mq.run(metrics.row(job.queue, job.id))["payload"])
 
 
-def test_a_job_lies_in_its_queue_with_its_envelope(mq: EchoMQ, queue: str) -> None:
+def test_enqueue_stores_a_pending_job_with_its_envelope(mq: EchoMQ, queue: str) -> None:
     @mq.job(name="send")
     def send(to: str, *more: int, subject: str = "hi") -> None: ...
 
@@ -35,7 +35,7 @@ def test_a_job_lies_in_its_queue_with_its_envelope(mq: EchoMQ, queue: str) -> No
     assert payload(mq, send.enqueue("a@b.c")) == {"v": 1, "job": "send", "args": ["a@b.c"], "kwargs": {}}
 
 
-async def test_awaited_sends_are_the_same(mq: EchoMQ, queue: str) -> None:
+async def test_aenqueue_stores_pending_and_scheduled_jobs(mq: EchoMQ, queue: str) -> None:
     @mq.job
     async def send(to: str) -> str:
         return to
@@ -48,7 +48,7 @@ async def test_awaited_sends_are_the_same(mq: EchoMQ, queue: str) -> None:
     await mq.aclose()
 
 
-def test_at_and_after_are_on_the_schedule_never_early(mq: EchoMQ, server: Server, queue: str) -> None:
+def test_at_and_after_never_schedule_a_job_early(mq: EchoMQ, server: Server, queue: str) -> None:
     @mq.job
     def work() -> None: ...
 
@@ -65,7 +65,7 @@ def test_at_and_after_are_on_the_schedule_never_early(mq: EchoMQ, server: Server
     assert before + 300_000 <= scores[after.id] <= later + 300_000
 
 
-def test_an_instant_that_has_passed_is_at_once(mq: EchoMQ, queue: str) -> None:
+def test_job_scheduled_in_the_past_is_due_immediately(mq: EchoMQ, queue: str) -> None:
     @mq.job
     def work() -> None: ...
 
@@ -74,7 +74,7 @@ def test_an_instant_that_has_passed_is_at_once(mq: EchoMQ, queue: str) -> None:
     assert ahead(mq, queue) == (1, 0)
 
 
-def test_wrong_input_sends_nothing(mq: EchoMQ, queue: str) -> None:
+def test_invalid_arguments_raise_and_enqueue_nothing(mq: EchoMQ, queue: str) -> None:
     @mq.job
     def work(a: int) -> None: ...
 
@@ -87,7 +87,7 @@ def test_wrong_input_sends_nothing(mq: EchoMQ, queue: str) -> None:
     assert ahead(mq, queue) == (0, 0)
 
 
-def test_a_payload_above_the_apps_limit_sends_nothing(server: Server, queue: str) -> None:
+def test_payload_above_max_payload_is_rejected(server: Server, queue: str) -> None:
     with EchoMQ(server.url, default_queue=queue, max_payload=100) as mq:
 
         @mq.job(name="big")
@@ -110,7 +110,7 @@ async def test_enqueue_on_a_running_loop_works_and_warns_once(mq: EchoMQ, queue:
     assert ahead(mq, queue) == (2, 0)
 
 
-async def test_enqueue_in_a_thread_beside_a_loop_does_not_warn(mq: EchoMQ, queue: str) -> None:
+async def test_enqueue_via_to_thread_does_not_warn(mq: EchoMQ, queue: str) -> None:
     @mq.job
     def work() -> None: ...
 
@@ -123,7 +123,7 @@ async def test_enqueue_in_a_thread_beside_a_loop_does_not_warn(mq: EchoMQ, queue
     await mq.aclose()
 
 
-def test_an_id_that_is_taken_is_minted_again(mq: EchoMQ, queue: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_colliding_id_is_regenerated_up_to_100_times(mq: EchoMQ, queue: str, monkeypatch: pytest.MonkeyPatch) -> None:
     @mq.job(name="work")
     def work() -> None: ...
 
@@ -137,7 +137,7 @@ def test_an_id_that_is_taken_is_minted_again(mq: EchoMQ, queue: str, monkeypatch
         work.enqueue()
 
 
-def test_a_send_without_an_answer_names_its_id(start_server, queue: str) -> None:
+def test_disconnected_error_from_enqueue_includes_the_job_id(start_server, queue: str) -> None:
     server: Server = start_server(tcp=True)
     with EchoMQ(server.url, default_queue=queue, patience=0) as mq:
 
@@ -163,7 +163,7 @@ def test_a_send_without_an_answer_names_its_id(start_server, queue: str) -> None
         assert "JOB" in error.__notes__[0]
 
 
-def test_a_forked_child_sends_for_itself(mq: EchoMQ, queue: str) -> None:
+def test_enqueue_works_in_both_parent_and_child_after_a_fork(mq: EchoMQ, queue: str) -> None:
     @mq.job
     def work() -> None: ...
 
@@ -220,7 +220,7 @@ def test_a_loop_that_ends_closes_its_connection(mq: EchoMQ, server: Server, queu
     assert ahead(mq, queue) == (6, 0)
 
 
-def test_an_app_that_is_closed_opens_again(mq: EchoMQ, queue: str) -> None:
+def test_closed_app_reconnects_on_the_next_enqueue(mq: EchoMQ, queue: str) -> None:
     @mq.job
     def work() -> None: ...
 
@@ -231,7 +231,7 @@ def test_an_app_that_is_closed_opens_again(mq: EchoMQ, queue: str) -> None:
     assert ahead(mq, queue) == (2, 0)
 
 
-async def test_a_server_that_is_not_there_is_reported_and_can_come_back(start_server, queue: str) -> None:
+async def test_aenqueue_raises_connect_error_until_the_server_is_back(start_server, queue: str) -> None:
     server: Server = start_server()
     server.kill9()
     mq = EchoMQ(server.url, default_queue=queue)

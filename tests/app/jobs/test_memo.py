@@ -74,7 +74,7 @@ def test_a_stopping_worker_hands_a_job_back_without_a_failure(mq: EchoMQ, monkey
     assert (ran, job.state()) == ([0, 1, 2, 3], State.COMPLETED)
 
 
-async def test_a_stopping_worker_interrupts_no_step_that_runs_beside_the_next(mq: EchoMQ, working) -> None:
+async def test_stopping_worker_does_not_interrupt_concurrent_steps(mq: EchoMQ, working) -> None:
     began, over = asyncio.Event(), asyncio.Event()
 
     async def slow() -> None:
@@ -134,7 +134,7 @@ def lose_lease(mq: EchoMQ) -> None:
 
 
 @pytest.mark.usefixtures("no_renewals", "no_sweeps")
-def test_a_stale_holders_record_is_refused_and_its_run_ends(mq: EchoMQ, queue: str) -> None:
+def test_step_recorded_with_a_stale_token_is_rejected_and_ends_the_run(mq: EchoMQ, queue: str) -> None:
     ran = list[str]()
 
     def overtaken() -> None:
@@ -154,7 +154,7 @@ def test_a_stale_holders_record_is_refused_and_its_run_ends(mq: EchoMQ, queue: s
 
 
 @pytest.mark.usefixtures("no_renewals", "no_sweeps")
-def test_a_step_is_recorded_after_the_leases_end_but_the_next_one_does_not_start(mq: EchoMQ) -> None:
+def test_expired_lease_records_the_current_step_but_does_not_start_the_next(mq: EchoMQ) -> None:
     tokens = list[bytes]()
 
     @mq.job(name="work", max_attempts=1)
@@ -169,7 +169,7 @@ def test_a_step_is_recorded_after_the_leases_end_but_the_next_one_does_not_start
 
 @pytest.mark.usefixtures("no_sweeps")
 @pytest.mark.parametrize("was_elsewhere", [False, True])
-async def test_a_job_that_comes_back_goes_on_under_its_new_token(
+async def test_job_reclaimed_by_the_same_worker_continues_with_the_new_token(
     mq: EchoMQ, queue: str, working, was_elsewhere
 ) -> None:
     ran = list[str]()
@@ -202,7 +202,7 @@ async def test_a_job_that_comes_back_goes_on_under_its_new_token(
     assert ran == (["top", "top"] if was_elsewhere else ["top", "second"])
 
 
-def test_a_record_whose_reply_is_lost_is_repeated(server: Server, queue: str) -> None:
+def test_step_record_is_resent_after_a_lost_reply_without_rerunning_the_step(server: Server, queue: str) -> None:
     ran = list[int]()
     with Proxy(server) as proxy, EchoMQ(server.url, default_queue=queue) as mq, EchoMQ(proxy.url) as far:
 
@@ -266,7 +266,7 @@ def refused() -> None:
 
 
 @pytest.mark.slow
-def test_a_job_process_names_the_step_that_failed(server: Server) -> None:
+def test_failed_step_in_a_job_process_is_named_in_the_job_info(server: Server) -> None:
     with in_processes.testing(server.url):
         job = refused.enqueue()
         wait_until(lambda: burst(in_processes) or job.state() == "dead")
@@ -275,7 +275,7 @@ def test_a_job_process_names_the_step_that_failed(server: Server) -> None:
 
 
 @pytest.mark.slow
-def test_a_job_process_waits_for_a_signal_again_and_cleans_up_after_a_death(server: Server) -> None:
+def test_job_process_repeats_receive_and_runs_cleanup_steps_after_a_fatal_error(server: Server) -> None:
     with in_processes.testing(server.url):
         job = doomed.enqueue()
         wait_until(lambda: in_processes.drain_blocking() and job.state() is State.DEAD)
@@ -292,7 +292,7 @@ def test_a_job_process_resumes_after_its_death_and_after_waits(server: Server, t
         assert (job.get(0), (tmp_path / "ran").read_text()) == ([True, 42], "first last ")
 
 
-def test_a_job_that_records_progress_stays_isolated_but_does_not_die_of_its_stalls(mq: EchoMQ, queue: str) -> None:
+def test_recorded_progress_resets_stall_counts_but_keeps_the_job_isolated(mq: EchoMQ, queue: str) -> None:
     job = mq.job(name="work")(lambda: None).enqueue()
     for position, stalls in ((b"1", (b"2", b"0")), (b"1", (b"9", b"2")), (b"2", (b"2", b"0"))):
         mq.connection().execute("HSET", keys(queue).job(job.id), "stalled", 9, "stalled_alone", 2)
@@ -300,7 +300,7 @@ def test_a_job_that_records_progress_stays_isolated_but_does_not_die_of_its_stal
         assert (row(job)["stalled"], row(job)["stalled_alone"]) == stalls
 
 
-def test_the_audit_names_a_wait_that_should_be_over(mq: EchoMQ, queue: str) -> None:
+def test_audit_reports_a_job_still_waiting_for_a_delivered_signal(mq: EchoMQ, queue: str) -> None:
     job = mq.job(name="work")(lambda: current_job().receive(GO, timeout=60)).enqueue()
     burst(mq)
     job.signal(GO, 1)
@@ -344,7 +344,7 @@ def finish(mq: EchoMQ, order) -> object:
         serving.join()
 
 
-def test_on_a_cluster_children_may_be_on_any_node(cluster: ClusterServers) -> None:
+def test_gather_works_with_children_on_any_cluster_node(cluster: ClusterServers) -> None:
     queues, ran = [cluster.queue_on(node) for node in cluster.primaries], list[object]()
     with EchoMQ(cluster.url, default_queue=queues[0], queues=queues) as mq:
         assert finish(mq, order_on(mq, queues, ran)) == [0, 1, 2, 9]

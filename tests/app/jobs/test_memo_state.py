@@ -69,7 +69,7 @@ def test_a_failing_run_waits_for_its_open_steps_and_starts_no_other(mq: EchoMQ, 
     assert ran == (["slow 1", "closed", "next 2", "closed"] if with_dependency else ["slow 1", "next 2"])
 
 
-def test_a_plain_function_waits_for_the_steps_of_its_threads(mq: EchoMQ, caplog) -> None:
+def test_failing_sync_job_waits_for_steps_running_in_its_threads(mq: EchoMQ, caplog) -> None:
     began = threading.Event()
 
     def slow() -> None:
@@ -89,7 +89,7 @@ def test_a_plain_function_waits_for_the_steps_of_its_threads(mq: EchoMQ, caplog)
         assert ("OSError: refused" in death(job), entries(job)) == (True, {"step:slow"})
 
 
-def test_a_plain_function_does_not_wait_for_a_loop_that_it_has_left(mq: EchoMQ) -> None:
+def test_sync_job_does_not_wait_for_steps_on_a_stopped_event_loop(mq: EchoMQ) -> None:
     loop = asyncio.new_event_loop()
 
     async def main() -> None:
@@ -115,7 +115,9 @@ def test_a_plain_function_does_not_wait_for_a_loop_that_it_has_left(mq: EchoMQ) 
 
 @pytest.mark.usefixtures("patient_unwinding")
 @pytest.mark.parametrize("limit", ["timeout", "grace", "cancel"])
-async def test_the_wait_for_open_steps_has_limits_which_cancel_them(mq, working, caplog, monkeypatch, limit) -> None:
+async def test_timeout_grace_or_cancel_ends_the_wait_for_open_steps_and_cancels_them(
+    mq, working, caplog, monkeypatch, limit
+) -> None:
     began, ended, limits = asyncio.Event(), list[State](), list[timeouts.Limit]()
     monkeypatch.setattr(timeouts.Limit, "start", lambda limit: limits.append(limit))
 
@@ -167,7 +169,7 @@ def test_an_error_hook_may_still_run_a_step(mq: EchoMQ) -> None:
 
 
 @pytest.mark.parametrize(("has_later_step", "expected"), [(True, [True, False]), (False, [False])])
-def test_an_error_hook_knows_whether_a_missing_await_is_retried(mq: EchoMQ, has_later_step, expected) -> None:
+def test_will_retry_in_an_error_hook_is_accurate_for_a_missing_await(mq: EchoMQ, has_later_step, expected) -> None:
     answers = list[bool]()
 
     class Ask(Middleware):
@@ -198,7 +200,9 @@ DEATHS = {
 
 
 @pytest.mark.parametrize("cause", DEATHS)
-def test_a_death_passes_through_except_and_finally_whose_steps_run(server: Server, queue, monkeypatch, cause) -> None:
+def test_fatal_error_raises_discard_and_steps_in_except_and_finally_still_run(
+    server: Server, queue, monkeypatch, cause
+) -> None:
     monkeypatch.setattr(memo, "MAX_MEMO_NAMES", 8)
     ran, (dying, reason) = list[object](), DEATHS[cause]
 
@@ -234,7 +238,7 @@ def test_a_death_passes_through_except_and_finally_whose_steps_run(server: Serve
 
 
 @pytest.mark.parametrize("then", ["returns", "raises", "steps", "saves", "waits", "waits in finally"])
-def test_a_job_is_dead_whatever_it_catches_and_does_not_go_on(mq: EchoMQ, then: str) -> None:
+def test_catching_a_fatal_step_error_does_not_keep_the_job_alive(mq: EchoMQ, then: str) -> None:
     @mq.job(name="work", backoff=0)
     async def work() -> None:
         job = current_job()
@@ -263,7 +267,7 @@ def test_a_job_is_dead_whatever_it_catches_and_does_not_go_on(mq: EchoMQ, then: 
     assert ("the value of step 's' cannot be kept" in death(job), entries(job)) == (True, set())
 
 
-def test_a_dead_job_may_clean_up_in_tasks(mq: EchoMQ) -> None:
+def test_cleanup_steps_may_run_in_tasks_after_a_fatal_error(mq: EchoMQ) -> None:
     async def helper() -> None:
         await current_job().astep("b", asyncio.sleep, 0)
 
@@ -281,7 +285,7 @@ def test_a_dead_job_may_clean_up_in_tasks(mq: EchoMQ) -> None:
 
 
 @pytest.mark.parametrize("where", ["except", "finally", "task", "guarded", "inside a step", "no error"])
-def test_a_retry_after_a_clean_up_step_warns_and_names_it(mq: EchoMQ, caplog, where: str) -> None:
+def test_retry_after_a_cleanup_step_logs_a_warning_with_the_step_name(mq: EchoMQ, caplog, where: str) -> None:
     async def attempt() -> None:
         job = current_job()
         try:

@@ -76,7 +76,7 @@ def job_of(mq: EchoMQ, kind: str, body: Callable[[], Any], **options: Any) -> An
 
 @pytest.mark.parametrize("kind", ["plain", "coroutine"])
 @pytest.mark.parametrize("hooks", KINDS)
-def test_the_order_is_that_of_an_onion(mq: EchoMQ, kind: str, hooks: str) -> None:
+def test_before_hooks_run_outermost_first_and_after_hooks_in_reverse(mq: EchoMQ, kind: str, hooks: str) -> None:
     trace: list[str] = []
     mq.middleware(KINDS[hooks]("outer", trace))
     mq.middleware(plain("inner", trace))
@@ -87,7 +87,7 @@ def test_the_order_is_that_of_an_onion(mq: EchoMQ, kind: str, hooks: str) -> Non
 
 @pytest.mark.parametrize("kind", ["plain", "coroutine"])
 @pytest.mark.parametrize("hooks", KINDS)
-def test_a_failure_is_reported_from_the_inside_out(mq: EchoMQ, kind: str, hooks: str, dead_rows: Rows) -> None:
+def test_error_hooks_run_innermost_first(mq: EchoMQ, kind: str, hooks: str, dead_rows: Rows) -> None:
     trace: list[str] = []
 
     def body() -> None:
@@ -103,7 +103,7 @@ def test_a_failure_is_reported_from_the_inside_out(mq: EchoMQ, kind: str, hooks:
 
 @pytest.mark.parametrize("kind", ["plain", "coroutine"])
 @pytest.mark.parametrize("hooks", KINDS)
-def test_a_before_that_raises_is_the_jobs_failure(mq: EchoMQ, kind: str, hooks: str, dead_rows: Rows) -> None:
+def test_exception_in_a_before_hook_fails_the_job(mq: EchoMQ, kind: str, hooks: str, dead_rows: Rows) -> None:
     trace: list[str] = []
     mq.middleware(plain("outer", trace))
     mq.middleware(KINDS[hooks]("inner", trace, raises=("before",)))
@@ -117,7 +117,7 @@ def test_a_before_that_raises_is_the_jobs_failure(mq: EchoMQ, kind: str, hooks: 
 
 @pytest.mark.parametrize("kind", ["plain", "coroutine"])
 @pytest.mark.parametrize("hooks", KINDS)
-def test_what_is_raised_after_the_job_is_logged_and_changes_nothing(
+def test_exception_in_an_after_or_error_hook_is_logged_and_ignored(
     mq: EchoMQ, kind: str, hooks: str, dead_rows: Rows, caplog: pytest.LogCaptureFixture
 ) -> None:
     trace: list[str] = []
@@ -133,7 +133,7 @@ def test_what_is_raised_after_the_job_is_logged_and_changes_nothing(
     assert sum("hook" in line and "raised; the job stays as it is" in line for line in logged) == 2
 
 
-def test_a_before_may_snooze_the_job(mq: EchoMQ) -> None:
+def test_before_hook_can_snooze_the_job(mq: EchoMQ) -> None:
     class Closed(Middleware):
         async def before(self, job: JobContext) -> None:
             raise Snooze(hours=1)
@@ -147,7 +147,7 @@ def test_a_before_may_snooze_the_job(mq: EchoMQ) -> None:
     assert (tally.snoozed, tally.completed) == (1, 0)
 
 
-def test_plain_code_runs_in_threads_and_coroutine_code_on_the_loop(mq: EchoMQ) -> None:
+def test_sync_hooks_run_in_threads_and_async_hooks_on_the_event_loop(mq: EchoMQ) -> None:
     where: dict[str, str] = {}
 
     class Where(Middleware):
@@ -200,7 +200,7 @@ def test_a_hook_that_blocks_does_not_block_the_loop(mq: EchoMQ) -> None:
 
 @pytest.mark.parametrize("kind", ["plain", "coroutine"])
 @pytest.mark.parametrize("hooks", KINDS)
-def test_context_variables_and_state_go_from_hook_to_job_and_on(mq: EchoMQ, kind: str, hooks: str) -> None:
+def test_context_variables_and_state_are_shared_between_hooks_and_the_job(mq: EchoMQ, kind: str, hooks: str) -> None:
     seen: list[object] = []
 
     class Sets(Middleware):
@@ -225,7 +225,7 @@ def test_context_variables_and_state_go_from_hook_to_job_and_on(mq: EchoMQ, kind
 
 
 @pytest.mark.usefixtures("patient_unwinding")
-async def test_who_began_hears_of_an_interruption(mq: EchoMQ, working) -> None:
+async def test_error_hook_receives_cancelled_error_at_worker_shutdown(mq: EchoMQ, working) -> None:
     trace: list[str] = []
     mq.middleware(awaited("it", trace))
     started = asyncio.Event()
@@ -242,9 +242,7 @@ async def test_who_began_hears_of_an_interruption(mq: EchoMQ, working) -> None:
 
 
 @pytest.mark.usefixtures("patient_unwinding")
-def test_the_time_limit_is_that_of_the_job_with_its_befores(
-    mq: EchoMQ, dead_rows: Rows, may_time_out: threading.Event
-) -> None:
+def test_job_timeout_includes_the_before_hooks(mq: EchoMQ, dead_rows: Rows, may_time_out: threading.Event) -> None:
     trace: list[str] = []
 
     class Slow(Middleware):
@@ -264,7 +262,7 @@ def test_the_time_limit_is_that_of_the_job_with_its_befores(
 # Registering
 
 
-def test_a_class_is_made_an_instance_and_an_object_needs_one_of_the_methods() -> None:
+def test_middleware_class_is_instantiated_and_must_define_a_hook() -> None:
     mq = EchoMQ("valkey://localhost", middleware=[plain("one", [])])
 
     @mq.middleware
@@ -281,7 +279,7 @@ def test_a_class_is_made_an_instance_and_an_object_needs_one_of_the_methods() ->
         mq.middleware(type("Bad", (), {"before": 5}))
 
 
-def test_without_middleware_a_job_has_nothing_around_it(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_job_without_middleware_skips_the_middleware_runner(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("echomq.app.execution.dispatcher.MiddlewareRunner", None)  # nobody may ask for one
     done: list[int] = []
     job_of(mq, "plain", lambda: done.append(1)).enqueue()
@@ -301,7 +299,7 @@ class Traced(Middleware):
         sending.meta["trace"] = variable.get()
 
 
-def test_a_send_is_stamped_and_the_worker_reads_it(mq: EchoMQ, queue: str) -> None:
+def test_meta_set_by_before_enqueue_reaches_the_job(mq: EchoMQ, queue: str) -> None:
     traced = mq.middleware(Traced())
     seen: list[dict[str, object]] = []
     work = job_of(mq, "plain", lambda: seen.append(dict(current_job().meta)))
@@ -317,7 +315,7 @@ def test_a_send_is_stamped_and_the_worker_reads_it(mq: EchoMQ, queue: str) -> No
     assert not mq.middleware_stack.around
 
 
-def test_a_sender_that_raises_refuses_the_send_and_one_that_is_a_coroutine_is_refused(mq: EchoMQ) -> None:
+def test_before_enqueue_aborts_the_send_by_raising_and_cannot_be_async(mq: EchoMQ) -> None:
     class Refuses(Middleware):
         def before_enqueue(self, sending: Sending) -> None:
             raise PermissionError(sending.name)

@@ -34,7 +34,9 @@ def imported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Imported:
 
 
 @pytest.mark.parametrize("file", ["src/shop/tasks.py", "src/shop/tasks/__init__.py"])
-def test_a_worker_runs_the_jobs_of_every_path(mq: EchoMQ, server: Server, imported: Imported, file: str) -> None:
+def test_worker_runs_jobs_sent_under_any_import_path_of_their_file(
+    mq: EchoMQ, server: Server, imported: Imported, file: str
+) -> None:
     mq.job(imported(file, "shop.tasks"))
     with EchoMQ(server.url, default_queue=mq.default_queue) as sender:
         sent = [sender.job(imported(file, name)).enqueue() for name in ("tasks", "src.shop.tasks")]
@@ -43,7 +45,7 @@ def test_a_worker_runs_the_jobs_of_every_path(mq: EchoMQ, server: Server, import
     assert list(mq.names) == ["shop.tasks.hello"]
 
 
-def test_a_path_that_could_mean_another_job_means_none(mq: EchoMQ, imported: Imported) -> None:
+def test_ambiguous_import_path_resolves_to_no_job(mq: EchoMQ, imported: Imported) -> None:
     shop = mq.job(imported("src/shop/tasks.py", "shop.tasks"))
     assert mq.names.get("tasks.hello") is shop
     mq.job(imported("src/mail/tasks.py", "mail.tasks"))
@@ -53,13 +55,15 @@ def test_a_path_that_could_mean_another_job_means_none(mq: EchoMQ, imported: Imp
     assert mq.names.get("other.shop.tasks.hello") is None
 
 
-def test_a_job_can_be_named_like_the_path_of_another(mq: EchoMQ, imported: Imported) -> None:
+def test_explicit_job_name_takes_precedence_over_an_import_path_alias(mq: EchoMQ, imported: Imported) -> None:
     mq.job(imported("shop/tasks.py", "shop.tasks"))
     named = mq.job(name="tasks.hello")(imported("shop/mail.py", "shop.mail"))
     assert (mq.names.get("tasks.hello"), mq.names.get("shop.mail.hello")) == (named, None)
 
 
-def test_a_schedule_follows_when_the_file_is_imported_otherwise(server: Server, queue: str, imported: Imported) -> None:
+def test_schedule_keeps_its_next_run_when_the_import_path_changes(
+    server: Server, queue: str, imported: Imported
+) -> None:
     next_runs = set()
     for name in "shop.tasks", "src.shop.tasks", "shop.tasks":
         with EchoMQ(server.url, default_queue=queue) as mq:
@@ -71,7 +75,7 @@ def test_a_schedule_follows_when_the_file_is_imported_otherwise(server: Server, 
     assert len(next_runs) == 1
 
 
-def test_no_such_name_is_reported_as_unknown() -> None:
+def test_import_path_aliases_are_not_reported_as_unknown_names() -> None:
     workers: Any = [SimpleNamespace(alive=True, jobs=("shop.tasks.hello", "send"))]
     names = ["tasks.hello", "src.shop.tasks.hello", "mail.tasks.hello", "hello", "mail.send"]
     assert unknown_names(names, workers) == ["mail.tasks.hello", "hello", "mail.send"]

@@ -33,7 +33,7 @@ def theirs(server: Server, queue: str) -> Iterator[EchoMQ]:
         yield app
 
 
-def test_it_runs_in_the_other_program_and_a_stub_types_its_result(mq: EchoMQ, theirs: EchoMQ) -> None:
+def test_remote_job_runs_in_the_other_app_and_a_stub_types_its_result(mq: EchoMQ, theirs: EchoMQ) -> None:
     mq.job(name="own")(lambda: None)
     typed = mq.remote("reports.make", queue=theirs.default_queue)(stub).enqueue(17, title="May")
     by_name = mq.remote("reports.make", queue=theirs.default_queue).options(lane="acme").enqueue(1)
@@ -44,7 +44,7 @@ def test_it_runs_in_the_other_program_and_a_stub_types_its_result(mq: EchoMQ, th
     assert (typed.get(10), by_name.get(10)) == (Report(20), Report(1))
 
 
-def test_it_is_a_step_of_a_flow_and_the_job_of_a_schedule(mq: EchoMQ, theirs: EchoMQ) -> None:
+def test_remote_job_works_in_flows_and_schedules(mq: EchoMQ, theirs: EchoMQ) -> None:
     make = mq.remote("reports.make", queue=theirs.default_queue)
     last = chain(mq.job(name="five")(lambda: 5).s(), make.s(previous())).enqueue()
     nightly = make.every(days=1, name="nightly")
@@ -55,7 +55,7 @@ def test_it_is_a_step_of_a_flow_and_the_job_of_a_schedule(mq: EchoMQ, theirs: Ec
     assert (last.get(10), occurrence.get(10)) == ({"pages": 5}, {"pages": 2})
 
 
-def test_the_defaults_of_the_sending_app_stay_here(server: Server, queue: str) -> None:
+def test_app_defaults_do_not_apply_to_remote_jobs(server: Server, queue: str) -> None:
     with EchoMQ(server.url, timeout=1, max_attempts=1, result_ttl=0, on_dead="alert") as mq:
         job = mq.remote("reports.make", queue=queue).enqueue(1)
         assert envelope(mq, job) == {"v": 1, "job": "reports.make", "args": [1], "kwargs": {}}
@@ -63,7 +63,7 @@ def test_the_defaults_of_the_sending_app_stay_here(server: Server, queue: str) -
             job.get(0)
 
 
-def test_a_drain_leaves_it_waiting_for_the_assertion(mq: EchoMQ, server: Server) -> None:
+def test_drain_leaves_a_remote_job_pending_for_assert_enqueued(mq: EchoMQ, server: Server) -> None:
     make = mq.remote("reports.make", queue="reports")(stub)
     order = mq.job(name="order")(lambda: make.enqueue(17).id)
     with mq.testing(server.url):
@@ -72,7 +72,7 @@ def test_a_drain_leaves_it_waiting_for_the_assertion(mq: EchoMQ, server: Server)
         mq.assert_enqueued(make.s(number=17))
 
 
-def test_what_cannot_work_is_refused(mq: EchoMQ) -> None:
+def test_remote_job_rejects_direct_calls_eager_mode_callback_use_and_bad_input(mq: EchoMQ) -> None:
     by_name = mq.remote("reports.make", queue="reports")
     typed = by_name(stub)
     for job in by_name, typed:

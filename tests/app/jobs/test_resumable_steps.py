@@ -72,7 +72,7 @@ def same(value: T) -> T:
     return value
 
 
-def test_ids_times_and_handles_need_no_annotation(mq: EchoMQ) -> None:
+def test_uuids_times_and_handles_from_steps_are_restored_without_annotations(mq: EchoMQ) -> None:
     seen, sent = list[list[object]](), list[int]()
 
     @mq.job(name="send")
@@ -104,7 +104,7 @@ def test_ids_times_and_handles_need_no_annotation(mq: EchoMQ) -> None:
     assert second[-1].get(0) == date(2030, 1, 2)  # type: ignore[attr-defined]
 
 
-def test_a_step_whose_annotation_cannot_be_stored_is_refused_before_its_effect(mq: EchoMQ) -> None:
+def test_step_with_an_unstorable_return_type_is_rejected_before_it_runs(mq: EchoMQ) -> None:
     called = list[object]()
 
     def connect() -> list[Printer]:
@@ -162,7 +162,7 @@ async def awaitable() -> None:
         ("n" * (MAX_STEP_NAME + 1), int, "has 201 characters; at most 200 are allowed"),
     ],
 )
-def test_a_step_that_no_retry_can_mend_is_dead_at_once_and_the_records_stay(mq, name, function, reason) -> None:
+def test_invalid_step_makes_the_job_dead_immediately_and_keeps_earlier_records(mq, name, function, reason) -> None:
     @mq.job(name="work", backoff=0)
     def work() -> None:
         job = current_job()
@@ -177,7 +177,7 @@ def test_a_step_that_no_retry_can_mend_is_dead_at_once_and_the_records_stay(mq, 
     assert entries(job) == {"step:a", "cursor:a"}
 
 
-def test_with_new_code_new_names_run_and_a_value_that_no_longer_fits_fails_the_attempt(mq: EchoMQ) -> None:
+def test_after_a_deploy_new_steps_run_and_a_changed_step_type_fails_the_attempt(mq: EchoMQ) -> None:
     ran, code = list[str](), ["a", "b", "gone"]
 
     def other_type() -> date:
@@ -203,7 +203,7 @@ def test_with_new_code_new_names_run_and_a_value_that_no_longer_fits_fails_the_a
     assert (info.error or "").startswith("SerializationError: the value of step 'gone' does not fit the annotation")
 
 
-def test_a_step_that_raises_frees_its_name_and_those_inside_it(mq: EchoMQ) -> None:
+def test_failed_step_can_be_called_again_and_skips_its_completed_inner_steps(mq: EchoMQ) -> None:
     ran = list[str]()
 
     def flaky() -> int:
@@ -258,7 +258,7 @@ def test_steps_may_overlap_and_nest(mq: EchoMQ) -> None:
     assert (job.get(0), sorted(ran)) == (["a", "b"], ["a", "b"])
 
 
-def test_a_cursor_has_the_type_of_its_start_and_goes_on_after_a_failure(mq: EchoMQ) -> None:
+def test_cursor_keeps_its_initial_type_and_resumes_after_a_failure(mq: EchoMQ) -> None:
     days = list[int]()
 
     @mq.job(name="work", backoff=0)
@@ -278,7 +278,7 @@ def test_a_cursor_has_the_type_of_its_start_and_goes_on_after_a_failure(mq: Echo
 
 
 @pytest.mark.slow
-def test_a_job_is_dead_at_one_name_too_many_and_a_full_memo_resumes(mq: EchoMQ) -> None:
+def test_exceeding_the_step_limit_kills_the_job_and_a_retry_repeats_no_step(mq: EchoMQ) -> None:
     ran, seen = list[int](), list[list[str]]()
 
     def note(n: int) -> str:
@@ -301,7 +301,7 @@ def test_a_job_is_dead_at_one_name_too_many_and_a_full_memo_resumes(mq: EchoMQ) 
     assert (ran, seen[0]) == (list(range(MAX_MEMO_NAMES)), seen[1])
 
 
-def test_all_values_together_may_be_four_payloads(server: Server, queue: str) -> None:
+def test_recorded_values_are_limited_to_four_times_max_payload(server: Server, queue: str) -> None:
     with EchoMQ(server.url, default_queue=queue, max_payload=100) as mq:
 
         @mq.job(name="work")
@@ -324,7 +324,7 @@ class Base64:
     decode = staticmethod(base64.b64decode)
 
 
-def test_eager_mode_has_the_same_limit_and_lists_the_steps(server: Server) -> None:
+def test_eager_mode_enforces_the_value_size_limit_and_lists_the_steps(server: Server) -> None:
     with EchoMQ(server.url, max_payload=1_024) as mq:
 
         @mq.job(name="work")
@@ -340,7 +340,7 @@ def test_eager_mode_has_the_same_limit_and_lists_the_steps(server: Server) -> No
     assert [each.name for each in info.steps or ()] == ["s0", "s1", "s2", "c"]
 
 
-def test_a_codec_covers_all_values_but_not_their_names(server: Server, queue: str) -> None:
+def test_codec_encodes_step_cursor_and_signal_values_but_not_their_names(server: Server, queue: str) -> None:
     word = Signal("word", str)
     with EchoMQ(server.url, default_queue=queue, codec=Base64()) as mq:
 
@@ -362,7 +362,7 @@ def test_a_codec_covers_all_values_but_not_their_names(server: Server, queue: st
         assert job.get(0) == 3 * ["secret"]
 
 
-def test_other_arguments_void_the_records(mq: EchoMQ) -> None:
+def test_changing_the_job_arguments_discards_recorded_steps(mq: EchoMQ) -> None:
     seen = list[int]()
 
     @mq.job(name="work")
@@ -394,7 +394,7 @@ def test_after_a_cancel_request_no_new_step_starts(mq: EchoMQ) -> None:
     assert (ran, job.info().error, entries(job)) == ([], "cancelled: no more", {"step:cancel"})
 
 
-def test_a_blocking_step_on_a_loop_gets_the_usual_warning(mq: EchoMQ) -> None:
+def test_blocking_step_in_an_async_job_emits_blocking_call_warning(mq: EchoMQ) -> None:
     @mq.job(name="work")
     async def work() -> None:
         with pytest.warns(BlockingCallWarning, match=r"await astep\(\) instead"):

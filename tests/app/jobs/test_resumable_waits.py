@@ -62,7 +62,7 @@ def receiver(mq: EchoMQ, timeout: float = 7_200):
     return work
 
 
-def test_a_sleep_keeps_the_time_that_it_began_with_and_uses_no_attempt(mq: EchoMQ) -> None:
+def test_sleep_keeps_its_original_wake_time_and_uses_no_attempt(mq: EchoMQ) -> None:
     hours, attempts = [2], list[int]()
     instant = (datetime.now(UTC) + timedelta(days=9)).replace(microsecond=0)
 
@@ -102,7 +102,7 @@ def test_failures_count_over_the_whole_job_and_each_run_has_a_fresh_timeout(mq: 
 
 @pytest.mark.parametrize("instead", [None, ValueError("in its place"), asyncio.CancelledError()])
 @pytest.mark.parametrize("is_async", [False, True])
-def test_whatever_a_job_does_with_suspended_it_waits_and_middleware_sees_that(mq, is_async, instead) -> None:
+def test_job_that_swallows_suspended_still_waits_and_middleware_sees_suspended(mq, is_async, instead) -> None:
     seen = list[object]()
 
     class Watch(Middleware):
@@ -137,7 +137,7 @@ def test_whatever_a_job_does_with_suspended_it_waits_and_middleware_sees_that(mq
     assert seen == [Suspended]
 
 
-def test_plain_finally_code_runs_at_every_wait_and_a_step_there_at_the_end(mq: EchoMQ) -> None:
+def test_finally_block_runs_at_every_wait_but_its_steps_only_at_the_end(mq: EchoMQ) -> None:
     ran = list[str]()
 
     def session() -> Iterator[None]:
@@ -191,7 +191,7 @@ async def in_a_task() -> None:
 
 
 @pytest.mark.parametrize("function", [in_a_step, beside_a_step, in_a_task])
-def test_a_wait_that_is_not_alone_is_dead(mq: EchoMQ, function) -> None:
+def test_wait_inside_or_concurrent_with_a_step_or_task_makes_the_job_dead(mq: EchoMQ, function) -> None:
     job = mq.job(name="work")(function).enqueue()
     burst(mq)
     assert "sleep 'nap' is inside or beside a step or task" in death(job)
@@ -206,13 +206,13 @@ def test_a_wait_that_is_not_alone_is_dead(mq: EchoMQ, function) -> None:
         (lambda job: job.receive(PAID, timeout=None), "math.inf to wait for ever"),
     ],
 )
-def test_a_wrong_wait_says_why(mq: EchoMQ, wait, why: str) -> None:
+def test_invalid_sleep_or_receive_arguments_fail_the_job_with_the_reason(mq: EchoMQ, wait, why: str) -> None:
     job = mq.job(name="work", max_attempts=1)(lambda: wait(current_job())).enqueue()
     burst(mq)
     assert why in death(job)
 
 
-def test_a_signal_is_kept_until_it_is_asked_for_even_by_a_dead_job_and_the_first_wins(mq: EchoMQ) -> None:
+def test_first_signal_is_stored_until_received_even_for_a_dead_job(mq: EchoMQ) -> None:
     work = receiver(mq)
     early, dead = work.enqueue(), work.enqueue()
     assert [early.signal(PAID, Payment(cents)) for cents in (1, 2)] == [True, False]
@@ -268,7 +268,7 @@ def test_a_signal_can_be_awaited_again_after_each_timeout(mq: EchoMQ) -> None:
 
 
 @pytest.mark.parametrize("comes", [False, True])
-def test_waiting_again_has_the_limit_of_names_and_is_not_for_a_signal_that_has_come(mq, monkeypatch, comes) -> None:
+def test_repeated_receive_is_fatal_past_the_name_limit_or_after_the_signal_arrived(mq, monkeypatch, comes) -> None:
     monkeypatch.setattr("echomq.app.jobs.memo.MAX_MEMO_NAMES", 3)
 
     @mq.job(name="work")
@@ -305,7 +305,7 @@ async def test_a_signal_from_any_handle_wakes_an_idle_worker(server: Server, mq:
         assert await job.result(40) == [0, 1, 2]
 
 
-def test_a_signal_is_checked_when_it_is_sent(mq: EchoMQ) -> None:
+def test_invalid_signal_or_value_is_rejected_when_sent(mq: EchoMQ) -> None:
     job = receiver(mq).enqueue()
     for signal, value, why in (
         (PAID, 7, "the value of signal 'paid' does not fit"),
@@ -327,7 +327,7 @@ def test_a_signal_is_checked_when_it_is_sent(mq: EchoMQ) -> None:
         job.signal(PAID, Payment(1))
 
 
-def test_the_expiry_ends_at_the_first_record_or_wait(mq: EchoMQ) -> None:
+def test_expiry_is_removed_at_the_first_step_or_wait(mq: EchoMQ) -> None:
     @mq.job(name="work", expires=600, backoff=3_600)
     def work(waits: bool) -> None:
         if waits:
@@ -342,7 +342,7 @@ def test_the_expiry_ends_at_the_first_record_or_wait(mq: EchoMQ) -> None:
 
 
 @pytest.mark.parametrize("way", ["replace", "debounce"])
-def test_a_begun_job_keeps_its_key_and_newer_arguments_follow_it(mq: EchoMQ, way: str) -> None:
+def test_waiting_job_keeps_its_dedup_key_and_a_replacing_send_runs_after_it(mq: EchoMQ, way: str) -> None:
     ran = list[object]()
     work = sleeper(mq, ran)
     first = work.options(dedup="k").enqueue(1)
@@ -357,7 +357,7 @@ def test_a_begun_job_keeps_its_key_and_newer_arguments_follow_it(mq: EchoMQ, way
 
 
 @pytest.mark.parametrize(("overlap", "expected"), [("skip", [1]), ("wait", [1]), ("cancel", [1, 1])])
-def test_for_its_schedule_a_waiting_job_is_unfinished(mq: EchoMQ, overlap, expected) -> None:
+def test_schedule_overlap_treats_a_waiting_job_as_unfinished(mq: EchoMQ, overlap, expected) -> None:
     ran = list[object]()
     work = sleeper(mq, ran)
     with mq.testing():
@@ -368,7 +368,7 @@ def test_for_its_schedule_a_waiting_job_is_unfinished(mq: EchoMQ, overlap, expec
         assert ran == expected
 
 
-def test_a_waiting_job_takes_no_place_and_each_waking_is_a_start(mq: EchoMQ) -> None:
+def test_waiting_job_frees_its_concurrency_slot_and_waking_counts_against_the_rate(mq: EchoMQ) -> None:
     ran = list[object]()
     work = sleeper(mq, ran, lane="acme", lane_limit=1, lane_rate="2/1d")
     mq.queue(work.queue).set(ceiling=1)
@@ -399,7 +399,7 @@ def test_a_waking_job_keeps_its_priority(mq: EchoMQ, lane: str | None) -> None:
     assert ran == [1, 0, -1]
 
 
-def test_a_retried_sleeper_has_the_rest_of_its_wait_by_the_clock_of_a_test(mq: EchoMQ) -> None:
+def test_retried_sleeping_job_keeps_its_wake_time_on_the_test_clock(mq: EchoMQ) -> None:
     ran = list[object]()
     work = sleeper(mq, ran)
     with mq.testing():

@@ -64,7 +64,7 @@ def raising(error: BaseException) -> Callable[[], object]:
 # What a job raises
 
 
-def test_what_is_discarded_is_dead_with_its_reason_and_no_failure(mq: EchoMQ) -> None:
+def test_discard_makes_the_job_dead_with_its_reason_after_one_attempt(mq: EchoMQ) -> None:
     state, row = once(mq, raising(Discard("no such customer")))
     assert (state, row["last_error"]) == (State.DEAD, "discarded: no such customer")
     assert row["failures"] == "1"
@@ -79,24 +79,24 @@ def test_what_is_discarded_is_dead_with_its_reason_and_no_failure(mq: EchoMQ) ->
         (Retry(), HOUR_MS - 60_000, HOUR_MS),
     ],
 )
-def test_a_retry_spends_an_attempt_and_has_its_own_delay(mq: EchoMQ, queue: str, error, least, most) -> None:
+def test_raising_retry_uses_an_attempt_and_sets_the_delay(mq: EchoMQ, queue: str, error, least, most) -> None:
     state, row = once(mq, raising(error))
     assert (state, row["failures"]) == (State.SCHEDULED, "1")
     assert least < due_in_ms(mq, queue) <= most
 
 
-def test_a_retry_of_the_last_attempt_is_the_end(mq: EchoMQ) -> None:
+def test_raising_retry_on_the_last_attempt_makes_the_job_dead(mq: EchoMQ) -> None:
     state, row = once(mq, raising(Retry("closed", minutes=5)), max_attempts=1)
     assert state is State.DEAD
     assert row["last_error"].startswith("Retry: closed\n")
 
 
-def test_a_retry_at_once(mq: EchoMQ) -> None:
+def test_retry_with_zero_delay_reruns_immediately_until_max_attempts(mq: EchoMQ) -> None:
     state, row = once(mq, raising(Retry(after=timedelta(0))), max_attempts=4)
     assert (state, row["failures"]) == (State.DEAD, "4")
 
 
-def test_a_retry_without_a_reason_keeps_the_text_of_the_error_that_it_was_raised_for(mq: EchoMQ) -> None:
+def test_retry_without_a_reason_records_the_original_exception(mq: EchoMQ) -> None:
     def work() -> None:
         try:
             raise TooManyError("429")
@@ -108,7 +108,7 @@ def test_a_retry_without_a_reason_keeps_the_text_of_the_error_that_it_was_raised
     assert row["last_error"].startswith("TooManyError: 429\n")
 
 
-def test_cancel_and_cancelled_are_one(mq: EchoMQ) -> None:
+def test_cancel_is_an_alias_of_cancelled(mq: EchoMQ) -> None:
     assert Cancel is Cancelled
     state, row = once(mq, raising(Cancel("the order is gone")))
     assert (state, row["last_error"]) == (State.DEAD, "cancelled: the order is gone")
@@ -124,7 +124,7 @@ def test_cancel_and_cancelled_are_one(mq: EchoMQ) -> None:
         (lambda: Cancel(5), "the reason of Cancelled must be str"),
     ],
 )
-def test_an_instruction_that_says_nothing_clear_is_refused(make, why) -> None:
+def test_retry_discard_and_cancel_reject_invalid_arguments(make, why) -> None:
     with pytest.raises(InvalidInputError, match=why):
         make()
 
@@ -149,7 +149,7 @@ def test_an_instruction_that_says_nothing_clear_is_refused(make, why) -> None:
         ({"retry_on": ConnectionError, "discard_on": TooManyError}, ConnectionError("x"), State.SCHEDULED),
     ],
 )
-def test_the_types_say_which_failures_are_tried_again(mq: EchoMQ, options, error, state) -> None:
+def test_retry_on_and_discard_on_select_which_exceptions_are_retried(mq: EchoMQ, options, error, state) -> None:
     found, row = once(mq, raising(error), **options)
     assert found is state
     if state is State.DEAD:
@@ -157,7 +157,7 @@ def test_the_types_say_which_failures_are_tried_again(mq: EchoMQ, options, error
         assert row["failures"] == "1"
 
 
-def test_a_timeout_is_a_failure_by_its_type(mq: EchoMQ) -> None:
+def test_discard_on_timeout_error_applies_to_a_job_timeout(mq: EchoMQ) -> None:
     @mq.job(name="work", timeout=timedelta(milliseconds=10), discard_on=TimeoutError)
     async def work() -> None:
         await asyncio.Event().wait()
@@ -185,6 +185,6 @@ def test_a_timeout_is_a_failure_by_its_type(mq: EchoMQ) -> None:
         ({"retry_on": ValueError, "max_attempts": 1}, "max_attempts=1 lets nothing be tried again"),
     ],
 )
-def test_types_that_make_no_sense_are_refused(mq: EchoMQ, options, why) -> None:
+def test_invalid_retry_on_or_discard_on_is_rejected(mq: EchoMQ, options, why) -> None:
     with pytest.raises(JobDefinitionError, match=why):
         mq.job(**options)

@@ -8,7 +8,7 @@ from echomq import EchoMQ, chain, group, previous, results
 from support.apps import burst
 
 
-def test_all_of_it_works_across_primaries(cluster: Any, queue: str) -> None:
+def test_own_ids_remote_jobs_and_fan_out_work_across_primaries(cluster: Any, queue: str) -> None:
     queues = [f"{queue}-{number}" for number in range(6)]
     with EchoMQ(cluster.url, default_queue=queue, queues=queues) as mq, EchoMQ(cluster.url) as sender:
         add = mq.job(name="add")(lambda number, by: number + by)

@@ -78,7 +78,7 @@ WRITES = {
 
 
 @pytest.mark.parametrize("how", WRITES)
-def test_an_error_after_a_save_loses_no_row(mq: EchoMQ, engine, open_db, how: str) -> None:
+def test_error_after_an_uncommitted_cursor_save_loses_no_row(mq: EchoMQ, engine, open_db, how: str) -> None:
     @mq.job(name="load", backoff=0)
     def load(session: Session = open_db) -> None:
         done = current_job().cursor("items", 0)
@@ -94,7 +94,7 @@ def test_an_error_after_a_save_loses_no_row(mq: EchoMQ, engine, open_db, how: st
     assert (job.state(), items(engine)) == (State.COMPLETED, [1, 2, 3, 4, 5])
 
 
-def test_a_stop_waits_for_the_next_place_outside_the_transaction(mq: EchoMQ, engine, open_db) -> None:
+def test_stopping_worker_hands_the_job_back_only_outside_a_transaction(mq: EchoMQ, engine, open_db) -> None:
     @mq.job(name="load")
     def load(session: Session = open_db) -> None:
         job = current_job()
@@ -113,7 +113,7 @@ def test_a_stop_waits_for_the_next_place_outside_the_transaction(mq: EchoMQ, eng
     assert (job.state(), position(job), items(engine)) == (State.PENDING, b"3", [1, 2, 3])
 
 
-def test_a_job_in_one_transaction_of_a_nested_dependency_finishes_on_a_stopping_worker(mq: EchoMQ, engine, db) -> None:
+def test_stopping_worker_lets_a_job_finish_a_nested_dependencys_transaction(mq: EchoMQ, engine, db) -> None:
     def repository(session: Session = db) -> object:
         return lambda n: session.add(Item(n=n))
 
@@ -131,7 +131,7 @@ def test_a_job_in_one_transaction_of_a_nested_dependency_finishes_on_a_stopping_
 
 
 @pytest.mark.parametrize("autocommit", [False, True])
-def test_a_session_with_nothing_to_commit_holds_back_no_save(mq: EchoMQ, engine, autocommit: bool) -> None:
+def test_cursor_save_is_immediate_if_the_session_has_nothing_to_commit(mq: EchoMQ, engine, autocommit: bool) -> None:
     sessions = scoped_session(
         sessionmaker(engine.execution_options(isolation_level="AUTOCOMMIT") if autocommit else engine)
     )
@@ -154,7 +154,7 @@ def test_a_session_with_nothing_to_commit_holds_back_no_save(mq: EchoMQ, engine,
     assert job.get(0) == (["0", "1"] if autocommit else ["0", "0"])
 
 
-def test_a_savepoint_takes_its_saves_with_it_and_commits_nothing_itself(mq: EchoMQ, open_db) -> None:
+def test_cursor_save_in_a_savepoint_rolls_back_with_it_or_waits_for_the_commit(mq: EchoMQ, open_db) -> None:
     seen = list[tuple[int, bytes]]()
 
     @mq.job(name="load")
@@ -179,7 +179,7 @@ def test_a_savepoint_takes_its_saves_with_it_and_commits_nothing_itself(mq: Echo
     assert seen == [(1, b""), (1, b""), (1, b"1")]
 
 
-def test_a_commit_that_the_database_refuses_takes_the_save_back(mq: EchoMQ, postgres: Database) -> None:
+def test_failed_commit_reverts_the_cursor_save(mq: EchoMQ, postgres: Database) -> None:
     engine = sa.create_engine(postgres.url, poolclass=sa.NullPool)
 
     def session() -> Iterator[Session]:
@@ -205,7 +205,7 @@ def test_a_commit_that_the_database_refuses_takes_the_save_back(mq: EchoMQ, post
     assert job.get(0) == (1, "1")
 
 
-def test_with_two_sessions_a_save_waits_for_both(mq: EchoMQ, engine, open_db) -> None:
+def test_cursor_save_waits_for_both_sessions_to_commit(mq: EchoMQ, engine, open_db) -> None:
     def other() -> Iterator[Session]:
         with Session(engine) as session:
             yield session
@@ -222,7 +222,7 @@ def test_with_two_sessions_a_save_waits_for_both(mq: EchoMQ, engine, open_db) ->
     assert job.get(0) == ["", "2"]
 
 
-def test_an_async_session_saves_at_its_commit(mq: EchoMQ, engine) -> None:
+def test_cursor_save_waits_for_the_commit_of_an_async_session(mq: EchoMQ, engine) -> None:
     began = list[int]()
 
     async def session() -> AsyncIterator[AsyncSession]:
@@ -262,7 +262,7 @@ def test_a_cancelled_job_rolls_back_at_its_next_save(mq: EchoMQ, engine, db, mon
 
 
 @pytest.mark.parametrize("waits", [False, True])
-def test_a_step_stays_recorded_and_the_log_warns_if_it_is_rolled_back(mq: EchoMQ, engine, db, caplog, waits) -> None:
+def test_rolled_back_step_stays_recorded_and_logs_a_warning(mq: EchoMQ, engine, db, caplog, waits) -> None:
     @mq.job(name="load")
     def load(session: Session = db) -> None:
         current_job().step("first", session.add, Item(n=1))

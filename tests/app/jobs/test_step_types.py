@@ -86,21 +86,21 @@ WAYS = {
 
 
 @pytest.mark.parametrize("way", WAYS)
-def test_every_run_gets_the_type_of_the_function_that_does_the_work(mq: EchoMQ, way: str) -> None:
+def test_step_value_has_the_return_type_of_the_wrapped_or_mocked_function(mq: EchoMQ, way: str) -> None:
     assert values_of_two_runs(mq, WAYS[way]) == [ONE, ONE]
 
 
-def test_a_mock_with_a_spec_has_its_annotation(mq: EchoMQ) -> None:
+def test_mock_step_uses_the_return_annotation_of_its_spec(mq: EchoMQ) -> None:
     assert values_of_two_runs(mq, lambda: (mock.Mock(spec=bills, return_value=[ONE]), 17)) == [[ONE], [ONE]]
 
 
 @pytest.mark.parametrize("spec", [None, bill, notify])
-def test_a_mock_may_keep_its_default_return_value(mq: EchoMQ, spec) -> None:
+def test_mock_step_with_the_default_return_value_is_recorded_and_restored(mq: EchoMQ, spec) -> None:
     function = mock.MagicMock() if spec is None else mock.create_autospec(spec)
     values = values_of_two_runs(mq, lambda: (function, 17))
     assert [isinstance(each, type(None) if spec is notify else mock.MagicMock) for each in values] == [True, True]
     assert function.call_count == 1
 
 
-def test_another_function_does_not_get_the_type_of_its_argument(mq: EchoMQ) -> None:
+def test_unknown_wrapper_does_not_inherit_the_return_type_of_its_argument(mq: EchoMQ) -> None:
     assert values_of_two_runs(mq, lambda: (lambda function: function(17).cents, bill)) == [17, 17]

@@ -84,7 +84,7 @@ def echo_job(mq: EchoMQ, annotation: Any) -> Any:
         (Session | None, None),
     ],
 )
-def test_it_arrives_and_comes_back(annotation: Any, value: object) -> None:
+def test_enums_subclasses_and_addresses_round_trip_as_argument_and_result(annotation: Any, value: object) -> None:
     mq = EchoMQ()
     echo = echo_job(mq, annotation)
     with mq.eager(raise_errors=True):
@@ -92,6 +92,6 @@ def test_it_arrives_and_comes_back(annotation: Any, value: object) -> None:
 
 
 @pytest.mark.parametrize("annotation", [Session, list[Session], Work, SecretStr, complex])
-def test_what_cannot_be_carried_is_refused_at_the_decorator(annotation: Any) -> None:
+def test_unserializable_annotation_is_rejected_by_the_decorator(annotation: Any) -> None:
     with pytest.raises(JobDefinitionError, match="cannot be made from JSON; take an id"):
         echo_job(EchoMQ(), annotation)

@@ -32,6 +32,8 @@ print(job.get())
 """
 
 
-def test_arguments_and_result_keep_their_types(server: Server, tmp_path: Path) -> None:
+def test_unresolvable_annotation_does_not_affect_other_argument_and_result_types(
+    server: Server, tmp_path: Path
+) -> None:
     done = python("-c", PROGRAM, folder=tmp_path, ECHOMQ_URL=server.url)
     assert done.stdout == "Invoice(total=8)\n", done.stderr

@@ -82,7 +82,7 @@ def test_an_array_comes_back_as_annotated(through, annotation, value, expected):
         (np.ndarray, np.ma.array([1, 2], mask=[0, 1]), "MaskedArray is not JSON"),
     ],
 )
-def test_an_array_that_would_change_is_refused(through, annotation, value, why):
+def test_array_that_cannot_round_trip_is_rejected(through, annotation, value, why):
     with pytest.raises((SerializationError, ResultError), match=why):
         through(annotation, value)
 
@@ -103,7 +103,7 @@ def test_the_decorator_refuses_an_array_of_text():
         (np.ndarray, np.array(["spam", "ham"]), ["spam", "ham"]),
     ],
 )
-def test_each_job_of_a_batch_gets_its_row(mq, caplog, annotation, value, expected):
+def test_array_returned_by_a_batch_function_gives_each_job_one_row(mq, caplog, annotation, value, expected):
     embed = mq.batch(name="embed", queue=mq.default_queue, size=2)(
         annotated(lambda rows: value[rows], return_=annotation)
     )

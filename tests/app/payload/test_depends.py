@@ -71,7 +71,7 @@ KINDS = pytest.mark.parametrize("kind", ["plain", "coroutine"])
 
 @KINDS
 @pytest.mark.parametrize("name", FACTORIES)
-def test_an_argument_is_filled_in_and_cleaned_up(mq: EchoMQ, queue: str, kind: str, name: str) -> None:
+def test_dependency_is_injected_and_cleaned_up(mq: EchoMQ, queue: str, kind: str, name: str) -> None:
     work = job_of(mq, kind, FACTORIES[name], lambda sent, given: trace.append(f"{sent} {given}"))
     job = work.enqueue(1)
     assert b"given" not in mq.run(metrics.row(queue, job.id))["payload"]
@@ -81,7 +81,7 @@ def test_an_argument_is_filled_in_and_cleaned_up(mq: EchoMQ, queue: str, kind: s
 
 
 @KINDS
-def test_what_several_need_is_made_once_a_run_and_cleaned_up_in_reverse(mq: EchoMQ, kind: str) -> None:
+def test_shared_dependency_is_created_once_per_run_and_cleaned_up_in_reverse(mq: EchoMQ, kind: str) -> None:
     made: list[object] = []
 
     def shared() -> Iterator[object]:
@@ -110,7 +110,7 @@ def test_what_several_need_is_made_once_a_run_and_cleaned_up_in_reverse(mq: Echo
 
 @KINDS
 @pytest.mark.parametrize("factory", [opened, aopened])
-def test_it_is_cleaned_up_after_a_failure_and_knows_of_it(mq: EchoMQ, kind: str, factory: Any, dead_rows: Rows) -> None:
+def test_generator_dependency_receives_the_jobs_exception(mq: EchoMQ, kind: str, factory: Any, dead_rows: Rows) -> None:
     def guarded() -> Iterator[None]:
         try:
             yield
@@ -136,7 +136,7 @@ def test_it_is_cleaned_up_after_a_failure_and_knows_of_it(mq: EchoMQ, kind: str,
 
 @KINDS
 @pytest.mark.parametrize("hidden", ["plain", "awaited"])
-def test_one_that_swallows_the_error_makes_no_success_of_it(
+def test_dependency_that_swallows_the_error_does_not_make_the_job_succeed(
     mq: EchoMQ, kind: str, hidden: str, dead_rows: Rows
 ) -> None:
     def swallows() -> Iterator[None]:
@@ -163,7 +163,7 @@ def test_one_that_swallows_the_error_makes_no_success_of_it(
 @KINDS
 @pytest.mark.parametrize("when", ["making", "cleaning up"])
 @pytest.mark.parametrize("hidden", ["plain", "awaited"])
-def test_a_failure_to_make_it_or_to_clean_it_up_is_the_jobs(
+def test_error_in_dependency_setup_or_cleanup_fails_the_job(
     mq: EchoMQ, kind: str, when: str, hidden: str, dead_rows: Rows
 ) -> None:
     def fails() -> Iterator[None]:
@@ -186,7 +186,7 @@ def test_a_failure_to_make_it_or_to_clean_it_up_is_the_jobs(
     assert dead_rows()[0]["last_error"].startswith(f"OSError: {when}".encode())
 
 
-async def test_it_is_cleaned_up_when_its_job_is_interrupted(mq: EchoMQ, working) -> None:
+async def test_dependency_is_cleaned_up_when_its_job_is_interrupted(mq: EchoMQ, working) -> None:
     started = asyncio.Event()
 
     async def lent() -> AsyncIterator[None]:
@@ -207,7 +207,7 @@ async def test_it_is_cleaned_up_when_its_job_is_interrupted(mq: EchoMQ, working)
     assert trace == ["aopen", "aclose"]
 
 
-def test_plain_factories_run_in_threads_and_coroutines_on_the_loop(mq: EchoMQ) -> None:
+def test_sync_factories_run_in_threads_and_async_factories_on_the_event_loop(mq: EchoMQ) -> None:
     where: list[str] = []
 
     def plain() -> str:
@@ -238,7 +238,7 @@ def test_plain_factories_run_in_threads_and_coroutines_on_the_loop(mq: EchoMQ) -
 # Never sent
 
 
-def test_it_is_never_sent(mq: EchoMQ, queue: str) -> None:
+def test_enqueue_rejects_a_value_for_an_injected_argument(mq: EchoMQ, queue: str) -> None:
     work = job_of(mq, "plain", value, lambda sent, given: None)
     with pytest.raises(TypeError, match=r"argument 'given' is never sent: the worker fills it in, by Depends\(value\)"):
         work.enqueue(1, given="mine")
@@ -247,7 +247,9 @@ def test_it_is_never_sent(mq: EchoMQ, queue: str) -> None:
 
 
 @pytest.mark.parametrize("call", [{"args": [1, "mine"]}, {"args": [1], "kwargs": {"given": "mine"}}])
-def test_another_client_cannot_send_it_either(mq: EchoMQ, queue: str, call: dict[str, Any], dead_rows: Rows) -> None:
+def test_worker_rejects_a_payload_that_sets_an_injected_argument(
+    mq: EchoMQ, queue: str, call: dict[str, Any], dead_rows: Rows
+) -> None:
     import json
 
     from echomq import mint
@@ -259,7 +261,7 @@ def test_another_client_cannot_send_it_either(mq: EchoMQ, queue: str, call: dict
     assert b"the arguments do not fit" in dead_rows()[0]["last_error"]
 
 
-def test_it_is_given_by_hand_where_the_function_is_called_by_hand() -> None:
+def test_direct_call_must_pass_injected_arguments_explicitly() -> None:
     mq = EchoMQ("valkey://localhost")
 
     @mq.job
@@ -296,7 +298,7 @@ def refused(function: Callable[..., object], pattern: str) -> None:
         EchoMQ("valkey://localhost").job(name="work")(function)
 
 
-def test_a_dependency_that_cannot_be_made_is_refused() -> None:
+def test_unresolvable_or_misplaced_dependency_is_rejected_at_job_definition() -> None:
     def more(given: Any = Depends(needs_more)) -> None: ...
     def scopes(given: str = Depends(of_worker, scope="worker")) -> None: ...
     def round_(given: Any = Depends(circle)) -> None: ...
@@ -312,7 +314,7 @@ def test_a_dependency_that_cannot_be_made_is_refused() -> None:
     refused(only, "argument 'given' of job 'work' is positional only")
 
 
-def test_depends_takes_a_function_and_a_scope() -> None:
+def test_depends_rejects_a_non_callable_or_an_unknown_scope() -> None:
     wrong: Any = 5
     with pytest.raises(InvalidInputError, match=r"Depends takes a function, not 5"):
         Depends(wrong)

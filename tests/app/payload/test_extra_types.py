@@ -18,7 +18,7 @@ def echo(value, flag: bool = False):
 
 
 @pytest.mark.parametrize("value", [np.int64(2**60 + 1), np.uint8(0), np.float32(0.1), np.True_, np.False_])
-def test_a_scalar_needs_no_annotation(value) -> None:
+def test_numpy_scalar_arrives_as_a_python_value_without_an_annotation(value) -> None:
     with mq.eager():
         (arrived,) = echo.enqueue([value], flag=np.True_).get()
     assert (arrived, type(arrived)) == (value.item(), type(value.item()))
@@ -33,7 +33,7 @@ def test_a_scalar_needs_no_annotation(value) -> None:
         (np.timedelta64(1, "ns"), "something else"),
     ],
 )
-def test_what_would_change_is_refused(value, why: str) -> None:
+def test_numpy_value_that_cannot_round_trip_is_rejected(value, why: str) -> None:
     with pytest.raises(SerializationError, match=why):
         echo.s(value)
 
@@ -43,7 +43,7 @@ def greet(subject: str, lines: list[str]) -> list[str]:
     return [subject, *lines]
 
 
-def test_lazy_text_is_sent_as_it_reads_at_the_send() -> None:
+def test_lazy_string_is_evaluated_when_the_call_is_created() -> None:
     words = ["Hello"]
     text = lazy(lambda: words[0], str)()
     with mq.eager():

@@ -120,13 +120,13 @@ ALTERED = [
 
 
 @pytest.mark.parametrize(("annotation", "value", "why"), ALTERED)
-def test_an_argument_that_would_arrive_as_something_else_is_refused(annotation: Any, value: Any, why: str) -> None:
+def test_argument_that_json_would_alter_is_rejected(annotation: Any, value: Any, why: str) -> None:
     with pytest.raises(SerializationError, match=f"argument 'value' of job 'take' would arrive altered: {why}"):
         through(annotation, value)
 
 
 @pytest.mark.parametrize(("annotation", "value", "why"), ALTERED)
-def test_a_result_that_would_come_back_as_something_else_is_not_kept(annotation: Any, value: Any, why: str) -> None:
+def test_result_that_json_would_alter_raises_result_error(annotation: Any, value: Any, why: str) -> None:
     with pytest.raises(ResultError, match=f"could not be kept, .*it would come back altered: {_unquoted(why)}"):
         back(annotation, value)
 
@@ -161,11 +161,11 @@ def _unquoted(why: str) -> str:
         (datetime, TWICE, TWICE.astimezone(timezone(timedelta(hours=1)))),
     ],
 )
-def test_what_says_the_same_passes(annotation: Any, value: Any, arrives: Any) -> None:
+def test_equivalent_value_is_converted_to_the_annotated_type(annotation: Any, value: Any, arrives: Any) -> None:
     assert through(annotation, value) == back(annotation, value) == arrives
 
 
-def test_what_cannot_be_compared_is_compared_by_what_it_is_made_of() -> None:
+def test_values_that_do_not_compare_equal_to_their_copy_still_round_trip() -> None:
     assert through(Silent, Silent(NOW)).when == back(list[Silent], [Silent(NOW)])[0].when == NOW
     assert through(set[datetime], {TWICE, NOW}) == {TWICE.astimezone(UTC), NOW}
     (key,) = through(dict[float, int], {math.nan: 1})
@@ -175,7 +175,7 @@ def test_what_cannot_be_compared_is_compared_by_what_it_is_made_of() -> None:
 
 
 @pytest.mark.parametrize("annotation", [Iterable[int], OrderedDict[str, int]])
-def test_a_generic_that_json_does_not_make_is_named(annotation: Any) -> None:
+def test_error_names_the_unsupported_generic_type(annotation: Any) -> None:
     value: Any = [] if annotation == Iterable[int] else {}
     with pytest.raises(JobDefinitionError, match=r"(Iterable|OrderedDict) cannot be made from JSON; take"):
         through(annotation, value)

@@ -128,7 +128,7 @@ def sent(annotation: Any, value: Any) -> Any:
         (Names, Names(["a", "b"])),
     ],
 )
-def test_a_value_arrives_as_it_was_at_any_depth(annotation: Any, value: Any) -> None:
+def test_annotated_value_round_trips_at_any_nesting_depth(annotation: Any, value: Any) -> None:
     for wrapped, inside in [
         (annotation, value),
         (annotation | None, value),
@@ -154,12 +154,12 @@ def test_a_value_arrives_as_it_was_at_any_depth(annotation: Any, value: Any) -> 
         (Literal["a", "b"] | bool, ["a", True]),
     ],
 )
-def test_a_union_that_json_can_tell_apart(annotation: Any, values: list[Any]) -> None:
+def test_unambiguous_union_round_trips(annotation: Any, values: list[Any]) -> None:
     assert [sent(annotation, value) for value in values] == values
 
 
 @pytest.mark.parametrize("annotation", [datetime | str, Order | int, Order | Strict, Basket | Parcel, Size | UUID])
-def test_a_union_that_json_cannot_tell_apart_is_refused_with_the_job(annotation: Any) -> None:
+def test_ambiguous_union_is_rejected_at_job_definition(annotation: Any) -> None:
     with pytest.raises(JobDefinitionError, match="argument 'value' of job 'take' has an annotation that JSON cannot"):
         arguments(annotation)
 
@@ -177,12 +177,12 @@ def test_a_union_that_json_cannot_tell_apart_is_refused_with_the_job(annotation:
         (dict, {"a": [ORDER]}, r"at \['a'\]\[0\]: an Order arrives as something else"),
     ],
 )
-def test_a_model_that_would_not_arrive_is_refused_before_it_is_sent(annotation: Any, value: Any, why: str) -> None:
+def test_invalid_or_unannotated_model_is_rejected_before_sending(annotation: Any, value: Any, why: str) -> None:
     with pytest.raises(SerializationError, match=why):
         sent(annotation, value)
 
 
-def test_what_another_client_sends_for_a_model_is_checked_by_the_model() -> None:
+def test_incoming_payload_is_validated_by_the_pydantic_model() -> None:
     takes = arguments(Order)
     assert takes.decode_arguments([{"no": 5}], {}) == ((Order(no=5),), {})
     with pytest.raises(EnvelopeError, match="argument 'value' does not fit its annotation: 1 validation error"):

@@ -48,7 +48,7 @@ def returning(annotation, value=None):
     return function
 
 
-def test_a_starting_worker_names_exactly_the_jobs_whose_results_are_lost(mq, caplog):
+def test_worker_warns_at_startup_about_jobs_with_unstorable_return_types(mq, caplog):
     lost = [Stream, Stream | None, list[Stream], Token | ToolCall, Iterator[Token | ToolCall], NDArray[np.complex64]]
     kept = [None, Any, T, "Unknown", Token | None, Completion, np.ndarray, str | UUID, Row | Token, list[dict | Token]]
     for number, annotation in enumerate(lost + kept):
@@ -101,7 +101,7 @@ def test_a_step_restores_the_member_of_a_union_that_it_returned(mq, annotation, 
     assert repr(seen) == repr([value, value])
 
 
-def test_a_step_explains_a_member_that_cannot_be_stored_or_restored():
+def test_step_error_explains_why_a_union_member_cannot_be_stored_or_restored():
     def step(annotation):
         return StepValue("the step", annotation, EchoMQ(max_payload=100))
 
@@ -120,6 +120,6 @@ def with_factory(value=Depends(with_text)): ...
 
 
 @pytest.mark.parametrize("function", [with_text, with_class, with_factory])
-def test_depends_in_an_annotation_is_explained(function):
+def test_depends_inside_annotated_is_rejected_with_a_hint(function):
     with pytest.raises((TypeError, JobDefinitionError), match="write `model: T = Depends"):
         EchoMQ().job(function).s()

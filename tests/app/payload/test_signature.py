@@ -82,14 +82,14 @@ JSON = st.recursive(
 
 @settings(max_examples=30)
 @given(JSON, JSON, JSON)
-def test_what_json_can_say_arrives_unaltered(a, b, c) -> None:
+def test_json_values_round_trip_unchanged(a, b, c) -> None:
     assert sent(loose, a, b, "rest", c=c) == ((a, b, "rest"), {"c": c})
     assert sent(anything, a, {"b": b}, c) == ((a, {"b": b}, c), {})
 
 
 @pytest.mark.slow
 @given(st.data())
-def test_annotated_values_arrive_as_what_they_were(data) -> None:
+def test_annotated_values_round_trip_unchanged(data) -> None:
     pick = {
         "when": st.datetimes(timezones=st.just(UTC)),
         "day": st.dates(),
@@ -112,7 +112,7 @@ def test_annotated_values_arrive_as_what_they_were(data) -> None:
     assert dict(zip(names, args, strict=False)) | kwargs | chosen == dict(zip(names, args, strict=False)) | kwargs
 
 
-def test_more_that_an_annotation_brings_back() -> None:
+def test_annotations_restore_enums_structs_timedeltas_paths_and_varargs() -> None:
     order = Order(Decimal("1.10"), datetime.now(UTC))
     values = {"colour": Colour.RED, "order": order, "span": timedelta(days=1, seconds=1), "path": Path("/a/b")}
     args, kwargs = sent(typed, **values)
@@ -139,7 +139,7 @@ class Tint(StrEnum):
     RED = "red"
 
 
-def test_under_no_annotation_a_named_tuple_is_a_list_and_an_enumeration_what_it_equals() -> None:
+def test_unannotated_named_tuple_arrives_as_a_list_and_an_enum_as_its_value() -> None:
     assert sent(loose, Pair(1, 2), Level.LOW, Tint.RED) == (([1, 2], 1, "red"), {})
 
     def named(pair: Pair, level: Level, tint: Tint) -> None: ...
@@ -180,7 +180,7 @@ def circle() -> list[Any]:
         pytest.param(10**5000, "digits", id="huge"),
     ],
 )
-def test_what_json_would_alter_or_cannot_say_is_refused_by_name(value, why) -> None:
+def test_non_json_value_is_rejected_with_the_argument_name(value, why) -> None:
     for function in (loose, anything):
         with pytest.raises(SerializationError, match=f"argument 'a' of job 'send' cannot be serialised: .*{why}"):
             sent(function, value)
@@ -210,7 +210,7 @@ def test_what_json_would_alter_or_cannot_say_is_refused_by_name(value, why) -> N
         ({"path": Path("\udcff")}, "surrogates"),
     ],
 )
-def test_what_the_worker_could_not_turn_back_is_refused_by_name(values, why) -> None:
+def test_value_that_does_not_fit_its_annotation_is_rejected_with_the_argument_name(values, why) -> None:
     (name,) = values
     with pytest.raises(SerializationError, match=f"argument '{name}' of job 'send' .*{why}"):
         sent(typed, **values)
@@ -219,7 +219,7 @@ def test_what_the_worker_could_not_turn_back_is_refused_by_name(values, why) -> 
 @pytest.mark.parametrize(
     ("args", "kwargs"), [((), {}), ((1, 2), {"b": 3}), ((1,), {"a": 1})], ids=["missing", "twice", "again"]
 )
-def test_wrong_arguments_are_pythons_own_type_error(args, kwargs) -> None:
+def test_missing_duplicate_or_extra_arguments_raise_type_error(args, kwargs) -> None:
     with pytest.raises(TypeError, match=r"send\(\): (missing|multiple)"):
         sent(loose, *args, **kwargs)
     with pytest.raises(TypeError, match=r"send\(\): got an unexpected keyword argument 'nothing'"):
@@ -228,20 +228,20 @@ def test_wrong_arguments_are_pythons_own_type_error(args, kwargs) -> None:
         sent(lambda: None, 1)
 
 
-def test_a_payload_above_the_limit_names_the_job_and_its_size() -> None:
+def test_payload_too_large_error_names_the_job_and_the_size() -> None:
     arguments = Arguments("send", loose)
     with pytest.raises(PayloadTooLargeError, match=r"job 'send' is 1,0\d\d bytes; at most 1,000"):
         encoding.encode(arguments, ("x" * 1_000,), {}, max_bytes=1_000)
 
 
-def test_an_annotation_that_json_cannot_decide_is_refused() -> None:
+def test_ambiguous_union_annotation_is_rejected() -> None:
     def either(a: datetime | str) -> None: ...
 
     with pytest.raises(JobDefinitionError, match="argument 'a' of job 'send' has an annotation"):
         Arguments("send", either)
 
 
-def test_an_annotation_that_is_imported_for_type_checkers_only_counts_as_none() -> None:
+def test_type_checking_only_annotation_is_treated_as_missing() -> None:
     def late(a: Context) -> None: ...
 
     assert sent(late, [1]) == (([1],), {})
@@ -263,13 +263,13 @@ def test_an_annotation_that_is_imported_for_type_checkers_only_counts_as_none() 
         ([], {"path": 5}, "argument 'path' does not fit"),
     ],
 )
-def test_arguments_of_another_client_that_do_not_fit_say_which(args, kwargs, why) -> None:
+def test_decode_error_identifies_the_mismatched_argument(args, kwargs, why) -> None:
     with pytest.raises(EnvelopeError, match=why):
         Arguments("send", typed).decode_arguments(args, kwargs)
 
 
 @given(st.binary() | st.text().map(str.encode))
-def test_any_bytes_are_an_envelope_or_a_reason(payload) -> None:
+def test_arbitrary_bytes_decode_or_raise_envelope_error(payload) -> None:
     try:
         read = encoding.decode(payload)
     except EnvelopeError:
@@ -302,22 +302,22 @@ def test_any_bytes_are_an_envelope_or_a_reason(payload) -> None:
         (b'{"v":1,"job":"\\ud800"}', "not an envelope"),
     ],
 )
-def test_what_is_no_envelope_says_why(payload, why) -> None:
+def test_malformed_payload_raises_envelope_error_with_the_reason(payload, why) -> None:
     with pytest.raises(EnvelopeError, match=why):
         encoding.decode(payload)
 
 
-def test_members_that_this_client_does_not_know_are_borne() -> None:
+def test_unknown_envelope_fields_are_ignored() -> None:
     read = encoding.decode(b'{"v":1,"job":"a","future":[1],"meta":{"trace":"x"},"result_ttl_ms":5}')
     assert (read.job, read.args, read.kwargs, read.meta) == ("a", [], {}, {"trace": "x"})
 
 
-def test_every_refusal_is_an_invalid_input() -> None:
+def test_serialization_and_size_errors_subclass_invalid_input_error() -> None:
     assert issubclass(SerializationError, InvalidInputError)
     assert issubclass(PayloadTooLargeError, InvalidInputError)
 
 
-def test_each_shape_of_a_call_arrives_bound_and_converted_every_time() -> None:
+def test_positional_keyword_and_variadic_arguments_are_bound_and_converted() -> None:
     def work(a: date, /, b: Colour = Colour.RED, c: float = 0, *more: Decimal, d: Point, **rest: date) -> None: ...
 
     arguments, day, point = Arguments("work", work), date(2026, 1, 2), {"x": 1}

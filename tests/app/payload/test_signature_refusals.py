@@ -69,7 +69,7 @@ def taking(annotation: Any) -> Any:
         (Model | int, "a class that msgspec does not know, which goes with nothing but None: write one of them"),
     ],
 )
-def test_a_union_that_json_cannot_tell_apart_is_refused_at_the_decorator(annotation: Any, says: str) -> None:
+def test_ambiguous_union_is_rejected_by_the_decorator(annotation: Any, says: str) -> None:
     mq = EchoMQ(NOWHERE)
     with pytest.raises(JobDefinitionError, match=f"^argument 'value' of job 'take' has an annotation .*: .*{says}"):
         mq.job(name="take")(taking(annotation))
@@ -79,7 +79,7 @@ def test_a_union_that_json_cannot_tell_apart_is_refused_at_the_decorator(annotat
 @pytest.mark.parametrize(
     "schedule", [Every(minutes=1, args=("a",)), [Cron("@daily", kwargs={"x": None}), Every(hours=1, name="e")]]
 )
-def test_an_argument_of_a_schedule_that_does_not_fit_is_refused_at_the_decorator(schedule: Any) -> None:
+def test_mistyped_schedule_argument_is_rejected_by_the_decorator(schedule: Any) -> None:
     mq = EchoMQ(NOWHERE)
     with pytest.raises(JobDefinitionError, match=r"job 'f' cannot run by schedule=.*: argument 'x' .* Expected `int`"):
 
@@ -92,7 +92,7 @@ def test_an_argument_of_a_schedule_that_does_not_fit_is_refused_at_the_decorator
     def g(x: int, seen: Any = Depends(dict)) -> None: ...
 
 
-def test_a_name_that_is_defined_later_is_waited_for(
+def test_forward_reference_is_resolved_at_first_use(
     server: Server, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A forward reference is read when it is first used: by a send, a worker's start, or a registration."""
@@ -118,7 +118,7 @@ def g(x: Wrapped) -> None: ...
             mq.run(sync(mq, mq.queues))
 
 
-def test_defining_a_job_takes_few_calls() -> None:
+def test_defining_a_job_stays_within_its_function_call_budget() -> None:
     source = "\n".join(
         f"@mq.job(name='job{n}')\ndef job{n}(to: str, at: datetime, page: Page, tags: list[int] | None = None): ..."
         for n in range(100)

@@ -149,7 +149,7 @@ def test_random_nested_models_keep_their_values_and_set_fields(codec):
         assert described(arguments.named(*arrived)) == described(arguments.named(args, kwargs)), seed
 
 
-def test_the_json_has_every_field_and_a_codec_hides_the_unset_ones():
+def test_payload_lists_unset_fields_and_a_codec_encodes_that_list():
     arguments = Arguments("update", update)
     sent = json.loads(encoding.encode(arguments, (Patch(name="ada"),), {}))
     assert sent["args"] == [{"name": "ada", "e-mail": None, "active": True}]
@@ -172,7 +172,7 @@ def test_unset_fields_do_not_count_towards_the_size_limit():
 
 
 @pytest.mark.parametrize("codec", [None, Zipped()])
-def test_a_partial_update_stays_partial_in_every_way_to_send(server, queue, codec, tmp_path):
+def test_unset_model_fields_stay_unset_with_every_send_method(server, queue, codec, tmp_path):
     import sqlalchemy as sa
     from sqlalchemy.orm import sessionmaker
 
@@ -212,7 +212,7 @@ def test_a_partial_update_stays_partial_in_every_way_to_send(server, queue, code
     assert sorted(seen, key=str) == sorted([*sent, {"name": "enqueue"}], key=str)
 
 
-def test_set_fields_separate_batches_and_survive_halving(mq):
+def test_fields_set_separates_batches_and_survives_batch_splitting(mq):
     calls = []
 
     @mq.batch(name="apply", queue=mq.default_queue, size=8)
@@ -232,13 +232,13 @@ def test_set_fields_separate_batches_and_survive_halving(mq):
     assert max(calls) == 2
 
 
-def test_a_resumed_gather_tells_calls_apart_by_their_set_fields():
+def test_resumed_gather_distinguishes_calls_by_their_fields_set():
     job = EchoMQ().job(update)
     calls = [fingerprint(job.s(Patch())), fingerprint(job.s(Patch(active=True)))]
     assert paired(calls, calls[::-1]) == [1, 0]
 
 
-def test_a_dict_carries_a_partial_model_through_a_result_and_a_signal(mq):
+def test_partial_model_sent_as_a_dict_stays_partial_in_results_and_signals(mq):
     job, patched = mq.job(update), Signal("patched", Patch)
     parent = chain(job.s(Patch(name="a")), job.s(previous())).enqueue()
     waiting = mq.job(name="waits")(lambda: update(current_job().receive(patched, timeout=60))).enqueue()

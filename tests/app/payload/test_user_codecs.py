@@ -77,7 +77,7 @@ def with_work(mq: EchoMQ) -> list[object]:
     return seen
 
 
-def test_the_arguments_are_encoded_and_nothing_else(server: Server, queue: str) -> None:
+def test_codec_encodes_only_the_arguments_of_the_envelope(server: Server, queue: str) -> None:
     with app(server, queue, Zip()) as mq:
         with_work(mq)
         job = mq.jobs["work"].options(max_attempts=7, meta={"trace": 1}).enqueue("a" * 10_000)
@@ -88,7 +88,7 @@ def test_the_arguments_are_encoded_and_nothing_else(server: Server, queue: str) 
         assert len(body) < 200
 
 
-def test_every_way_of_sending_is_read_again(server: Server, queue: str) -> None:
+def test_worker_decodes_the_arguments_of_every_send_method(server: Server, queue: str) -> None:
     with app(server, queue, Sealed("2026", b"secret")) as mq:
         seen = with_work(mq)
         work = mq.jobs["work"]
@@ -101,7 +101,7 @@ def test_every_way_of_sending_is_read_again(server: Server, queue: str) -> None:
         assert sorted(seen, key=str) == [("four", None), ("the first", hour), ("three", hour), ("two", None)]
 
 
-def test_a_key_is_rotated_while_jobs_wait(server: Server, queue: str) -> None:
+def test_jobs_encoded_with_the_old_key_still_run_after_key_rotation(server: Server, queue: str) -> None:
     old, new = Sealed("2025", b"old"), Sealed("2026", b"new")
     with app(server, queue, old) as before, app(server, queue, new, old) as after:
         with_work(before)
@@ -113,7 +113,7 @@ def test_a_key_is_rotated_while_jobs_wait(server: Server, queue: str) -> None:
         assert sorted(seen, key=str) == [("sent after", None), ("sent before", None)]
 
 
-def test_an_app_with_a_codec_reads_what_has_none(server: Server, queue: str) -> None:
+def test_app_with_a_codec_runs_unencoded_jobs(server: Server, queue: str) -> None:
     with app(server, queue) as plain, app(server, queue, Zip()) as mq:
         with_work(plain)
         seen = with_work(mq)
@@ -122,7 +122,7 @@ def test_an_app_with_a_codec_reads_what_has_none(server: Server, queue: str) -> 
         assert seen == [("plain", None)]
 
 
-def test_a_worker_without_the_codec_leaves_the_job_to_others_for_a_while(server: Server, queue: str) -> None:
+def test_worker_without_the_codec_postpones_the_job_until_unknown_patience_ends(server: Server, queue: str) -> None:
     with app(server, queue, Zip()) as mq, app(server, queue, Sealed("2026", b"new")) as other:
         with_work(mq)
         seen = with_work(other)
@@ -153,7 +153,7 @@ def test_a_worker_without_the_codec_leaves_the_job_to_others_for_a_while(server:
         (quoted(zlib.compress(b"{}")), "the arguments do not fit: work(): missing"),
     ],
 )
-def test_what_cannot_be_decoded_is_dead_with_the_reason(server: Server, queue: str, body: str, why: str) -> None:
+def test_undecodable_body_makes_the_job_dead_with_the_reason(server: Server, queue: str, body: str, why: str) -> None:
     with app(server, queue, Zip()) as mq:
         seen = with_work(mq)
         job_id = mint()
@@ -164,7 +164,7 @@ def test_what_cannot_be_decoded_is_dead_with_the_reason(server: Server, queue: s
         assert seen == []
 
 
-def test_a_forged_body_is_dead(server: Server, queue: str) -> None:
+def test_body_with_an_invalid_signature_fails_without_running_the_job(server: Server, queue: str) -> None:
     with app(server, queue, Sealed("2026", b"theirs")) as forger, app(server, queue, Sealed("2026", b"ours")) as mq:
         with_work(forger)
         seen = with_work(mq)
@@ -174,7 +174,7 @@ def test_a_forged_body_is_dead(server: Server, queue: str) -> None:
         assert seen == []
 
 
-def test_the_limit_is_that_of_what_is_sent(server: Server, queue: str) -> None:
+def test_max_payload_applies_to_the_encoded_size(server: Server, queue: str) -> None:
     with app(server, queue, Zip(), max_payload=1_000) as mq:
         with_work(mq)
         mq.jobs["work"].enqueue("a" * 100_000)
@@ -209,7 +209,7 @@ def test_a_codec_that_fails_keeps_the_job_from_being_sent(server: Server, queue:
         assert mq.run(metrics.counts(queue)).pending == 0
 
 
-def test_a_codec_that_decodes_to_something_else_kills_the_job(server: Server, queue: str) -> None:
+def test_codec_that_decodes_to_non_bytes_fails_the_job(server: Server, queue: str) -> None:
     with app(server, queue, Zip()) as mq, app(server, queue, Broken("text")) as other:
         with_work(mq)
         with_work(other)
@@ -231,12 +231,12 @@ def test_a_codec_that_decodes_to_something_else_kills_the_job(server: Server, qu
         (Sealed(5, b"x"), "the name of a codec must be str"),  # type: ignore[arg-type]  # the point of the test
     ],
 )
-def test_what_is_no_codec_is_refused(codec: Any, why: str) -> None:
+def test_invalid_or_duplicate_codec_is_rejected(codec: Any, why: str) -> None:
     with pytest.raises(InvalidInputError, match=why):
         EchoMQ(codec=codec)
 
 
-def test_a_callback_that_only_another_worker_knows_is_encoded_all_the_same(server: Server, queue: str) -> None:
+def test_callback_unknown_to_the_worker_is_still_encoded_by_the_codec(server: Server, queue: str) -> None:
     sealed = Sealed("seal", b"key")
     buried: list[Failure] = []
     with app(server, queue, sealed) as newer:
@@ -260,7 +260,7 @@ def test_a_callback_that_only_another_worker_knows_is_encoded_all_the_same(serve
     assert [(each.name, each.args) for each in buried] == [("work", ["x marks the spot"])]
 
 
-def test_a_callback_that_only_another_worker_knows_is_no_larger_than_others(server: Server, queue: str) -> None:
+def test_callback_unknown_to_the_worker_drops_its_args_to_fit_max_payload(server: Server, queue: str) -> None:
     with app(server, queue, max_payload=2_000) as mq:
         mq.job(name="work", on_dead="buried")(lambda text: None)
         mq.jobs["work"].after(hours=1).enqueue("x" * 1_500).cancel("y" * 600)

@@ -128,7 +128,7 @@ def taking(annotation: Any) -> Arguments:
 
 
 @pytest.mark.parametrize(("annotation", "value", "why"), MISFITS)
-def test_an_argument_that_does_not_fit_is_not_quoted(annotation: Any, value: Any, why: str) -> None:
+def test_argument_validation_error_omits_the_value(annotation: Any, value: Any, why: str) -> None:
     with pytest.raises(EnvelopeError) as caught:
         taking(annotation).decode_arguments([value], {})
     assert str(caught.value) == f"argument 'value' does not fit its annotation: {why}"
@@ -136,7 +136,7 @@ def test_an_argument_that_does_not_fit_is_not_quoted(annotation: Any, value: Any
 
 
 @pytest.mark.parametrize(("annotation", "value", "why"), MISFITS)
-def test_a_result_that_does_not_fit_is_not_quoted(annotation: Any, value: Any, why: str) -> None:
+def test_result_validation_error_omits_the_value(annotation: Any, value: Any, why: str) -> None:
     def give() -> Any: ...
 
     give.__annotations__ = {"return": annotation}
@@ -146,7 +146,7 @@ def test_a_result_that_does_not_fit_is_not_quoted(annotation: Any, value: Any, w
     assert caught.value.__suppress_context__
 
 
-def test_the_sender_sees_the_full_error() -> None:
+def test_sender_side_validation_error_includes_the_value() -> None:
     for annotation, value, why in [
         (Literal["a"], SECRET, f"Invalid enum value '{SECRET}'"),
         (Picky, {"name": SECRET}, f"not {SECRET}"),
@@ -156,7 +156,7 @@ def test_the_sender_sees_the_full_error() -> None:
             taking(annotation).encode_arguments((value,), {})
 
 
-def test_a_name_that_is_data_is_not_reported_either() -> None:
+def test_errors_omit_keyword_names_that_may_be_user_data() -> None:
     def any_words(**words: int) -> None: ...
 
     with pytest.raises(EnvelopeError, match=r"^argument '\*\*words' does not fit its annotation: Expected `int`"):
@@ -199,7 +199,7 @@ LOST: list[tuple[Any, Any]] = [
 
 
 @pytest.mark.parametrize(("annotation", "value"), LOST)
-def test_a_result_that_cannot_be_kept_is_not_quoted(
+def test_unstorable_result_is_omitted_from_the_stored_error_and_the_log(
     annotation: Any, value: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     def give() -> Any: ...
@@ -276,7 +276,7 @@ def test_no_secret_of_an_encrypted_run_is_on_the_server_or_in_the_log(
         assert SECRET not in repr(vars(record))
 
 
-def test_a_callback_that_cannot_take_its_argument_is_not_quoted(
+def test_callback_validation_error_omits_the_value_from_the_log(
     server: Server, queue: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     with EchoMQ(server.url, default_queue=queue, codec=Sealed()) as mq:

@@ -246,7 +246,7 @@ async def test_every_kind_of_job_has_the_expected_outcome(server, tmp_path, plac
 
 
 @pytest.mark.parametrize("host", HOSTS[:4])
-def test_middleware_encloses_a_batch_call_only_where_items_run_singly(mq, server, queue, host):
+def test_middleware_wraps_a_batch_call_only_in_eager_mode_or_a_one_slot_drain(mq, server, queue, host):
     """The one difference between hosts that a job's function can see. `docs/batches.md` explains it."""
     tenant = ContextVar("tenant", default="unknown")
     mq.middleware(SimpleNamespace(before=lambda job: tenant.set("acme")))
@@ -262,7 +262,7 @@ def test_middleware_that_a_startup_hook_adds_is_used(mq, server, host):
 
 
 @pytest.mark.parametrize("host", HOSTS[:3])
-def test_the_apps_on_dead_hears_of_an_unknown_job(server, host):
+def test_default_on_dead_is_called_for_an_unknown_job(server, host):
     heard = []
     with EchoMQ(on_dead="page") as mq, mq.testing(server.url):
         mq.job(name="page")(lambda failure: heard.append(failure["name"]))

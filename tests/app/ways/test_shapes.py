@@ -61,7 +61,7 @@ SHAPES: dict[str, tuple[Callable[[Any], Any], object]] = {
 
 
 @pytest.mark.parametrize("shape", SHAPES)
-def test_a_shape_gives_its_last_result_however_it_is_sent(
+def test_each_flow_shape_returns_its_last_result_with_every_send_method(
     mq: EchoMQ, do: Any, add_to_outbox: Callable[[Any], Any], shape: str
 ) -> None:
     build, expected = SHAPES[shape]
@@ -73,21 +73,21 @@ def test_a_shape_gives_its_last_result_however_it_is_sent(
         assert made.enqueue().get() == expected
 
 
-def test_an_empty_group_and_an_empty_gather_give_nothing(mq: EchoMQ, do: Any) -> None:
+def test_empty_group_and_empty_gather_return_empty_lists(mq: EchoMQ, do: Any) -> None:
     assert group([]).enqueue() == []
     job = do.gathers.enqueue("")
     burst(mq)
     assert job.get(0) == []
 
 
-def test_nothing_empty_can_follow_a_step(do: Any) -> None:
+def test_empty_group_or_chord_after_a_chain_step_is_rejected(do: Any) -> None:
     for empty in (group([]), chord([], do.say.s(results()))):
         with pytest.raises(InvalidInputError):
             chain(do.say.s(1), empty, do.say.s(previous()))
 
 
 @pytest.mark.parametrize("option", ["dedup", "own_id", "id"])
-def test_a_flow_whose_key_is_held_adds_nothing(mq: EchoMQ, do: Any, server: Server, option: str) -> None:
+def test_flow_with_a_duplicate_key_or_id_adds_no_jobs(mq: EchoMQ, do: Any, server: Server, option: str) -> None:
     keyed = do.say.options(**{option: mint()})
     with mq.testing(server.url):
         first, second = (chain(do.say.s(value), keyed.s(previous())).enqueue() for value in (1, 2))

@@ -395,7 +395,7 @@ def failures_in_step(cells: dict[str, Steps], stage: Any) -> Iterator[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("probe", PROBES, ids=attrgetter("name"))
-def test_an_option_holds_in_every_way(probe: Probe, server: Server, queue: str) -> None:
+def test_option_takes_effect_with_every_send_method(probe: Probe, server: Server, queue: str) -> None:
     failures: list[str] = []
     for mode in dict.fromkeys(way.mode for way in WAYS if not way.is_task):
         with stage_for(mode, server, queue, probe.app) as stage:
@@ -429,13 +429,13 @@ def check_row_of_a_task(way_name: str, socket_path: str) -> None:
 @pytest.mark.slow
 @pytest.mark.deadline(180)
 @pytest.mark.parametrize("way_name", [way.name for way in WAYS if way.is_task])
-def test_every_option_holds_for_a_django_task(way_name: str, server: Server) -> None:
+def test_every_option_takes_effect_for_a_django_task(way_name: str, server: Server) -> None:
     program = f"import test_table; test_table.check_row_of_a_task({way_name!r}, {server.socket_path!r})"
     path = os.pathsep.join([str(Path(__file__).parent), *sys.path])
     subprocess.run([sys.executable, "-c", program], env=os.environ | {"PYTHONPATH": path}, check=True)
 
 
-def test_every_option_has_a_probe(server: Server, queue: str) -> None:
+def test_every_send_option_is_covered_by_a_probe(server: Server, queue: str) -> None:
     probed = set[str]()
     for each in PROBES:
         with stage_for("eager", server, queue, each.app) as stage:
@@ -444,7 +444,7 @@ def test_every_option_has_a_probe(server: Server, queue: str) -> None:
     assert probed == {row.name for row in OPTIONS}
 
 
-def test_the_lists_name_only_what_is_in_the_table() -> None:
+def test_options_excluded_for_a_send_method_exist_in_the_table() -> None:
     listed = {option for way in WAYS for each in way.without for option in each.options}
     assert listed <= {each.name for each in PROBES}
     assert len({way.name for way in WAYS}) == len(WAYS)
@@ -467,7 +467,7 @@ WAY_OF = {
 ONLY_LOOK = {"App.find", "App.handle", "TimedJob.handle"}
 
 
-def test_every_method_that_returns_a_new_job_is_a_way() -> None:
+def test_every_public_method_that_creates_a_job_is_covered_by_the_table() -> None:
     public = [each for name in echomq.__all__ if inspect.isclass(each := getattr(echomq, name))]
     found = {
         method.__qualname__  # with the class that defines it, so an inherited method counts once
