@@ -41,10 +41,12 @@ def test_decorated_function_stays_callable_and_keeps_its_metadata(mq: EchoMQ) ->
     assert mq.jobs == {add.name: add, aadd.name: aadd}
 
 
-def test_its_name_is_its_module_and_path(mq: EchoMQ) -> None:
+def test_default_job_name_is_module_and_qualified_name(mq: EchoMQ) -> None:
     def plain() -> None: ...
 
-    assert mq.job(plain).name.endswith("test_job_function.test_its_name_is_its_module_and_path.<locals>.plain")
+    assert mq.job(plain).name.endswith(
+        "test_job_function.test_default_job_name_is_module_and_qualified_name.<locals>.plain"
+    )
     assert mq.job(name="mail.send")(lambda: None).name == "mail.send"
 
 
