@@ -89,7 +89,7 @@ def unhurried(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @KINDS
-async def test_a_batch_starts_when_it_is_full_and_a_stop_calls_what_is_left(mq: EchoMQ, working, kind: str) -> None:
+async def test_batch_starts_when_full_and_stop_runs_the_partial_batch(mq: EchoMQ, working, kind: str) -> None:
     double = Doubler(mq, kind, size=40)
     sent = await double.asend(range(83))
     async with working(concurrency=1, grace=HOUR) as worker:
@@ -99,7 +99,7 @@ async def test_a_batch_starts_when_it_is_full_and_a_stop_calls_what_is_left(mq: 
     assert (double.calls[2], await sent[-1].result(0)) == ([80, 81, 82], 164)
 
 
-async def test_a_batch_that_is_not_full_starts_after_its_wait(mq: EchoMQ, working) -> None:
+async def test_partial_batch_starts_after_its_wait_time(mq: EchoMQ, working) -> None:
     double, loop = Doubler(mq, wait=0.2), asyncio.get_running_loop()
     async with working():
         began = loop.time()
@@ -108,7 +108,9 @@ async def test_a_batch_that_is_not_full_starts_after_its_wait(mq: EchoMQ, workin
 
 
 @KINDS
-async def test_a_worker_holds_its_calls_and_one_more_batch_beside_its_slots(mq: EchoMQ, working, queue, kind) -> None:
+async def test_worker_claims_one_batch_beyond_running_calls_without_using_slots(
+    mq: EchoMQ, working, queue, kind
+) -> None:
     double, ping = Doubler(mq, kind, size=4, calls=2), mq.job(name="ping", queue=f"{queue}-other")(lambda: "pong")
     double.go.clear()
     sent = await double.asend(range(16))
@@ -121,7 +123,7 @@ async def test_a_worker_holds_its_calls_and_one_more_batch_beside_its_slots(mq: 
         assert await sent[-1].result(60) == 30
 
 
-async def test_a_batch_goes_on_filling_until_a_call_is_free(mq: EchoMQ, working) -> None:
+async def test_batch_keeps_filling_while_all_calls_are_busy(mq: EchoMQ, working) -> None:
     double = Doubler(mq, wait=0)
     double.go.clear()
     async with working() as worker:
@@ -153,21 +155,21 @@ async def test_jobs_share_a_call_if_their_other_arguments_are_equal(server: Serv
 
 
 @pytest.mark.parametrize("size", [5, 60], ids=["a turn in one claim", "a turn in several claims"])
-def test_with_lane_by_a_backlog_in_many_lanes_fills_the_calls(mq: EchoMQ, unhurried, size: int) -> None:
+def test_lane_by_backlog_in_many_lanes_yields_full_single_lane_batches(mq: EchoMQ, unhurried, size: int) -> None:
     double = Doubler(mq, size=size, lane_by="tag")
     mq.enqueue_many(double.job.s(lane, lane) for _ in range(2 * size) for lane in range(6))
     burst(mq)
     assert double.calls == [[lane] * size for lane in range(6)] * 2
 
 
-async def test_many_keys_do_not_wait_when_no_more_jobs_can_come(mq: EchoMQ, working) -> None:
+async def test_partial_batches_start_early_when_worker_can_claim_no_more_jobs(mq: EchoMQ, working) -> None:
     double = Doubler(mq, size=2)
     sent = await mq.aenqueue_many(double.job.s(each, each) for each in range(6))
     async with working():
         assert [await job.result(60) for job in sent[:3]] == [0, 2, 4]
 
 
-def test_in_another_queue_and_in_a_drain_with_one_slot_a_call_has_one_item(mq: EchoMQ, server: Server, queue) -> None:
+def test_jobs_are_not_batched_in_another_queue_or_in_a_single_slot_drain(mq: EchoMQ, server: Server, queue) -> None:
     double = Doubler(mq)
     sent = double.send([1, 2], queue=f"{queue}-other")
     burst(mq)
@@ -182,7 +184,7 @@ def test_in_another_queue_and_in_a_drain_with_one_slot_a_call_has_one_item(mq: E
 
 
 @KINDS
-def test_a_call_that_raises_is_halved_and_only_the_bad_item_is_charged(mq: EchoMQ, kind: str, unhurried) -> None:
+def test_failing_batch_is_halved_until_only_the_bad_item_fails(mq: EchoMQ, kind: str, unhurried) -> None:
     double = Doubler(mq, kind, backoff=HOUR)
     sent = double.send([0, 1, -2, 3, 4, 5, 6, 7])
     burst(mq)
@@ -194,7 +196,9 @@ def test_a_call_that_raises_is_halved_and_only_the_bad_item_is_charged(mq: EchoM
 
 @KINDS
 @pytest.mark.parametrize("error", [SystemExit(3), StopIteration(), asyncio.CancelledError()], ids=repr)
-def test_no_error_of_a_call_harms_the_worker(mq: EchoMQ, kind: str, error: BaseException, unhurried) -> None:
+def test_system_exit_stop_iteration_or_cancelled_error_fails_jobs_not_the_worker(
+    mq: EchoMQ, kind: str, error: BaseException, unhurried
+) -> None:
     double = Doubler(mq, kind, size=2, max_attempts=1)
     double.trouble, sent = error, double.send([1, 2])
     burst(mq)
@@ -202,7 +206,9 @@ def test_no_error_of_a_call_harms_the_worker(mq: EchoMQ, kind: str, error: BaseE
 
 
 @pytest.mark.parametrize(("error", "failures"), [(Snooze(HOUR), 0), (Retry("busy", after=HOUR), 1)])
-def test_snooze_and_retry_are_for_the_whole_call(mq: EchoMQ, error: Exception, failures: int, unhurried) -> None:
+def test_snooze_and_retry_apply_to_the_whole_batch_without_halving(
+    mq: EchoMQ, error: Exception, failures: int, unhurried
+) -> None:
     double = Doubler(mq)
     double.trouble, sent = error, double.send(range(8))
     burst(mq)
@@ -210,7 +216,7 @@ def test_snooze_and_retry_are_for_the_whole_call(mq: EchoMQ, error: Exception, f
 
 
 @pytest.mark.slow
-def test_an_outage_costs_few_calls_and_kills_no_job_that_was_not_called_alone(mq: EchoMQ, unhurried) -> None:
+def test_outage_cuts_halving_short_but_last_attempt_job_is_still_called_alone(mq: EchoMQ, unhurried) -> None:
     double = Doubler(mq, size=64, backoff=HOUR)
     double.trouble = ConnectionError("away")
     sent, (last,) = double.send(range(63)), double.send([63], max_attempts=1)
@@ -220,7 +226,7 @@ def test_an_outage_costs_few_calls_and_kills_no_job_that_was_not_called_alone(mq
     assert len({job.info().error for job in sent[3:]}) == 1  # no traceback has grown with each job
 
 
-def test_each_job_raises_the_error_in_its_place(mq: EchoMQ, queue: str, unhurried) -> None:
+def test_exception_in_result_list_applies_only_to_the_matching_job(mq: EchoMQ, queue: str, unhurried) -> None:
     answers = ["fine", Snooze(HOUR), Discard("no use"), OSError("again")]
     job = mq.batch(name="mixed", queue=queue, size=4, backoff=HOUR)(lambda items: [answers[each] for each in items])
     sent = mq.enqueue_many(map(job.s, range(4)))
@@ -232,7 +238,9 @@ def test_each_job_raises_the_error_in_its_place(mq: EchoMQ, queue: str, unhurrie
 @KINDS
 @pytest.mark.parametrize("codec", [None, Zipped()])
 @pytest.mark.parametrize("source", ["sent", "previous"])
-async def test_each_call_gets_its_arguments_as_they_were_sent(server, queue, kind, codec, source) -> None:
+async def test_halved_calls_get_fresh_arguments_after_the_function_mutates_them(
+    server, queue, kind, codec, source
+) -> None:
     def plain(rows, *, marks):
         assert [job.args[0] for job in current_jobs()] == rows
         marks.append("seen")
@@ -259,7 +267,7 @@ async def test_each_call_gets_its_arguments_as_they_were_sent(server, queue, kin
         assert [await job.result(0) for job in good] == [[500, ["seen"]]] * 3
 
 
-def test_a_job_that_cannot_be_decoded_for_its_half_is_handed_back(server, queue, unhurried, caplog) -> None:
+def test_job_is_handed_back_if_decoding_fails_during_halving(server, queue, unhurried, caplog) -> None:
     outages = []
 
     class Remote(Zipped):
@@ -281,7 +289,7 @@ def test_a_job_that_cannot_be_decoded_for_its_half_is_handed_back(server, queue,
 
 
 @pytest.mark.parametrize("is_batch", [False, True])
-def test_a_callback_gets_the_arguments_as_they_were_sent(mq: EchoMQ, queue: str, is_batch: bool) -> None:
+def test_callback_gets_original_arguments_after_the_job_mutates_them(mq: EchoMQ, queue: str, is_batch: bool) -> None:
     heard = []
     follows = mq.job(name="follows", queue=f"{queue}-other")(lambda success: heard.append(success["args"]))
     if is_batch:
@@ -293,7 +301,7 @@ def test_a_callback_gets_the_arguments_as_they_were_sent(mq: EchoMQ, queue: str,
     assert heard == [[{"price": 5}]]
 
 
-def test_halving_logs_each_class_of_error_once_although_the_halves_succeed(mq, queue, unhurried, caplog) -> None:
+def test_halving_logs_each_error_class_once_even_if_the_halves_succeed(mq, queue, unhurried, caplog) -> None:
     @mq.batch(name="upload", queue=queue, size=16, wait=HOUR)
     def upload(items):
         if len(items) > 2:
@@ -309,7 +317,7 @@ def test_halving_logs_each_class_of_error_once_although_the_halves_succeed(mq, q
 
 
 @pytest.mark.parametrize("items", [[-1] * 64, [-1, -1, -1, 1] * 16], ids=["all die", "three in four die"])
-def test_halving_asks_each_job_once_whether_it_would_be_retried(mq, unhurried, monkeypatch, items) -> None:
+def test_halving_calls_will_retry_at_most_once_per_job(mq, unhurried, monkeypatch, items) -> None:
     asked, will_retry = [], JobContext.will_retry
     monkeypatch.setattr(JobContext, "will_retry", lambda job, error: asked.append(job.id) or will_retry(job, error))
     sent = Doubler(mq, "async", size=64, max_attempts=1).send(items)
@@ -341,7 +349,7 @@ WRONG_SHAPES = {
 
 
 @pytest.mark.parametrize("why", WRONG_SHAPES)
-def test_a_value_of_the_wrong_shape_completes_the_jobs_without_results(mq, queue, unhurried, caplog, why) -> None:
+def test_return_value_of_wrong_shape_completes_jobs_without_results(mq, queue, unhurried, caplog, why) -> None:
     seen = []
     store = mq.batch(name="store", queue=queue, size=4, wait=HOUR)(lambda rows: seen.extend(rows) or WRONG_SHAPES[why])
     sent = mq.enqueue_many(map(store.s, range(4)))
@@ -352,7 +360,7 @@ def test_a_value_of_the_wrong_shape_completes_the_jobs_without_results(mq, queue
             job.get(0)
 
 
-def test_a_short_list_is_halved_until_the_dropped_item_fails_alone(mq, queue, unhurried, caplog) -> None:
+def test_short_result_list_halves_the_batch_until_the_dropped_item_fails(mq, queue, unhurried, caplog) -> None:
     keep = mq.batch(name="keep", queue=queue, size=4, wait=HOUR, max_attempts=1)(lambda rows: [*filter(None, rows)])
     dropped, *kept = mq.enqueue_many(map(keep.s, range(4)))
     burst(mq)
@@ -379,7 +387,9 @@ def time_is_up(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[bool]]:
 
 
 @pytest.mark.parametrize("kind", ["plain", "async", "stubborn"])
-async def test_an_item_that_hangs_dies_alone(mq: EchoMQ, queue, working, kind, time_is_up, monkeypatch) -> None:
+async def test_batch_timeout_fails_only_the_hanging_item(
+    mq: EchoMQ, queue, working, kind, time_is_up, monkeypatch
+) -> None:
     monkeypatch.setattr(abandoned_tasks, "UNWIND_S", 0.01)
     over = threading.Event()
 
@@ -435,7 +445,9 @@ async def test_too_many_timed_out_calls_make_the_worker_stuck(mq: EchoMQ, queue,
 
 
 @KINDS
-async def test_a_call_that_returns_after_its_timeout_rolls_back(mq, queue, working, kind, time_is_up, monkeypatch):
+async def test_call_returning_after_its_timeout_rolls_back_its_dependency(
+    mq, queue, working, kind, time_is_up, monkeypatch
+):
     monkeypatch.setattr(abandoned_tasks, "UNWIND_S", 0.01)
     over, ends = threading.Event(), []
 
@@ -478,7 +490,7 @@ async def test_a_call_that_returns_after_its_timeout_rolls_back(mq, queue, worki
 
 
 @pytest.mark.parametrize(("limit", "expected"), [(2, [8, 4, 1]), (4, [8, 4, 2, 1])])
-async def test_a_stuck_worker_stops_halving_but_settles_one_job(
+async def test_halving_stops_at_max_timed_out_calls_but_still_settles_one_job(
     mq, queue, working, time_is_up, monkeypatch, limit, expected
 ):
     monkeypatch.setattr(batches, "MAX_TIMED_OUT", limit)
@@ -505,7 +517,7 @@ async def test_a_stuck_worker_stops_halving_but_settles_one_job(
 
 
 @KINDS
-def test_dependencies_are_the_calls_and_middleware_each_jobs(server: Server, queue: str, kind: str, unhurried) -> None:
+def test_dependencies_run_per_call_and_middleware_per_job(server: Server, queue: str, kind: str, unhurried) -> None:
     heard: list[object] = []
 
     class Hooks:
@@ -541,7 +553,7 @@ def test_dependencies_are_the_calls_and_middleware_each_jobs(server: Server, que
     assert sorted(heard, key=str) == sorted([*of_jobs, ("rollback", 2), ("commit", [1]), ("rollback", 1)], key=str)
 
 
-async def test_items_are_children_and_links_of_flows(mq: EchoMQ, queue: str, working) -> None:
+async def test_batch_jobs_work_as_chord_children_and_chain_links(mq: EchoMQ, queue: str, working) -> None:
     double, same = Doubler(mq, size=3), mq.job(name="same", queue=f"{queue}-other")(lambda value: value)
     firsts = [chain(same.s(each), double.job.s(previous())) for each in (1, 2)]
     total = await chord([*firsts, double.job.s(3)], same.s(results())).aenqueue()
@@ -552,7 +564,7 @@ async def test_items_are_children_and_links_of_flows(mq: EchoMQ, queue: str, wor
     assert sorted(map(sorted, double.calls)) == [[1, 2, 3], [7], [7]]
 
 
-async def test_a_lanes_limit_counts_jobs_and_an_ordered_lane_keeps_its_order(mq: EchoMQ, working, queue) -> None:
+async def test_lane_limit_caps_batch_size_and_ordered_lane_runs_items_singly(mq: EchoMQ, working, queue) -> None:
     limited = Doubler(mq, wait=0.01, lane_by="tag", lane_limit=3)
     ordered = Doubler(mq, wait=0.01, name="ordered", lane="in order", lane_ordered=True)
     sent = await mq.aenqueue_many(limited.job.s(each, "ab"[each % 2]) for each in range(12))
@@ -565,7 +577,9 @@ async def test_a_lanes_limit_counts_jobs_and_an_ordered_lane_keeps_its_order(mq:
 
 
 @pytest.mark.parametrize("option", ["expires", "during"])
-async def test_a_job_whose_time_passes_while_it_waits_is_not_called(mq: EchoMQ, working, monkeypatch, option) -> None:
+async def test_job_that_expires_or_leaves_its_hours_while_batch_fills_is_not_run(
+    mq: EchoMQ, working, monkeypatch, option
+) -> None:
     double = Doubler(mq, size=2)
     (late,) = await double.asend([1], **{option: HOUR if option == "expires" else hours_from_now(-1, 1)})
     start_ms, ahead_ms = Worker._start_ms, 0
@@ -581,7 +595,9 @@ async def test_a_job_whose_time_passes_while_it_waits_is_not_called(mq: EchoMQ, 
 
 
 @KINDS
-async def test_a_cancelled_job_leaves_its_batch_and_interrupts_no_call(mq: EchoMQ, working, kind: str) -> None:
+async def test_cancelling_a_job_removes_it_from_its_batch_but_does_not_interrupt_the_call(
+    mq: EchoMQ, working, kind: str
+) -> None:
     double = Doubler(mq, kind, size=2)
     double.go.clear()
     async with working() as worker:
@@ -598,7 +614,7 @@ async def test_a_cancelled_job_leaves_its_batch_and_interrupts_no_call(mq: EchoM
     assert (double.calls, await waits.astate()) == ([[2, 3]], State.DEAD)
 
 
-async def test_a_coroutine_is_cancelled_with_the_last_of_its_jobs(mq: EchoMQ, working) -> None:
+async def test_async_call_is_cancelled_once_all_its_jobs_are_cancelled(mq: EchoMQ, working) -> None:
     double = Doubler(mq, "async", size=2)
     double.go.clear()
     async with working(grace=0):
@@ -612,7 +628,7 @@ async def test_a_coroutine_is_cancelled_with_the_last_of_its_jobs(mq: EchoMQ, wo
 
 
 @KINDS
-async def test_callbacks_in_the_queue_keep_to_the_workers_concurrency(mq: EchoMQ, working, queue, kind: str) -> None:
+async def test_callbacks_in_a_batch_queue_respect_worker_concurrency(mq: EchoMQ, working, queue, kind: str) -> None:
     begun, go = list[int](), threading.Event()
 
     def plain(success: Any) -> None:
@@ -636,7 +652,7 @@ async def test_callbacks_in_the_queue_keep_to_the_workers_concurrency(mq: EchoMQ
         await until(lambda: len(begun) == 8)
 
 
-async def test_max_jobs_counts_items(mq: EchoMQ) -> None:
+async def test_max_jobs_counts_batch_items_not_calls(mq: EchoMQ) -> None:
     double = Doubler(mq)
     sent = await double.asend(range(30))
     await (worker := Worker(mq, max_jobs=11)).serve()
@@ -645,7 +661,9 @@ async def test_max_jobs_counts_items(mq: EchoMQ) -> None:
 
 
 @pytest.mark.parametrize("batch_is_first", [True, False])
-async def test_a_strict_order_holds_back_the_later_queue(mq: EchoMQ, working, queue: str, batch_is_first) -> None:
+async def test_strict_order_holds_back_the_later_queue_with_a_batch_queue(
+    mq: EchoMQ, working, queue: str, batch_is_first
+) -> None:
     double, queues = Doubler(mq, size=2), [queue, f"{queue}-other"]
     double.go.clear()
     plain = mq.job(name="plain", queue=queues[1])(lambda: double.go.wait())
@@ -660,7 +678,9 @@ async def test_a_strict_order_holds_back_the_later_queue(mq: EchoMQ, working, qu
         await later[-1].result(60)
 
 
-async def test_on_a_cluster(cluster: ClusterServers, queue: str) -> None:
+async def test_batch_runs_chord_children_and_isolates_a_bad_item_on_a_cluster(
+    cluster: ClusterServers, queue: str
+) -> None:
     async with EchoMQ(cluster.url, default_queue=queue, max_attempts=1) as mq:
         double, same = (
             Doubler(mq, size=4, lane_by="tag"),

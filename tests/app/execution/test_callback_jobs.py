@@ -36,7 +36,9 @@ def followed(mq: EchoMQ, body: Callable[..., Any], **options: Any) -> Any:
     return mq.job(name="work", on_success="success", on_failure="failure", on_dead="failure", **options)(body)
 
 
-def test_a_completion_is_followed_by_a_success(mq: EchoMQ, queue: str, received: list[Any]) -> None:
+def test_on_success_receives_a_success_record_with_result_and_arguments(
+    mq: EchoMQ, queue: str, received: list[Any]
+) -> None:
     def work(n: int, *, word: str = "") -> dict[str, int]:
         return {"n": n}
 
@@ -45,7 +47,9 @@ def test_a_completion_is_followed_by_a_success(mq: EchoMQ, queue: str, received:
     assert received == [Success(job.id, "work", queue, 1, {"n": 5}, [5], {"word": "x"}, {"tenant": 1})]
 
 
-def test_each_failure_is_followed_and_the_death_once_more(mq: EchoMQ, queue: str, received: list[Any]) -> None:
+def test_on_failure_runs_after_each_failure_and_on_dead_after_the_last(
+    mq: EchoMQ, queue: str, received: list[Any]
+) -> None:
     def work(n: int) -> None:
         raise ValueError(n)
 
@@ -60,7 +64,7 @@ def test_each_failure_is_followed_and_the_death_once_more(mq: EchoMQ, queue: str
 
 
 @pytest.mark.parametrize("instruction", ["snooze", "discard"])
-def test_an_instruction_is_no_failure(mq: EchoMQ, received: list[Any], instruction: str) -> None:
+def test_snooze_runs_no_callback_and_discard_runs_only_one(mq: EchoMQ, received: list[Any], instruction: str) -> None:
     def work() -> None:
         raise Snooze(hours=1) if instruction == "snooze" else Discard("of no use")
 
@@ -70,7 +74,7 @@ def test_an_instruction_is_no_failure(mq: EchoMQ, received: list[Any], instructi
 
 
 @pytest.mark.parametrize("raised", [ValueError("caf\udce9"), Discard("caf\udce9")])
-def test_an_error_that_quotes_what_is_no_unicode_is_followed(
+def test_error_with_lone_surrogate_reaches_callbacks_escaped(
     mq: EchoMQ, received: list[Any], raised: Exception
 ) -> None:
     def work() -> None:
@@ -82,7 +86,7 @@ def test_an_error_that_quotes_what_is_no_unicode_is_followed(
     assert all("caf\\udce9" in each.error and each.dead for each in received)
 
 
-def test_a_death_in_nobodys_hands_is_followed(mq: EchoMQ, received: list[Any]) -> None:
+def test_on_dead_runs_for_cancelled_and_expired_jobs(mq: EchoMQ, received: list[Any]) -> None:
     work = followed(mq, lambda n: None)
     waits = work.after(hours=1).enqueue(1)
     waits.cancel("not wanted")
@@ -97,7 +101,9 @@ def test_a_death_in_nobodys_hands_is_followed(mq: EchoMQ, received: list[Any]) -
     assert all(each.dead for each in received)
 
 
-def test_a_job_that_lapses_too_often_is_followed(mq: EchoMQ, server: Server, queue: str, received: list[Any]) -> None:
+def test_on_dead_runs_when_a_job_exceeds_max_stalled(
+    mq: EchoMQ, server: Server, queue: str, received: list[Any]
+) -> None:
     job = followed(mq, lambda n: None).enqueue(1)
     with server.client() as client:
         for lapse in range(1, 4):
@@ -116,7 +122,7 @@ def test_a_job_that_lapses_too_often_is_followed(mq: EchoMQ, server: Server, que
     )
 
 
-async def test_a_worker_that_is_there_follows_a_cancellation_at_once(mq: EchoMQ, received: list[Any], working) -> None:
+async def test_idle_worker_runs_on_dead_as_soon_as_a_job_is_cancelled(mq: EchoMQ, received: list[Any], working) -> None:
     work = followed(mq, lambda n: None)
     async with working() as worker:
         await until(lambda: worker.consumers and worker.consumers[0].parked.count)
@@ -126,7 +132,7 @@ async def test_a_worker_that_is_there_follows_a_cancellation_at_once(mq: EchoMQ,
     assert received[0].id == job.id
 
 
-def test_what_follows_goes_to_the_queue_of_the_job(mq: EchoMQ, queue: str) -> None:
+def test_callback_is_enqueued_in_the_queue_of_the_triggering_job(mq: EchoMQ, queue: str) -> None:
     seen: list[str] = []
 
     @mq.job(name="elsewhere", queue=f"{queue}-other")
@@ -138,7 +144,7 @@ def test_what_follows_goes_to_the_queue_of_the_job(mq: EchoMQ, queue: str) -> No
     assert seen == [queue]
 
 
-def test_a_callback_without_an_annotation_gets_what_json_has(mq: EchoMQ, queue: str) -> None:
+def test_unannotated_callback_receives_a_plain_dict(mq: EchoMQ, queue: str) -> None:
     seen: list[dict[str, Any]] = []
 
     @mq.job(name="loose")
@@ -151,7 +157,7 @@ def test_a_callback_without_an_annotation_gets_what_json_has(mq: EchoMQ, queue: 
     assert seen[0]["result"] == {"a": 1}
 
 
-def test_what_is_too_much_for_one_job_is_left_out(server: Server, queue: str) -> None:
+def test_record_over_max_payload_omits_result_and_arguments(server: Server, queue: str) -> None:
     seen: list[Success] = []
     with EchoMQ(server.url, default_queue=queue, max_payload=2_000) as mq:
 
@@ -180,7 +186,7 @@ def test_a_callback_may_have_callbacks(mq: EchoMQ) -> None:
     assert seen == ["work", "first"]
 
 
-def test_jobs_that_nothing_follows_share_one_call_with_each_other_still(mq: EchoMQ, received: list[Any]) -> None:
+def test_on_success_runs_once_per_job_when_mixed_with_jobs_without_callbacks(mq: EchoMQ, received: list[Any]) -> None:
     plain = mq.job(name="plain")(lambda: None)
     work = followed(mq, lambda: None)
     mq.enqueue_many([each.s() for each in (plain, work) for _ in range(20)])
@@ -188,7 +194,7 @@ def test_jobs_that_nothing_follows_share_one_call_with_each_other_still(mq: Echo
     assert len(received) == 20
 
 
-def test_what_cannot_follow_is_logged_and_costs_no_verdict(
+def test_callback_enqueue_error_is_logged_and_the_job_still_completes(
     mq: EchoMQ, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     mq.job(name="success")(lambda reported: None)
@@ -212,7 +218,7 @@ def refusal(mq: EchoMQ) -> str:
     return str(caught.value)
 
 
-def test_a_callback_is_a_job_of_the_app(mq: EchoMQ) -> None:
+def test_unknown_callback_name_raises_job_definition_error(mq: EchoMQ) -> None:
     mq.job(name="success")(lambda reported: None)
     mq.job(name="work", on_dead="sucess")(lambda: None)
     assert refusal(mq).startswith(
@@ -220,7 +226,7 @@ def test_a_callback_is_a_job_of_the_app(mq: EchoMQ) -> None:
     )
 
 
-def test_a_callback_takes_one_argument(mq: EchoMQ) -> None:
+def test_callback_with_two_required_parameters_is_refused(mq: EchoMQ) -> None:
     @mq.job(name="success")
     def success(reported: Success, more: int) -> None: ...
 
@@ -228,7 +234,7 @@ def test_a_callback_takes_one_argument(mq: EchoMQ) -> None:
     assert "must take one argument, a Success: " in refusal(mq)
 
 
-def test_a_callback_takes_the_record_that_it_is_given(mq: EchoMQ) -> None:
+def test_callback_annotated_with_the_wrong_record_type_is_refused(mq: EchoMQ) -> None:
     @mq.job(name="failure")
     def failure(reported: Success) -> None: ...
 
@@ -236,7 +242,7 @@ def test_a_callback_takes_the_record_that_it_is_given(mq: EchoMQ) -> None:
     assert "must take one argument, a Failure: " in refusal(mq)
 
 
-def test_one_callback_may_serve_both(mq: EchoMQ) -> None:
+def test_same_callback_can_serve_on_success_and_on_dead(mq: EchoMQ) -> None:
     seen: list[str] = []
 
     @mq.job(name="both")
@@ -250,7 +256,7 @@ def test_one_callback_may_serve_both(mq: EchoMQ) -> None:
     assert sorted(seen) == ["Failure", "Success"]
 
 
-def test_no_job_follows_itself_and_nothing_else_does() -> None:
+def test_self_referencing_or_non_job_callback_is_refused() -> None:
     mq = EchoMQ("valkey://localhost")
     for word in ("on_success", "on_failure", "on_dead"):
         itself: Any = {word: "work"}
@@ -262,7 +268,7 @@ def test_no_job_follows_itself_and_nothing_else_does() -> None:
 
 
 @pytest.mark.parametrize("mode", ["testing", "eager"])
-def test_a_sends_callbacks_replace_the_jobs_one_by_one(server: Server, mode: str) -> None:
+def test_per_send_callbacks_override_the_job_defaults_individually(server: Server, mode: str) -> None:
     mq, told = EchoMQ(), []
 
     def callback(name: str) -> Any:
@@ -281,7 +287,7 @@ def test_a_sends_callbacks_replace_the_jobs_one_by_one(server: Server, mode: str
     assert sorted(told) == ["a:won", "b:died", "b:failed", "d:usual", "d:won", "e:died"]
 
 
-def test_a_sends_on_dead_counts_for_a_death_outside_a_worker(mq: EchoMQ, received: list[Any]) -> None:
+def test_per_send_on_dead_runs_when_a_pending_job_is_cancelled(mq: EchoMQ, received: list[Any]) -> None:
     mq.job(name="usual")(lambda record: received.append("the job's own"))
     job = mq.job(name="work", on_dead="usual")(lambda: None).options(on_dead="failure").enqueue()
     job.cancel()
@@ -297,7 +303,7 @@ def test_a_declared_schedule_takes_a_job_as_its_callback(mq: EchoMQ, received: l
     assert [each.id for each in received] == [occurrence.id]
 
 
-def test_a_sends_callback_that_cannot_work_is_refused_at_once(mq: EchoMQ) -> None:
+def test_invalid_per_send_callback_is_refused_by_options(mq: EchoMQ) -> None:
     work = mq.job(name="work")(lambda: None)
     with pytest.raises(JobDefinitionError, match="on_success must be a job or the name of one"):
         work.options(on_success=work.s())

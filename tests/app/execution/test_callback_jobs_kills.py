@@ -49,7 +49,9 @@ def wanted(outcome: Outcome) -> set[str]:
 
 @pytest.mark.parametrize("lost", ["the call", "its answer"])
 @pytest.mark.parametrize("kind", OUTCOMES)
-async def test_a_settlement_without_an_answer_is_sent_again(server: Server, queue: str, kind: str, lost: str) -> None:
+async def test_callback_is_enqueued_once_when_the_settle_call_or_its_reply_is_lost(
+    server: Server, queue: str, kind: str, lost: str
+) -> None:
     async with aconnect(server.url) as conn:
         await conn.run(jobs.enqueue(queue, mint(), ASKS))
         job = await conn.run(jobs.claim(queue))
@@ -75,7 +77,7 @@ async def test_a_settlement_without_an_answer_is_sent_again(server: Server, queu
         assert await conn.run(callbacks.owed_callbacks(queue)) == ()
 
 
-async def test_two_who_pay_pay_once(server: Server, queue: str) -> None:
+async def test_concurrent_admit_owed_calls_enqueue_each_callback_once(server: Server, queue: str) -> None:
     async with aconnect(server.url) as one, aconnect(server.url) as two:
         for _ in range(250):
             await one.run(jobs.enqueue(queue, mint(), ASKS))

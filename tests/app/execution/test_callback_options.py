@@ -24,7 +24,7 @@ def note(mq: EchoMQ, heard):
     return note
 
 
-def test_a_declared_schedules_callback_keeps_its_limits(mq: EchoMQ, queue: str) -> None:
+def test_declared_schedule_callback_keeps_its_lane_and_lane_limit(mq: EchoMQ, queue: str) -> None:
     upload = mq.job(name="upload", lane="s3", lane_limit=1)(lambda success: None)
     mq.job(name="report", schedule=Every(hours=1, on_success=upload.after(hours=1)))(lambda: None)
     burst(mq)
@@ -34,14 +34,14 @@ def test_a_declared_schedules_callback_keeps_its_limits(mq: EchoMQ, queue: str) 
     assert [lane.limit for lane in mq.inspect.lanes(queue)] == [1]
 
 
-def test_a_worker_does_not_start_if_a_schedule_would_lose_its_callback_each_time(mq: EchoMQ) -> None:
+def test_worker_refuses_to_start_if_a_schedule_callback_has_lane_by(mq: EchoMQ) -> None:
     mq.job(name="report", schedule=Every(hours=1, on_dead="upload"))(lambda: None)
     mq.job(name="upload", lane_by="shop")(lambda failure, shop="a": None)
     with pytest.raises(JobDefinitionError, match="on_dead names job 'upload', which has lane_by"):
         burst(mq)
 
 
-def test_a_throttled_on_dead_pages_once_however_the_jobs_die(mq: EchoMQ, note, heard) -> None:
+def test_throttled_on_dead_runs_once_for_failed_and_cancelled_jobs(mq: EchoMQ, note, heard) -> None:
     work = mq.job(name="work", max_attempts=1, on_dead=note.throttle("pager", hours=1))(lambda: 1 / 0)
     work.enqueue()
     work.after(hours=1).enqueue().cancel()
@@ -50,7 +50,7 @@ def test_a_throttled_on_dead_pages_once_however_the_jobs_die(mq: EchoMQ, note, h
     assert len(heard) == 1
 
 
-def test_a_callback_goes_to_another_queue_once_and_under_one_id(mq: EchoMQ, queue: str, note, heard) -> None:
+def test_callback_is_forwarded_to_another_queue_once_with_the_same_id(mq: EchoMQ, queue: str, note, heard) -> None:
     other = f"{queue}-other"
     work = mq.job(name="work", on_success=note.options(queue=other, lane="acme", expires=3_600))(lambda: 7)
     work.enqueue()
@@ -66,7 +66,7 @@ def test_a_callback_goes_to_another_queue_once_and_under_one_id(mq: EchoMQ, queu
     assert [(job_id, where, record.result) for job_id, where, record in heard] == [(waiting.id, other, 7)]
 
 
-def test_a_remote_job_is_a_callback_in_its_queue(mq: EchoMQ, queue: str) -> None:
+def test_remote_callback_is_enqueued_in_its_own_queue_and_lane(mq: EchoMQ, queue: str) -> None:
     far = mq.remote("far", queue=f"{queue}-far", lane="api", lane_limit=1)
     mq.job(name="work", on_success=far.options(queue=f"{queue}-far"))(lambda: None).enqueue()
     burst(mq)
@@ -74,7 +74,7 @@ def test_a_remote_job_is_a_callback_in_its_queue(mq: EchoMQ, queue: str) -> None
 
 
 @pytest.mark.parametrize("death", ["cancelled", "expired", "child", "unknown"])
-def test_on_dead_hears_of_jobs_whose_sender_did_not_know_it(server: Server, queue: str, death: str) -> None:
+def test_worker_on_dead_runs_for_jobs_from_a_sender_without_on_dead(server: Server, queue: str, death: str) -> None:
     heard = list[Failure]()
     with EchoMQ(server.url, default_queue=queue) as web, EchoMQ(server.url, default_queue=queue, on_dead="alert") as mq:
 

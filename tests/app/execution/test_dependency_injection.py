@@ -9,7 +9,7 @@ from support.apps import state_is
 from support.consumer_scene import until
 
 
-async def test_a_dependency_is_cleaned_up_if_its_job_is_cancelled_while_it_is_set_up(mq, working):
+async def test_sync_dependency_is_cleaned_up_if_the_job_is_cancelled_during_setup(mq, working):
     connected, events = threading.Event(), []
 
     def connection():

@@ -68,7 +68,7 @@ def run(server: Server, queue: str, tmp_path: Path):
     ],
     ids=["plain", "process", "async", "plain dependency", "batch", "batch in a process", "async batch"],
 )
-def test_a_lost_connection_does_not_reach_the_next_job(run, job: str) -> None:
+def test_broken_django_connection_is_not_reused_by_the_next_job(run, job: str) -> None:
     program = f"""{DJANGO}{job}
 if __name__ == "__main__":
     jobs = [work.enqueue() for _ in range(3)]
@@ -79,7 +79,7 @@ if __name__ == "__main__":
 
 
 @pytest.mark.slow
-def test_a_persistent_connection_is_kept_but_not_by_a_thread_that_ends(run) -> None:
+def test_persistent_django_connection_stays_open_unless_its_thread_ends(run) -> None:
     program = f"""{DJANGO}
 plain = mq.job(name="plain")(query)
 both = threading.Barrier(2, timeout=30)
@@ -100,7 +100,7 @@ print(json.dumps([[job.state() for job in jobs], [each.connection is not None fo
 
 
 @pytest.mark.slow
-def test_no_connection_is_closed_in_an_atomic_block_or_by_an_eager_job(run) -> None:
+def test_django_connection_is_not_closed_in_an_atomic_block_or_by_an_eager_job(run) -> None:
     program = f"""{DJANGO}
 @mq.job(max_attempts=1)
 def count() -> int:
@@ -152,7 +152,7 @@ async def awaited(name: str) -> str | None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("push", ["app.app_context().push()", "mq.on_startup(lambda: app.app_context().push())"])
-def test_each_job_has_a_fresh_app_context(run, push: str) -> None:
+def test_each_job_has_a_fresh_flask_app_context(run, push: str) -> None:
     program = f"""{FLASK}{push}
 @mq.job(process=True, max_attempts=1)
 def apart(name: str) -> str | None:
@@ -168,7 +168,7 @@ if __name__ == "__main__":
 
 
 @pytest.mark.slow
-def test_each_call_of_a_batch_function_has_a_fresh_app_context(run) -> None:
+def test_each_batch_call_has_a_fresh_flask_app_context(run) -> None:
     program = f"""{FLASK}app.app_context().push()
 async def many(names): return [mark(names[0])]
 options = dict(queue=os.environ["QUEUE"] + "-rows", size=1, max_attempts=1)
@@ -185,7 +185,7 @@ if __name__ == "__main__":
     assert run(program) == [[None] * 6, [*([name, "NoneType"] for name in "abde"), ["failing", "KeyError"]]]
 
 
-def test_an_eager_job_keeps_its_callers_context(run) -> None:
+def test_eager_job_uses_the_flask_app_context_of_its_caller(run) -> None:
     program = f"""{FLASK}
 with app.app_context(), mq.eager():
     g.job = "caller"
@@ -195,7 +195,7 @@ with app.app_context(), mq.eager():
 
 
 @pytest.mark.slow
-def test_neither_framework_is_imported(run) -> None:
+def test_worker_imports_neither_django_nor_flask(run) -> None:
     program = f"""{START}
 mq.job(name="work")(lambda: None).enqueue()
 Worker(mq, burst=True).run()

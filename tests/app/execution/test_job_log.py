@@ -52,7 +52,9 @@ def raising(error: BaseException | None) -> Any:
         (Snooze(hours=1), "INFO", "snoozed"),
     ],
 )
-def test_each_end_has_its_line(mq: EchoMQ, queue: str, lines, error: Any, level: str, outcome: str) -> None:
+def test_each_outcome_logs_one_line_with_level_and_job_fields(
+    mq: EchoMQ, queue: str, lines, error: Any, level: str, outcome: str
+) -> None:
     job = mq.job(name="work", backoff=lambda failures: 3_600_000)(raising(error)).enqueue()
     burst(mq)
     (line,) = told(lines)
@@ -71,7 +73,7 @@ def test_each_end_has_its_line(mq: EchoMQ, queue: str, lines, error: Any, level:
     assert [record for record in lines.records if job.id in record.getMessage()] == [line]
 
 
-def test_a_wait_says_what_it_is_for(mq: EchoMQ, lines) -> None:
+def test_sleeping_job_logs_outcome_waits_with_the_sleep_name(mq: EchoMQ, lines) -> None:
     mq.job(name="work")(lambda: current_job().sleep("trial period", days=3)).enqueue()
     burst(mq)
     (line,) = told(lines)
@@ -79,7 +81,7 @@ def test_a_wait_says_what_it_is_for(mq: EchoMQ, lines) -> None:
     assert line.getMessage().endswith(", for sleep 'trial period'")
 
 
-async def test_a_cancelled_job_and_one_that_is_handed_back_have_theirs(mq: EchoMQ, lines, working) -> None:
+async def test_cancelled_and_handed_back_jobs_are_logged_at_info(mq: EchoMQ, lines, working) -> None:
     started = asyncio.Semaphore(0)
 
     @mq.job(name="work")
@@ -100,7 +102,7 @@ async def test_a_cancelled_job_and_one_that_is_handed_back_have_theirs(mq: EchoM
     ]
 
 
-def test_a_job_that_expired_has_its_line(mq: EchoMQ, queue: str, lines) -> None:
+def test_expired_job_is_logged_as_dead(mq: EchoMQ, queue: str, lines) -> None:
     mq.job(name="work")(lambda: None)
     call = {"v": 1, "job": "work", "args": [], "kwargs": {}, "expires_ms": 1}
     mq.run(jobs.enqueue(queue, mint(), json.dumps(call)))
@@ -109,13 +111,13 @@ def test_a_job_that_expired_has_its_line(mq: EchoMQ, queue: str, lines) -> None:
     assert (line.job_name, line.outcome, line.error.split(":")[0]) == ("work", "dead", "expired")
 
 
-def test_a_job_in_a_lane_says_so(mq: EchoMQ, lines) -> None:
+def test_log_record_includes_the_lane_id(mq: EchoMQ, lines) -> None:
     mq.job(name="work")(lambda: None).options(lane="acme").enqueue()
     burst(mq)
     assert told(lines)[0].lane == mq.lane("acme").id
 
 
-def test_nothing_is_told_before_the_server_has_said_so(mq: EchoMQ, server: Server, queue: str, lines) -> None:
+def test_outcome_is_not_logged_unless_the_server_accepts_it(mq: EchoMQ, server: Server, queue: str, lines) -> None:
     @mq.job(name="work")
     def work() -> None:
         with server.client() as client:  # somebody takes it away meanwhile
@@ -152,7 +154,7 @@ def sent(mq: EchoMQ, queue: str, ago_ms: int, **members: Any) -> None:
         ({"at_ms": "soon", "delay_ms": None}, 3_600_000, 3_660_000),
     ],
 )
-def test_it_counts_from_when_the_job_was_due(
+def test_lateness_counts_from_when_the_job_was_due(
     mq: EchoMQ, queue: str, lines, members: dict[str, Any], least: int, most: int
 ) -> None:
     mq.job(name="work")(lambda: None)
@@ -163,7 +165,7 @@ def test_it_counts_from_when_the_job_was_due(
     assert least <= late <= most
 
 
-def test_a_timed_send_says_when_it_was_for(mq: EchoMQ, lines) -> None:
+def test_job_sent_with_a_past_time_or_short_delay_is_not_logged_as_late(mq: EchoMQ, lines) -> None:
     work = mq.job(name="work")(lambda: None)
     work.at(datetime.now(UTC) - timedelta(hours=1)).enqueue()  # at once, and late by nothing that a worker could help
     work.after(milliseconds=1).enqueue()
@@ -172,7 +174,7 @@ def test_a_timed_send_says_when_it_was_for(mq: EchoMQ, lines) -> None:
     assert all(late is not None and late < 60_000 for late in lateness(lines))
 
 
-def test_it_is_not_said_where_the_payload_may_have_come_to_a_job_with_another_time(mq: EchoMQ, lines) -> None:
+def test_lateness_is_omitted_for_jobs_sent_with_dedup_replace(mq: EchoMQ, lines) -> None:
     work = mq.job(name="work")(lambda: None)
     newest = work.options(dedup=Dedup("k", replace=True))
     replaced = work.options(dedup="k").after(days=1).enqueue()
@@ -187,7 +189,7 @@ def test_it_is_not_said_where_the_payload_may_have_come_to_a_job_with_another_ti
     assert late == {replaced.id: None, alone.id: None}
 
 
-def test_only_the_first_run_has_one(mq: EchoMQ, lines) -> None:
+def test_lateness_is_logged_only_for_the_first_run(mq: EchoMQ, lines) -> None:
     mq.job(name="work", max_attempts=2, backoff=lambda failures: 1)(raising(ValueError())).enqueue()
     while len(told(lines)) < 2:
         burst(mq)
@@ -196,7 +198,7 @@ def test_only_the_first_run_has_one(mq: EchoMQ, lines) -> None:
     assert second is None
 
 
-def test_each_line_of_a_round_trip_has_a_record_of_its_own(mq: EchoMQ, lines) -> None:
+def test_jobs_settled_together_get_separate_log_records(mq: EchoMQ, lines) -> None:
     @mq.job
     async def work() -> None: ...
 
@@ -207,7 +209,7 @@ def test_each_line_of_a_round_trip_has_a_record_of_its_own(mq: EchoMQ, lines) ->
     assert all(record.getMessage().startswith(job_id) for job_id, record in records.items())
 
 
-def test_a_record_factory_of_the_user_makes_every_record(mq: EchoMQ, lines) -> None:
+def test_custom_log_record_factory_creates_every_record(mq: EchoMQ, lines) -> None:
     @mq.job
     async def work() -> None: ...
 
@@ -229,7 +231,7 @@ def test_a_record_factory_of_the_user_makes_every_record(mq: EchoMQ, lines) -> N
 # What it costs
 
 
-def test_nobody_is_asked_for_a_line_that_nobody_reads(
+def test_log_line_is_not_built_when_its_level_is_disabled(
     mq: EchoMQ, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     caplog.set_level(logging.WARNING, LOGGER)
@@ -243,7 +245,7 @@ def test_nobody_is_asked_for_a_line_that_nobody_reads(
 
 
 @pytest.mark.parametrize("asked", [False, True])
-def test_arguments_are_there_when_asked_for_and_cut(mq: EchoMQ, lines, asked: bool) -> None:
+def test_arguments_are_logged_only_with_log_payloads_and_truncated(mq: EchoMQ, lines, asked: bool) -> None:
     mq.job(name="work")(lambda word, more="": None).enqueue("hush" * 1_000, more="x")
     burst(mq, log_payloads=asked)
     (line,) = told(lines)
@@ -276,7 +278,9 @@ async def waits_for_the_price() -> None:
         (waits_for_the_price, {"max_attempts": 1, "timeout": 0.01}, "waits_for_the_price"),
     ],
 )
-def test_any_formatter_finds_the_traceback_of_a_failure(mq: EchoMQ, lines, work: Any, options: Any, call: str) -> None:
+def test_failure_traceback_appears_once_with_any_formatter(
+    mq: EchoMQ, lines, work: Any, options: Any, call: str
+) -> None:
     mq.job(name="work", **options)(work).enqueue()
     burst(mq)
     (line,) = told(lines)
@@ -297,7 +301,7 @@ def test_any_formatter_finds_the_traceback_of_a_failure(mq: EchoMQ, lines, work:
 
 
 @pytest.mark.parametrize("error", [None, Discard("of no use"), Snooze(hours=1)])
-def test_a_line_without_a_traceback_has_no_exception(mq: EchoMQ, lines, error: Any) -> None:
+def test_success_discard_and_snooze_are_logged_without_exc_info(mq: EchoMQ, lines, error: Any) -> None:
     mq.job(name="work")(raising(error)).enqueue()
     burst(mq)
     assert [(line.exc_info, line.exc_text) for line in told(lines)] == [(None, None)]

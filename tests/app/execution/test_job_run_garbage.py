@@ -83,7 +83,7 @@ def that_names_twice() -> None:
 @pytest.mark.parametrize(
     "function", [at_once, that_waits, that_asks, that_fails, that_depends, plain, that_sleeps, that_names_twice]
 )
-def test_nothing_is_left_of_jobs_that_are_over(
+def test_finished_jobs_are_freed_without_the_garbage_collector(
     mq: EchoMQ, left: Callable[[], int], function: Any, limit: timedelta | None
 ) -> None:
     job = mq.job(name="work", timeout=limit, max_attempts=1)(function)
@@ -92,7 +92,7 @@ def test_nothing_is_left_of_jobs_that_are_over(
     assert left() < JOBS / 2  # a worker itself is garbage, and remembers its last ones
 
 
-async def test_the_time_limit_of_a_function_in_a_thread_goes_with_its_job(mq: EchoMQ, left: Callable[[], int]) -> None:
+async def test_timeout_timer_does_not_keep_a_finished_sync_job_alive(mq: EchoMQ, left: Callable[[], int]) -> None:
     job = mq.job(name="work", timeout=LIMIT)(plain)
     await mq.aenqueue_many([job.s() for _ in range(400)])
     await Worker(mq, burst=True).serve()
@@ -100,7 +100,7 @@ async def test_the_time_limit_of_a_function_in_a_thread_goes_with_its_job(mq: Ec
     await mq.aclose()
 
 
-def test_nothing_is_left_behind_middleware(mq: EchoMQ, left: Callable[[], int]) -> None:
+def test_finished_jobs_are_freed_when_middleware_is_installed(mq: EchoMQ, left: Callable[[], int]) -> None:
     seen = list[str]()
 
     @mq.middleware

@@ -31,7 +31,7 @@ def waits(number: int) -> None:
 
 
 @pytest.mark.chaos
-def test_a_job_runs_alone_after_its_second_lapse_and_waits_without_a_place(
+def test_twice_stalled_job_runs_in_its_own_process_and_others_wait_unclaimed(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path
 ) -> None:
     waits = mq.job(name="waits")(lambda _: None)
@@ -51,7 +51,9 @@ def test_a_job_runs_alone_after_its_second_lapse_and_waits_without_a_place(
 
 @pytest.mark.chaos
 @pytest.mark.parametrize("kind", ["def", "async def"], ids=["in a thread", "blocking the loop"])
-def test_a_kill_after_a_stop_is_not_counted(mq: EchoMQ, server: Server, queue: str, tmp_path: Path, kind: str) -> None:
+def test_worker_killed_after_sigterm_does_not_count_as_a_stall(
+    mq: EchoMQ, server: Server, queue: str, tmp_path: Path, kind: str
+) -> None:
     job = mq.job(name="waits")(lambda _: None).enqueue(0)
     with closing(Process(tmp_path, TASKS.replace("def waits", f"{kind} waits"), server, queue)) as worker:
         wait_until(lambda: noted(tmp_path / "begun"), what="the run")
@@ -62,7 +64,7 @@ def test_a_kill_after_a_stop_is_not_counted(mq: EchoMQ, server: Server, queue: s
     assert "stalled" not in mq.run(metrics.row(queue, job.id))
 
 
-async def test_recovered_jobs_leave_a_place_and_are_called_back(
+async def test_recovered_jobs_leave_one_slot_for_fresh_jobs_and_all_run_eventually(
     mq: EchoMQ, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.app.execution.lapsed_jobs._MIN_WAIT_S", 600)
@@ -86,7 +88,7 @@ async def test_recovered_jobs_leave_a_place_and_are_called_back(
     assert (begun[:4], sorted(begun[4:])) == ([0, 1, 2, -1], list(range(3, 20)))
 
 
-async def test_a_burst_waits_for_the_reprieve_of_a_lapsed_job(mq: EchoMQ, queue: str) -> None:
+async def test_burst_worker_waits_to_recover_a_job_with_an_expired_lease(mq: EchoMQ, queue: str) -> None:
     job = await mq.job(name="nothing")(lambda: None).aenqueue()
     await mq.arun(jobs.claim(queue))
     mq.connection().execute("ZADD", keys(queue).active, 1, job.id)
@@ -95,7 +97,9 @@ async def test_a_burst_waits_for_the_reprieve_of_a_lapsed_job(mq: EchoMQ, queue:
 
 
 @pytest.mark.chaos
-async def test_the_holder_goes_on_over_an_outage(start_server: Callable[..., Server], queue: str) -> None:
+async def test_worker_keeps_its_job_through_an_outage_longer_than_the_lease(
+    start_server: Callable[..., Server], queue: str
+) -> None:
     server = start_server(aof=True, options=("--appendfsync", "always"))
     runs: list[int] = []
     go = asyncio.Event()

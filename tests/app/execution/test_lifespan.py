@@ -51,7 +51,7 @@ BEGUN = ["startup", "life begins", "plain begins", "second startup"]
 ENDED = ["plain ends", "life ends", "shutdown"]
 
 
-def test_it_begins_in_order_and_ends_in_reverse_around_all_jobs(mq: EchoMQ) -> None:
+def test_hooks_start_in_order_before_jobs_and_stop_in_reverse_after(mq: EchoMQ) -> None:
     received = noted(mq)
 
     @mq.job
@@ -64,7 +64,7 @@ def test_it_begins_in_order_and_ends_in_reverse_around_all_jobs(mq: EchoMQ) -> N
     assert received == [*BEGUN, "job", "job", "job", *ENDED]
 
 
-def test_a_worker_that_runs_again_begins_again(mq: EchoMQ) -> None:
+def test_hooks_run_again_when_the_worker_is_run_twice(mq: EchoMQ) -> None:
     received = noted(mq)
 
     @mq.job
@@ -76,7 +76,7 @@ def test_a_worker_that_runs_again_begins_again(mq: EchoMQ) -> None:
     assert received == [*BEGUN, *ENDED] * 2
 
 
-def test_what_lifespans_yield_is_in_the_state_of_every_job_and_belongs_to_it(mq: EchoMQ) -> None:
+def test_each_job_gets_its_own_copy_of_the_lifespan_state(mq: EchoMQ) -> None:
     noted(mq)
     seen: list[dict[str, object]] = []
 
@@ -91,7 +91,7 @@ def test_what_lifespans_yield_is_in_the_state_of_every_job_and_belongs_to_it(mq:
     assert seen == [{"number": 7}] * 2
 
 
-def test_a_failure_ends_what_was_begun_and_the_worker_claims_nothing(mq: EchoMQ) -> None:
+def test_failing_startup_hook_unwinds_earlier_hooks_and_runs_no_job(mq: EchoMQ) -> None:
     received = noted(mq)
 
     @mq.on_startup
@@ -113,7 +113,9 @@ def test_a_failure_ends_what_was_begun_and_the_worker_claims_nothing(mq: EchoMQ)
     assert received == [*BEGUN, *ENDED]
 
 
-def test_a_failure_at_the_end_is_logged_and_stops_nobody_else(mq: EchoMQ, caplog: pytest.LogCaptureFixture) -> None:
+def test_failing_shutdown_hook_is_logged_and_other_hooks_still_run(
+    mq: EchoMQ, caplog: pytest.LogCaptureFixture
+) -> None:
     received = noted(mq)
 
     @mq.on_shutdown
@@ -129,7 +131,7 @@ def test_a_failure_at_the_end_is_logged_and_stops_nobody_else(mq: EchoMQ, caplog
     assert record.exc_info is not None
 
 
-async def test_a_stop_while_it_begins_ends_what_was_begun(mq: EchoMQ) -> None:
+async def test_stop_during_startup_unwinds_the_started_hooks(mq: EchoMQ) -> None:
     received = noted(mq)
     waits = asyncio.Event()
 
@@ -149,7 +151,7 @@ async def test_a_stop_while_it_begins_ends_what_was_begun(mq: EchoMQ) -> None:
     assert received == [*BEGUN, *ENDED]
 
 
-def test_a_lifespan_is_left_by_the_task_that_has_entered_it(mq: EchoMQ) -> None:
+def test_lifespan_is_entered_and_exited_in_the_same_task(mq: EchoMQ) -> None:
     tasks: list[object] = []
 
     @mq.lifespan
@@ -169,7 +171,7 @@ def test_a_lifespan_is_left_by_the_task_that_has_entered_it(mq: EchoMQ) -> None:
     assert tasks[0] is tasks[1]
 
 
-def test_dependencies_of_the_worker_are_begun_last_and_before_the_first_job(mq: EchoMQ) -> None:
+def test_worker_dependencies_start_after_hooks_and_before_the_first_job(mq: EchoMQ) -> None:
     received = noted(mq)
 
     async def database() -> AsyncIterator[str]:
@@ -191,7 +193,7 @@ def test_dependencies_of_the_worker_are_begun_last_and_before_the_first_job(mq: 
     assert received == [*BEGUN, "database opens", "job with db", "job with db", "database closes", *ENDED]
 
 
-def test_a_dependency_of_the_worker_that_fails_stops_it(mq: EchoMQ) -> None:
+def test_failing_worker_dependency_raises_startup_error(mq: EchoMQ) -> None:
     received = noted(mq)
 
     def database() -> str:
@@ -206,12 +208,12 @@ def test_a_dependency_of_the_worker_that_fails_stops_it(mq: EchoMQ) -> None:
 
 
 @pytest.mark.parametrize("wrong", [lambda mq: mq.on_startup(5), lambda mq: mq.on_shutdown(None)])
-def test_a_hook_is_a_function(wrong: Any) -> None:
+def test_non_callable_hook_raises_invalid_input_error(wrong: Any) -> None:
     with pytest.raises(InvalidInputError, match="takes a function"):
         wrong(EchoMQ("valkey://localhost"))
 
 
-def test_a_lifespan_yields_once_a_mapping_or_nothing(mq: EchoMQ) -> None:
+def test_lifespan_must_be_a_generator_yielding_a_mapping_or_none(mq: EchoMQ) -> None:
     with pytest.raises(InvalidInputError, match="a lifespan is a function that yields once"):
         mq.lifespan(lambda: None)
 
@@ -227,7 +229,7 @@ def test_a_lifespan_yields_once_a_mapping_or_nothing(mq: EchoMQ) -> None:
 
 
 @pytest.mark.parametrize("error", [SystemExit(0), KeyboardInterrupt(), asyncio.CancelledError()])
-def test_whatever_a_hook_raises_is_its_failure(mq: EchoMQ, error: BaseException) -> None:
+def test_base_exception_in_startup_hook_raises_startup_error(mq: EchoMQ, error: BaseException) -> None:
     received = noted(mq)
 
     @mq.on_startup
@@ -243,7 +245,7 @@ def test_whatever_a_hook_raises_is_its_failure(mq: EchoMQ, error: BaseException)
 
 
 @pytest.mark.parametrize("error", [SystemExit(0), KeyboardInterrupt(), asyncio.CancelledError()])
-def test_whatever_is_raised_at_the_end_stops_nobody_else(mq: EchoMQ, error: BaseException) -> None:
+def test_base_exception_in_shutdown_hook_does_not_skip_other_hooks(mq: EchoMQ, error: BaseException) -> None:
     received = noted(mq)
 
     @mq.on_shutdown
@@ -258,7 +260,7 @@ def test_whatever_is_raised_at_the_end_stops_nobody_else(mq: EchoMQ, error: Base
 
 
 @pytest.mark.parametrize("stubborn", [False, True])
-async def test_what_hangs_at_the_end_is_cut_short_by_a_second_stop(
+async def test_second_stop_interrupts_a_hanging_shutdown_hook(
     mq: EchoMQ, stubborn: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if not stubborn:
@@ -292,7 +294,7 @@ async def test_what_hangs_at_the_end_is_cut_short_by_a_second_stop(
     freed.set()
 
 
-async def test_what_does_not_let_itself_be_cancelled_at_the_start_holds_no_stop_up(mq: EchoMQ) -> None:
+async def test_startup_hook_that_ignores_cancellation_does_not_block_stop(mq: EchoMQ) -> None:
     begun, freed = asyncio.Event(), asyncio.Event()
 
     @mq.on_startup

@@ -41,7 +41,7 @@ def mail(_: None = Depends(client, scope="worker")) -> None:
 """
 
 
-def test_that_of_another_queue_is_not_built(mq: EchoMQ, queue: str) -> None:
+def test_dependency_of_a_job_in_an_unserved_queue_is_not_built(mq: EchoMQ, queue: str) -> None:
     def model() -> None:
         raise RuntimeError("this machine has no GPU")
 
@@ -54,7 +54,9 @@ def test_that_of_another_queue_is_not_built(mq: EchoMQ, queue: str) -> None:
 
 
 @pytest.mark.parametrize("has_hook", [False, True])
-def test_it_is_built_once_when_such_a_job_comes_all_the_same(mq: EchoMQ, queue: str, has_hook: bool) -> None:
+def test_dependency_is_built_lazily_once_when_a_job_of_an_unserved_queue_arrives(
+    mq: EchoMQ, queue: str, has_hook: bool
+) -> None:
     seen: list[object] = []
 
     def settings() -> Iterator[str]:
@@ -86,7 +88,7 @@ def test_it_is_built_once_when_such_a_job_comes_all_the_same(mq: EchoMQ, queue: 
     assert seen == ["settings", "model", "model closes", "settings close", *["hook"] * has_hook]
 
 
-def test_a_factory_that_raises_then_fails_only_that_attempt(mq: EchoMQ, queue: str) -> None:
+def test_failing_lazy_dependency_fails_only_the_current_attempt(mq: EchoMQ, queue: str) -> None:
     errors = [RuntimeError("not yet")]
 
     def model() -> None:
@@ -103,7 +105,7 @@ def test_a_factory_that_raises_then_fails_only_that_attempt(mq: EchoMQ, queue: s
     assert b"RuntimeError: not yet" in mq.run(metrics.row(queue, first.id))["last_error"]
 
 
-async def test_a_stop_cancels_a_factory_that_a_job_has_waited_for(mq: EchoMQ, queue: str) -> None:
+async def test_stop_cancels_a_hanging_lazy_dependency_and_hands_back_the_job(mq: EchoMQ, queue: str) -> None:
     begun, seen = asyncio.Event(), list[str]()
 
     async def model() -> None:
@@ -127,7 +129,7 @@ async def test_a_stop_cancels_a_factory_that_a_job_has_waited_for(mq: EchoMQ, qu
 
 
 @pytest.mark.slow
-def test_each_process_builds_those_of_the_jobs_that_it_runs(
+def test_each_process_builds_only_the_dependencies_of_the_jobs_it_runs(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path
 ) -> None:
     for name in ("infer", "infer", "mail"):

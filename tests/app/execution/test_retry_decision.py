@@ -10,7 +10,9 @@ from echomq import EchoMQ, Exponential, Fixed, Jitter
 from support.apps import burst
 
 
-def test_a_worker_hints_at_a_short_backoff(mq: EchoMQ, caplog: pytest.LogCaptureFixture) -> None:
+def test_worker_logs_a_hint_when_backoff_milliseconds_look_like_seconds(
+    mq: EchoMQ, caplog: pytest.LogCaptureFixture
+) -> None:
     for name, backoff in {"a": Fixed(30), "b": Jitter(Exponential(2, 600)), "c": Fixed(0), "d": Fixed(100)}.items():
         mq.job(name=name, backoff=backoff)(lambda: None)
     with caplog.at_level(logging.INFO, "echomq.worker"):

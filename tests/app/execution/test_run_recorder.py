@@ -35,7 +35,7 @@ def work_off(mq: EchoMQ, queue: str) -> None:
         asyncio.run(Worker(mq, burst=True, unknown_patience=timedelta(0)).serve())
 
 
-def test_every_end_is_counted_under_its_name(mq: EchoMQ, queue: str) -> None:
+def test_history_counts_each_outcome_under_the_job_name(mq: EchoMQ, queue: str) -> None:
     @mq.job(name="good")
     async def good(seconds: float) -> None:
         await asyncio.sleep(seconds)
@@ -77,7 +77,7 @@ def test_a_full_history_is_small_and_old_periods_are_overwritten(mq: EchoMQ, ser
         assert totals(mq, queue, "work", period) == history.Totals(5, run_us=2**40 + 1, max_run_us=7)
 
 
-def test_running_totals_outlast_every_period(mq: EchoMQ, server: Server, queue: str) -> None:
+def test_running_totals_survive_expiry_of_all_history_periods(mq: EchoMQ, server: Server, queue: str) -> None:
     mq.run(history.add(queue, [("work", history.Totals(2, 1, run_us=2**40, max_run_us=7))]))
     with server.client() as raw:
         for ring in history.RINGS.values():
@@ -89,7 +89,7 @@ def test_running_totals_outlast_every_period(mq: EchoMQ, server: Server, queue: 
     assert mq.run(history.running_totals(queue, "other")) == history.Totals()
 
 
-def test_a_refused_record_costs_no_job(mq: EchoMQ, server: Server, queue: str) -> None:
+def test_job_completes_when_the_history_write_fails(mq: EchoMQ, server: Server, queue: str) -> None:
     job = mq.job(name="work")(lambda: 1).enqueue()
     with server.client() as raw:
         raw.execute("SET", keys(queue).base + "history", "in the way")
@@ -99,7 +99,9 @@ def test_a_refused_record_costs_no_job(mq: EchoMQ, server: Server, queue: str) -
 
 
 @pytest.mark.parametrize("others", [0, 30])
-async def test_a_live_worker_says_what_it_runs_and_reports_when_idle(server: Server, queue: str, others: int) -> None:
+async def test_running_worker_records_its_id_on_the_job_and_flushes_history_when_idle(
+    server: Server, queue: str, others: int
+) -> None:
     may_end = asyncio.Event()
     async with EchoMQ(server.url, default_queue=queue, queues=[f"{queue}-{n}" for n in range(others)]) as mq:
 
@@ -137,7 +139,7 @@ def test_the_first_and_the_latest_failed_attempts_are_kept(mq: EchoMQ) -> None:
     assert found.job.started_ms == found.attempts[-1].started_ms <= found.attempts[-1].failed_ms <= found.job.died_ms
 
 
-def test_a_run_has_one_entry_and_a_lapse_has_one_too(mq: EchoMQ, queue: str) -> None:
+def test_failed_run_and_stall_each_record_exactly_one_attempt(mq: EchoMQ, queue: str) -> None:
     job = mq.job(name="work")(lambda: 1).enqueue()
     claims = []
     for error in ("its process died", ""):
@@ -155,7 +157,9 @@ def test_a_run_has_one_entry_and_a_lapse_has_one_too(mq: EchoMQ, queue: str) -> 
 @pytest.mark.parametrize(
     ("app", "own", "kept"), [(None, None, False), (None, True, True), (True, None, True), (True, False, False)]
 )
-def test_keep_info_of_app_and_job(server: Server, queue: str, app: bool | None, own: bool | None, kept: bool) -> None:
+def test_job_keep_info_overrides_app_keep_info(
+    server: Server, queue: str, app: bool | None, own: bool | None, kept: bool
+) -> None:
     with EchoMQ(server.url, default_queue=queue, keep_info=app) as mq, server.client() as raw:
         job = mq.job(name="work", keep_info=own, result_ttl=60)(lambda: 1).enqueue()
         burst(mq)
@@ -167,7 +171,7 @@ def test_keep_info_of_app_and_job(server: Server, queue: str, app: bool | None, 
 
 
 @pytest.mark.parametrize("option", ["history", "keep_info"])
-def test_the_options_are_flags(option: str) -> None:
+def test_history_and_keep_info_reject_non_boolean_values(option: str) -> None:
     with pytest.raises(InvalidInputError, match=option):
         EchoMQ(**{option: "no"})
 
@@ -176,7 +180,7 @@ class ShopError(Exception):
     pass
 
 
-def test_a_failed_attempt_names_its_class_with_the_module(mq: EchoMQ, queue: str) -> None:
+def test_failed_attempt_records_the_module_qualified_error_class(mq: EchoMQ, queue: str) -> None:
     errors = [KeyError("a"), ShopError("b")]
 
     @mq.job(name="fails", max_attempts=2, backoff=0)

@@ -12,7 +12,7 @@ from support.apps import Rows, state_is
 from support.consumer_scene import until
 
 
-async def test_coroutines_that_do_not_end_are_settled_and_give_their_places_back(
+async def test_coroutines_that_ignore_cancellation_are_settled_and_free_their_slots(
     mq: EchoMQ, working, dead_rows: Rows, caplog: pytest.LogCaptureFixture
 ) -> None:
     running: set[str] = set()

@@ -39,7 +39,9 @@ HOW = "if its module is missing, name it in EchoMQ(imports=[...]) or with --impo
         (b'{"v":1,"job":"work","kwargs":{"%s":1}}' % (b"k" * 10**6), "the arguments do not fit: work(): got an un"),
     ],
 )
-def test_what_cannot_be_read_is_dead(mq: EchoMQ, queue: str, dead_rows, payload, reason) -> None:
+def test_unreadable_payload_or_bad_arguments_make_the_job_dead_with_a_reason(
+    mq: EchoMQ, queue: str, dead_rows, payload, reason
+) -> None:
     ran: list[int] = []
 
     @mq.job(name="work")
@@ -73,9 +75,7 @@ TYPES: dict[str, tuple[type, ...]] = {
 
 
 @pytest.mark.parametrize("member", TYPES)
-def test_a_member_of_a_wrong_type_buries_the_job_whatever_the_type_is(
-    mq: EchoMQ, queue: str, dead_rows, member: str
-) -> None:
+def test_envelope_field_of_the_wrong_type_makes_the_job_dead(mq: EchoMQ, queue: str, dead_rows, member: str) -> None:
     ran: list[int] = []
 
     @mq.job(name="work")
@@ -99,7 +99,7 @@ NO_ENVELOPE = (st.binary(max_size=60) | st.text(max_size=20).map(str.encode)).fi
 @pytest.mark.slow
 @settings(max_examples=15)
 @given(payloads=st.lists(NO_ENVELOPE, min_size=20, max_size=40))
-def test_whatever_the_bytes_are_the_worker_goes_on(server: Server, payloads: list[bytes]) -> None:
+def test_worker_keeps_running_after_arbitrary_byte_payloads(server: Server, payloads: list[bytes]) -> None:
     with EchoMQ(server.url, default_queue="bytes") as mq:
         mq.job(name="work")(lambda: None)
         before = mq.run(metrics.counts("bytes"))
@@ -112,7 +112,9 @@ def test_whatever_the_bytes_are_the_worker_goes_on(server: Server, payloads: lis
     assert after.completed - before.completed == 1
 
 
-async def test_a_job_that_another_worker_knows_waits_for_it(server: Server, mq: EchoMQ, queue: str) -> None:
+async def test_unknown_job_is_postponed_until_a_worker_that_knows_it_runs_it(
+    server: Server, mq: EchoMQ, queue: str
+) -> None:
     ran = asyncio.Event()
     newer = EchoMQ(server.url, default_queue=queue)
 
@@ -137,7 +139,7 @@ async def test_a_job_that_another_worker_knows_waits_for_it(server: Server, mq: 
     await serving
 
 
-async def test_a_job_that_nobody_knows_is_dead_when_it_has_waited(mq: EchoMQ, working, queue: str) -> None:
+async def test_unknown_job_dies_after_unknown_patience(mq: EchoMQ, working, queue: str) -> None:
     mq.job(name="mail.send")(lambda: None)
     job_id = mint()
     await mq.arun(jobs.enqueue(queue, job_id, json.dumps({"v": 1, "job": "mail.sent"})))
@@ -156,7 +158,7 @@ class Clock:
         return self.now
 
 
-def test_it_waits_longer_each_time_and_no_longer_than_its_patience() -> None:
+def test_unknown_job_delay_doubles_to_a_cap_until_unknown_patience_ends() -> None:
     clock = Clock()
     patient = UnknownJobs(300, clock)
     waits = []
@@ -168,12 +170,12 @@ def test_it_waits_longer_each_time_and_no_longer_than_its_patience() -> None:
     assert sum(waits) == 300_000
 
 
-def test_too_many_claims_end_the_patience_of_a_worker_that_forgets() -> None:
+def test_unknown_patience_ends_after_1000_claims_regardless_of_time() -> None:
     assert UnknownJobs(300).wait_ms("JOB1", 999) is not None
     assert UnknownJobs(300).wait_ms("JOB1", 1_000) is None
 
 
-def test_only_what_came_after_a_jobs_last_run_counts_against_it() -> None:
+def test_unknown_patience_counts_only_time_and_claims_since_the_last_run() -> None:
     patient = UnknownJobs(300, clock := Clock())
     assert patient.wait_ms("JOB1", 5) == 1_000
     clock.now = 86_400
@@ -184,7 +186,7 @@ def test_only_what_came_after_a_jobs_last_run_counts_against_it() -> None:
     assert patient.wait_ms("JOB2", 1_006, last_run=6) is None
 
 
-def test_a_job_that_has_resumed_a_thousand_times_still_waits_for_a_worker_that_knows_it(
+def test_claims_from_earlier_resumes_do_not_use_up_unknown_patience(
     server: Server, mq, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.app.execution.unknown_jobs._BACKOFF", Fixed(3_600_000))
@@ -200,7 +202,7 @@ def test_a_job_that_has_resumed_a_thousand_times_still_waits_for_a_worker_that_k
         assert (job.state(), stranger.state()) == (State.SCHEDULED, State.DEAD)
 
 
-def test_it_remembers_no_more_than_it_must() -> None:
+def test_unknown_jobs_tracker_evicts_its_oldest_entries() -> None:
     patient = UnknownJobs(300, clock := Clock())
     for number in range(20_000):
         patient.wait_ms(f"JOB{number}", 1)
@@ -209,13 +211,13 @@ def test_it_remembers_no_more_than_it_must() -> None:
     assert patient.wait_ms("JOB0", 1) == 1_000
 
 
-def test_the_nearest_names_are_named() -> None:
+def test_nearest_suggests_close_names_or_else_lists_all() -> None:
     assert nearest("sned", ["send", "count"]) == "'send'"
     assert nearest("zzz", ["b", "a"]) == "'a', 'b'"
     assert nearest("zzz", []) == "none at all"
 
 
-async def test_a_name_of_a_million_letters_is_cut_before_anything_is_done_with_it(
+async def test_huge_job_name_is_truncated_before_matching_and_logging(
     mq: EchoMQ, working, queue: str, dead_rows, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     compared: list[int] = []
@@ -237,7 +239,7 @@ async def test_a_name_of_a_million_letters_is_cut_before_anything_is_done_with_i
     await mq.aclose()
 
 
-def test_changed_arguments_wait_for_a_worker_of_the_release_that_sent_them(server: Server, mq: EchoMQ) -> None:
+def test_job_with_mismatched_arguments_waits_for_a_newer_worker(server: Server, mq: EchoMQ) -> None:
     @mq.job(name="send")
     def older(to: str) -> str:
         return to
@@ -265,7 +267,7 @@ def apart() -> None: ...
 
 
 @pytest.mark.slow
-def test_a_job_process_leaves_the_patience_to_its_worker(server: Server) -> None:
+def test_process_job_with_mismatched_arguments_respects_unknown_patience(server: Server) -> None:
     with in_processes.testing(server.url):
         job = apart.handle(mint())
         in_processes.run(jobs.enqueue(job.queue, job.id, '{"v":1,"job":"apart","args":[1]}'))

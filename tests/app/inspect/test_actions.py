@@ -8,7 +8,7 @@ from echomq import EchoMQ, InvalidInputError, Worker, current_job
 
 
 @pytest.mark.slow
-def test_the_jobs_that_sit_out_their_backoff_run_now_and_no_others(mq: EchoMQ) -> None:
+def test_promote_with_state_retrying_runs_only_jobs_in_backoff(mq: EchoMQ) -> None:
     ran, down = list[int](), [True]
 
     @mq.job(name="send", backoff=3_600)
@@ -29,7 +29,7 @@ def test_the_jobs_that_sit_out_their_backoff_run_now_and_no_others(mq: EchoMQ) -
         mq.inspect.jobs(state="dead").promote()
 
 
-def test_a_job_that_has_failed_and_then_waits_is_not_retrying(mq: EchoMQ) -> None:
+def test_job_that_failed_earlier_and_now_sleeps_is_not_retrying(mq: EchoMQ) -> None:
     @mq.job(name="trial", backoff=0)
     def trial() -> None:
         if current_job().attempt == 1:

@@ -71,14 +71,16 @@ def test_a_listed_job_has_its_arguments_result_times_and_worker(mq: EchoMQ, queu
     assert (len(listed(mq)), listed(mq, lane="acme"), mq.queue(queue).info().completed_kept) == (2, [sent.id], 2)
 
 
-def test_searches_and_changes_leave_completed_jobs_alone(mq: EchoMQ, ship: Any) -> None:
+def test_default_search_and_bulk_actions_ignore_completed_jobs(mq: EchoMQ, ship: Any) -> None:
     done, found = finish(mq, ship.enqueue()), mq.inspect.jobs(state="completed")
     assert (mq.inspect.jobs().count(), mq.inspect.jobs().remove()) == (0, 0)
     assert (found.retry(), found.promote(), found.cancel(), found.remove(), listed(mq)) == (0, 0, 0, 0, [done])
 
 
 @pytest.mark.parametrize("filters", [{}, {"name": "ship"}])
-def test_all_queues_make_one_list_newest_first(mq: EchoMQ, server: Server, queue: str, ship: Any, filters: Any) -> None:
+def test_completed_jobs_of_all_queues_are_merged_newest_first(
+    mq: EchoMQ, server: Server, queue: str, ship: Any, filters: Any
+) -> None:
     order: list[tuple[int, str]] = []
     for n in range(24):
         sent = ship.options(queue=f"{queue}-other" if n % 5 < 2 else queue).enqueue()
@@ -106,7 +108,7 @@ def test_a_job_is_listed_only_while_it_has_a_result(mq: EchoMQ, queue: str, ship
     assert listed(mq) == []
 
 
-def test_the_list_expires_with_its_last_job_and_drops_the_others(
+def test_completed_list_expires_with_its_last_job_and_prunes_expired_entries(
     mq: EchoMQ, server: Server, queue: str, ship: Any
 ) -> None:
     sets = keys(queue).completed, keys(queue).completed_ends
@@ -121,7 +123,7 @@ def test_the_list_expires_with_its_last_job_and_drops_the_others(
             assert HOUR_MS < raw.execute("PTTL", key) <= 2 * HOUR_MS
 
 
-def test_a_limit_drops_those_closest_to_expiry_but_not_their_results(mq: EchoMQ, queue: str, ship: Any) -> None:
+def test_keep_completed_drops_entries_closest_to_expiry_but_keeps_results(mq: EchoMQ, queue: str, ship: Any) -> None:
     mq.queue(queue).set(keep_completed=2)
     ids = [finish(mq, ship.enqueue(), hours * HOUR_MS) for hours in (3, 1, 2)]
     assert (set(listed(mq)), mq.queue(queue).info().keep_completed) == ({ids[0], ids[2]}, 2)
@@ -132,7 +134,9 @@ def test_a_limit_drops_those_closest_to_expiry_but_not_their_results(mq: EchoMQ,
     assert len(listed(mq)) == 3
 
 
-async def test_workers_trim_an_idle_queue_in_steps(mq: EchoMQ, server: Server, queue: str, ship: Any) -> None:
+async def test_retention_trims_the_completed_list_in_budgeted_steps(
+    mq: EchoMQ, server: Server, queue: str, ship: Any
+) -> None:
     ids = [finish(mq, await ship.aenqueue(), hours * HOUR_MS) for hours in range(1, 9)]
     await mq.queue(queue).aset(keep_completed=1)
     async with aconnect(server.url) as conn:
@@ -140,7 +144,7 @@ async def test_workers_trim_an_idle_queue_in_steps(mq: EchoMQ, server: Server, q
     assert [job.id async for job in mq.inspect.jobs(state="completed")] == ids[-1:]
 
 
-def test_without_keep_info_nothing_is_stored_and_the_list_says_why(
+def test_without_keep_info_the_list_is_empty_and_gives_a_hint(
     server: Server, queue: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     with EchoMQ(server.url, default_queue=queue) as mq, server.client() as raw:
@@ -157,7 +161,7 @@ def test_without_keep_info_nothing_is_stored_and_the_list_says_why(
         assert mq.inspect.jobs(state="completed", until=timedelta(days=1)).page().hint is None
 
 
-def test_obliterate_leaves_nothing_of_the_list(mq: EchoMQ, server: Server, queue: str, ship: Any) -> None:
+def test_obliterate_deletes_the_completed_list(mq: EchoMQ, server: Server, queue: str, ship: Any) -> None:
     finish(mq, ship.enqueue())
     mq.queue(queue).pause()
     mq.run(admin.obliterate(queue))
@@ -167,7 +171,7 @@ def test_obliterate_leaves_nothing_of_the_list(mq: EchoMQ, server: Server, queue
 
 @pytest.mark.leaves_unsound("a set of the list is damaged")
 @pytest.mark.parametrize("name", ["completed", "completed:ends"])
-def test_a_damaged_list_is_reported_and_holds_up_no_job(
+def test_audit_reports_a_damaged_list_and_jobs_still_complete(
     mq: EchoMQ, server: Server, queue: str, ship: Any, name: str
 ) -> None:
     first, _ = finish(mq, ship.enqueue()), finish(mq, ship.enqueue())
@@ -181,7 +185,7 @@ def test_a_damaged_list_is_reported_and_holds_up_no_job(
     assert mq.handle(finish(mq, ship.enqueue(7)), queue=queue).info().args == (7,)
 
 
-def test_a_copy_has_the_call_but_not_the_time_or_identity(mq: EchoMQ) -> None:
+def test_send_again_copies_the_call_without_own_id_or_expiry(mq: EchoMQ) -> None:
     bill = mq.job(name="bill", lane="acme", lane_limit=2)(lambda cents: cents)
     options: Any = {"own_id": "order-17", "expires": 600, "priority": 3, "timeout": 9, "meta": {"by": "ada"}}
     first = bill.options(**options).enqueue(10**30)
@@ -198,12 +202,12 @@ def test_a_copy_has_the_call_but_not_the_time_or_identity(mq: EchoMQ) -> None:
     assert (copy.info().result, len(listed(mq))) == (10**30, 2)
 
 
-def test_a_copy_keeps_the_options_that_are_marked_for_one() -> None:
+def test_send_again_copies_exactly_the_options_marked_use_copy() -> None:
     marked = {each.name for each in OPTIONS if each.place is Place.ENVELOPE and Use.COPY in each.uses}
     assert COPIED - {"v", "job", "args", "kwargs", "unset", "codec", "body"} == marked
 
 
-async def test_all_that_match_are_sent_again_but_no_parent_that_took_results(
+async def test_bulk_send_again_skips_parents_that_take_child_results(
     mq: EchoMQ, ship: Any, working: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with working():

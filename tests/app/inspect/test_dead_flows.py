@@ -49,7 +49,7 @@ def waiting(mq: EchoMQ) -> tuple[int, int]:
 
 
 @pytest.mark.parametrize("start", range(4), ids=["top", "middle", "a leaf", "a leaf in another queue"])
-def test_any_dead_job_of_a_flow_runs_all_of_it_again(start: int, mq: EchoMQ, steps: Steps) -> None:
+def test_retrying_any_dead_job_of_a_flow_retries_all_its_dead_jobs(start: int, mq: EchoMQ, steps: Steps) -> None:
     near, far = steps.near, steps.far
     sent = flow(near.s("top"), [flow(far.s("middle"), [far.s("a"), near.s("b"), near.s("fine")])]).enqueue()
     assert steps.work("a", "b") == ["fine"]
@@ -60,7 +60,7 @@ def test_any_dead_job_of_a_flow_runs_all_of_it_again(start: int, mq: EchoMQ, ste
 
 
 @pytest.mark.parametrize("start", range(3), ids=["top", "middle", "leaf"])
-def test_on_a_cluster_the_flow_may_be_on_any_nodes(start: int, cluster: ClusterServers) -> None:
+def test_retry_revives_a_flow_spread_across_cluster_nodes(start: int, cluster: ClusterServers) -> None:
     queues = [cluster.queue_on(node) for node in cluster.primaries]
     with EchoMQ(cluster.url, default_queue=queues[0], queues=queues) as mq:
         steps = Steps(mq)
@@ -73,7 +73,7 @@ def test_on_a_cluster_the_flow_may_be_on_any_nodes(start: int, cluster: ClusterS
         assert steps.work() == ["a", "b", "middle", "top"]
 
 
-def test_a_member_of_a_group_takes_along_the_step_before_it_and_the_other_members(steps: Steps) -> None:
+def test_retrying_a_group_member_also_retries_the_previous_step_and_siblings(steps: Steps) -> None:
     near = steps.near
     one, _ = chain(near.s("step"), group(near.s("one"), near.s("two"))).enqueue()
     assert steps.work("step") == []
@@ -81,7 +81,7 @@ def test_a_member_of_a_group_takes_along_the_step_before_it_and_the_other_member
     assert steps.work() == ["one", "step", "two"]
 
 
-def test_a_child_that_may_fail_goes_alone_and_is_left_alone(steps: Steps) -> None:
+def test_may_fail_child_and_its_parent_are_retried_independently(steps: Steps) -> None:
     top, optional, needed = flow(steps.near.s("top"), [may_fail(steps.near.s("a")), steps.near.s("b")]).enqueue()
     steps.work("a", "b")
     assert (optional.retry(), top.state()) == (True, State.DEAD)
@@ -89,7 +89,7 @@ def test_a_child_that_may_fail_goes_alone_and_is_left_alone(steps: Steps) -> Non
     assert (top.retry(), optional.state(), needed.state()) == (True, State.DEAD, State.PENDING)
 
 
-def test_a_cancelled_parent_stays_dead_but_a_cancelled_child_is_needed(mq: EchoMQ, steps: Steps, caplog: Any) -> None:
+def test_retry_revives_cancelled_children_but_not_cancelled_parents(mq: EchoMQ, steps: Steps, caplog: Any) -> None:
     top, child = flow(steps.near.s("top"), [steps.near.s("child")]).enqueue()
     top.cancel()
     child.cancel()
@@ -100,7 +100,7 @@ def test_a_cancelled_parent_stays_dead_but_a_cancelled_child_is_needed(mq: EchoM
     assert steps.work() == ["child", "top"]
 
 
-def test_a_deleted_child_keeps_all_above_it_dead(steps: Steps) -> None:
+def test_deleted_child_prevents_retry_of_its_ancestors(steps: Steps) -> None:
     near = steps.near
     top, middle, gone, other = flow(near.s("top"), [flow(near.s("middle"), [near.s("a"), near.s("b")])]).enqueue()
     steps.work("a", "b")
@@ -111,7 +111,7 @@ def test_a_deleted_child_keeps_all_above_it_dead(steps: Steps) -> None:
     assert (other.retry(), middle.state(), top.state()) == (True, State.DEAD, State.DEAD)
 
 
-def test_a_parent_that_a_low_level_retry_has_parked_is_passed_through(mq: EchoMQ, steps: Steps) -> None:
+def test_retry_reaches_children_of_a_parent_revived_by_reprocess_job(mq: EchoMQ, steps: Steps) -> None:
     top, middle, _ = flow(steps.near.s("top"), [flow(steps.near.s("middle"), [steps.near.s("a")])]).enqueue()
     steps.work("a")
     mq.run(admin.reprocess_job(middle.queue, middle.id))
@@ -119,7 +119,7 @@ def test_a_parent_that_a_low_level_retry_has_parked_is_passed_through(mq: EchoMQ
     assert steps.work() == ["a", "middle", "top"]
 
 
-def test_a_flow_of_more_children_than_a_step_reads(mq: EchoMQ, steps: Steps) -> None:
+def test_retry_revives_more_children_than_fit_in_one_read(mq: EchoMQ, steps: Steps) -> None:
     top, *_ = flow(steps.near.s("top"), [steps.far.s("child") for _ in range(150)]).enqueue()
     assert mq.inspect.jobs(state="pending").cancel() == 150
     mq.run(deliver_outbox(f"{mq.default_queue}-other"))
@@ -127,7 +127,7 @@ def test_a_flow_of_more_children_than_a_step_reads(mq: EchoMQ, steps: Steps) -> 
     assert (mq.inspect.jobs(state="pending").count(), top.state()) == (150, State.AWAITING_CHILDREN)
 
 
-def test_a_retry_stays_within_the_prefix(server: Server, queue: str) -> None:
+def test_retry_does_not_revive_flow_jobs_outside_the_app_prefix(server: Server, queue: str) -> None:
     whole = EchoMQ(server.url, queues=[queue, f"{queue}:own"])
     with whole, EchoMQ(server.url, prefix=queue) as part:
         job = whole.job(name="job")(lambda: None)
@@ -139,14 +139,16 @@ def test_a_retry_stays_within_the_prefix(server: Server, queue: str) -> None:
 
 @pytest.mark.parametrize("end", ["cancel", "remove"])
 @pytest.mark.parametrize("which", [0, 1], ids=["parent", "child"])
-def test_a_parent_that_no_longer_waits_is_not_counted(end: str, which: int, mq: EchoMQ, steps: Steps) -> None:
+def test_parent_leaves_awaiting_children_count_after_cancel_or_remove(
+    end: str, which: int, mq: EchoMQ, steps: Steps
+) -> None:
     jobs = list(flow(steps.near.s("top"), [steps.near.s("child")]).enqueue())
     assert waiting(mq) == (1, 1)
     getattr(jobs[which], end)()
     assert waiting(mq) == (0, 0)
 
 
-def test_parents_of_older_versions_are_listed_once_and_their_leftovers_go(
+def test_parents_from_older_versions_are_listed_once_and_stale_entries_removed(
     mq: EchoMQ, steps: Steps, server: Server
 ) -> None:
     ids = [flow(steps.near.s("top"), [steps.near.s("child")]).enqueue().job.id for _ in range(7)]
@@ -164,7 +166,7 @@ def test_parents_of_older_versions_are_listed_once_and_their_leftovers_go(
 
 
 @pytest.mark.parametrize("start", ["gathers", "near"])
-def test_a_job_that_gathers_runs_again_after_its_dead_children(start: str, mq: EchoMQ, steps: Steps) -> None:
+def test_retry_revives_dead_gather_children_before_their_parent(start: str, mq: EchoMQ, steps: Steps) -> None:
     @mq.job(name="gathers")
     async def gathers() -> None:
         await current_job().agather("parts", [steps.near.s("a"), steps.far.s("b")])

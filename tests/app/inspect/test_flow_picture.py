@@ -42,7 +42,7 @@ def jobs(request, server, queue):
         yield Jobs(mq)
 
 
-def test_every_job_of_a_flow_has_the_whole_picture(jobs):
+def test_inspect_flow_returns_the_whole_flow_from_any_of_its_jobs(jobs):
     sent = jobs.etl("eu", "us", "asia").enqueue()
     waiting = [["pending"], ["awaiting children"] * 3, ["awaiting children"]]
     assert [jobs.levels(each) for each in sent] == [waiting] * 5
@@ -53,13 +53,13 @@ def test_every_job_of_a_flow_has_the_whole_picture(jobs):
     assert [each.job.args for each in jobs.parts(sent.job) if each.has_failed] == [("asia",)]
 
 
-def test_a_flow_that_has_completed_is_still_whole(jobs):
+def test_inspect_flow_returns_all_jobs_of_a_completed_flow(jobs):
     sent = jobs.etl("eu", "us").enqueue()
     jobs.run(sent.job)
     assert [jobs.levels(each) for each in sent] == [[["completed"], ["completed"] * 2, ["completed"]]] * 4
 
 
-def test_with_keep_info_a_flow_outlasts_what_its_parents_have_recorded(server, queue):
+def test_with_keep_info_flow_is_found_after_the_parent_records_are_deleted(server, queue):
     with EchoMQ(server.url, default_queue=queue, keep_info=True) as mq:
         jobs = Jobs(mq)
         sent = jobs.etl(*range(150)).enqueue()
@@ -71,7 +71,7 @@ def test_with_keep_info_a_flow_outlasts_what_its_parents_have_recorded(server, q
         assert jobs.levels(sent.job) == [["completed"], ["completed", "149 completed"], ["completed"]]
 
 
-def test_neighbours_are_not_members(jobs):
+def test_flow_excludes_unrelated_jobs_with_adjacent_ids(jobs):
     alone, first, second = jobs.extract.enqueue(), jobs.etl("eu").enqueue(), jobs.etl("us").enqueue()
     jobs.run(second.job)
     assert {each.job.id for each in jobs.parts(first.job)} == {each.id for each in first}
@@ -88,7 +88,7 @@ def test_a_chain_that_ends_with_a_group_shows_its_dead_member(jobs, size):
     assert jobs.levels(members[0]) == [["completed"], ["completed", *rest]]
 
 
-def test_a_large_group_is_counted_but_for_its_dead_and_the_job_that_is_asked_about(jobs):
+def test_large_group_is_summarized_except_for_dead_and_requested_jobs(jobs):
     parts = [jobs.crunch.after(hours=n % 2).s(n) for n in range(300)]
     sent = flow(jobs.publish.s(), [*parts, may_fail(jobs.crunch.s("asia"))]).enqueue()
     burst(jobs.mq)
@@ -101,7 +101,7 @@ def test_a_large_group_is_counted_but_for_its_dead_and_the_job_that_is_asked_abo
         assert (totals, rest.dead, shown.count("dead")) == ((150, 150), 0, 1)
 
 
-def test_a_chain_of_100_is_folded_and_its_error_begins_with_the_cause(jobs):
+def test_long_chain_is_summarized_and_its_error_begins_with_the_root_cause(jobs):
     sent = chain(jobs.crunch.s("asia"), *(jobs.publish.s() for _ in range(99))).enqueue()
     first = list(sent)[-1]
     assert jobs.levels(sent.job) == [["pending"], ["98 unfinished"], ["awaiting children"]]
@@ -116,7 +116,7 @@ def test_a_chain_of_100_is_folded_and_its_error_begins_with_the_cause(jobs):
 
 
 @pytest.mark.slow
-def test_a_wide_and_deep_flow_stays_small_and_keeps_its_cause(jobs):
+def test_wide_and_deep_flow_is_summarized_but_still_shows_the_failed_job(jobs):
     def tree(depth, is_last):
         if not depth:
             return jobs.crunch.s("asia") if is_last else jobs.extract.after(hours=1).s()
@@ -128,12 +128,12 @@ def test_a_wide_and_deep_flow_stays_small_and_keeps_its_cause(jobs):
     assert (len(parts) < 120, [each.job.name for each in parts if each.has_failed]) == (True, ["crunch"])
 
 
-def test_children_are_found_under_ids_of_their_own(jobs):
+def test_children_are_found_when_the_parent_has_an_explicit_id(jobs):
     sent = flow(jobs.publish.options(id="JOB0NgWEfAEJfs").s(), [jobs.crunch.s(), jobs.extract.s()]).enqueue()
     assert jobs.levels(sent.job) == [["pending"] * 2, ["awaiting children"]]
 
 
-def test_a_backlog_does_not_hide_children(jobs):
+def test_inspect_flow_finds_children_behind_a_large_backlog(jobs):
     jobs.mq.enqueue_many([jobs.extract.s()] * 1_500)
     sent = flow(jobs.publish.s(), [jobs.extract.options(lane="acme").s(), jobs.extract.after(days=1).s()]).enqueue()
     assert jobs.levels(sent.job) == [["pending", "scheduled"], ["awaiting children"]]
@@ -155,7 +155,7 @@ def test_a_job_that_gathers_is_the_parent_of_its_children(jobs):
     assert job.info().cause.startswith("crunch (JOB")
 
 
-def test_a_deleted_child_and_an_unknown_id_do_no_harm(jobs):
+def test_deleted_child_is_shown_as_deleted_and_unknown_id_returns_no_parts(jobs):
     sent = flow(jobs.publish.s(), [jobs.crunch.s()]).enqueue()
     child = sent.children[0].job
     child.remove()
@@ -164,12 +164,12 @@ def test_a_deleted_child_and_an_unknown_id_do_no_harm(jobs):
     assert jobs.parts(mint()) == []
 
 
-def test_an_eager_flow_names_its_cause_too(jobs):
+def test_eager_flow_error_begins_with_the_failed_child(jobs):
     with jobs.mq.eager(raise_errors=False), pytest.raises(JobFailed, match=r"^crunch \(JOB\w+\) failed: Conn"):
         jobs.etl("asia").enqueue().get()
 
 
-def test_a_flow_across_the_nodes_of_a_cluster(cluster, queue):
+def test_inspect_flow_finds_all_jobs_across_cluster_nodes(cluster, queue):
     with EchoMQ(cluster.url, default_queue=queue, max_attempts=1) as mq:
         jobs = Jobs(mq)
         sent = jobs.etl("eu", "asia").enqueue()

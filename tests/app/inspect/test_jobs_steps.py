@@ -20,7 +20,9 @@ from support.resuming_order import ENTRIES, REVIEW, waiting_order
         ("gather", r"it waits for the children of ship", False),
     ],
 )
-def test_why_names_the_wait(mq: EchoMQ, wait: str, why: str, has_due: bool) -> None:
+def test_info_why_describes_the_sleep_signal_or_gather_being_awaited(
+    mq: EchoMQ, wait: str, why: str, has_due: bool
+) -> None:
     job = waiting_order(mq, wait)
     (listed,) = mq.inspect.jobs(name="order")
     for info in (job.info(), listed):
@@ -40,7 +42,7 @@ def test_steps_are_listed_oldest_first_and_outlast_the_job_with_keep_info(mq: Ec
     assert (job.state(), len(job.info().steps)) == ("completed", len(ENTRIES) + 1)
 
 
-def test_a_memo_too_large_for_one_step_is_read_whole(mq: EchoMQ) -> None:
+def test_info_lists_all_steps_when_they_exceed_one_read(mq: EchoMQ) -> None:
     @mq.job(name="pages")
     def pages() -> None:
         for number in range(300):
@@ -52,7 +54,7 @@ def test_a_memo_too_large_for_one_step_is_read_whole(mq: EchoMQ) -> None:
     assert {each.name for each in job.info().steps} == {f"page:{number}" for number in range(300)}
 
 
-def test_a_wait_without_a_timeout_gives_its_queue_no_time(mq: EchoMQ, queue: str) -> None:
+def test_queue_has_no_next_run_when_jobs_wait_without_a_timeout(mq: EchoMQ, queue: str) -> None:
     waiting_order(mq, "signal")
     info = mq.queue(queue).info()
     assert (info.why, info.next_run) == ("no worker is alive; its scheduled jobs wait without a time limit", None)

@@ -34,9 +34,7 @@ def minutes(conn: Connector, queue: str) -> int:
 
 
 @pytest.mark.parametrize("group", [None, lanes.lane_id("acme")])
-def test_a_job_for_later_does_not_hide_one_that_has_waited_longer(
-    conn: Connector, queue: str, group: str | None
-) -> None:
+def test_oldest_age_counts_from_due_time_not_send_time(conn: Connector, queue: str, group: str | None) -> None:
     for ago, envelope, age in (
         (60, {"delay_ms": 58 * MINUTE}, 2),
         (50, {"at_ms": wall_clock_ms() - 5 * MINUTE}, 5),
@@ -47,7 +45,7 @@ def test_a_job_for_later_does_not_hide_one_that_has_waited_longer(
 
 
 @pytest.mark.parametrize("way", ["retried", "snoozed", "rescheduled", "revived"])
-def test_a_job_that_comes_back_is_due_anew(conn: Connector, queue: str, way: str) -> None:
+def test_oldest_age_resets_when_a_job_is_retried_snoozed_or_rescheduled(conn: Connector, queue: str, way: str) -> None:
     conn.run(jobs.enqueue(queue, sent(60), "p"))
     job = conn.run(jobs.claim(queue))
     assert job is not None

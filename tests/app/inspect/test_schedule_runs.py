@@ -19,7 +19,7 @@ def mq(server, queue):
         yield mq
 
 
-def test_the_last_five_runs_outlive_a_pause_and_a_new_definition(mq, queue):
+def test_last_runs_survive_pausing_and_redefining_the_schedule(mq, queue):
     job, schedule = mq.job(name="report", result_ttl=0)(report), mq.schedule("nightly")
     job.every(hours=1, name="nightly", first_in=3600).register("asia", days=7)
     info = schedule.info()
@@ -41,7 +41,7 @@ def test_the_last_five_runs_outlive_a_pause_and_a_new_definition(mq, queue):
 
 
 @pytest.mark.parametrize("options", [{}, {"max_runs": 10_000}])
-async def test_fired_runs_are_remembered(mq, options):
+async def test_last_runs_lists_five_fired_runs_newest_first(mq, options):
     job = mq.job(name="report", keep_info=True)(report)
     await job.every(milliseconds=20, name="often", **options).aregister("asia")
     worker, schedule = Worker(mq), mq.schedule("often")

@@ -22,7 +22,7 @@ def found(mq: EchoMQ, **filters: Any) -> set[str]:
     return {job.id for job in mq.inspect.jobs(**filters)}
 
 
-def test_a_text_is_looked_for_in_what_the_pages_show(mq: EchoMQ, queue: str) -> None:
+def test_text_search_matches_only_fields_shown_in_the_dashboard(mq: EchoMQ, queue: str) -> None:
     charge = mq.job(name="charge")(lambda order_id=0, parent_order_id=0, note="": None)
     options = charge.options(timeout=86_400, own_id="bill-x", meta={"user": "ada", "otel": {"traceparent": "00-beef"}})
     ids = {
@@ -72,7 +72,7 @@ def wrapped() -> None:
 
 
 @pytest.mark.parametrize("fails", [lambda: post(timeout=5), wrapped])
-def test_an_error_is_its_types_and_messages(fails: Any) -> None:
+def test_messages_extracts_exception_types_and_messages_from_a_traceback(fails: Any) -> None:
     with pytest.raises((ValueError, ExceptionGroup)) as caught:
         fails()
     text = failure_text(caught.value)
@@ -82,7 +82,7 @@ def test_an_error_is_its_types_and_messages(fails: Any) -> None:
     assert said == {"ValueError: card declined", "by the bank", *more}
 
 
-def test_error_skips_source_lines_and_text_does_not(mq: EchoMQ) -> None:
+def test_error_filter_skips_source_lines_but_text_filter_matches_them(mq: EchoMQ) -> None:
     job = mq.job(name="charge", max_attempts=1)(lambda: post(timeout=5)).enqueue()
     burst(mq)
     assert [found(mq, error="timeout"), found(mq, error="BANK"), found(mq, text="timeout")] == [
@@ -92,7 +92,7 @@ def test_error_skips_source_lines_and_text_does_not(mq: EchoMQ) -> None:
     ]
 
 
-def test_times_go_by_a_jobs_end_or_else_its_send(mq: EchoMQ, server: Server, queue: str) -> None:
+def test_since_and_until_use_finish_time_or_else_send_time(mq: EchoMQ, server: Server, queue: str) -> None:
     fails = mq.job(name="fails", max_attempts=1)(lambda: 1 / 0)
     night, morning = fails.enqueue().id, fails.enqueue().id
     burst(mq)
@@ -119,20 +119,20 @@ def test_times_go_by_a_jobs_end_or_else_its_send(mq: EchoMQ, server: Server, que
         ("2027-01-04T09:00Z", "now", ["01-04 09:00:00", "01-05 07:00:00"]),
     ],
 )
-def test_typed_times_look_back(since: str, until: str, ends: list[str]) -> None:
+def test_typed_range_resolves_relative_times_into_the_past(since: str, until: str, ends: list[str]) -> None:
     now = datetime(2027, 1, 5, 8, tzinfo=ZoneInfo("Europe/Berlin"))
     times = typed_range(since, until, now)
     assert [utc_text(end and end.at(int(now.timestamp()) * 1_000))[5:-4] for end in (times.since, times.until)] == ends
 
 
 @pytest.mark.parametrize("text", ["", " ", "last night", "12", "1.2.3h", "-5m"])
-def test_an_unreadable_time_is_refused(text: str) -> None:
+def test_unparsable_since_value_is_refused(text: str) -> None:
     with pytest.raises(InvalidInputError, match=r"--since .* 12h|1d12h"):
         typed_range(text, None, datetime.now(UTC), "--")
 
 
 @pytest.mark.parametrize("text", ["tomorrow", "today 22:00", "2028-01-04"])
-def test_a_since_that_is_still_to_come_is_refused(text: str) -> None:
+def test_since_in_the_future_is_refused(text: str) -> None:
     with pytest.raises(InvalidInputError, match=r"--since .* is still to come"):
         typed_range(text, None, datetime(2027, 1, 5, 8, tzinfo=UTC), "--")
 
@@ -148,17 +148,17 @@ def test_a_since_that_is_still_to_come_is_refused(text: str) -> None:
         (["E: 2 * 3"], "E: 2 * 3"),
     ],
 )
-def test_a_group_shows_what_its_errors_share(lines: list[str], shown: str) -> None:
+def test_common_line_replaces_differing_ids_and_numbers_with_a_star(lines: list[str], shown: str) -> None:
     assert common_line(lines) == shown
     assert {pattern_of(line) for line in lines} == {pattern_of(shown)}
 
 
-def test_types_and_words_keep_failures_apart() -> None:
+def test_errors_with_different_types_or_words_are_not_grouped() -> None:
     lines = ["Http404: no 1", "Http500: no 1", "Http500", "Http404", "Http500: not 1", "Http500: no one"]
     assert len(set(map(pattern_of, lines))) == len(lines)
 
 
-def test_one_outage_is_one_row_with_its_parents_below(mq: EchoMQ) -> None:
+def test_failures_groups_similar_errors_and_lists_failed_parents_last(mq: EchoMQ) -> None:
     @mq.job(name="charge", max_attempts=1)
     def charge(order: int) -> None:
         raise TimeoutError(f"gateway timed out for order {order}")
@@ -190,12 +190,12 @@ def test_one_outage_is_one_row_with_its_parents_below(mq: EchoMQ) -> None:
         ("*", False),
     ],
 )
-def test_a_star_is_a_star_except_in_the_whole_line_of_a_group(text: str, *, fits: bool) -> None:
+def test_star_is_a_wildcard_only_when_the_text_is_a_whole_group_line(text: str, *, fits: bool) -> None:
     assert says("KeyError: order 17 of shop 3\nmore", text, match_case=False) is fits
     assert says("KeyError: no order * here", text, match_case=True) is (text in ("order *", "*"))
 
 
-def test_a_long_list_of_numbers_or_stars_is_searched_at_once() -> None:
+def test_matching_long_runs_of_numbers_or_stars_is_not_quadratic() -> None:
     """If either took time by the square of its length, this would run past the test's deadline."""
     assert not says("E: " + "1," * 500_000, "* failed", match_case=False)
     assert not says("E: 1", "* " * 500_000, match_case=True)

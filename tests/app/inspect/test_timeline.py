@@ -31,7 +31,7 @@ def refuse(why="no"):
     raise ConnectionError(why)
 
 
-def test_a_job_that_resumes_has_its_runs_steps_and_waits_in_order(mq):
+def test_timeline_lists_runs_steps_and_waits_in_order(mq):
     refusals = ["no"]
 
     @mq.job(name="order", backoff=[3_600], keep_info=True)
@@ -69,7 +69,7 @@ def test_a_job_that_resumes_has_its_runs_steps_and_waits_in_order(mq):
     assert all(each.start and info.enqueued <= each.end <= info.finished for each in info.timeline)
 
 
-def test_a_step_has_the_length_of_its_function(mq):
+def test_step_span_lasts_as_long_as_the_step_function(mq):
     @mq.job(name="slow", keep_info=True)
     def slow() -> None:
         current_job().step("wait", threading.Event().wait, 0.05)
@@ -80,7 +80,7 @@ def test_a_step_has_the_length_of_its_function(mq):
     assert step.end - step.start >= timedelta(milliseconds=49)
 
 
-def test_an_early_signal_is_a_moment_and_each_wait_has_its_name(mq):
+def test_wait_spans_are_named_and_an_early_signal_has_no_duration(mq):
     job = waiting_order(mq)
     spans = [each for each in job.info().timeline if each.kind not in ("queued", "run")]
     assert {(each.name, each.start is not None, each.remark) for each in spans} == {
@@ -94,7 +94,7 @@ def test_an_early_signal_is_a_moment_and_each_wait_has_its_name(mq):
     }
 
 
-def test_steps_of_one_millisecond_keep_their_order_and_cost_at_most_16_bytes(mq):
+def test_steps_in_the_same_millisecond_keep_order_and_add_at_most_16_bytes(mq):
     @mq.job(name="many")
     def many() -> None:
         for number in range(300):
@@ -108,7 +108,7 @@ def test_steps_of_one_millisecond_keep_their_order_and_cost_at_most_16_bytes(mq)
 
 
 @pytest.mark.slow
-def test_the_times_of_runs_stay_short_however_many_there_are(mq):
+def test_stored_run_times_stay_bounded_after_many_runs(mq):
     @mq.job(name="loop")
     def loop() -> None:
         rounds = current_job().cursor("rounds", 0)
@@ -134,13 +134,13 @@ def test_a_job_without_steps_stores_nothing_for_its_timeline(mq):
     assert [each for each in story(job) if "attempt" in each] == ["earlier attempt!"] * 2 + ["attempt 1!"]
 
 
-def test_attempts_that_were_not_kept_are_counted(mq):
+def test_timeline_shows_the_count_of_dropped_attempts(mq):
     job = mq.job(name="fails", max_attempts=25, backoff=[0])(refuse).enqueue()
     wait_until(lambda: burst(mq) or job.state() == "dead")
     assert (story(job)[:3], story(job)[-1]) == (["attempt 1!", "5 attempts not kept", "attempt 7!"], "attempt 25!")
 
 
-def test_a_parent_waits_for_its_children_and_a_cancelled_wait_is_marked(mq):
+def test_timeline_shows_waiting_for_children_and_marks_a_cancelled_wait(mq):
     part = mq.job(name="part")(lambda: None)
     parent = flow(part.s(), [part.after(hours=1).s()]).enqueue().job
     assert story(parent) == ["waits for its children..."]
@@ -149,7 +149,7 @@ def test_a_parent_waits_for_its_children_and_a_cancelled_wait_is_marked(mq):
     assert (story(sleeper)[-1], sleeper.info().cause) == ("delivery!", "cancelled")
 
 
-def test_a_job_of_an_earlier_version_is_drawn_with_what_it_has(mq):
+def test_job_from_an_earlier_version_has_spans_without_start_times(mq):
     job = waiting_order(mq, "sleep")
     key, conn = keys(job.queue).job(job.id), mq.connection()
     conn.execute("HDEL", key, "runs")
@@ -161,7 +161,7 @@ def test_a_job_of_an_earlier_version_is_drawn_with_what_it_has(mq):
     assert ({each.start for each in spans}, spans[-1].name, spans[-1].ongoing) == ({None}, "delivery", True)
 
 
-def test_a_wait_that_an_earlier_version_has_begun_has_no_length(mq):
+def test_wait_begun_by_an_earlier_version_has_no_start_time(mq):
     @mq.job(name="naps")
     def naps() -> None:
         current_job().sleep("first", days=1)
@@ -177,7 +177,7 @@ def test_a_wait_that_an_earlier_version_has_begun_has_no_length(mq):
     wait_until(lambda: [(each.name, each.start) for each in job.info().timeline if each.ongoing] == [("second", None)])
 
 
-def test_a_run_that_a_stop_hands_back_is_no_attempt(mq):
+def test_run_handed_back_at_worker_stop_is_not_counted_as_an_attempt(mq):
     @mq.job(name="work", keep_info=True)
     def work() -> None:
         current_job().step("stop", stop_now, mq, worker)
@@ -191,7 +191,7 @@ def test_a_run_that_a_stop_hands_back_is_no_attempt(mq):
     assert (story(job), job.info().attempt) == (["run", "stop", "run", "rest"], 1)
 
 
-def test_a_timeline_on_a_cluster(cluster, queue):
+def test_timeline_shows_waits_and_failed_steps_on_a_cluster(cluster, queue):
     with EchoMQ(cluster.url, default_queue=queue) as mq:
 
         @mq.job(name="work", max_attempts=1)
@@ -229,13 +229,13 @@ def wrapped(job):
         (lambda job: job.step("outer", lambda: job.step("in 'ner'", refuse)), "in 'ner'"),
     ],
 )
-def test_the_step_that_failed_is_the_one_that_the_error_came_out_of(mq, body, step):
+def test_failed_attempt_names_the_step_that_raised_the_error(mq, body, step):
     job = mq.job(name="job", max_attempts=1)(lambda: body(current_job())).enqueue()
     burst(mq)
     assert job.info().failed_attempts[0].step == step
 
 
-def test_of_steps_side_by_side_the_one_that_raised_has_failed(mq):
+def test_failed_attempt_names_the_raising_step_among_concurrent_steps(mq):
     async def fail() -> None:
         refuse()
 
@@ -275,14 +275,14 @@ def test_a_timeout_names_the_step_that_hung(mq, may_time_out, is_async):
     assert job.info().cause.startswith("failed in step hang: TimeoutError")
 
 
-def test_the_wait_to_start_is_measured_for_a_job_that_then_sleeps(mq, queue):
+def test_history_records_queue_wait_for_a_job_that_then_sleeps(mq, queue):
     mq.job(name="nap")(lambda: current_job().sleep("nap", days=1)).enqueue()
     burst(mq)
     (history,) = mq.inspect.history(queue)
     assert (history.mean_wait is not None, history.completed, history.failed) == (True, 0, 0)
 
 
-def test_three_days_do_not_hide_three_seconds():
+def test_axis_folds_a_long_sleep_so_short_runs_stay_visible():
     times = [datetime(2027, 1, 1, tzinfo=UTC) + timedelta(seconds=each) for each in (0, 3, 259_203, 259_206)]
     spans = [SpanInfo(kind, kind, *times[at : at + 2]) for at, kind in enumerate(("run", "sleep", "run"))]
     axis = Axis(spans)

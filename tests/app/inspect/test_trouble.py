@@ -38,7 +38,7 @@ def info(mq: EchoMQ):
     return mq.queue(mq.default_queue).info()
 
 
-def test_ten_jobs_that_are_retrying_or_have_just_died_are_trouble(mq, queue, monkeypatch):
+def test_queue_reports_trouble_at_ten_retrying_or_recently_dead_jobs(mq, queue, monkeypatch):
     retrying(mq, 7)
     for _ in range(2):
         dead(mq, "OSError: down")
@@ -57,7 +57,7 @@ def test_ten_jobs_that_are_retrying_or_have_just_died_are_trouble(mq, queue, mon
     assert info(mq).trouble is None
 
 
-def test_jobs_that_die_at_once_are_trouble_but_cancelled_ones_are_not(mq):
+def test_trouble_counts_recent_deaths_but_not_cancellations(mq):
     later = mq.job(name="send")(lambda: None).after(hours=1)
     for _ in range(11):
         later.enqueue().cancel()
@@ -75,14 +75,14 @@ def test_jobs_that_die_at_once_are_trouble_but_cancelled_ones_are_not(mq):
     assert info(mq).trouble is None
 
 
-def test_deaths_that_an_older_worker_has_not_listed_are_trouble(mq, queue):
+def test_trouble_counts_deaths_that_an_older_worker_did_not_index(mq, queue):
     for _ in range(11):
         dead(mq, "OSError: down")
     mq.connection().execute("DEL", keys(queue).metrics_died)
     assert info(mq).trouble == "10+ died in the last 5 minutes"
 
 
-def test_parents_of_a_cancelled_child_are_no_trouble(mq, queue):
+def test_trouble_ignores_parents_of_a_cancelled_child(mq, queue):
     step = mq.job(name="step")(lambda: None)
     chain(*(step.s() for _ in range(12))).enqueue()
     (first,) = mq.inspect.jobs(state="pending")
@@ -114,7 +114,7 @@ def test_a_blocked_ordered_lane_is_reported_with_its_error_and_can_be_run_now(mq
 
 
 @pytest.mark.slow
-def test_more_retrying_jobs_than_a_queue_tracks_are_never_a_wrong_number(mq):
+def test_retrying_count_over_the_tracking_limit_is_shown_as_200_plus(mq):
     retrying(mq, 205)
     assert (info(mq).failing, info(mq).failing_at_least, info(mq).trouble) == (200, True, "200+ retrying")
     for path in ("", "queue-info"):
@@ -126,7 +126,7 @@ def test_more_retrying_jobs_than_a_queue_tracks_are_never_a_wrong_number(mq):
     assert "Made 205 jobs due now" in show(mq, "failures").press("Run now").press("Run 205 jobs now").text
 
 
-def test_run_now_takes_the_retrying_jobs_of_one_group(mq):
+def test_run_now_promotes_only_the_retrying_jobs_of_one_failure_group(mq):
     retrying(mq, 3)
     retrying(mq, 1, "KeyError: to")
     dead(mq, "OSError: down")
@@ -135,7 +135,7 @@ def test_run_now_takes_the_retrying_jobs_of_one_group(mq):
     assert (due, info(mq).dead) == (["KeyError: to"], 1)
 
 
-def test_a_lane_at_its_rate_is_no_trouble_and_takes_few_words(mq):
+def test_rate_limited_lane_is_described_briefly_and_not_reported_as_trouble(mq):
     send = mq.job(name="send", lane="acme", lane_rate="1/1h")(lambda: None)
     mq.enqueue_many(send.s() for _ in range(50))
     mq.run(jobs.claim(mq.default_queue, lease_ms=3_600_000))
@@ -145,7 +145,7 @@ def test_a_lane_at_its_rate_is_no_trouble_and_takes_few_words(mq):
         assert (says in page, "bad" in page.replace(mq.default_queue, "").split('"')) == (True, False)
 
 
-def test_a_schedule_knows_that_its_last_run_is_retrying_or_dead(mq):
+def test_schedule_info_reports_whether_the_last_run_is_retrying_or_dead(mq):
     mq.job(name="send")(lambda: None).cron("0 3 * * *", name="nightly").register()
     schedule = mq.schedule("nightly")
 

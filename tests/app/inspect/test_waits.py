@@ -17,7 +17,7 @@ def mq(server, queue):
         yield mq
 
 
-def test_a_search_finds_a_wait_by_its_kind_or_whole_name_and_changes_only_those(mq):
+def test_waits_for_filter_selects_jobs_by_wait_kind_or_full_name(mq):
     unpaid, nap, long_nap, packing, _ = orders(mq, "signal", "nap:1", "nap:17", "gather", "retry")
 
     def found(**what):
@@ -35,7 +35,7 @@ def test_a_search_finds_a_wait_by_its_kind_or_whole_name_and_changes_only_those(
 
 
 @pytest.mark.parametrize("action", ["remove", "cancel", "promote"])
-def test_an_action_by_text_skips_jobs_that_match_only_by_their_wait(mq, caplog, action):
+def test_bulk_action_with_text_filter_skips_jobs_matching_only_by_wait_name(mq, caplog, action):
     unpaid, sleeper = orders(mq, "signal", "settled")  # the sleeper has the text in its argument too
     search = mq.inspect.jobs(state="scheduled", text="settled")
     assert search.count() == 2
@@ -50,12 +50,12 @@ def test_an_action_by_text_skips_jobs_that_match_only_by_their_wait(mq, caplog, 
 
 
 @pytest.mark.parametrize("given", ["", " ", "paid", "signal:", ":paid", "step:bill", 17])
-def test_a_malformed_wait_is_refused_with_the_form_to_write(mq, given):
+def test_malformed_waits_for_is_refused_with_the_expected_format(mq, given):
     with pytest.raises(InvalidInputError, match="write signal, sleep or gather, or with a name, signal:paid"):
         mq.inspect.jobs(waits_for=given)
 
 
-def test_waits_are_counted_up_to_the_scan(mq, queue):
+def test_waits_are_counted_up_to_the_scan_limit(mq, queue):
     assert mq.inspect.waits() == []
     orders(mq, "signal", "nap", "signal", "retry")
     assert mq.inspect.waits() == [
@@ -65,7 +65,7 @@ def test_waits_are_counted_up_to_the_scan(mq, queue):
     assert mq.inspect.waits(queue, scan=1) == [WaitInfo(queue, "order", "sleep:nap", 1, at_least=True)]
 
 
-def test_a_signals_type_is_known_while_the_process_holds_one_type_of_that_name():
+def test_defined_signal_returns_none_while_two_types_share_the_name():
     first, equal = Signal("only here", int), Signal("only here", int)
     del first
     assert defined_signal("only here") is equal

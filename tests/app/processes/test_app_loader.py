@@ -62,7 +62,7 @@ def test_the_app_is_found_from_the_current_folder(here: Path, target: str) -> No
         ("tasks:spare", "this EchoMQ has no jobs yet"),
     ],
 )
-def test_a_wrong_target_is_told_with_the_nearest_right_one(here: Path, target: str, said: str) -> None:
+def test_wrong_target_error_suggests_the_nearest_valid_target(here: Path, target: str, said: str) -> None:
     with pytest.raises(InvalidInputError) as caught:
         Worker(load_app(target))
     assert str(caught.value).startswith(said.format(here=here))
@@ -79,7 +79,7 @@ def test_a_wrong_target_is_told_with_the_nearest_right_one(here: Path, target: s
         ("import echomq; echomq.EchoMQ().job(que='a')", "module 'broken' cannot be imported: TypeError"),
     ],
 )
-def test_a_module_that_fails_says_what_and_where(here: Path, text: str, said: str) -> None:
+def test_import_failure_reports_the_error_and_its_location(here: Path, text: str, said: str) -> None:
     (here / "broken.py").write_text(f"\n{text}\n")
     with pytest.raises(InvalidInputError) as caught:
         load_app("broken:mq")
@@ -89,7 +89,9 @@ def test_a_module_that_fails_says_what_and_where(here: Path, text: str, said: st
 
 
 @pytest.mark.parametrize("name", ["run-worker", "2024_jobs"])
-def test_a_module_need_not_be_an_identifier(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_module_name_need_not_be_a_python_identifier(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (tmp_path / f"{name}.py").write_text("import echomq; mq = echomq.EchoMQ()")
     monkeypatch.syspath_prepend(tmp_path)
     assert address_of(load_app(f"{name}:mq")) == Address(f"{name}:mq")

@@ -33,7 +33,7 @@ def shop(tmp_path: Path, server: Server, queue: str) -> dict[str, Any]:
 
 
 @pytest.mark.slow
-def test_the_commands_and_job_processes_import_them(shop: dict[str, Any]) -> None:
+def test_cli_commands_and_job_processes_import_the_extra_modules(shop: dict[str, Any]) -> None:
     for words in ["mail.run"], ["orders.run", "--import", "shop.orders"]:
         sent = cli("send", "shop.app:mq", *words, **shop)
         assert sent.returncode == 0, sent.stderr
@@ -42,7 +42,7 @@ def test_the_commands_and_job_processes_import_them(shop: dict[str, Any]) -> Non
 
 
 @pytest.mark.slow
-def test_a_drain_imports_them(shop: dict[str, Any]) -> None:
+def test_drain_imports_the_modules_listed_in_imports(shop: dict[str, Any]) -> None:
     program = """
 from shop.app import mq, os
 with mq.testing(os.environ["URL"]):
@@ -53,7 +53,7 @@ with mq.testing(os.environ["URL"]):
     assert done.stdout == "ran shop.mail\n", done.stderr
 
 
-def test_eager_mode_imports_them(shop: dict[str, Any]) -> None:
+def test_eager_mode_imports_the_modules_listed_in_imports(shop: dict[str, Any]) -> None:
     program = """
 from shop.app import mq
 with mq.eager():
@@ -63,12 +63,12 @@ with mq.eager():
     assert done.stdout == "ran shop.mail\n", done.stderr
 
 
-def test_a_module_that_is_missing_stops_the_worker_from_starting() -> None:
+def test_missing_module_in_imports_stops_the_worker_from_starting() -> None:
     with pytest.raises(InvalidInputError, match="no module named 'no_such_shop'"):
         Worker(EchoMQ("valkey://127.0.0.1", imports=["no_such_shop.mail"]))
 
 
 @pytest.mark.parametrize("wrong", ["shop.mail", ["shop/mail"], ["mail.py"], ["shop.*"], [pytest]])
-def test_what_is_no_list_of_modules_is_refused_at_once(wrong: Any) -> None:
+def test_imports_that_is_not_a_list_of_module_names_is_refused(wrong: Any) -> None:
     with pytest.raises(InvalidInputError, match=r"must be a list of names|is not the name of a module"):
         EchoMQ("valkey://127.0.0.1", imports=wrong)

@@ -122,7 +122,7 @@ async def cancel(job):
     await state_is(job, State.DEAD)
 
 
-async def test_cancels_at_random_moments_cause_no_load_and_hit_no_other_job(tasks, events, monkeypatch):
+async def test_random_cancellations_neither_reload_dependencies_nor_affect_other_jobs(tasks, events, monkeypatch):
     monkeypatch.setattr("echomq.app.processes.process_pool.CANCEL_S", 60)
     rng = random.Random(1)
     async with serving(tasks):
@@ -135,7 +135,7 @@ async def test_cancels_at_random_moments_cause_no_load_and_hit_no_other_job(task
     assert len(events("load")) == len(events("unload")) == 1
 
 
-async def test_a_load_outlives_its_job_and_the_next_job_waits_for_it(tasks, events, tmp_path):
+async def test_dependency_load_continues_after_cancel_and_serves_the_next_job(tasks, events, tmp_path):
     (tmp_path / "slow load").touch()
     async with serving(tasks, pool=2):
         job = await tasks.predict.aenqueue("watch")
@@ -149,7 +149,7 @@ async def test_a_load_outlives_its_job_and_the_next_job_waits_for_it(tasks, even
 
 
 @pytest.mark.parametrize("hangs", [False, True])
-async def test_a_cancelled_batch_may_finish_its_call(tasks, events, tmp_path, monkeypatch, hangs):
+async def test_cancelled_batch_call_keeps_its_process_unless_it_hangs(tasks, events, tmp_path, monkeypatch, hangs):
     monkeypatch.setattr("echomq.app.processes.process_pool._FINISH_S", 0.01 if hangs else 120)
     (tmp_path / "slow call").touch()
     async with serving(tasks):
@@ -173,7 +173,9 @@ async def test_a_cancelled_batch_that_raises_is_not_called_again_in_halves(tasks
 
 
 @pytest.mark.parametrize("warm", [False, True])
-async def test_a_long_load_is_logged_and_a_stop_ends_it(tasks, events, tmp_path, monkeypatch, caplog, warm):
+async def test_slow_dependency_load_is_logged_and_aborted_by_worker_stop(
+    tasks, events, tmp_path, monkeypatch, caplog, warm
+):
     monkeypatch.setattr("echomq.app.processes.pool_place._LONG_LOAD_S", 0.05)
     (tmp_path / "slow load").touch()
     job = await tasks.predict.aenqueue()
@@ -184,7 +186,7 @@ async def test_a_long_load_is_logged_and_a_stop_ends_it(tasks, events, tmp_path,
     assert await asyncio.to_thread(job.state) == "pending"
 
 
-async def test_a_successor_starts_after_its_predecessor_has_exited(tasks, events, tmp_path, monkeypatch, caplog):
+async def test_replacement_process_starts_only_after_the_old_one_exits(tasks, events, tmp_path, monkeypatch, caplog):
     monkeypatch.setattr("echomq.app.processes.pool_place._LONG_LOAD_S", 0.05)
     monkeypatch.setattr(Worker, "_should_recycle", lambda worker, process: True)
     (tmp_path / "slow unload").touch()
@@ -197,7 +199,7 @@ async def test_a_successor_starts_after_its_predecessor_has_exited(tasks, events
         assert await following.result(120) == "0"
 
 
-async def test_a_warm_pool_refills_its_places_and_an_isolated_job_takes_one(tasks, events):
+async def test_warm_pool_replaces_crashed_processes_and_reuses_their_numbers(tasks, events):
     def living():
         return sorted(number for number, pid in events("loaded") if alive(pid))
 
@@ -219,14 +221,14 @@ async def test_jobs_do_not_wait_for_a_replacement_while_another_process_is_ready
         assert len(set(await asyncio.gather(*(answer(tasks.predict) for _ in range(6))))) == 1
 
 
-async def test_a_warm_worker_raises_the_error_of_its_first_load(tasks, events, tmp_path):
+async def test_warm_worker_raises_startup_error_if_the_first_dependency_load_fails(tasks, events, tmp_path):
     (tmp_path / "broken 1").touch()
     with pytest.raises(StartupError, match=r"FileNotFoundError: weights\.onnx"):
         await Worker(tasks.mq, warm=True, pool=2, queues=[tasks.predict.queue]).serve()
     await until(lambda: not any(alive(pid) for _, pid in events("load")))
 
 
-async def test_a_broken_place_leaves_its_jobs_to_the_others(tasks, events, tmp_path):
+async def test_job_runs_in_another_process_when_one_process_fails_to_load(tasks, events, tmp_path):
     (tmp_path / "broken 1").touch()
     async with serving(tasks, pool=2, unknown_patience=0):
         busy = await tasks.predict.aenqueue("watch")
@@ -237,7 +239,7 @@ async def test_a_broken_place_leaves_its_jobs_to_the_others(tasks, events, tmp_p
         assert await waiting.result(120) == "0"
 
 
-async def test_a_failing_load_does_not_cost_another_model_its_process(tasks, events):
+async def test_failing_dependency_does_not_restart_a_process_with_another_loaded(tasks, events):
     async with serving(tasks, queues=None):
         await answer(tasks.predict)
         await tasks.other.aenqueue()
@@ -250,7 +252,7 @@ def health(tasks):
     return cli("health", "--here", tasks.predict.queue, ECHOMQ_URL=tasks.os.environ["ECHOMQ_URL"])
 
 
-def test_a_failed_load_is_reported_until_a_retry_succeeds(tasks, tmp_path, server, queue):
+def test_failed_dependency_load_fails_health_until_a_retry_succeeds(tasks, tmp_path, server, queue):
     (tmp_path / "broken").touch()
     job = tasks.predict.enqueue()
     with closing(Process(tmp_path, TASKS, server, queue)):
@@ -263,7 +265,7 @@ def test_a_failed_load_is_reported_until_a_retry_succeeds(tasks, tmp_path, serve
         wait_until(lambda: health(tasks).returncode == 0)
 
 
-def test_numbers_are_unique_across_workers_and_a_later_worker_retries(tasks, events, tmp_path, server, queue):
+def test_process_numbers_are_unique_across_workers_and_a_failed_load_is_retried(tasks, events, tmp_path, server, queue):
     (tmp_path / "broken 3").touch()
     flags = ("--queue", queue, "--warm", "--pool", "2", "--processes", "2")
     with closing(Process(tmp_path, TASKS, server, queue, *flags)) as supervisor:

@@ -8,7 +8,7 @@ from echomq.app.processes.process_link import Frames, encode_frame
 
 
 @pytest.mark.parametrize("size", [1, 3, 5, 1_000])
-def test_messages_are_put_together_from_pieces_of_any_size(size: int) -> None:
+def test_frames_are_reassembled_from_chunks_of_any_size(size: int) -> None:
     sent = [["more", 1], ["done", b"x" * 300], [], ["end"]]
     data = b"".join(encode_frame(tuple(message)) for message in sent)
     frames, received = Frames(), []

@@ -129,7 +129,7 @@ def pids(tmp_path: Path) -> list[tuple[int, int]]:
 
 
 @pytest.mark.slow
-def test_they_know_their_worker_and_name_their_errors(tasks: ModuleType) -> None:
+def test_process_job_reports_its_worker_id_and_error_class(tasks: ModuleType) -> None:
     whose, fails = tasks.whose.enqueue(), tasks.fails.enqueue()
     burst(tasks.mq, pool=1)
     assert whose.get() == whose.info().worker is not None
@@ -137,7 +137,7 @@ def test_they_know_their_worker_and_name_their_errors(tasks: ModuleType) -> None
 
 
 @pytest.mark.slow
-def test_they_run_in_a_few_processes_that_are_used_again(tasks: ModuleType, tmp_path: Path, queue: str) -> None:
+def test_job_processes_are_reused_up_to_the_pool_size(tasks: ModuleType, tmp_path: Path, queue: str) -> None:
     for _ in range(6):
         tasks.who.enqueue("a")
     burst(tasks.mq, pool=2)
@@ -149,9 +149,7 @@ def test_they_run_in_a_few_processes_that_are_used_again(tasks: ModuleType, tmp_
 
 
 @pytest.mark.slow
-def test_a_process_is_not_killed_while_its_job_has_given_itself_more_time(
-    tasks: ModuleType, tmp_path: Path, queue: str
-) -> None:
+def test_process_is_not_killed_after_its_job_extends_the_timeout(tasks: ModuleType, tmp_path: Path, queue: str) -> None:
     tasks.extends.enqueue()
     burst(tasks.mq)
     assert (tmp_path / "extended").exists()
@@ -159,7 +157,7 @@ def test_a_process_is_not_killed_while_its_job_has_given_itself_more_time(
 
 
 @pytest.mark.slow
-def test_a_process_that_has_done_enough_is_replaced(
+def test_job_process_is_replaced_when_due_for_recycling(
     tasks: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for _ in range(6):
@@ -172,13 +170,13 @@ def test_a_process_that_has_done_enough_is_replaced(
 
 
 @pytest.mark.slow
-def test_what_they_return_is_their_result(tasks: ModuleType) -> None:
+def test_return_value_of_a_process_job_is_stored_as_its_result(tasks: ModuleType) -> None:
     job = tasks.gives.enqueue(5)
     burst(tasks.mq)
     assert job.get(timedelta(seconds=20)) == {"own": 5}
 
 
-def test_a_failure_is_the_jobs_own(tasks: ModuleType, dead_rows: Rows) -> None:
+def test_exception_in_a_process_job_is_recorded_as_a_job_failure(tasks: ModuleType, dead_rows: Rows) -> None:
     tasks.fails.enqueue()
     burst(tasks.mq)
     (row,) = dead_rows()
@@ -190,7 +188,7 @@ def test_a_failure_is_the_jobs_own(tasks: ModuleType, dead_rows: Rows) -> None:
 @pytest.mark.parametrize(
     ("how", "said"), [("exit", "exit code 7"), (str(int(signal.SIGKILL)), "SIGKILL"), ("11", "SIGSEGV")]
 )
-def test_what_kills_its_process_is_dead_with_the_reason(
+def test_job_that_crashes_its_process_dies_after_three_stalls_with_the_cause_logged(
     tasks: ModuleType, dead_rows: Rows, queue: str, how: str, said: str
 ) -> None:
     killer = tasks.dies.enqueue(how)
@@ -205,7 +203,7 @@ def test_what_kills_its_process_is_dead_with_the_reason(
     assert tasks.mq.run(metrics.counts(queue)).completed == 5
 
 
-def test_one_past_its_time_is_killed(tasks: ModuleType, dead_rows: Rows, tmp_path: Path) -> None:
+def test_process_is_killed_when_its_job_times_out(tasks: ModuleType, dead_rows: Rows, tmp_path: Path) -> None:
     tasks.limited.enqueue()
     other = tasks.who.enqueue()
     burst(tasks.mq, pool=1)
@@ -219,7 +217,9 @@ def test_one_past_its_time_is_killed(tasks: ModuleType, dead_rows: Rows, tmp_pat
 
 
 @pytest.mark.slow
-def test_one_that_is_cancelled_is_killed(tasks: ModuleType, dead_rows: Rows, tmp_path: Path, server: Server) -> None:
+def test_process_is_killed_when_its_job_is_cancelled(
+    tasks: ModuleType, dead_rows: Rows, tmp_path: Path, server: Server
+) -> None:
     job = tasks.sleeps.enqueue(60)
     worker = Process(tmp_path, TASKS, server, job.queue, "--burst")
     try:
@@ -235,7 +235,9 @@ def test_one_that_is_cancelled_is_killed(tasks: ModuleType, dead_rows: Rows, tmp
 
 
 @pytest.mark.slow
-def test_the_processes_die_with_their_worker(tasks: ModuleType, tmp_path: Path, server: Server, queue: str) -> None:
+def test_job_processes_exit_when_their_worker_is_killed(
+    tasks: ModuleType, tmp_path: Path, server: Server, queue: str
+) -> None:
     tasks.sleeps.enqueue(60)
     worker = Process(tmp_path, TASKS, server, queue)
     try:
@@ -249,7 +251,7 @@ def test_the_processes_die_with_their_worker(tasks: ModuleType, tmp_path: Path, 
 
 
 @pytest.mark.slow
-async def test_one_that_is_told_to_end_may_still_be_done(
+async def test_process_job_can_still_complete_after_being_cancelled_by_worker_stop(
     tasks: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.app.processes.process_pool.CANCEL_S", 3_600)
@@ -265,7 +267,7 @@ async def test_one_that_is_told_to_end_may_still_be_done(
 
 
 @pytest.mark.slow
-async def test_what_is_killed_to_be_handed_back_has_not_died_by_itself(tasks: ModuleType, tmp_path: Path) -> None:
+async def test_pool_kill_is_not_reported_as_a_process_crash(tasks: ModuleType, tmp_path: Path) -> None:
     job = await tasks.sleeps.aenqueue(60)
     row = await tasks.mq.arun(metrics.row(job.queue, job.id))
     pool = ProcessPool(run_job_process, Address(f"{tasks.__name__}:mq"), 1, lambda process: False, 30)
@@ -286,7 +288,7 @@ async def test_what_is_killed_to_be_handed_back_has_not_died_by_itself(tasks: Mo
 
 
 @pytest.mark.slow
-async def test_an_exit_of_a_task_in_a_job_process_does_not_end_it(tasks: ModuleType, queue: str) -> None:
+async def test_system_exit_in_an_asyncio_task_does_not_end_the_job_process(tasks: ModuleType, queue: str) -> None:
     payload = tasks.exits.payload((), {})
     pool = ProcessPool(run_job_process, Address(f"{tasks.__name__}:mq"), 1, lambda process: False, 30)
     outcome = await pool.run(queue, Claimed(mint(), payload, 2, 0, 1), fresh=True, limit_s=3_600)
@@ -297,7 +299,7 @@ async def test_an_exit_of_a_task_in_a_job_process_does_not_end_it(tasks: ModuleT
 
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_whoever_tells_all_processes_to_end_costs_no_job_anything(
+def test_job_completes_when_worker_and_job_process_both_get_sigterm_or_sighup(
     tasks: ModuleType, tmp_path: Path, server: Server, queue: str, number: int
 ) -> None:
     job = tasks.held.enqueue()
@@ -317,7 +319,7 @@ def test_whoever_tells_all_processes_to_end_costs_no_job_anything(
 
 
 @pytest.mark.slow
-def test_a_program_of_ones_own_may_have_them(server: Server, queue: str, tmp_path: Path, mq: EchoMQ) -> None:
+def test_script_with_a_main_guard_can_run_process_jobs(server: Server, queue: str, tmp_path: Path, mq: EchoMQ) -> None:
     guarded = TASKS + '\nif __name__ == "__main__":\n    from echomq import Worker\n    Worker(mq, burst=True).run()\n'
     mq.job(name="who", process=True)(lambda word: None).enqueue("a")
     program = Process(tmp_path, guarded, server, queue, command=("tasks.py",))
@@ -328,7 +330,7 @@ def test_a_program_of_ones_own_may_have_them(server: Server, queue: str, tmp_pat
     assert len(pids(tmp_path)) == 1
 
 
-def test_a_function_in_a_thread_past_its_time_fails_and_is_told(
+def test_timed_out_thread_job_fails_and_sees_its_cancelled_flag(
     tasks: ModuleType, dead_rows: Rows, tmp_path: Path
 ) -> None:
     sent = tasks.late.enqueue(), tasks.awaits.enqueue()
@@ -343,7 +345,7 @@ def test_a_function_in_a_thread_past_its_time_fails_and_is_told(
     wait_until(lambda: (tmp_path / "noticed").exists())
 
 
-def test_what_no_process_can_find_is_refused(server: Server, queue: str) -> None:
+def test_process_job_is_refused_if_the_app_is_not_importable(server: Server, queue: str) -> None:
     mq = EchoMQ(server.url, default_queue=queue)
     mq.job(name="apart", process=True)(lambda: None)
     with pytest.raises(
@@ -352,7 +354,7 @@ def test_what_no_process_can_find_is_refused(server: Server, queue: str) -> None
         Worker(mq, burst=True).run()
 
 
-def test_a_coroutine_has_no_process_of_its_own(mq: EchoMQ) -> None:
+def test_process_option_is_refused_for_coroutines_and_non_boolean_values(mq: EchoMQ) -> None:
     async def coroutine() -> None: ...
 
     with pytest.raises(errors.JobDefinitionError, match="'c' is a coroutine: process=True is for plain functions"):
@@ -362,7 +364,7 @@ def test_a_coroutine_has_no_process_of_its_own(mq: EchoMQ) -> None:
 
 
 @pytest.mark.slow
-def test_an_app_that_a_child_cannot_import_puts_its_jobs_off(
+def test_job_is_postponed_when_the_job_process_cannot_import_the_app(
     tasks: ModuleType, queue: str, tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.app.execution.unknown_jobs._BACKOFF", Fixed(3_600_000))

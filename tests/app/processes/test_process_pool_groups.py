@@ -78,7 +78,7 @@ def started(tmp_path: Path) -> tuple[int, int]:
 
 @pytest.mark.deadline(60)
 @pytest.mark.parametrize("then", ["returns", "moves", "cancelled"])
-def test_one_that_is_killed_takes_along_what_it_has_started(
+def test_killing_a_job_process_kills_its_subprocesses_in_the_same_session(
     mq: EchoMQ, queue: str, program: Process, tmp_path: Path, then: str
 ) -> None:
     mq.job(name="starts")(lambda then: None)
@@ -98,7 +98,7 @@ def test_one_that_is_killed_takes_along_what_it_has_started(
 
 
 @pytest.mark.deadline(60)
-def test_so_does_one_that_dies(mq: EchoMQ, program: Process, tmp_path: Path) -> None:
+def test_subprocesses_are_killed_when_their_job_process_crashes(mq: EchoMQ, program: Process, tmp_path: Path) -> None:
     mq.job(name="starts")(lambda then: None)
     mq.jobs["starts"].enqueue("dies")
     wait_until(lambda: len(noted(tmp_path / "sessions")) == 3, seconds=40, what="three lapses")
@@ -107,7 +107,7 @@ def test_so_does_one_that_dies(mq: EchoMQ, program: Process, tmp_path: Path) -> 
 
 
 @pytest.mark.deadline(60)
-def test_so_does_one_that_is_idle_when_its_worker_ends(
+def test_subprocesses_of_an_idle_job_process_are_killed_when_the_worker_exits(
     mq: EchoMQ, queue: str, program: Process, tmp_path: Path
 ) -> None:
     mq.job(name="starts")(lambda then: None)
@@ -121,7 +121,9 @@ def test_so_does_one_that_is_idle_when_its_worker_ends(
     assert alive(daemon)
 
 
-def test_one_that_holds_the_gil_ends_with_a_killed_worker(mq: EchoMQ, program: Process, tmp_path: Path) -> None:
+def test_job_process_holding_the_gil_exits_when_its_worker_is_killed(
+    mq: EchoMQ, program: Process, tmp_path: Path
+) -> None:
     mq.job(name="starts")(lambda then: None)
     mq.jobs["starts"].enqueue("holds the GIL")
     wait_until(lambda: noted(tmp_path / "holding"), what="the job has begun")

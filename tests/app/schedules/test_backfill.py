@@ -67,7 +67,7 @@ def daily(job: Any, *args: object, name: str = "n") -> Any:
     return schedule
 
 
-def test_intervals_join_across_a_weekend_a_clock_change_and_a_day_off(scene: Scene) -> None:
+def test_intervals_are_contiguous_across_weekend_dst_change_and_excluded_day(scene: Scene) -> None:
     slots = [datetime(2025, *day, 6, tzinfo=BERLIN) for day in ((3, 26), (3, 27), (3, 28), (3, 31), (4, 2), (4, 3))]
     schedule = scene.note.cron("0 6 * * mon-fri", name="n", tz=BERLIN, exclude=date(2025, 4, 1), paused=True)
     schedule.register()
@@ -89,7 +89,7 @@ def test_intervals_join_across_a_weekend_a_clock_change_and_a_day_off(scene: Sce
         ("FREQ=HOURLY;BYMINUTE=5,50", {"exclude": "* 3 * * *", "catch_up": CatchUp.all(99)}),
     ],
 )
-def test_a_slot_has_one_interval_whether_it_is_fired_caught_up_or_backfilled(
+def test_interval_is_the_same_for_fired_caught_up_and_backfilled_runs(
     scene: Scene, line: str | None, options: dict[str, Any]
 ) -> None:
     schedule = scene.note.cron(line, name="n", **options) if line else scene.note.every(hours=1, name="n", **options)
@@ -107,14 +107,14 @@ def test_a_slot_has_one_interval_whether_it_is_fired_caught_up_or_backfilled(
 
 
 @pytest.mark.parametrize("options", [{}, {"overlap": "skip"}])
-def test_a_run_that_is_caught_up_when_the_times_change_has_its_old_interval(scene: Scene, options: Any) -> None:
+def test_run_caught_up_on_a_timing_change_keeps_its_old_interval(scene: Scene, options: Any) -> None:
     first = scene.note.every(hours=1, name="n", first_in=HOUR, **options).register().next_run
     scene.mq.clock.advance(hours=2, minutes=10)
     assert scene.note.every(days=1, name="n", first_in=HOUR, **options).register().caught_up == 1
     assert scene.drained() == [(first, first + HOUR)]
 
 
-def test_with_after_end_an_interval_starts_at_the_slot_of_the_last_run(scene: Scene) -> None:
+def test_after_end_interval_starts_at_the_previous_scheduled_time(scene: Scene) -> None:
     schedule = scene.note.every(hours=1, name="n", after_end=True)
     schedule.register()
     (first,) = scene.drained()
@@ -126,7 +126,7 @@ def test_with_after_end_an_interval_starts_at_the_slot_of_the_last_run(scene: Sc
 
 
 @pytest.mark.parametrize("options", [{}, {"jitter": 1}, {"paused": True}])
-def test_an_extra_run_covers_the_time_since_the_last_slot(scene: Scene, options: Any) -> None:
+def test_run_now_interval_starts_at_the_last_scheduled_time(scene: Scene, options: Any) -> None:
     schedule = scene.note.every(days=1, name="n", first_in=HOUR, **options)
     schedule.register()
     schedule.run_now()
@@ -134,14 +134,14 @@ def test_an_extra_run_covers_the_time_since_the_last_slot(scene: Scene, options:
     assert start == schedule.info().next_slot - DAY < end
 
 
-def test_the_first_slot_of_a_rule_has_an_empty_interval(scene: Scene) -> None:
+def test_first_run_of_an_rrule_has_an_empty_interval(scene: Scene) -> None:
     schedule = scene.note.cron("DTSTART:20250301T000000Z\nRRULE:FREQ=DAILY", name="n", paused=True)
     schedule.register()
     schedule.backfill(MARCH - 9 * DAY, MARCH + 2 * DAY)
     assert scene.drained() == [(MARCH, MARCH), (MARCH, MARCH + DAY)]
 
 
-def test_a_job_without_an_interval_says_why(scene: Scene) -> None:
+def test_reading_interval_of_a_job_without_one_fails_with_the_reason(scene: Scene) -> None:
     plain = scene.note.options(max_attempts=1).enqueue()
     older = scene.mq.handle(mint(), queue=scene.queue)
     scene.mq.run(jobs.enqueue(scene.queue, older.id, '{"v":1,"job":"note","max_attempts":1,"slot_ms":5}'))
@@ -150,7 +150,7 @@ def test_a_job_without_an_interval_says_why(scene: Scene) -> None:
     assert "older EchoMQ" in older.info().error
 
 
-def test_a_host_that_lacks_the_zone_can_still_run_a_schedule_now(scene: Scene, server: Server) -> None:
+def test_unknown_time_zone_blocks_backfill_but_not_run_now(scene: Scene, server: Server) -> None:
     schedule = daily(scene.note)
     with server.client() as raw:
         raw.execute("HSET", f"emq:{{{scene.queue}}}:cron:n", "tz", "Mars/Olympus")
@@ -159,14 +159,14 @@ def test_a_host_that_lacks_the_zone_can_still_run_a_schedule_now(scene: Scene, s
         schedule.backfill(*THREE_DAYS)
 
 
-def test_so_many_start_at_once_and_hold_up_no_other_job(scene: Scene) -> None:
+def test_at_once_limits_concurrent_backfill_jobs_without_blocking_others(scene: Scene) -> None:
     sent = daily(scene.note).backfill(MARCH, MARCH + 250 * DAY, at_once=3)
     other = scene.note.enqueue()
     assert sorted(scene.claimable()) == [*(each.id for each in sent[:3]), other.id]
     assert (len(sent), sent[-1].info().lane) == (250, "backfill:n")
 
 
-def test_in_a_lane_of_its_own_a_backfill_keeps_the_limit_and_gives_way(scene: Scene) -> None:
+def test_backfill_in_the_jobs_lane_respects_lane_limit_and_has_low_priority(scene: Scene) -> None:
     job = scene.job("laned", lane="acme", lane_limit=2, priority=5)
     sent = daily(job).backfill(*THREE_DAYS, at_once=9)
     later = job.options(priority=-99).enqueue()
@@ -174,7 +174,7 @@ def test_in_a_lane_of_its_own_a_backfill_keeps_the_limit_and_gives_way(scene: Sc
     assert (sent[1].info().lane, sent[1].info().priority) == ("acme", -100)
 
 
-def test_a_slot_is_added_again_only_when_its_job_has_ended(scene: Scene) -> None:
+def test_repeated_backfill_skips_times_whose_job_is_unfinished(scene: Scene) -> None:
     schedule = daily(scene.note)
     first = schedule.backfill(MARCH, MARCH + 2 * DAY)
     scene.claimable()
@@ -184,14 +184,14 @@ def test_a_slot_is_added_again_only_when_its_job_has_ended(scene: Scene) -> None
     assert not any(each.duplicate for each in daily(scene.note, name="other").backfill(*THREE_DAYS))
 
 
-def test_an_id_that_is_taken_loses_no_slot(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_job_id_collision_does_not_drop_a_backfill_run(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     taken = [scene.note.enqueue().id]
     monkeypatch.setattr(backfill, "mint", lambda: taken.pop() if taken else mint())
     assert not any(each.duplicate for each in daily(scene.note).backfill(*THREE_DAYS))
     assert len(scene.mq.enqueued()) == 4
 
 
-def test_it_has_the_options_of_the_schedule_but_not_its_expiry_key_or_bounds(scene: Scene) -> None:
+def test_backfill_uses_schedule_options_except_expiry_dedup_and_bounds(scene: Scene) -> None:
     heard: list[object] = []
     after = scene.mq.job(name="after")(lambda record: heard.append(record))
     job = scene.note.options(expires=60, dedup=Dedup("k", replace=True), priority=7, on_success=after)
@@ -201,7 +201,7 @@ def test_it_has_the_options_of_the_schedule_but_not_its_expiry_key_or_bounds(sce
     assert (scene.drained(), len(heard)) == (THEIR_INTERVALS, 3)
 
 
-def test_a_period_that_is_over_keeps_its_slots(scene: Scene) -> None:
+def test_periodic_schedule_past_max_runs_can_still_be_backfilled(scene: Scene) -> None:
     schedule = scene.note.every(hours=1, name="n", max_runs=1)
     schedule.register()
     ((start, end),) = scene.drained()
@@ -209,7 +209,7 @@ def test_a_period_that_is_over_keeps_its_slots(scene: Scene) -> None:
     assert scene.drained() == [(start - HOUR, start), (start, end)]
 
 
-def test_only_past_slots_count_by_the_test_clock(scene: Scene) -> None:
+def test_backfill_covers_only_times_in_the_past_of_the_test_clock(scene: Scene) -> None:
     soon = (datetime.now(UTC) + DAY).replace(microsecond=0)
     schedule = scene.note.every(days=1, name="n", anchor=soon, paused=True)
     schedule.register()
@@ -229,7 +229,7 @@ def test_a_backfilled_job_is_due_when_it_is_sent(mq: EchoMQ, caplog: pytest.LogC
     assert late_ms * MS < DAY
 
 
-def test_observers_hear_of_each_job(mq: EchoMQ, queue: str) -> None:
+def test_observers_receive_an_added_event_per_backfilled_job(mq: EchoMQ, queue: str) -> None:
     schedule, steps = daily(mq.job(name="quiet")(lambda: None)), list[object]()
     end = hub.observe(steps.append)
     try:
@@ -264,7 +264,7 @@ def apart() -> tuple[datetime, datetime]:
 
 
 @pytest.mark.slow
-def test_a_job_process_knows_the_interval(
+def test_interval_is_available_in_a_job_process(
     server: Server, queue: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     name = "apart_" + queue.replace("-", "_")
@@ -297,7 +297,7 @@ def test_a_program_without_the_codec_can_backfill(server: Server, queue: str) ->
     assert ran == [("secret", each) for each in THEIR_INTERVALS]
 
 
-async def test_a_slot_keeps_its_interval_and_its_turn_through_a_stop_and_a_lost_lease(
+async def test_backfill_run_keeps_interval_and_order_after_worker_stop_and_lease_expiry(
     mq: EchoMQ, queue: str, working: Any
 ) -> None:
     noted: list[Interval] = []
@@ -319,7 +319,7 @@ async def test_a_slot_keeps_its_interval_and_its_turn_through_a_stop_and_a_lost_
     assert noted == [THEIR_INTERVALS[0], *THEIR_INTERVALS]
 
 
-async def test_it_is_awaited_in_a_cluster(cluster: ClusterServers, queue: str) -> None:
+async def test_abackfill_enqueues_and_deduplicates_on_a_cluster(cluster: ClusterServers, queue: str) -> None:
     async with EchoMQ(cluster.url, default_queue=queue) as mq:
         schedule = mq.job(name="n")(lambda: None).cron("@daily", name="n", paused=True)
         await schedule.aregister()
@@ -347,7 +347,7 @@ def test_bad_arguments_are_refused_without_a_server(
         mq.schedule("n").backfill(start, end, at_once=at_once)
 
 
-def test_what_has_no_slots_or_too_many_is_refused(scene: Scene) -> None:
+def test_backfill_refuses_unknown_after_end_or_foreign_schedules_and_huge_ranges(scene: Scene) -> None:
     scene.note.every(hours=1, name="drifting", after_end=True, paused=True).register()
     scene.note.cron("* * * * * *", name="often", paused=True).register()
     scene.mq.run(repeat.register(scene.queue, "foreign", every_ms=3_600_000, template=b"x", first_run_ms=2**42))
@@ -363,7 +363,7 @@ def test_what_has_no_slots_or_too_many_is_refused(scene: Scene) -> None:
     assert not scene.mq.enqueued()
 
 
-def test_exactly_the_most_slots_are_taken(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_backfill_accepts_exactly_max_slots_and_refuses_one_more(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backfill, "MAX_SLOTS", 3)
     schedule = daily(scene.note)
     assert len(schedule.backfill(*THREE_DAYS)) == 3

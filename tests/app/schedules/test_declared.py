@@ -15,7 +15,7 @@ START = datetime(2090, 1, 2, tzinfo=UTC)
 HOUR = timedelta(hours=1)
 
 
-def test_the_zone_is_the_schedules_then_the_apps(server: Server, queue: str) -> None:
+def test_schedule_tz_overrides_app_tz_which_is_the_default(server: Server, queue: str) -> None:
     only_in_tokyo = Cron("0 10 * * *", name="a", start=START, end=START + 2 * HOUR)
     with EchoMQ(server.url, default_queue=queue, tz="Asia/Tokyo") as mq:
 
@@ -33,7 +33,7 @@ def test_the_zone_is_the_schedules_then_the_apps(server: Server, queue: str) -> 
         EchoMQ(server.url, tz="Tokyo")
 
 
-def test_occurrences_have_the_options_of_their_job_and_of_their_schedule(server: Server) -> None:
+def test_occurrences_combine_job_options_with_schedule_options(server: Server) -> None:
     mq = EchoMQ(prefix="shop")
 
     @mq.job(lane="own", meta={"by": "job"}, schedule=Every(HOUR, name="n", start=START, queue="slow", meta={"by": "n"}))
@@ -49,7 +49,7 @@ def test_occurrences_have_the_options_of_their_job_and_of_their_schedule(server:
         assert job.get() == f"True {lane_id('own')} n"
 
 
-def test_wrong_options_are_refused_where_they_are_written() -> None:
+def test_invalid_schedule_options_are_refused_at_declaration() -> None:
     with pytest.raises(TypeError, match="did you mean expires"):
         Cron("@daily", expire=5)  # type: ignore[call-arg]  # the mistake under test
     with pytest.raises(InvalidInputError, match="max_attempts"):

@@ -16,7 +16,7 @@ from echomq.protocol.verbs.repeat import Registration
 from support.servers import Server, wait_until
 
 
-def test_registering_says_what_it_did(mq: EchoMQ, queue: str) -> None:
+def test_register_returns_registered_unchanged_or_updated(mq: EchoMQ, queue: str) -> None:
     @mq.job
     def digest(whom: str) -> None: ...
 
@@ -34,7 +34,7 @@ def test_registering_says_what_it_did(mq: EchoMQ, queue: str) -> None:
     assert mq.run(repeat.count(queue)) == 0
 
 
-async def test_registering_on_a_running_loop_warns(mq: EchoMQ) -> None:
+async def test_register_on_a_running_event_loop_warns(mq: EchoMQ) -> None:
     @mq.job
     def digest() -> None: ...
 
@@ -43,7 +43,7 @@ async def test_registering_on_a_running_loop_warns(mq: EchoMQ) -> None:
     assert caught[0].filename == __file__
 
 
-async def test_awaited_registration_is_the_same(mq: EchoMQ, queue: str) -> None:
+async def test_aregister_and_acancel_behave_like_the_blocking_versions(mq: EchoMQ, queue: str) -> None:
     @mq.job
     def digest(whom: str) -> None: ...
 
@@ -55,9 +55,7 @@ async def test_awaited_registration_is_the_same(mq: EchoMQ, queue: str) -> None:
 
 
 @pytest.mark.parametrize(("first_in", "ms"), [(timedelta(0), 0), (timedelta(minutes=5), 300_000)])
-def test_the_first_run_is_at_once_or_when_asked_for(
-    mq: EchoMQ, server: Server, queue: str, first_in: timedelta, ms: int
-) -> None:
+def test_first_run_is_due_after_first_in(mq: EchoMQ, server: Server, queue: str, first_in: timedelta, ms: int) -> None:
     @mq.job
     def digest() -> None: ...
 
@@ -93,14 +91,12 @@ worker.run()
 
 @pytest.mark.slow
 @pytest.mark.parametrize("wrong_s", [-3_600, 3_600])
-def test_the_first_occurrence_comes_at_once_though_the_clock_of_the_host_is_wrong(
-    server: Server, queue: str, wrong_s: int
-) -> None:
+def test_first_run_is_immediate_despite_a_wrong_host_clock(server: Server, queue: str, wrong_s: int) -> None:
     command = [sys.executable, "-c", WRONG_CLOCK, server.url, queue, str(wrong_s)]
     assert subprocess.run(command, check=True, capture_output=True, text=True).stdout == "ran\n"
 
 
-def test_wrong_arguments_register_nothing(mq: EchoMQ, queue: str) -> None:
+def test_register_with_wrong_arguments_raises_and_stores_nothing(mq: EchoMQ, queue: str) -> None:
     @mq.job
     def digest(whom: str) -> None: ...
 
@@ -111,7 +107,7 @@ def test_wrong_arguments_register_nothing(mq: EchoMQ, queue: str) -> None:
     assert mq.run(repeat.count(queue)) == 0
 
 
-async def test_a_worker_fires_it_with_its_arguments(mq: EchoMQ, working) -> None:
+async def test_worker_runs_the_schedule_with_its_registered_arguments(mq: EchoMQ, working) -> None:
     seen: asyncio.Queue[tuple[str, int]] = asyncio.Queue()
 
     @mq.job

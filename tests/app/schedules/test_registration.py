@@ -111,7 +111,7 @@ def rig(mq: EchoMQ, server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterator
         yield made
 
 
-def test_a_name_moves_between_the_registries_with_its_history(rig: Rig) -> None:
+def test_changing_overlap_moves_the_schedule_between_registries_with_its_history(rig: Rig) -> None:
     rig.send.every(hours=1, name="n", overlap="skip").register()
     rig.fire()
     before = rig.info
@@ -126,14 +126,14 @@ def test_a_name_moves_between_the_registries_with_its_history(rig: Rig) -> None:
         assert [each.next_run for each in rig.mq.schedules()] == [before.next_run]
 
 
-def test_an_older_client_replaces_a_plan(rig: Rig) -> None:
+def test_older_client_upsert_replaces_an_overlap_wait_schedule(rig: Rig) -> None:
     rig.send.every(hours=1, name="n", overlap="wait").register()
     rig.mq.run(repeat.upsert(rig.queue, "n", every_ms=2 * HOUR, template=b"old", first_in_ms=0))
     assert [each.every for each in (rig.info, *rig.mq.schedules())] == [timedelta(hours=2)] * 2
     assert (rig.fire(), rig.registries, rig.claim().payload) == (1, ["repeat"], b"old")
 
 
-def test_plans_are_listed_timed_and_obliterated_with_the_others(rig: Rig) -> None:
+def test_overlap_wait_schedules_are_listed_timed_and_obliterated_like_others(rig: Rig) -> None:
     for n, overlap in enumerate(["wait", "skip", "skip", "wait", "wait", "skip", "wait"]):
         rig.send.every(hours=1, name=str(n), first_in=3_600 * (n + 1), overlap=overlap).register()
     for first in range(9):
@@ -147,7 +147,7 @@ def test_plans_are_listed_timed_and_obliterated_with_the_others(rig: Rig) -> Non
 
 
 @pytest.mark.parametrize("overlap", ["wait", "cancel"])
-def test_the_newest_slot_starts_when_the_former_run_has_ended(rig: Rig, overlap: str) -> None:
+def test_overlap_wait_or_cancel_fires_the_newest_run_after_the_previous_ends(rig: Rig, overlap: str) -> None:
     rig.send.every(hours=1, name="n", overlap=overlap, catch_up="skip").register()
     rig.handle.run_now()
     first, slot = rig.claim(), rig.info.next_slot
@@ -160,7 +160,7 @@ def test_the_newest_slot_starts_when_the_former_run_has_ended(rig: Rig, overlap:
     assert (rig.fire(0.1), rig.info.last_slot, rig.info.waits_for) == (1, slot + timedelta(hours=2), None)
 
 
-def test_cancel_replaces_an_occurrence_that_has_not_started(rig: Rig) -> None:
+def test_overlap_cancel_replaces_an_occurrence_that_has_not_started(rig: Rig) -> None:
     rig.send.every(hours=1, name="n", overlap="cancel").register()
     rig.fire()
     first = rig.info.last_id or ""
@@ -183,7 +183,7 @@ ENDINGS: dict[str, Callable[[Rig, str], object]] = {
 
 
 @pytest.mark.parametrize("ending", ENDINGS)
-def test_after_end_counts_from_any_ending(rig: Rig, ending: str) -> None:
+def test_after_end_delay_starts_however_the_previous_run_ends(rig: Rig, ending: str) -> None:
     rig.send.every(hours=1, name="n", after_end=True).register()
     rig.fire()
     rig.fail(job := rig.claim(), 9)
@@ -196,7 +196,7 @@ def test_after_end_counts_from_any_ending(rig: Rig, ending: str) -> None:
     assert (rig.fire(1.5), rig.fire(0.5), rig.fire(9)) == (0, 1, 1)
 
 
-def test_after_end_repeats_no_slot_when_its_limit_is_raised(rig: Rig) -> None:
+def test_after_end_does_not_repeat_a_run_when_max_runs_is_raised(rig: Rig) -> None:
     rig.send.every(hours=1, name="n", after_end=True, max_runs=2).register()
     for _ in range(2):
         rig.fire(1)
@@ -205,7 +205,7 @@ def test_after_end_repeats_no_slot_when_its_limit_is_raised(rig: Rig) -> None:
     assert (rig.fire(0.5), rig.fire(0.5)) == (0, 1)
 
 
-def test_after_end_outlasts_a_pause_a_rename_and_an_older_worker(rig: Rig) -> None:
+def test_after_end_survives_pause_rename_and_an_older_worker(rig: Rig) -> None:
     schedule = rig.send.every(hours=1, name="m", after_end=True, max_runs=3)
     schedule.register()
     rig.fire()
@@ -225,7 +225,7 @@ def test_after_end_outlasts_a_pause_a_rename_and_an_older_worker(rig: Rig) -> No
 
 
 @pytest.mark.parametrize(("catch_up", "runs"), [("one", 1), ("skip", 0), (CatchUp.all(2), 2)])
-def test_catch_up_holds_after_a_paused_queue(rig: Rig, catch_up: object, runs: int) -> None:
+def test_catch_up_policy_applies_when_a_paused_queue_resumes(rig: Rig, catch_up: object, runs: int) -> None:
     rig.mq.run(admin.pause_queue(rig.queue))
     rig.send.every(hours=1, name="n", catch_up=catch_up).register()
     assert [rig.fire(1.5) for _ in range(3)] == [0, 0, 0]
@@ -233,7 +233,7 @@ def test_catch_up_holds_after_a_paused_queue(rig: Rig, catch_up: object, runs: i
     assert rig.fire() == runs
 
 
-def test_a_paused_lane_collects_one_occurrence(rig: Rig) -> None:
+def test_paused_lane_gets_one_occurrence_and_later_ones_are_skipped(rig: Rig) -> None:
     rig.mq.run(lanes.pause(rig.queue, lanes.lane_id("a")))
     rig.send.options(lane="a").every(hours=1, name="n").register()
     for _ in range(3):
@@ -241,7 +241,7 @@ def test_a_paused_lane_collects_one_occurrence(rig: Rig) -> None:
     assert (rig.info.runs, rig.info.skipped) == (1, 2)
 
 
-def test_the_same_times_spelled_otherwise_keep_a_missed_run(rig: Rig) -> None:
+def test_registering_an_equivalent_cron_line_keeps_a_missed_run(rig: Rig) -> None:
     rig.send.cron(rig.daily(3), name="n").register()
     rig.advance(6)
     done = rig.send.cron(rig.daily(3)[:-1] + "0-6", name="n", tz="Etc/UTC").register()
@@ -252,7 +252,9 @@ def test_the_same_times_spelled_otherwise_keep_a_missed_run(rig: Rig) -> None:
 @pytest.mark.parametrize(
     ("new", "runs"), [({}, 1), ({"catch_up": "skip"}, 0), ({"paused": True}, 0), ({"catch_up": CatchUp.all(120)}, 120)]
 )
-def test_other_times_settle_what_was_due(rig: Rig, old: dict[str, int], new: dict[str, object], runs: int) -> None:
+def test_changing_the_timing_catches_up_or_drops_overdue_runs(
+    rig: Rig, old: dict[str, int], new: dict[str, object], runs: int
+) -> None:
     rig.send.every(hours=1, name="n", **old).register()
     rig.advance(144.5)
     done = rig.send.cron(rig.daily(9), name="n", **new).register("new")
@@ -261,7 +263,7 @@ def test_other_times_settle_what_was_due(rig: Rig, old: dict[str, int], new: dic
     assert not runs or json.loads(rig.claim().payload)["args"] == ["new"]
 
 
-def test_exclusions_come_and_go_and_the_handle_shows_them(rig: Rig) -> None:
+def test_adding_or_removing_exclude_updates_preview_and_next_run(rig: Rig) -> None:
     with pytest.raises(InvalidInputError, match="is not registered"):
         rig.handle.preview()
     first = rig.send.cron(rig.daily(3), name="n").register().next_run
@@ -293,7 +295,7 @@ def town(tmp_path: Path) -> Iterator[Callable[[int], None]]:
 @pytest.mark.parametrize("by", ["a worker", "registering"])
 @pytest.mark.parametrize("older_record", [False, True])
 @pytest.mark.parametrize("hours", [-1, 1])
-def test_new_zone_data_move_the_next_run(
+def test_updated_time_zone_data_moves_the_next_run(
     rig: Rig, town: Callable[[int], None], hours: int, older_record: bool, by: str
 ) -> None:
     schedule = rig.send.cron(rig.daily(5), name="n", tz="Test/Town")
@@ -309,7 +311,7 @@ def test_new_zone_data_move_the_next_run(
 
 
 @pytest.mark.parametrize("offsets", [(0, -1, -1, -1), (-1, 0, -1, 0), (0, -1, 0, -1)])
-def test_workers_with_different_data_run_each_time_once(
+def test_workers_with_different_time_zone_data_fire_each_run_once(
     rig: Rig, town: Callable[[int], None], offsets: tuple[int, ...]
 ) -> None:
     rig.send.cron(rig.daily(1, 2), name="n", tz="Test/Town", catch_up=CatchUp.all(9)).register()
@@ -320,7 +322,7 @@ def test_workers_with_different_data_run_each_time_once(
 
 
 @pytest.mark.parametrize("line", [False, True])
-def test_after_a_leap_of_the_clock_each_slot_runs_once(rig: Rig, line: bool) -> None:
+def test_each_run_fires_once_after_the_clock_jumps_forward_and_back(rig: Rig, line: bool) -> None:
     timing = (
         rig.send.cron(rig.daily(3), name="n")
         if line

@@ -73,7 +73,7 @@ def wind_back(raw: RawClient, queue: str, by: timedelta, name: str = "n") -> Non
     raw.execute("ZINCRBY", base, -ms, name)
 
 
-def test_a_plain_period_stays_where_other_clients_look_for_it(
+def test_plain_every_is_stored_in_the_repeat_registry_for_other_clients(
     mq: EchoMQ, queue: str, raw: RawClient, send: Any
 ) -> None:
     send.every(hours=1, name="n").register()
@@ -96,7 +96,7 @@ FULLER: list[Callable[[Any], Any]] = [
 
 
 @pytest.mark.parametrize("fuller", FULLER)
-def test_options_move_a_name_to_the_other_registry_and_back_and_keep_its_next_run(
+def test_extra_options_move_a_schedule_to_the_cron_registry_and_keep_next_run(
     mq: EchoMQ, queue: str, raw: RawClient, send: Any, fuller: Callable[[Any], Any]
 ) -> None:
     plain = send.every(hours=1, name="n", first_in=timedelta(minutes=30))
@@ -108,7 +108,7 @@ def test_options_move_a_name_to_the_other_registry_and_back_and_keep_its_next_ru
     assert where(raw, queue) == ["repeat"]
 
 
-def test_a_change_keeps_the_next_run_unless_it_is_one_of_the_timing(mq: EchoMQ, send: Any) -> None:
+def test_update_keeps_next_run_unless_the_timing_changes(mq: EchoMQ, send: Any) -> None:
     hour = 20 if datetime.now(UTC).hour < 12 else 8  # far from now, and from any change of the clocks
     nightly = send.cron(f"30 {hour} * * *", name="n", tz="Europe/Berlin")
     first = nightly.register("a")
@@ -132,7 +132,7 @@ def test_a_change_keeps_the_next_run_unless_it_is_one_of_the_timing(mq: EchoMQ, 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("overlap", ["allow", "skip"])
-def test_a_changed_period_counts_from_the_last_slot(mq: EchoMQ, send: Any, overlap: str) -> None:
+def test_changed_period_counts_from_the_last_scheduled_time(mq: EchoMQ, send: Any, overlap: str) -> None:
     def every(hours: int, **more: Any) -> Any:
         return send.every(hours=hours, name="n", overlap=overlap, **more)
 
@@ -152,7 +152,7 @@ def test_a_changed_period_counts_from_the_last_slot(mq: EchoMQ, send: Any, overl
         assert every(5, anchor=anchor).register().next_run == anchor + 5 * HOUR
 
 
-def test_jitter_moves_the_next_run_and_not_its_slot(mq: EchoMQ, send: Any) -> None:
+def test_jitter_delays_next_run_but_not_next_slot(mq: EchoMQ, send: Any) -> None:
     first = send.cron("@daily", name="n").register().next_run
     put_off = send.cron("@daily", name="n", jitter=3_600).register()
     assert put_off.verdict is UPDATED
@@ -161,7 +161,7 @@ def test_jitter_moves_the_next_run_and_not_its_slot(mq: EchoMQ, send: Any) -> No
     assert send.cron("@daily", name="n", jitter=HOUR).register() == Registered(UNCHANGED, put_off.next_run, True)
 
 
-def test_slots_lie_on_the_grid_of_their_anchor_or_their_start(mq: EchoMQ, send: Any) -> None:
+def test_scheduled_times_align_to_anchor_or_start(mq: EchoMQ, send: Any) -> None:
     now = datetime.now(UTC)
     for anchor in (now - timedelta(days=9, minutes=7), now + timedelta(days=3), datetime(1955, 11, 5, tzinfo=UTC)):
         send.every(hours=6, name="n", anchor=anchor).register()
@@ -174,7 +174,7 @@ def test_slots_lie_on_the_grid_of_their_anchor_or_their_start(mq: EchoMQ, send: 
     assert send.cron("0 * * * *", name="m", start=start).register().next_run >= start
 
 
-def test_a_finished_one_stays_finished_until_it_is_given_more(
+def test_finished_schedule_stays_finished_until_max_runs_is_raised(
     mq: EchoMQ, queue: str, raw: RawClient, send: Any
 ) -> None:
     past = datetime.now(UTC) - HOUR
@@ -217,7 +217,7 @@ def fire(mq: EchoMQ, queue: str) -> int:
 
 
 @pytest.mark.parametrize("kind", ["repeat", "cron"])
-def test_a_pause_outlives_registrations_and_is_not_caught_up_with(
+def test_pause_survives_reregistration_and_resume_skips_missed_runs(
     mq: EchoMQ, queue: str, raw: RawClient, send: Any, kind: str
 ) -> None:
     options = {} if kind == "repeat" else {"catch_up": ("all", 9)}
@@ -236,7 +236,7 @@ def test_a_pause_outlives_registrations_and_is_not_caught_up_with(
     assert mq.run(jobs.pending_size(queue)) == 0
 
 
-def test_what_is_registered_paused_stays_so_until_it_is_said_otherwise(mq: EchoMQ, send: Any) -> None:
+def test_schedule_registered_paused_stays_paused_until_paused_is_false(mq: EchoMQ, send: Any) -> None:
     paused = send.every(hours=1, name="n", paused=True)
     assert paused.register() == Registered(REGISTERED, None, False)
     assert paused.register() == Registered(UNCHANGED, None, False)
@@ -244,7 +244,7 @@ def test_what_is_registered_paused_stays_so_until_it_is_said_otherwise(mq: EchoM
     assert send.every(hours=1, name="n", paused=False).register().next_run is not None
 
 
-def test_of_a_name_that_is_not_there_nothing_can_be_said_or_done(mq: EchoMQ, send: Any) -> None:
+def test_unregistered_schedule_returns_none_or_false_and_run_now_raises(mq: EchoMQ, send: Any) -> None:
     assert send.queue in mq.queues
     nobody = mq.schedule("nobody")
     assert (nobody.info(), nobody.pause(), nobody.resume(), nobody.cancel()) == (None, False, False, False)
@@ -254,7 +254,7 @@ def test_of_a_name_that_is_not_there_nothing_can_be_said_or_done(mq: EchoMQ, sen
 
 @pytest.mark.parametrize(("kind", "writes"), [("cron", "SET"), ("cron", "HSET"), ("repeat", "SET"), ("repeat", "HSET")])
 @pytest.mark.parametrize("ahead_ms", [0, 1])
-def test_a_record_that_cannot_be_read_is_named_by_every_verb_and_can_be_replaced_or_ended(
+def test_corrupt_record_raises_a_clear_error_and_can_be_replaced_or_cancelled(
     mq: EchoMQ, queue: str, send: Any, raw: RawClient, kind: str, writes: str, ahead_ms: int
 ) -> None:
     record = f"emq:{{{queue}}}:{kind}:n"
@@ -276,7 +276,7 @@ def test_a_record_that_cannot_be_read_is_named_by_every_verb_and_can_be_replaced
     assert mq.schedule("n").info() is None
 
 
-async def test_everything_is_awaited_as_well(mq: EchoMQ, send: Any) -> None:
+async def test_schedule_handle_methods_have_working_async_versions(mq: EchoMQ, send: Any) -> None:
     nightly = send.cron("@daily", name="n")
     assert (await nightly.aregister("a")).verdict is REGISTERED
     assert await nightly.apause()
@@ -292,7 +292,7 @@ async def test_everything_is_awaited_as_well(mq: EchoMQ, send: Any) -> None:
 
 
 @pytest.mark.parametrize("kind", ["repeat", "cron"])
-def test_running_it_now_leaves_its_next_run(mq: EchoMQ, queue: str, send: Any, kind: str) -> None:
+def test_run_now_enqueues_a_job_without_changing_next_run(mq: EchoMQ, queue: str, send: Any, kind: str) -> None:
     hourly = send.every(hours=1, name="n", first_in=HOUR, **({} if kind == "repeat" else {"overlap": "skip"}))
     first = hourly.register("b").next_run
     before = datetime.now(UTC)
@@ -309,7 +309,7 @@ def test_running_it_now_leaves_its_next_run(mq: EchoMQ, queue: str, send: Any, k
     assert mq.schedule("n").run_now().state() is State.PENDING
 
 
-def test_running_it_now_asks_no_overlap(mq: EchoMQ, send: Any) -> None:
+def test_run_now_ignores_the_overlap_policy(mq: EchoMQ, send: Any) -> None:
     hourly = send.every(hours=1, name="n", first_in=HOUR, overlap="skip")
     hourly.register("b")
     sent = [hourly.run_now() for _ in range(3)]
@@ -335,14 +335,14 @@ def test_occurrences_have_the_options_of_the_schedule(mq: EchoMQ, queue: str, ra
     assert payload == {"args": ["b"], "kwargs": {}, "max_attempts": 7, "timeout_ms": 3_600_000}
 
 
-def test_a_schedule_lives_in_the_queue_of_its_options(mq: EchoMQ, queue: str, send: Any) -> None:
+def test_schedule_is_stored_in_the_queue_given_in_options(mq: EchoMQ, queue: str, send: Any) -> None:
     other = queue + "-other"
     send.options(queue=other).cron("@daily", name="n").register()
     assert mq.schedule("n").info() is None
     assert [each.queue for each in mq.schedules(queue=other)] == [other]
 
 
-def test_what_has_become_of_it_can_be_read(mq: EchoMQ, queue: str, raw: RawClient, send: Any) -> None:
+def test_info_reports_run_counts_overdue_time_and_lateness(mq: EchoMQ, queue: str, raw: RawClient, send: Any) -> None:
     line = f"{(datetime.now(UTC).minute + 30) % 60} * * * *"  # no slot comes during the test
     send.cron(line, name="n", tz="Europe/Berlin", catch_up=CatchUp.all(2)).register()
     wind_back(raw, queue, 3 * HOUR)
@@ -369,7 +369,7 @@ def test_what_has_become_of_it_can_be_read(mq: EchoMQ, queue: str, raw: RawClien
     )
 
 
-async def test_a_job_knows_its_slot(mq: EchoMQ, working: Any, send: Any) -> None:
+async def test_current_job_slot_is_the_scheduled_time_or_none(mq: EchoMQ, working: Any, send: Any) -> None:
     seen: asyncio.Queue[datetime | None] = asyncio.Queue()
 
     @mq.job
@@ -390,7 +390,9 @@ async def test_a_job_knows_its_slot(mq: EchoMQ, working: Any, send: Any) -> None
     assert all((slot - anchor) % timedelta(milliseconds=250) == timedelta(0) for slot in found)
 
 
-def test_entries_of_other_clients_go_on_beside_ours(mq: EchoMQ, queue: str, raw: RawClient, send: Any) -> None:
+def test_schedules_of_other_clients_are_fired_listed_and_cancellable(
+    mq: EchoMQ, queue: str, raw: RawClient, send: Any
+) -> None:
     mq.run(repeat.register(queue, "theirs", every_ms=60_000, template=b"\x83m", first_run_ms=5))
     send.cron("@daily", name="ours", start=datetime.now(UTC) + HOUR).register()
     fire(mq, queue)
@@ -401,7 +403,7 @@ def test_entries_of_other_clients_go_on_beside_ours(mq: EchoMQ, queue: str, raw:
     assert mq.schedule("theirs").cancel()
 
 
-def test_many_who_register_at_once_leave_one(mq: EchoMQ, server: Server, queue: str, raw: RawClient) -> None:
+def test_concurrent_registrations_create_one_schedule(mq: EchoMQ, server: Server, queue: str, raw: RawClient) -> None:
     async def register(app: EchoMQ) -> Registered:
         @app.job(name="send")
         def send() -> None: ...
@@ -422,7 +424,9 @@ def test_many_who_register_at_once_leave_one(mq: EchoMQ, server: Server, queue: 
     assert where(raw, queue) == ["cron"]
 
 
-def test_a_schedule_without_its_place_is_put_back(mq: EchoMQ, queue: str, raw: RawClient, send: Any) -> None:
+def test_register_restores_a_schedule_missing_from_its_sorted_set(
+    mq: EchoMQ, queue: str, raw: RawClient, send: Any
+) -> None:
     for options in ({}, {"overlap": "skip"}):
         hourly = send.every(hours=1, name="n", first_in=HOUR, **options)
         hourly.register()

@@ -62,7 +62,7 @@ NAIVE = NOW.replace(tzinfo=None)
         ),
     ],
 )
-def test_a_period_that_contradicts_itself_is_refused(options: dict[str, Any], message: str) -> None:
+def test_every_refuses_invalid_or_conflicting_options(options: dict[str, Any], message: str) -> None:
     with pytest.raises(InvalidInputError, match=message):
         every_timing(None, options)  # type: ignore[arg-type]
 
@@ -88,19 +88,19 @@ def test_a_period_that_contradicts_itself_is_refused(options: dict[str, Any], me
         ("0 0 29 2 *", {"start": NOW, "end": NOW + 365 * 24 * HOUR}, "the first one after start is 2028-02-29"),
     ],
 )
-def test_a_line_that_contradicts_itself_is_refused(line: Any, options: dict[str, Any], message: str) -> None:
+def test_cron_refuses_invalid_lines_and_conflicting_options(line: Any, options: dict[str, Any], message: str) -> None:
     with pytest.raises(InvalidInputError, match=message):
         cron_timing(line, options)  # type: ignore[arg-type]
 
 
-def test_a_word_that_is_none_is_named_with_the_nearest() -> None:
+def test_unknown_keyword_raises_type_error_with_a_suggestion() -> None:
     with pytest.raises(TypeError, match=r"every\(\) got an unexpected keyword argument 'jiter'; did you mean jitter\?"):
         every_timing(HOUR, {"jiter": 5})  # type: ignore[typeddict-unknown-key]
     with pytest.raises(TypeError, match=r"cron\(\) got an unexpected keyword argument 'zzz'; it takes tz, jitter"):
         cron_timing("@daily", {"zzz": 5})  # type: ignore[typeddict-unknown-key]
 
 
-def test_what_can_expire_before_its_jitter_has_passed_is_refused_where_it_is_written() -> None:
+def test_expires_not_longer_than_jitter_is_refused_at_definition() -> None:
     mq = EchoMQ("valkey://localhost:1", default_queue="a")
     said = "expires of 30 s counts from the slot, and its jitter can put an occurrence off by 30 s"
 
@@ -125,7 +125,7 @@ def test_jitter_may_be_as_long_as_the_period(jitter: Any) -> None:
     )
 
 
-def test_times_are_taken_in_any_zone() -> None:
+def test_same_anchor_in_different_time_zones_gives_equal_timing() -> None:
     berlin = every_timing(HOUR, {"anchor": datetime(2026, 6, 1, 14, tzinfo=ZoneInfo("Europe/Berlin"))})
     assert berlin == every_timing(HOUR, {"anchor": NOW})
 
@@ -155,13 +155,13 @@ def test_datetimes_are_counted_and_compared_as_instants() -> None:
         (lambda job: Cron("@daily", timezone="UTC"), "did you mean tz?"),
     ],
 )
-def test_a_time_in_another_form_is_refused_with_the_way_to_write_it(call: Callable[[Any], object], way: str) -> None:
+def test_unsupported_time_format_error_shows_the_correct_form(call: Callable[[Any], object], way: str) -> None:
     with pytest.raises((TypeError, InvalidInputError)) as raised:
         call(EchoMQ().job(one_argument))
     assert way in str(raised.value)
 
 
-def test_what_says_nothing_more_than_a_period_says_nothing_more() -> None:
+def test_explicit_default_options_keep_an_every_schedule_plain() -> None:
     said = every_timing(HOUR, {"catch_up": "one", "overlap": "allow", "jitter": 0, "anchor": None, "paused": None})
     assert said.definition.is_plain
     assert every_timing(HOUR, {"catch_up": CatchUp.all(5)}) == every_timing(HOUR, {"catch_up": ("all", 5)})
@@ -185,7 +185,7 @@ WRONG: list[tuple[Callable[[EchoMQ], object], str]] = [
 
 
 @pytest.mark.parametrize(("build", "message"), WRONG)
-def test_a_declaration_that_cannot_be_kept_is_refused_where_it_stands(
+def test_invalid_schedule_declaration_raises_job_definition_error(
     build: Callable[[EchoMQ], object], message: str
 ) -> None:
     mq = EchoMQ("valkey://nowhere")
@@ -194,7 +194,7 @@ def test_a_declaration_that_cannot_be_kept_is_refused_where_it_stands(
     assert not mq.jobs
 
 
-def test_a_name_that_cannot_be_printed_is_refused(mq: EchoMQ) -> None:
+def test_empty_or_unprintable_schedule_name_is_refused(mq: EchoMQ) -> None:
     @mq.job
     def send() -> None: ...
 

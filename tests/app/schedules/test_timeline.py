@@ -23,7 +23,7 @@ def read(mq, *queues, schedules=range(20)):
     return mq.run(timelines([Part(mq.queue(each).info(), schedules) for each in queues]))
 
 
-def test_jobs_beyond_the_first_are_counted(job, queue):
+def test_jobs_beyond_the_listing_limit_are_only_counted(job, queue):
     pending = job.mq.enqueue_many(job.s() for _ in range(50))
     job.mq.enqueue_many(job.after(hours=hours).s() for hours in [1] * 210 + [5] * 7 + [25])
     (line,) = read(job.mq, queue)
@@ -33,7 +33,7 @@ def test_jobs_beyond_the_first_are_counted(job, queue):
     assert sum(each.count for each in line.unlisted if each.from_ms > line.now_ms + 4 * 3_600_000) == 7
 
 
-def test_a_frequent_schedule_does_not_hide_the_others(job, queue):
+def test_frequent_schedule_does_not_crowd_others_out_of_the_listing(job, queue):
     soon = datetime.now(UTC) + timedelta(hours=1)
     job.every(seconds=1, name="often", start=soon, max_runs=5_000).register()
     job.every(hours=1, name="twice", max_runs=2).register()
@@ -47,7 +47,7 @@ def test_a_frequent_schedule_does_not_hide_the_others(job, queue):
     assert [rest.count for each in line.schedules for rest in each.unlisted] == [5_000 - listed["often"]]
 
 
-def test_queues_share_the_marks(job, queue):
+def test_listing_limit_is_split_evenly_between_queues(job, queue):
     for name in (queue, "other"):
         job.mq.enqueue_many(job.options(queue=name).after(hours=1).s() for _ in range(150))
     for line in read(job.mq, queue, "other"):
@@ -55,7 +55,7 @@ def test_queues_share_the_marks(job, queue):
 
 
 @pytest.mark.parametrize("overlap", ["skip", "wait", "cancel"])
-def test_runs_that_do_not_overlap_do_not_pile_up(job, queue, overlap):
+def test_non_overlapping_schedule_projects_at_most_one_pending_run(job, queue, overlap):
     def most_pending():
         return {each.schedule.name: each.most_pending for each in read(job.mq, queue)[0].schedules}
 
@@ -68,13 +68,13 @@ def test_runs_that_do_not_overlap_do_not_pile_up(job, queue, overlap):
     assert most_pending()["single"] == 1
 
 
-def test_the_schedules_of_a_paused_queue_make_no_job(job, queue):
+def test_schedules_of_a_paused_queue_show_no_upcoming_runs(job, queue):
     job.every(minutes=1, name="often").register()
     job.mq.queue(queue).pause()
     assert [each.due_ms for each in read(job.mq, queue)[0].schedules] == [[]]
 
 
-def test_each_schedule_is_in_one_part(job, queue):
+def test_paging_lists_each_schedule_exactly_once(job, queue):
     for n in range(3):
         job.every(hours=1, name=f"plain{n}").register()
         job.cron("0 3 * * *", name=f"cron{n}", overlap=("allow", "wait")[n % 2]).register()

@@ -65,7 +65,7 @@ def scene(server: Server) -> Iterator[Scene]:
         yield Scene(mq)
 
 
-def test_what_is_due_in_an_hour_is_due_now_and_nothing_later(scene: Scene) -> None:
+def test_advance_makes_only_jobs_within_the_span_due(scene: Scene) -> None:
     mq, tick = scene.mq, scene.tick
     soon, later = tick.after(minutes=59).enqueue("soon"), tick.after(minutes=61).enqueue("later")
     at = tick.at(datetime.now(UTC) + timedelta(minutes=59)).options(lane="acme").enqueue("at")
@@ -77,7 +77,7 @@ def test_what_is_due_in_an_hour_is_due_now_and_nothing_later(scene: Scene) -> No
     assert mq.drain_blocking().completed == 1
 
 
-def test_retries_and_snoozed_jobs_come_nearer_too(scene: Scene) -> None:
+def test_advance_also_makes_retries_and_snoozed_jobs_due(scene: Scene) -> None:
     mq = scene.mq
     runs: list[str] = []
 
@@ -104,7 +104,7 @@ def test_retries_and_snoozed_jobs_come_nearer_too(scene: Scene) -> None:
 
 @pytest.mark.slow
 @pytest.mark.deadline(120)
-def test_a_cron_line_has_its_own_slots_however_far_it_is_moved(scene: Scene) -> None:
+def test_cron_schedule_keeps_exact_times_over_repeated_advances(scene: Scene) -> None:
     mq = scene.mq
     far_hour = (datetime.now(KOLKATA).hour + 12) % 24
     scene.tick.cron(f"30 {far_hour} * * *", name="nightly", tz=KOLKATA.key).register()
@@ -126,7 +126,7 @@ def test_a_cron_line_has_its_own_slots_however_far_it_is_moved(scene: Scene) -> 
     assert info.runs == 4
 
 
-def test_a_plain_period_keeps_its_grid_and_its_slots_differ(scene: Scene) -> None:
+def test_every_schedule_fires_one_period_later_after_each_advance(scene: Scene) -> None:
     mq = scene.mq
     first = scene.tick.every(hours=1, name="hourly").register().next_run
     assert first is not None
@@ -141,7 +141,7 @@ def test_a_plain_period_keeps_its_grid_and_its_slots_differ(scene: Scene) -> Non
     ("catch_up", "expected"),
     [("skip", []), ("one", [5]), (CatchUp.all(3), [3, 4, 5]), (CatchUp.all(9), [1, 2, 3, 4, 5])],
 )
-def test_moving_far_is_as_if_no_worker_had_been_there(scene: Scene, catch_up: CatchUp, expected: list[int]) -> None:
+def test_large_advance_applies_the_catch_up_policy(scene: Scene, catch_up: CatchUp, expected: list[int]) -> None:
     mq, anchor = scene.mq, datetime.now(UTC) + 5 * HOUR
     first = scene.tick.every(hours=10, name="n", anchor=anchor, catch_up=catch_up).register().next_run
     assert first is not None
@@ -151,7 +151,7 @@ def test_moving_far_is_as_if_no_worker_had_been_there(scene: Scene, catch_up: Ca
     assert scene.drained() == [first + (n - 1) * 10 * HOUR for n in expected]
 
 
-def test_jitter_is_that_of_the_true_slot(scene: Scene) -> None:
+def test_jittered_run_fires_at_next_run_with_its_unjittered_slot(scene: Scene) -> None:
     mq = scene.mq
     scene.tick.every(days=1, name="n", anchor=datetime.now(UTC) - 12 * HOUR, jitter=3_600).register()
     for _ in range(3):
@@ -167,7 +167,7 @@ def test_jitter_is_that_of_the_true_slot(scene: Scene) -> None:
         assert timedelta(0) <= put_off <= HOUR
 
 
-def test_max_runs_and_end_are_met_in_moved_time(scene: Scene) -> None:
+def test_max_runs_and_end_follow_the_advanced_clock(scene: Scene) -> None:
     mq = scene.mq
     end = datetime.now(UTC) + timedelta(days=10)
     scene.tick.every(days=1, name="runs", max_runs=2).register()
@@ -180,7 +180,7 @@ def test_max_runs_and_end_are_met_in_moved_time(scene: Scene) -> None:
     assert [info and info.runs for info in found] == [2, 2]
 
 
-def test_what_is_registered_paused_and_resumed_later_lives_by_the_moved_clock(scene: Scene) -> None:
+def test_register_pause_resume_and_run_now_use_the_advanced_clock(scene: Scene) -> None:
     mq = scene.mq
     mq.clock.advance(hours=5, minutes=7)
     now = datetime.now(UTC) + mq.clock.ahead
@@ -205,7 +205,7 @@ def test_what_is_registered_paused_and_resumed_later_lives_by_the_moved_clock(sc
     assert timedelta(0) <= datetime.now(UTC) + mq.clock.ahead - slot < timedelta(minutes=1)
 
 
-def test_declared_schedules_are_registered_when_a_drain_is_told_to(scene: Scene) -> None:
+def test_drain_registers_declared_schedules_only_with_schedules_true(scene: Scene) -> None:
     mq = scene.mq
 
     @mq.job(name="declared", schedule=Every(hours=2, first_in=timedelta(hours=2)))
@@ -218,7 +218,7 @@ def test_declared_schedules_are_registered_when_a_drain_is_told_to(scene: Scene)
     assert [run.name for run in mq.drain_blocking(schedules=True).runs] == ["declared"]
 
 
-async def test_a_worker_that_runs_beside_fires_each_slot_once(server: Server) -> None:
+async def test_running_worker_fires_each_scheduled_time_once_as_the_clock_advances(server: Server) -> None:
     mq = EchoMQ("valkey://localhost:1")
     async with mq.testing(server.url):
         scene = Scene(mq)
@@ -233,7 +233,7 @@ async def test_a_worker_that_runs_beside_fires_each_slot_once(server: Server) ->
         assert sorted(scene.slots) == sorted([first, *(first + n * HOUR for n in range(1, 41) for _ in range(2))])
 
 
-async def test_many_moves_while_a_worker_fires_lose_and_double_no_slot(server: Server) -> None:
+async def test_rapid_advances_with_a_running_worker_neither_lose_nor_duplicate_runs(server: Server) -> None:
     mq = EchoMQ("valkey://localhost:1")
     async with mq.testing(server.url):
         scene = Scene(mq)
@@ -247,7 +247,7 @@ async def test_many_moves_while_a_worker_fires_lose_and_double_no_slot(server: S
         assert sorted(scene.slots) == [anchor + n * HOUR for n in range(passed)]
 
 
-async def test_nothing_fires_while_scores_are_being_moved(server: Server, queue: str) -> None:
+async def test_schedules_do_not_fire_while_an_advance_is_in_progress(server: Server, queue: str) -> None:
     now_ms = int(datetime.now(UTC).timestamp() * 1_000)
     moving = {"while": lambda: None, "meanwhile": iter([0, 3_600_000]).__next__}
     async with EchoMQ(server.url) as mq:
@@ -260,7 +260,7 @@ async def test_nothing_fires_while_scores_are_being_moved(server: Server, queue:
         assert await mq.arun(jobs.pending_size(queue)) == 1
 
 
-def test_only_the_queues_of_the_test_are_moved(server: Server) -> None:
+def test_advance_affects_only_the_queues_of_the_test(server: Server) -> None:
     with EchoMQ(server.url) as other:
         other.run(jobs.enqueue_in("default", "JOB0NgWEfAEJfs", b"{}", delay_ms=3_600_000))
         other.run(repeat.register("default", "n", every_ms=1_000, template=b"{}", first_run_ms=10**13))
@@ -275,7 +275,7 @@ def test_only_the_queues_of_the_test_are_moved(server: Server) -> None:
 
 
 @pytest.mark.slow
-def test_thousands_are_moved_at_one_instant_and_keep_their_order(scene: Scene) -> None:
+def test_advance_shifts_thousands_of_jobs_by_exactly_the_same_amount(scene: Scene) -> None:
     mq, tick = scene.mq, scene.tick
     sent = mq.enqueue_many(tick.after(hours=1, milliseconds=n).s(str(n)) for n in range(2_500))
     paused = tick.every(hours=1, name="paused")
@@ -291,7 +291,7 @@ def test_thousands_are_moved_at_one_instant_and_keep_their_order(scene: Scene) -
     assert (info.paused, info.next_run) == (True, None)
 
 
-def test_a_span_that_is_none_is_refused(scene: Scene) -> None:
+def test_advance_refuses_missing_negative_or_too_large_spans(scene: Scene) -> None:
     clock = scene.mq.clock
     for wrong in ({}, {"hours": -1}, {"days": 20 * 366 + 1}):
         with pytest.raises(InvalidInputError, match="advance"):
@@ -303,7 +303,7 @@ def test_a_span_that_is_none_is_refused(scene: Scene) -> None:
 
 
 @pytest.mark.slow
-def test_a_drain_runs_the_slot_that_waited_for_its_last_job(
+def test_drain_runs_an_overlap_wait_run_once_the_previous_job_ends(
     server: Server, queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # The drain must not depend on how soon the wake arrives.

@@ -49,7 +49,7 @@ class OddError(Exception):
     """One that nobody else raises."""
 
 
-def test_everything_that_jobs_send_in_turn_is_run(mq: EchoMQ) -> None:
+def test_drain_runs_jobs_enqueued_by_other_jobs(mq: EchoMQ) -> None:
     ran: list[int] = []
 
     @mq.job(name="down", queue="a")
@@ -76,7 +76,7 @@ def test_everything_that_jobs_send_in_turn_is_run(mq: EchoMQ) -> None:
 
 
 @pytest.mark.filterwarnings("ignore::echomq.errors.UndeclaredQueueWarning")
-def test_a_queue_that_the_app_does_not_declare_is_run_too(mq: EchoMQ) -> None:
+def test_drain_runs_jobs_in_undeclared_queues(mq: EchoMQ) -> None:
     ran: list[str] = []
 
     @mq.job(name="go")
@@ -90,7 +90,7 @@ def test_a_queue_that_the_app_does_not_declare_is_run_too(mq: EchoMQ) -> None:
     assert ran == [mq.queue_name("first"), mq.queue_name("second")]
 
 
-async def test_each_end_is_counted(mq: EchoMQ) -> None:
+async def test_drain_result_counts_each_kind_of_outcome(mq: EchoMQ) -> None:
     @mq.job(name="ends", backoff=3_600)
     async def ends(how: str) -> None:
         match how:
@@ -121,7 +121,7 @@ async def test_each_end_is_counted(mq: EchoMQ) -> None:
     assert str(done.runs[1]) == "ends attempt 1 failed: OddError: fail"
 
 
-def test_what_a_job_has_raised_is_raised_whole(mq: EchoMQ) -> None:
+def test_raise_errors_reraises_the_original_exception_or_an_exception_group(mq: EchoMQ) -> None:
     @mq.job(name="fails", backoff=3_600)
     def fails(n: int) -> None:
         raise OddError(n)
@@ -138,7 +138,7 @@ def test_what_a_job_has_raised_is_raised_whole(mq: EchoMQ) -> None:
 
 
 @pytest.mark.slow
-def test_retries_wait_unless_they_are_asked_for(mq: EchoMQ) -> None:
+def test_drain_skips_retry_backoff_only_with_retries_true(mq: EchoMQ) -> None:
     tries: list[int] = []
 
     @mq.job(name="flaky", backoff=lambda _: 3_600_000, max_attempts=5)
@@ -161,7 +161,7 @@ def test_retries_wait_unless_they_are_asked_for(mq: EchoMQ) -> None:
     assert len(done.errors) == 1
 
 
-def test_a_payload_that_nobody_can_run_is_dead_and_said(mq: EchoMQ) -> None:
+def test_unrunnable_payloads_are_dead_and_reported_in_errors(mq: EchoMQ) -> None:
     @mq.job(name="known")
     def known(n: int) -> None: ...
 
@@ -178,7 +178,7 @@ def test_a_payload_that_nobody_can_run_is_dead_and_said(mq: EchoMQ) -> None:
     assert "argument 'n' does not fit" in output[2]
 
 
-def test_flows_and_callbacks_are_run_to_their_end(mq: EchoMQ) -> None:
+def test_drain_runs_flows_and_callbacks_to_completion(mq: EchoMQ) -> None:
     told: list[object] = []
 
     @mq.job(name="told")
@@ -203,7 +203,7 @@ def test_flows_and_callbacks_are_run_to_their_end(mq: EchoMQ) -> None:
     assert (done.completed, told) == (4 + 1 + 1 + 4, ["part"] * 4)
 
 
-def test_what_surrounds_jobs_in_production_is_there(server: Server) -> None:
+def test_drain_runs_hooks_middleware_and_dependencies(server: Server) -> None:
     mq, output = EchoMQ("valkey://localhost:1"), list[str]()
 
     @mq.on_startup
@@ -236,7 +236,7 @@ def test_what_surrounds_jobs_in_production_is_there(server: Server) -> None:
     assert output == ["up", "before 1", "error OddError(7)", "down"]
 
 
-def test_one_at_a_time_is_the_order_of_sending(mq: EchoMQ) -> None:
+def test_drain_with_concurrency_1_runs_jobs_in_enqueue_order(mq: EchoMQ) -> None:
     ran: list[int] = []
 
     @mq.job(name="notes")
@@ -249,9 +249,7 @@ def test_one_at_a_time_is_the_order_of_sending(mq: EchoMQ) -> None:
     assert ran == list(range(50))
 
 
-def test_one_that_does_not_end_is_given_up_and_its_jobs_handed_back(
-    mq: EchoMQ, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_drain_timeout_raises_and_hands_back_active_jobs(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
     began = threading.Event()
 
     @mq.job(name="forever")
@@ -275,7 +273,7 @@ def test_one_that_does_not_end_is_given_up_and_its_jobs_handed_back(
     assert mq.enqueued()[0].failures == 0
 
 
-async def test_one_that_is_cancelled_leaves_nothing_behind(mq: EchoMQ) -> None:
+async def test_cancelled_drain_hands_back_jobs_and_leaves_no_consumer_task(mq: EchoMQ) -> None:
     began = asyncio.Event()
 
     @mq.job(name="forever")
@@ -293,12 +291,12 @@ async def test_one_that_is_cancelled_leaves_nothing_behind(mq: EchoMQ) -> None:
     assert [task for task in asyncio.all_tasks() if "consumer" in task.get_name()] == []
 
 
-async def test_the_blocking_one_is_refused_on_a_loop(mq: EchoMQ) -> None:
+async def test_drain_blocking_is_refused_on_a_running_event_loop(mq: EchoMQ) -> None:
     with pytest.raises(InvalidInputError, match=r"await mq\.drain\(\)"):
         mq.drain_blocking()
 
 
-def test_it_may_be_called_in_any_thread_and_without_a_job(mq: EchoMQ) -> None:
+def test_drain_blocking_works_in_any_thread_and_with_no_jobs(mq: EchoMQ) -> None:
     assert mq.drain_blocking().runs == ()
     found: list[int] = []
 
@@ -312,7 +310,7 @@ def test_it_may_be_called_in_any_thread_and_without_a_job(mq: EchoMQ) -> None:
     assert found == [1]
 
 
-def test_each_run_has_its_line_in_the_log(mq: EchoMQ, caplog: pytest.LogCaptureFixture) -> None:
+def test_drain_logs_one_line_per_run(mq: EchoMQ, caplog: pytest.LogCaptureFixture) -> None:
     @mq.job(name="job")
     def job() -> None: ...
 
@@ -335,7 +333,7 @@ def dies(how: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_job_in_a_process_has_its_error_as_text(server: Server) -> None:
+def test_process_job_error_is_reported_as_job_failed_with_traceback_text(server: Server) -> None:
     with dying.testing(server.url):
         dies.options(max_attempts=1).enqueue("raise")
         done = dying.drain_blocking()
@@ -346,7 +344,7 @@ def test_a_job_in_a_process_has_its_error_as_text(server: Server) -> None:
 
 
 @pytest.mark.slow
-def test_a_job_that_kills_its_process_lapses_and_is_dead_by_its_last_lapse(server: Server) -> None:
+def test_job_that_crashes_its_process_is_dead_after_three_lapses(server: Server) -> None:
     with dying.testing(server.url):
         job = dies.enqueue("exit")
         done = dying.drain_blocking()
@@ -358,7 +356,7 @@ def test_a_job_that_kills_its_process_lapses_and_is_dead_by_its_last_lapse(serve
         assert dying.drain_blocking().runs == ()
 
 
-def test_the_blocking_drains_of_a_test_share_a_loop_that_ends_with_it(server: Server) -> None:
+def test_blocking_drains_share_one_event_loop_that_closes_with_the_test(server: Server) -> None:
     mq, other, loops = EchoMQ("valkey://localhost:1"), EchoMQ("valkey://localhost:1"), []
 
     async def note() -> None:

@@ -48,7 +48,7 @@ class OddError(Exception):
     """One that nobody else raises."""
 
 
-def test_arguments_and_results_travel_as_they_would(mq: EchoMQ) -> None:
+def test_arguments_and_results_are_serialized_as_with_a_server(mq: EchoMQ) -> None:
     got: list[Any] = []
 
     @mq.job(name="add")
@@ -69,7 +69,7 @@ def test_arguments_and_results_travel_as_they_would(mq: EchoMQ) -> None:
     assert got[0][1] is not sent
 
 
-async def test_awaited_jobs_run_on_the_callers_loop_in_a_context_of_their_own(mq: EchoMQ) -> None:
+async def test_async_jobs_run_on_the_callers_loop_in_a_copied_context(mq: EchoMQ) -> None:
     word: ContextVar[str] = ContextVar("word", default="none")
     loop = asyncio.get_running_loop()
 
@@ -95,7 +95,7 @@ async def test_awaited_jobs_run_on_the_callers_loop_in_a_context_of_their_own(mq
     assert word.get() == "mine"
 
 
-def test_blocking_ones_run_in_the_callers_thread(mq: EchoMQ) -> None:
+def test_blocking_enqueue_runs_only_sync_jobs_in_the_callers_thread(mq: EchoMQ) -> None:
     @mq.job(name="plain")
     def plain() -> str:
         awaited.enqueue()
@@ -112,7 +112,7 @@ def test_blocking_ones_run_in_the_callers_thread(mq: EchoMQ) -> None:
         assert len(mq.enqueued(awaited)) == 2
 
 
-async def test_a_blocking_enqueue_on_a_loop_works_and_warns(mq: EchoMQ) -> None:
+async def test_blocking_enqueue_on_a_running_event_loop_works_and_warns(mq: EchoMQ) -> None:
     @mq.job(name="awaited")
     async def awaited() -> int:
         return 1
@@ -121,7 +121,7 @@ async def test_a_blocking_enqueue_on_a_loop_works_and_warns(mq: EchoMQ) -> None:
         assert await awaited.enqueue().result() == 1
 
 
-def test_failures_are_tried_again_at_once_and_end_dead(mq: EchoMQ) -> None:
+def test_failed_job_is_retried_without_backoff_until_dead(mq: EchoMQ) -> None:
     attempts: list[int] = []
 
     @mq.job(name="flaky", max_attempts=4, backoff=lambda _: 3_600_000)
@@ -148,7 +148,7 @@ def test_failures_are_tried_again_at_once_and_end_dead(mq: EchoMQ) -> None:
         assert flaky.enqueue(3).get() == 3
 
 
-def test_instructions_are_followed(mq: EchoMQ) -> None:
+def test_snooze_leaves_the_job_scheduled_and_discard_fails_it(mq: EchoMQ) -> None:
     @mq.job(name="says")
     def says(how: str) -> None:
         if how == "snooze":
@@ -173,7 +173,7 @@ def test_instructions_are_followed(mq: EchoMQ) -> None:
         says.enqueue("no")
 
 
-def test_callbacks_follow_and_the_middleware_is_there(mq: EchoMQ) -> None:
+def test_callbacks_and_middleware_run_for_eager_jobs(mq: EchoMQ) -> None:
     output: list[str] = []
 
     @mq.middleware
@@ -199,7 +199,7 @@ def test_callbacks_follow_and_the_middleware_is_there(mq: EchoMQ) -> None:
     ]
 
 
-def test_the_context_of_a_job_is_kept_for_as_long_as_it_runs(mq: EchoMQ) -> None:
+def test_current_job_provides_lane_meta_and_progress_while_the_job_runs(mq: EchoMQ) -> None:
     @mq.job(name="works", queue="mail")
     def works() -> tuple[str, str | None, object, bool]:
         job = current_job()
@@ -217,7 +217,7 @@ def test_the_context_of_a_job_is_kept_for_as_long_as_it_runs(mq: EchoMQ) -> None
             works.options(result_ttl=timedelta(0), meta={"by": "eve"}).enqueue().get()
 
 
-def test_no_time_is_waited_for_and_all_that_was_sent_is_known(mq: EchoMQ) -> None:
+def test_delayed_jobs_run_immediately_and_assert_enqueued_sees_all_jobs(mq: EchoMQ) -> None:
     ran: list[str] = []
 
     @mq.job(name="notes")
@@ -236,7 +236,7 @@ def test_no_time_is_waited_for_and_all_that_was_sent_is_known(mq: EchoMQ) -> Non
         assert ran[-1] == "4"
 
 
-def test_dependencies_and_what_a_worker_begins_with(mq: EchoMQ) -> None:
+def test_lifespans_and_worker_dependencies_run_once_per_eager_block(mq: EchoMQ) -> None:
     output: list[str] = []
 
     @mq.lifespan
@@ -267,7 +267,7 @@ def test_dependencies_and_what_a_worker_begins_with(mq: EchoMQ) -> None:
     assert mq.backend.eager is None
 
 
-def test_what_needs_a_server_is_refused(mq: EchoMQ) -> None:
+def test_features_that_need_a_server_raise_eager_error(mq: EchoMQ) -> None:
     @mq.job(name="job")
     def job() -> None: ...
 
@@ -286,7 +286,7 @@ def test_what_needs_a_server_is_refused(mq: EchoMQ) -> None:
         assert eager.mq is mq
 
 
-def test_it_may_be_inside_of_a_test_with_a_server(mq: EchoMQ) -> None:
+def test_eager_block_can_nest_inside_a_testing_block(mq: EchoMQ) -> None:
     @mq.job(name="job")
     def job() -> int:
         return 1
@@ -298,7 +298,7 @@ def test_it_may_be_inside_of_a_test_with_a_server(mq: EchoMQ) -> None:
         assert len(mq.enqueued()) == 1
 
 
-def test_an_interrupt_is_the_tests_and_not_the_jobs(mq: EchoMQ) -> None:
+def test_keyboard_interrupt_in_a_job_propagates_to_the_caller(mq: EchoMQ) -> None:
     @mq.job(name="interrupted")
     def interrupted() -> None:
         raise KeyboardInterrupt
@@ -307,7 +307,7 @@ def test_an_interrupt_is_the_tests_and_not_the_jobs(mq: EchoMQ) -> None:
         interrupted.enqueue()
 
 
-async def test_a_job_is_described_without_a_server() -> None:
+async def test_job_info_works_without_a_server() -> None:
     mq = EchoMQ()
 
     @mq.job(name="invert", max_attempts=2)

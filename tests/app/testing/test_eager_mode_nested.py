@@ -25,7 +25,7 @@ def mq() -> EchoMQ:
     return EchoMQ("valkey://localhost:1")
 
 
-def test_a_coroutine_may_block_on_any_job(mq: EchoMQ) -> None:
+def test_async_job_can_call_blocking_enqueue_for_sync_and_async_jobs(mq: EchoMQ) -> None:
     @mq.job(name="plain")
     def plain(number: int) -> tuple[int, str]:
         return number, threading.current_thread().name
@@ -51,7 +51,7 @@ def test_a_coroutine_may_block_on_any_job(mq: EchoMQ) -> None:
         assert threading.active_count() <= before + 1, "the stand-in loops have ended"
 
 
-def test_they_nest_as_deep_as_they_like_also_through_threads(mq: EchoMQ) -> None:
+def test_sync_and_async_jobs_nest_deeply_without_deadlock(mq: EchoMQ) -> None:
     @mq.job(name="down")
     async def down(left: int) -> int:
         if not left:
@@ -68,7 +68,7 @@ def test_they_nest_as_deep_as_they_like_also_through_threads(mq: EchoMQ) -> None
         assert down.enqueue(12).get() == 12
 
 
-async def test_on_the_callers_loop_as_well(mq: EchoMQ) -> None:
+async def test_nested_blocking_enqueues_work_from_an_async_caller(mq: EchoMQ) -> None:
     @mq.job(name="inner")
     async def inner() -> int:
         return 1
@@ -86,7 +86,7 @@ async def test_on_the_callers_loop_as_well(mq: EchoMQ) -> None:
         assert await outer.enqueue().result() == 3
 
 
-def test_callbacks_retries_and_errors_are_what_they_are_elsewhere(mq: EchoMQ) -> None:
+def test_callbacks_retries_and_errors_work_in_nested_jobs(mq: EchoMQ) -> None:
     output: list[str] = []
 
     @mq.job(name="tell")
@@ -114,7 +114,7 @@ def test_callbacks_retries_and_errors_are_what_they_are_elsewhere(mq: EchoMQ) ->
             outer.enqueue(False)
 
 
-def test_hooks_and_dependencies_of_either_kind_run_on_a_loop_that_is_free(mq: EchoMQ) -> None:
+def test_sync_and_async_middleware_and_dependencies_work_in_nested_jobs(mq: EchoMQ) -> None:
     output: list[str] = []
 
     @mq.middleware
@@ -151,7 +151,7 @@ def test_hooks_and_dependencies_of_either_kind_run_on_a_loop_that_is_free(mq: Ec
     ]
 
 
-async def test_plain_hooks_serve_the_callers_loop_and_the_other_one(mq: EchoMQ) -> None:
+async def test_sync_middleware_sets_context_vars_for_both_enqueue_and_aenqueue(mq: EchoMQ) -> None:
     @mq.middleware
     class Plain:
         def before(self, job: JobContext) -> None:
@@ -166,7 +166,7 @@ async def test_plain_hooks_serve_the_callers_loop_and_the_other_one(mq: EchoMQ) 
             assert await (await word.aenqueue()).result() == await word.enqueue().result() == "word"
 
 
-def test_what_a_worker_begins_with_may_block_on_a_job(mq: EchoMQ) -> None:
+def test_async_lifespan_can_block_on_a_job(mq: EchoMQ) -> None:
     @mq.job(name="warm")
     async def warm() -> int:
         return 7
@@ -192,7 +192,7 @@ def background() -> Iterator[LoopThread]:
         loop.close()
 
 
-def test_a_call_that_would_wait_for_itself_is_refused() -> None:
+def test_loop_thread_refuses_a_blocking_call_from_its_own_loop() -> None:
     async def inner() -> int:
         return 1
 

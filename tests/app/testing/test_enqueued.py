@@ -38,7 +38,7 @@ def send(mq: EchoMQ) -> Any:
     return send
 
 
-def test_a_record_says_what_a_worker_would_be_given(mq: EchoMQ) -> None:
+def test_enqueued_returns_decoded_arguments_and_send_options(mq: EchoMQ) -> None:
     @mq.job(name="move", queue="mail")
     def move(where: Address, *more: Address, **words: timedelta) -> None: ...
 
@@ -59,7 +59,7 @@ def test_a_record_says_what_a_worker_would_be_given(mq: EchoMQ) -> None:
     assert "move(Address(street='Main St'" in str(first)
 
 
-def test_jobs_wait_in_lanes_paused_ones_too_on_the_schedule_and_in_flows(mq: EchoMQ, send: Any) -> None:
+def test_enqueued_includes_jobs_in_paused_lanes_scheduled_jobs_and_flows(mq: EchoMQ, send: Any) -> None:
     mq.lane("acme", queue="mail").pause()
     mq.run(lanes.enqueue(mq.queue_name("mail"), "JOB00000000001", send.payload(("raw",), {}), "LAN00000000001"))
     send.options(lane="acme").enqueue("lane")
@@ -74,7 +74,7 @@ def test_jobs_wait_in_lanes_paused_ones_too_on_the_schedule_and_in_flows(mq: Ech
     ]
 
 
-def test_what_no_app_has_written_is_there_as_well(mq: EchoMQ, send: Any) -> None:
+def test_enqueued_includes_unknown_jobs_and_unreadable_payloads(mq: EchoMQ, send: Any) -> None:
     for n, payload in enumerate((b"\xff", b'{"v": 1, "job": "stranger", "args": [1]}', b'{"v": 1, "job": "send"}'), 1):
         mq.run(jobs.enqueue(mq.queue_name("mail"), f"JOB0000000000{n}", payload))
     assert [(job.name, job.args) for job in mq.enqueued()] == [("", ()), ("stranger", (1,)), ("send", ())]
@@ -83,7 +83,7 @@ def test_what_no_app_has_written_is_there_as_well(mq: EchoMQ, send: Any) -> None
     mq.assert_enqueued("stranger")
 
 
-def test_what_waits_under_an_alias_or_a_codec_is_known(server: Server) -> None:
+def test_enqueued_matches_jobs_sent_under_an_alias_or_with_a_codec(server: Server) -> None:
     class Codec:
         name = "b64"
 
@@ -106,7 +106,7 @@ def test_what_waits_under_an_alias_or_a_codec_is_known(server: Server) -> None:
         mq.assert_enqueued(now, 2)
 
 
-def test_arguments_are_compared_as_the_function_gets_them(mq: EchoMQ, send: Any) -> None:
+def test_assert_enqueued_compares_bound_arguments_including_defaults(mq: EchoMQ, send: Any) -> None:
     job = send.enqueue(to="ada", copies=2)
     for wanted in (send.s("ada", copies=2), send.s("ada", "hi", copies=2), send.s(subject="hi", to="ada", copies=2)):
         assert mq.assert_enqueued(wanted).id == job.id
@@ -116,7 +116,7 @@ def test_arguments_are_compared_as_the_function_gets_them(mq: EchoMQ, send: Any)
         mq.assert_enqueued(send, "ada", "hi")
 
 
-def test_place_and_time_count_where_they_are_said(mq: EchoMQ, send: Any) -> None:
+def test_assert_enqueued_checks_queue_lane_and_time_only_when_given(mq: EchoMQ, send: Any) -> None:
     when = datetime.now(UTC) + timedelta(days=1)
     send.at(when).options(lane="acme", queue="other").enqueue("ada")
     mq.assert_enqueued(send, "ada", queue="other", lane="acme", at=when)
@@ -135,7 +135,7 @@ def test_place_and_time_count_where_they_are_said(mq: EchoMQ, send: Any) -> None
     mq.assert_not_enqueued(send, queue="mail")
 
 
-def test_a_delay_counts_from_the_sending(mq: EchoMQ, send: Any) -> None:
+def test_assert_enqueued_measures_a_delay_from_the_send_time(mq: EchoMQ, send: Any) -> None:
     send.after(minutes=5).enqueue("ada")
     send.enqueue("eve")
     mq.assert_enqueued(send.after(minutes=5).s("ada"))
@@ -145,7 +145,7 @@ def test_a_delay_counts_from_the_sending(mq: EchoMQ, send: Any) -> None:
         mq.assert_enqueued(send.after(minutes=5).s("eve"))
 
 
-def test_how_many_is_counted_when_it_is_asked(mq: EchoMQ, send: Any) -> None:
+def test_assert_enqueued_times_requires_the_exact_count(mq: EchoMQ, send: Any) -> None:
     for _ in range(3):
         send.enqueue("ada")
     mq.assert_enqueued(send, "ada", times=3)
@@ -155,7 +155,7 @@ def test_how_many_is_counted_when_it_is_asked(mq: EchoMQ, send: Any) -> None:
         mq.assert_enqueued(send, "ada", times=0)
 
 
-def test_the_nearest_is_shown_first(mq: EchoMQ, send: Any) -> None:
+def test_failed_assertion_lists_the_nearest_match_first(mq: EchoMQ, send: Any) -> None:
     with pytest.raises(AssertionError, match="no job waits at all"):
         mq.assert_enqueued(send)
     send.options(lane="x").enqueue("b", "other", copies=4)
@@ -178,7 +178,7 @@ def test_the_nearest_is_shown_first(mq: EchoMQ, send: Any) -> None:
         mq.assert_not_enqueued(send.s("a", copies=2))
 
 
-def test_what_was_run_does_not_wait(mq: EchoMQ, send: Any) -> None:
+def test_drained_jobs_are_no_longer_listed_as_enqueued(mq: EchoMQ, send: Any) -> None:
     send.enqueue("ada")
     mq.assert_enqueued(send)
     mq.drain_blocking()
@@ -188,12 +188,12 @@ def test_what_was_run_does_not_wait(mq: EchoMQ, send: Any) -> None:
 
 
 @pytest.mark.slow
-def test_many_are_all_there(mq: EchoMQ, send: Any) -> None:
+def test_enqueued_lists_thousands_of_jobs_in_order(mq: EchoMQ, send: Any) -> None:
     mq.enqueue_many(send.s(str(n)) for n in range(2_300))
     assert [job.args for job in mq.enqueued()] == [(str(n),) for n in range(2_300)]
 
 
-def test_a_wrong_question_is_refused(mq: EchoMQ, send: Any) -> None:
+def test_assert_enqueued_refuses_invalid_arguments(mq: EchoMQ, send: Any) -> None:
     def refused(error: type[Exception], ask: Callable[[], object], output: str) -> None:
         with pytest.raises(error, match=output):
             ask()
@@ -205,7 +205,7 @@ def test_a_wrong_question_is_refused(mq: EchoMQ, send: Any) -> None:
     refused(SerializationError, lambda: mq.assert_enqueued(send, 7), "does not fit its annotation")
 
 
-async def test_all_of_it_can_be_awaited(mq: EchoMQ, send: Any) -> None:
+async def test_enqueued_and_its_assertions_have_async_versions(mq: EchoMQ, send: Any) -> None:
     await send.aenqueue("ada")
     (job,) = await mq.aenqueued(send)
     assert (await mq.aassert_enqueued(send, "ada")).id == job.id
@@ -229,7 +229,7 @@ async def test_all_of_it_can_be_awaited(mq: EchoMQ, send: Any) -> None:
         lambda job, n: job.debounce("k", 30, max_wait=n),
     ],
 )
-def test_every_option_counts(mq: EchoMQ, send: Any, given: Callable[[Any, int], Any]) -> None:
+def test_assert_enqueued_compares_send_options(mq: EchoMQ, send: Any, given: Callable[[Any, int], Any]) -> None:
     send.enqueue("ada")
     mq.assert_not_enqueued(given(send, 60))
     job = given(send, 60).enqueue("ada")

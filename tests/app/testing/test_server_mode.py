@@ -39,7 +39,7 @@ def home_of(url: str) -> Path:
     return Path(urlsplit(url).path).parent
 
 
-def test_a_block_has_a_server_of_its_own_and_leaves_nothing_behind() -> None:
+def test_testing_block_starts_a_server_and_removes_it_on_exit() -> None:
     mq, ran = make()
     before = repr(mq)
     with mq.testing() as trial:
@@ -58,7 +58,7 @@ def test_a_block_has_a_server_of_its_own_and_leaves_nothing_behind() -> None:
         mq.jobs["send"].enqueue("eve")
 
 
-def test_a_failure_inside_ends_the_server_too() -> None:
+def test_exception_in_the_testing_block_still_removes_the_server() -> None:
     mq, _ = make()
     with pytest.raises(RuntimeError, match="mine"), mq.testing() as trial:  # noqa: PT012  (the block is the point)
         home = home_of(trial.url)
@@ -68,7 +68,7 @@ def test_a_failure_inside_ends_the_server_too() -> None:
         mq.enqueued()
 
 
-async def test_it_can_be_awaited() -> None:
+async def test_testing_works_as_an_async_context_manager() -> None:
     mq, ran = make()
     send = mq.jobs["send"]
     async with mq.testing() as trial:
@@ -80,7 +80,7 @@ async def test_it_can_be_awaited() -> None:
     assert not home.exists()
 
 
-async def test_one_that_is_cancelled_while_it_opens_leaves_no_server() -> None:
+async def test_cancellation_while_entering_the_testing_block_leaves_no_server() -> None:
     mq, _ = make()
     trial = mq.testing()
     opening = asyncio.ensure_future(trial.__aenter__())
@@ -93,7 +93,7 @@ async def test_one_that_is_cancelled_while_it_opens_leaves_no_server() -> None:
         assert trial.url
 
 
-def test_what_is_for_tests_is_refused_elsewhere() -> None:
+def test_clock_drain_and_assertions_raise_outside_a_testing_block() -> None:
     mq, _ = make()
     for use in (
         lambda: mq.clock,
@@ -106,7 +106,7 @@ def test_what_is_for_tests_is_refused_elsewhere() -> None:
             use()
 
 
-def test_a_block_is_used_once_and_blocks_may_nest() -> None:
+def test_testing_blocks_can_nest_but_cannot_be_reentered() -> None:
     mq, _ = make()
     send = mq.jobs["send"]
     with Throwaway() as one, Throwaway() as other, mq.testing(one) as outer:
@@ -120,7 +120,7 @@ def test_a_block_is_used_once_and_blocks_may_nest() -> None:
         assert mq.backend.test is outer
 
 
-def test_another_server_during_the_test_is_forgotten_at_its_end(server: Server) -> None:
+def test_use_server_inside_a_testing_block_is_undone_on_exit(server: Server) -> None:
     mq, _ = make()
     before = repr(mq)
     with mq.testing():
@@ -162,7 +162,7 @@ def test_two_apps_may_share_a_throwaway_server_in_one_test() -> None:
             assert anybody.run(queues()) == ()
 
 
-async def test_a_plain_block_in_a_coroutine_closes_what_its_loop_has_opened() -> None:
+async def test_sync_testing_block_in_a_coroutine_closes_async_connections() -> None:
     mq, _ = make()
     with mq.testing():
         await mq.jobs["send"].aenqueue("ada")
@@ -170,14 +170,14 @@ async def test_a_plain_block_in_a_coroutine_closes_what_its_loop_has_opened() ->
     await until(lambda: "closed" in repr(conn))
 
 
-def test_apps_with_other_fences_follow_each_other_on_one_server() -> None:
+def test_apps_with_different_fences_can_reuse_one_throwaway_server() -> None:
     with Throwaway() as server:
         for fence in ("echomq:4.0.0", "mine:1"):
             with EchoMQ(fence=fence).testing(server) as trial:
                 trial.mq.run(jobs.pending_size("default"))
 
 
-def test_a_server_outlives_no_killed_process(tmp_path: Path) -> None:
+def test_throwaway_server_exits_after_its_owner_process_is_killed(tmp_path: Path) -> None:
     reading, writing = os.pipe()
     pid = os.fork()
     if pid == 0:
@@ -198,7 +198,7 @@ def test_a_server_outlives_no_killed_process(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("own", [True, False])
-def test_a_forked_child_that_leaves_the_block_takes_nothing_along(server: Server, *, own: bool) -> None:
+def test_forked_child_exiting_the_block_leaves_the_parents_server_and_jobs(server: Server, *, own: bool) -> None:
     mq, ran = make()
     with mq.testing(None if own else server.url):
         mq.jobs["send"].enqueue("ada")
@@ -215,14 +215,14 @@ def test_a_forked_child_that_leaves_the_block_takes_nothing_along(server: Server
 
 
 @pytest.mark.slow
-def test_one_that_is_never_stopped_ends_with_its_process() -> None:
+def test_unstopped_throwaway_server_is_removed_at_process_exit() -> None:
     program = "from echomq.testing import Throwaway; server = Throwaway().start(); print(server.url)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert not home_of(done.stdout.strip()).exists()
 
 
 @pytest.mark.filterwarnings("ignore::echomq.errors.UndeclaredQueueWarning")
-def test_a_given_server_keeps_what_is_not_the_tests(server: Server) -> None:
+def test_testing_with_a_url_leaves_existing_keys_untouched(server: Server) -> None:
     mq, ran = make()
     send = mq.jobs["send"]
     with EchoMQ(server.url) as other:
@@ -242,7 +242,7 @@ def test_a_given_server_keeps_what_is_not_the_tests(server: Server) -> None:
     assert ran == ["ada", "eve"]
 
 
-def test_what_was_made_before_the_test_goes_to_its_queues(server: Server) -> None:
+def test_objects_created_before_the_block_use_the_test_queues(server: Server) -> None:
     mq = EchoMQ("valkey://localhost:1", prefix="staging")
 
     @mq.job(queue="mail", name="send")
@@ -275,7 +275,7 @@ def test_what_was_made_before_the_test_goes_to_its_queues(server: Server) -> Non
     )
 
 
-def test_a_wrong_server_is_said(server: Server) -> None:
+def test_unreachable_or_invalid_server_raises_and_leaves_the_app_unchanged(server: Server) -> None:
     mq, _ = make()
     before = repr(mq)
     with pytest.raises(ConnectError), mq.testing("valkey://localhost:1"):
@@ -285,7 +285,7 @@ def test_a_wrong_server_is_said(server: Server) -> None:
     assert (repr(mq), mq.backend.test) == (before, None)
 
 
-def test_nothing_stays_open(start_server: Callable[..., Server]) -> None:
+def test_testing_block_leaves_no_open_connections(start_server: Callable[..., Server]) -> None:
     mq, _ = make()
     server = start_server()
 
@@ -303,7 +303,7 @@ def test_nothing_stays_open(start_server: Callable[..., Server]) -> None:
 
 
 @pytest.mark.slow
-def test_a_job_in_a_process_of_its_own_is_in_the_test_as_well(server: Server) -> None:
+def test_job_process_uses_the_test_server_and_queues(server: Server) -> None:
     with mq_in_module.testing(server.url) as trial:
         job = in_process.enqueue(2)
         done = mq_in_module.drain_blocking()
@@ -327,7 +327,7 @@ def other(n: int) -> int:
 
 
 @pytest.mark.parametrize("by_url", [True, False])
-def test_a_drain_leaves_the_jobs_of_the_other_app(server: Server, by_url: bool) -> None:
+def test_drain_runs_only_its_own_apps_jobs(server: Server, by_url: bool) -> None:
     web, reports, url = EchoMQ(), EchoMQ(), server.url if by_url else None
     greet, count = web.job(name="greet")(lambda: 1), reports.job(name="count")(lambda: 2)
     with web.testing(url), reports.testing(url):
@@ -338,7 +338,7 @@ def test_a_drain_leaves_the_jobs_of_the_other_app(server: Server, by_url: bool) 
         assert [web.handle(job.id).get() for job in sent] == [1, 2]
 
 
-def test_a_wait_that_nobody_will_answer_says_so(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_get_on_an_undrained_job_times_out_and_suggests_drain(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("echomq.app.client.blocking_wait.PATIENCE_S", 0.01)
     mq, _ = make()
     with mq.testing(server.url):

@@ -93,7 +93,9 @@ class Held:
         ("auto:12", 16, (12, 12)),
     ],
 )
-def test_the_option_gives_the_least_and_the_most_slots(given: Any, pool: int | None, expected: tuple[int, int]) -> None:
+def test_slot_range_derives_min_and_max_slots_from_concurrency(
+    given: Any, pool: int | None, expected: tuple[int, int]
+) -> None:
     assert slot_range(given, pool) == expected
 
 
@@ -104,9 +106,7 @@ def test_an_invalid_concurrency_is_refused(mq: EchoMQ, given: Any) -> None:
         Worker(mq, concurrency=given)
 
 
-async def test_the_real_rule_runs_a_backlog_of_waiting_jobs_with_more_slots_up_to_the_maximum(
-    mq: EchoMQ, queue: str, working
-) -> None:
+async def test_auto_concurrency_grows_to_the_maximum_under_a_backlog(mq: EchoMQ, queue: str, working) -> None:
     running, most = set[str](), 0
 
     @mq.job(name="call")
@@ -128,7 +128,7 @@ async def test_the_real_rule_runs_a_backlog_of_waiting_jobs_with_more_slots_up_t
 
 
 @pytest.mark.parametrize("queues", [1, 2])
-async def test_more_slots_start_jobs_at_once_and_fewer_let_running_jobs_end(
+async def test_raising_slots_starts_jobs_and_lowering_lets_running_jobs_finish(
     mq: EchoMQ, queue: str, working, rule: ManualRule, queues: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.runtime.consumer.reserved_slots.LONG_S", 0)  # so one slot stays free for another queue
@@ -161,7 +161,7 @@ async def test_queues_share_the_new_slots_by_weight(mq: EchoMQ, queue: str, work
 
 
 @pytest.mark.parametrize("limit", ["ceiling", "rate", "lane limit"])
-async def test_limits_hold_with_more_slots_and_do_not_count_as_a_backlog(
+async def test_rate_and_concurrency_limits_apply_as_slots_grow_and_are_not_a_backlog(
     mq: EchoMQ, queue: str, working, rule: ManualRule, limit: str
 ) -> None:
     held = Held(mq, **{"lane": "acme", "lane_limit": 25} if limit == "lane limit" else {})
@@ -178,7 +178,7 @@ async def test_limits_hold_with_more_slots_and_do_not_count_as_a_backlog(
         assert (rule.readings[-1].running, mq.run(metrics.counts(queue)).active) == (25, 25)
 
 
-async def test_only_runs_that_say_something_about_the_load_are_reported(
+async def test_auto_concurrency_ignores_cancelled_discarded_batch_and_unknown_jobs(
     mq: EchoMQ, queue: str, rule: ManualRule
 ) -> None:
     @mq.job(name="ends", backoff=3_600)
@@ -200,7 +200,7 @@ async def test_only_runs_that_say_something_about_the_load_are_reported(
     assert Counter(rule.ends) == {"ends": 2, "failed": 3}
 
 
-async def test_the_list_of_workers_shows_the_current_number(
+async def test_inspect_workers_shows_the_current_slot_count(
     mq: EchoMQ, queue: str, working, rule: ManualRule, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.runtime.maintenance.heartbeat.HEARTBEAT_S", 0.01)
@@ -236,7 +236,7 @@ async def test_plain_functions_get_more_threads_which_end_when_idle(
     assert len(threads) == 60
 
 
-async def test_timed_out_threads_make_it_stuck_only_if_they_hold_all_current_slots(
+async def test_worker_is_stuck_only_if_timed_out_threads_hold_all_current_slots(
     mq: EchoMQ, queue: str, working, rule: ManualRule
 ) -> None:
     go = threading.Event()
@@ -254,7 +254,9 @@ async def test_timed_out_threads_make_it_stuck_only_if_they_hold_all_current_slo
 
 
 @pytest.mark.slow
-async def test_slots_change_on_a_cluster(cluster: ClusterServers, queue: str, rule: ManualRule) -> None:
+async def test_raising_slots_starts_more_jobs_on_a_cluster(
+    cluster: ClusterServers, queue: str, rule: ManualRule
+) -> None:
     queues = [f"{queue}-{number}" for number in range(3)]
     async with EchoMQ(cluster.url, default_queue=queues[0], queues=queues) as mq:
         held = Held(mq)

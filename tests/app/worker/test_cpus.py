@@ -42,7 +42,7 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         (V1, "/docker/a", "2:cpu,cpuacct:/", {QUOTA: "200000", PERIOD: "100000"}, 2),
     ],
 )
-def test_the_smallest_quota_counts(
+def test_usable_cpus_is_the_smallest_of_cgroup_quotas_and_affinity(
     tmp_path: Path, mount: str, root: str, own: str, files: dict[str, str], count: int
 ) -> None:
     point = tmp_path / "c groups"
@@ -55,12 +55,12 @@ def test_the_smallest_quota_counts(
     assert cpus.usable_cpus() == count
 
 
-def test_a_system_without_affinity_or_cgroups_has_all_its_cpus(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_usable_cpus_falls_back_to_cpu_count_without_affinity_or_cgroups(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(os, "sched_getaffinity")
     assert cpus.usable_cpus() == 64
 
 
-def test_it_is_the_default_of_a_pool_and_of_a_supervisor() -> None:
+def test_pool_size_and_supervisor_processes_default_to_usable_cpus() -> None:
     mq = EchoMQ("valkey://localhost")
     mq.job(name="work")(lambda: None)
     assert Worker(mq)._pool_size == len(Supervisor("tasks:mq")._places) == 8

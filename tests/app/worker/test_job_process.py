@@ -61,7 +61,7 @@ def apart(n: int, db: str = Depends(database, scope="worker")) -> int:
 
 
 @pytest.mark.slow
-def test_it_begins_and_ends_in_the_process_and_is_followed_in_the_worker(
+def test_hooks_and_middleware_run_in_the_job_process_and_callbacks_in_the_worker(
     server: Server, queue: str, tmp_path: Path
 ) -> None:
     (tmp_path / "tasks.py").write_text(TASKS.format(url=server.url, queue=queue))
@@ -148,7 +148,7 @@ async def result_of(process: JobProcess, name: str, *args: object) -> object:
     return msgspec.json.decode(outcome.result or "null")
 
 
-async def test_all_kinds_of_job_take_turns_in_the_main_thread(server: Server, tmp_path: Path) -> None:
+async def test_sync_and_async_jobs_run_in_the_main_thread_of_the_job_process(server: Server, tmp_path: Path) -> None:
     text = "longer than the link's buffers " * 20_000
     async with job_process(server, tmp_path) as process:
         for _ in range(3):
@@ -161,7 +161,7 @@ async def test_all_kinds_of_job_take_turns_in_the_main_thread(server: Server, tm
 
 @pytest.mark.slow
 @pytest.mark.parametrize("begun", [True, False], ids=["while it waits", "as it arrives"])
-async def test_a_cancel_request_ends_a_coroutine(
+async def test_cancel_request_interrupts_a_coroutine_without_killing_the_process(
     server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, begun: bool
 ) -> None:
     monkeypatch.setattr("echomq.app.processes.process_pool.CANCEL_S", 30)

@@ -40,7 +40,7 @@ def test_run_returns_when_stopped_with_a_job_running(
         release.set()
 
 
-async def test_run_on_a_running_loop_names_serve(mq: EchoMQ) -> None:
+async def test_run_on_a_running_loop_raises_and_suggests_serve(mq: EchoMQ) -> None:
     mq.job(name="hello")(lambda: None)
     with pytest.raises(RuntimeError, match=r"await Worker\(mq\).serve\(\)"):
         Worker(mq, burst=True).run()
@@ -51,7 +51,9 @@ async def test_run_on_a_running_loop_names_serve(mq: EchoMQ) -> None:
     ("start", "imports"),
     [("Worker(mq, burst=True).run()", 1), ("if mq: Supervisor(mq, processes=1, burst=True).run()", 2)],
 )
-def test_a_missing_main_guard_is_named(server: Server, queue: str, tmp_path: Path, start: str, imports: int) -> None:
+def test_script_without_a_main_guard_exits_1_and_suggests_adding_one(
+    server: Server, queue: str, tmp_path: Path, start: str, imports: int
+) -> None:
     lines = "from echomq import Supervisor, Worker\nnote('imports', 0)\n@mq.job(process=True)\ndef job(): ...\n"
     (tmp_path / "script.py").write_text(NOTING + lines + start)
     done = python("script.py", folder=tmp_path, ECHOMQ_URL=server.url, QUEUE=queue)

@@ -12,7 +12,7 @@ from support.apps import burst
 
 
 @pytest.mark.parametrize("error", [SystemExit, KeyboardInterrupt])
-def test_an_exit_of_a_task_that_a_job_starts_does_not_end_the_worker(
+def test_system_exit_in_a_task_started_by_a_job_does_not_end_the_worker(
     mq: EchoMQ, queue: str, caplog: pytest.LogCaptureFixture, error: type[BaseException]
 ) -> None:
     received: list[str] = []
@@ -41,7 +41,7 @@ def test_an_exit_of_a_task_that_a_job_starts_does_not_end_the_worker(
     assert mq.run(metrics.counts(queue)).completed == 6
 
 
-def test_an_exit_of_the_program_ends_the_worker(mq: EchoMQ) -> None:
+def test_system_exit_in_a_startup_hook_ends_the_worker(mq: EchoMQ) -> None:
     mq.job(name="work")(lambda: None)
 
     worker = Worker(mq)

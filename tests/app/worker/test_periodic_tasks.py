@@ -19,7 +19,7 @@ def _often(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(periodic_tasks, "INTERVAL_S", 0.001)
 
 
-def test_a_burst_waits_for_the_first_call_and_a_drain_makes_none(mq: EchoMQ) -> None:
+def test_periodic_task_runs_before_a_burst_claims_but_not_in_a_drain(mq: EchoMQ) -> None:
     job, sent = mq.job(name="job")(lambda: "ran"), []
     periodic_tasks_of(mq).append(lambda: sent or sent.append(job.enqueue()))
     with mq.testing():
@@ -29,7 +29,7 @@ def test_a_burst_waits_for_the_first_call_and_a_drain_makes_none(mq: EchoMQ) -> 
     assert sent[0].get(0) == "ran"
 
 
-async def test_one_that_hangs_holds_up_neither_jobs_nor_the_others_nor_the_stop(
+async def test_hanging_periodic_task_does_not_block_jobs_other_tasks_or_stop(
     mq: EchoMQ, working, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(periodic_tasks, "CLEANUP_TIMEOUT_S", 0.01)
@@ -47,7 +47,9 @@ async def test_one_that_hangs_holds_up_neither_jobs_nor_the_others_nor_the_stop(
         released.set()
 
 
-async def test_a_call_ends_before_the_shutdown_hooks(mq: EchoMQ, working, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_running_periodic_task_finishes_before_the_shutdown_hooks(
+    mq: EchoMQ, working, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(periodic_tasks, "CLEANUP_TIMEOUT_S", 40)
     mq.job(name="job")(lambda: None)
     steps = []

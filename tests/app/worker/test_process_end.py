@@ -156,7 +156,9 @@ def test_a_job_in_a_thread_is_handed_back_after_hooks_and_atexit(
 
 
 @pytest.mark.slow
-def test_a_coroutine_that_has_ended_does_not_wait_for_them(begin: Begin, mq: EchoMQ, tmp_path: Path) -> None:
+def test_cancelled_coroutine_is_handed_back_before_shutdown_hooks_finish(
+    begin: Begin, mq: EchoMQ, tmp_path: Path
+) -> None:
     worker, job, pid = begin("coroutine", "--grace", "0", hold="hook")
     worker.signal(signal.SIGTERM)
     reached(tmp_path, "hook", pid)
@@ -167,7 +169,7 @@ def test_a_coroutine_that_has_ended_does_not_wait_for_them(begin: Begin, mq: Ech
 
 
 @pytest.mark.slow
-def test_the_lease_is_kept_meanwhile_and_a_kill_costs_nothing(
+def test_lease_is_renewed_during_atexit_and_a_kill_counts_as_no_stall(
     start: Start, mq: EchoMQ, server: Server, queue: str, tmp_path: Path
 ) -> None:
     (tmp_path / "hold atexit").touch()
@@ -188,7 +190,9 @@ def test_the_lease_is_kept_meanwhile_and_a_kill_costs_nothing(
     assert (job.info().failures, job.info().stalled) == (0, 0)
 
 
-def test_a_script_goes_on_if_its_job_has_left_by_itself(mq: EchoMQ, server: Server, queue: str, tmp_path: Path) -> None:
+def test_worker_run_returns_to_the_script_if_the_job_exits_on_stop(
+    mq: EchoMQ, server: Server, queue: str, tmp_path: Path
+) -> None:
     job = mq.remote("leaves", queue=queue).enqueue()
     script = Process(tmp_path, TASKS, server, queue, "600", "3600", command=("tasks.py",))
     try:
@@ -204,7 +208,7 @@ def test_a_script_goes_on_if_its_job_has_left_by_itself(mq: EchoMQ, server: Serv
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [(), SUPERVISED], ids=["alone", "supervised"])
 @pytest.mark.parametrize(("place", "name"), [("hook", "goodbye"), ("atexit", "the atexit function flush")])
-def test_a_second_signal_cuts_them_short_and_still_hands_back(
+def test_second_signal_interrupts_hooks_and_atexit_but_still_hands_back_the_job(
     begin: Begin, mq: EchoMQ, tmp_path: Path, options: tuple[str, ...], place: str, name: str
 ) -> None:
     worker, job, pid = begin("plain", "--grace", "0", *options, hold=place)
@@ -217,7 +221,7 @@ def test_a_second_signal_cuts_them_short_and_still_hands_back(
 
 
 @pytest.mark.slow
-def test_so_does_one_that_came_during_the_grace_period(begin: Begin, mq: EchoMQ) -> None:
+def test_second_signal_during_grace_exits_despite_a_hanging_hook(begin: Begin, mq: EchoMQ) -> None:
     worker, job, _ = begin("plain", "--grace", "600", hold="hook")
     worker.signal(signal.SIGTERM)
     worker.signal(signal.SIGINT)
@@ -226,7 +230,7 @@ def test_so_does_one_that_came_during_the_grace_period(begin: Begin, mq: EchoMQ)
 
 
 @pytest.mark.slow
-def test_an_atexit_function_that_hangs_does_not_keep_the_job(begin: Begin, mq: EchoMQ) -> None:
+def test_job_is_handed_back_even_if_an_atexit_function_hangs(begin: Begin, mq: EchoMQ) -> None:
     worker, job, _ = begin("plain", "--grace", "0", hold="atexit", tasks=NO_MARGIN + TASKS)
     worker.signal(signal.SIGTERM)
     assert worker.wait() == 0
@@ -236,7 +240,7 @@ def test_an_atexit_function_that_hangs_does_not_keep_the_job(begin: Begin, mq: E
 
 @pytest.mark.slow
 @pytest.mark.parametrize("hold", ["", "hook"])
-def test_atexit_runs_before_a_stuck_worker_starts_anew(begin: Begin, tmp_path: Path, hold: str) -> None:
+def test_atexit_runs_before_a_stuck_worker_restarts(begin: Begin, tmp_path: Path, hold: str) -> None:
     worker, _, pid = begin("stuck", "--concurrency", "1", "--grace", "0" if hold else "600", hold=hold)
     wait_until(lambda: worker.log.count("serving") == 2, seconds=40, what="the restart")
     assert noted(tmp_path / "after atexit") == [(0, pid)]
@@ -260,7 +264,7 @@ def test_a_stop_lets_a_replaced_worker_finish_its_atexit_functions(start: Start,
 
 
 @pytest.mark.slow
-def test_a_replacement_at_sighup_does_not_cancel_the_hooks(begin: Begin, tmp_path: Path) -> None:
+def test_sighup_replacement_lets_shutdown_hooks_finish(begin: Begin, tmp_path: Path) -> None:
     supervisor, _, pid = begin("coroutine", "--grace", "0.1", *SUPERVISED, tasks=TASKS + SLOW_HOOK)
     supervisor.signal(signal.SIGHUP)
     reached(tmp_path, "after atexit", pid)
@@ -268,7 +272,7 @@ def test_a_replacement_at_sighup_does_not_cancel_the_hooks(begin: Begin, tmp_pat
 
 
 @pytest.mark.slow
-def test_a_supervisor_gets_the_job_back_from_a_worker_whose_hook_hangs(
+def test_supervisor_forces_hand_back_when_a_shutdown_hook_hangs(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path
 ) -> None:
     (tmp_path / "hold hook").touch()
@@ -292,7 +296,9 @@ def test_a_supervisor_gets_the_job_back_from_a_worker_whose_hook_hangs(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "options"), [("quick", ()), ("notices", ()), ("quick", ("--max-jobs", "1"))])
-def test_a_job_process_ends_in_order(begin: Begin, tmp_path: Path, name: str, options: tuple[str, ...]) -> None:
+def test_job_process_runs_shutdown_hooks_and_atexit_before_exiting(
+    begin: Begin, tmp_path: Path, name: str, options: tuple[str, ...]
+) -> None:
     worker, job, pid = begin(name, "--grace", "0", *options, tasks=PATIENT + TASKS + SLOW_HOOK)
     if name == "quick":
         job.get()
@@ -304,7 +310,9 @@ def test_a_job_process_ends_in_order(begin: Begin, tmp_path: Path, name: str, op
 
 @pytest.mark.slow
 @pytest.mark.parametrize("twice", [False, True])
-def test_one_whose_hook_hangs_is_killed_and_named(begin: Begin, tmp_path: Path, twice: bool) -> None:
+def test_job_process_with_a_hanging_shutdown_hook_is_killed_and_logged(
+    begin: Begin, tmp_path: Path, twice: bool
+) -> None:
     worker, job, pid = begin("quick", "--grace", "0", hold="hook", tasks=(PATIENT if twice else NO_MARGIN) + TASKS)
     job.get()
     worker.signal(signal.SIGTERM)
@@ -317,7 +325,7 @@ def test_one_whose_hook_hangs_is_killed_and_named(begin: Begin, tmp_path: Path, 
 
 
 @pytest.mark.slow
-def test_so_is_one_whose_job_goes_on(begin: Begin, mq: EchoMQ) -> None:
+def test_job_process_still_running_a_job_after_grace_is_killed_and_logged(begin: Begin, mq: EchoMQ) -> None:
     worker, job, pid = begin("apart", "--grace", "0")
     worker.signal(signal.SIGTERM)
     assert worker.wait() == 0
@@ -326,7 +334,7 @@ def test_so_is_one_whose_job_goes_on(begin: Begin, mq: EchoMQ) -> None:
 
 
 @pytest.mark.slow
-def test_what_a_job_has_left_behind_does_not_hold_its_process_up(begin: Begin, tmp_path: Path) -> None:
+def test_leftover_threads_and_children_do_not_block_job_process_exit(begin: Begin, tmp_path: Path) -> None:
     short_wait = "from echomq.app.worker import own_process; own_process.CLEANUP_TIMEOUT_S = 2\n"
     worker, _, pid = begin("litters", "--burst", "--grace", "600", tasks=short_wait + TASKS)
     assert worker.wait() == 0

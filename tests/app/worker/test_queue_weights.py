@@ -45,7 +45,7 @@ def no_job_is_long(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("concurrency", [1, 4])
-def test_weights_are_shares_of_the_concurrency(mq: EchoMQ, queue: str, concurrency: int) -> None:
+def test_queues_share_slots_in_proportion_to_their_weights(mq: EchoMQ, queue: str, concurrency: int) -> None:
     steps = Lockstep()
     queues_of(mq, queue, steps.job, "ab", 200)
     burst_in_lockstep(mq, steps, 140, concurrency, queues={f"{queue}-a": 3, f"{queue}-b": 1})
@@ -54,14 +54,14 @@ def test_weights_are_shares_of_the_concurrency(mq: EchoMQ, queue: str, concurren
 
 
 @pytest.mark.parametrize("names", ["abc", "cab"])
-def test_in_a_strict_order_a_queue_waits_for_those_before_it(mq: EchoMQ, queue: str, names: str) -> None:
+def test_strict_order_empties_earlier_queues_first(mq: EchoMQ, queue: str, names: str) -> None:
     steps = Lockstep()
     queues_of(mq, queue, steps.job, "abc", 20)
     burst_in_lockstep(mq, steps, 50, 2, queues=[f"{queue}-{name}" for name in names], order="strict")
     assert steps.order == [name for name in names for _ in range(20)]
 
 
-def test_a_queue_that_the_app_has_left_is_served_beside_its_own(
+def test_worker_serves_an_undeclared_queue_alongside_a_declared_one_and_logs_it(
     mq: EchoMQ, queue: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     left = "left-behind-by-an-earlier-release"
@@ -89,7 +89,7 @@ def test_a_queue_that_the_app_has_left_is_served_beside_its_own(
         ({"pool": 0}, "pool must be"),
     ],
 )
-def test_what_cannot_be_is_refused(options: dict[str, Any], why: str) -> None:
+def test_invalid_queue_weights_order_or_limits_are_refused(options: dict[str, Any], why: str) -> None:
     mq = EchoMQ("valkey://localhost:1")
     mq.job(queue="mail", name="work")(lambda: None)
     with pytest.raises(InvalidInputError, match=why):
@@ -97,7 +97,7 @@ def test_what_cannot_be_is_refused(options: dict[str, Any], why: str) -> None:
 
 
 @pytest.mark.parametrize("names", ["a", "ab"])
-def test_a_worker_claims_as_many_jobs_as_it_may_and_says_why_it_has_stopped(mq: EchoMQ, queue: str, names: str) -> None:
+def test_worker_stops_after_exactly_max_jobs_and_records_the_reason(mq: EchoMQ, queue: str, names: str) -> None:
     order: list[str] = []
 
     async def note(name: str) -> None:

@@ -12,7 +12,7 @@ from echomq._system import system
 from support.consumer_scene import until
 
 
-async def test_a_worker_with_too_much_memory_finishes_its_active_jobs(mq: EchoMQ, queue: str) -> None:
+async def test_worker_over_max_rss_finishes_active_jobs_and_claims_no_more(mq: EchoMQ, queue: str) -> None:
     begun, go = asyncio.Event(), asyncio.Event()
 
     @mq.job(name="work")
@@ -36,14 +36,14 @@ async def test_a_worker_with_too_much_memory_finishes_its_active_jobs(mq: EchoMQ
     assert (await mq.arun(metrics.row(queue, late.id)))["attempts"] == b"0"
 
 
-async def test_a_worker_that_has_too_much_memory_from_the_start_is_refused(mq: EchoMQ, queue: str) -> None:
+async def test_max_rss_below_startup_memory_is_refused(mq: EchoMQ, queue: str) -> None:
     mq.job(name="work")(lambda: None)
     with pytest.raises(InvalidInputError, match=r"max_rss is 5 bytes, and a worker of this app has [\d,]+ before its"):
         await Worker(mq, max_rss=5).serve()
 
 
 @pytest.mark.parametrize("stops", [1, 2], ids=["its grace", "at once"])
-async def test_a_worker_that_is_being_recycled_can_still_be_told_to_stop(mq: EchoMQ, queue: str, stops: int) -> None:
+async def test_stop_during_recycling_hands_back_the_running_job(mq: EchoMQ, queue: str, stops: int) -> None:
     @mq.job(name="work")
     async def work() -> None:
         await asyncio.Event().wait()

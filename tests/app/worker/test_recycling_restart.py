@@ -42,7 +42,9 @@ def start(tmp_path: Path, server: Server, queue: str) -> Iterator[Start]:
         yield start
 
 
-def test_it_starts_anew_as_it_was_started_and_runs_the_jobs_that_wait(start: Start, mq: EchoMQ, tmp_path: Path) -> None:
+def test_stuck_worker_restarts_with_the_same_pid_and_environment_and_runs_jobs(
+    start: Start, mq: EchoMQ, tmp_path: Path
+) -> None:
     hang, work = (mq.job(name=name)(lambda: None) for name in ("hang", "work"))
     hung, waiting = [hang.enqueue(), hang.enqueue()], work.enqueue()
     worker = start("--concurrency", "2", "--burst")
@@ -54,7 +56,9 @@ def test_it_starts_anew_as_it_was_started_and_runs_the_jobs_that_wait(start: Sta
 
 
 @pytest.mark.slow
-def test_a_shutdown_hook_that_blocks_delays_it_only_for_the_grace(start: Start, mq: EchoMQ, tmp_path: Path) -> None:
+def test_blocking_shutdown_hook_delays_the_restart_only_by_the_grace_period(
+    start: Start, mq: EchoMQ, tmp_path: Path
+) -> None:
     (tmp_path / "block").touch()
     for name in ("hang", "work"):
         mq.job(name=name)(lambda: None).enqueue()
@@ -65,7 +69,7 @@ def test_a_shutdown_hook_that_blocks_delays_it_only_for_the_grace(start: Start, 
 
 
 @pytest.mark.slow
-def test_a_signal_during_the_restart_ends_it_with_code_0(start: Start, mq: EchoMQ, tmp_path: Path) -> None:
+def test_sigterm_during_the_restart_exits_0(start: Start, mq: EchoMQ, tmp_path: Path) -> None:
     worker = start("--concurrency", "1")
     wait_until(mq.inspect.workers, seconds=40, what="the worker")
     (tmp_path / "hold").touch()

@@ -33,7 +33,7 @@ def site(server: Server) -> Iterator[Deployment]:
 @pytest.mark.parametrize("paused", [False, True])
 @pytest.mark.parametrize("overlap", ["allow", "wait"])
 @pytest.mark.parametrize(("queue", "name"), [("a", "m"), ("b", "n"), ("b", "m")])
-def test_it_keeps_its_next_run_count_and_pause(
+def test_moved_or_renamed_schedule_keeps_next_run_run_count_and_pause(
     site: Deployment, caplog: pytest.LogCaptureFixture, queue: str, name: str, overlap: Any, paused: bool
 ) -> None:
     site.begin_with(old := site.version("a", Every(hours=1, name="n", overlap=overlap, paused=paused)))
@@ -50,7 +50,7 @@ def test_it_keeps_its_next_run_count_and_pause(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("then", ["a", "b"])
-def test_either_version_finishes_after_a_kill_at_any_step(site: Deployment, then: str) -> None:
+def test_handover_killed_at_any_step_is_completed_by_either_version(site: Deployment, then: str) -> None:
     versions = {queue: site.version(queue) for queue in "ab"}
     for taken in count():
         site.begin_with(versions["a"])
@@ -64,7 +64,7 @@ def test_either_version_finishes_after_a_kill_at_any_step(site: Deployment, then
 
 @pytest.mark.slow
 @pytest.mark.parametrize("queues", ["bb", "ab", "abb", "abc"])
-def test_workers_that_start_at_once(site: Deployment, queues: str) -> None:
+def test_concurrent_worker_starts_leave_exactly_one_schedule_firing(site: Deployment, queues: str) -> None:
     versions = {queue: site.version(queue) for queue in "abc"}
     for seed in range(12):
         random = Random(seed)
@@ -78,7 +78,7 @@ def test_workers_that_start_at_once(site: Deployment, queues: str) -> None:
         assert len(site.firing()) == 1, seed
 
 
-def test_two_versions_that_reach_an_empty_server_at_once_leave_one_running(site: Deployment) -> None:
+def test_two_versions_starting_on_an_empty_server_leave_one_schedule_firing(site: Deployment) -> None:
     first, second = steps(site.version("a")), steps(site.version("b"))
     while len(site.firing()) < 2:
         next(first), next(second)
@@ -87,7 +87,7 @@ def test_two_versions_that_reach_an_empty_server_at_once_leave_one_running(site:
 
 
 @pytest.mark.parametrize("other", [{"queue": "a", "prefix": "staging"}, {"queue": None, "default_queue": "b"}])
-def test_another_app_is_left_alone(site: Deployment, other: dict[str, Any]) -> None:
+def test_schedule_of_another_app_is_not_taken_over(site: Deployment, other: dict[str, Any]) -> None:
     site.begin_with(site.version("a"))
     start(site.version(**other))
     assert list(site.firing().values()) == [b"7", None]
@@ -95,7 +95,9 @@ def test_another_app_is_left_alone(site: Deployment, other: dict[str, Any]) -> N
 
 @pytest.mark.parametrize("heartbeat", [{}, {"schedules": None}], ids=["this EchoMQ", "older EchoMQ"])
 @pytest.mark.parametrize("queue", ["a", "b"])
-def test_a_rolling_deploy_and_its_rollback(site: Deployment, queue: str, heartbeat: dict[str, Any]) -> None:
+def test_schedule_moves_after_old_workers_stop_and_moves_back_on_rollback(
+    site: Deployment, queue: str, heartbeat: dict[str, Any]
+) -> None:
     site.begin_with(old_code := site.version("a"))
     old, new = Live(old_code, OLD, **heartbeat), Live(site.version(queue, Every(hours=1, name="m")), NEW)
     new.check(), old.check()
@@ -112,7 +114,7 @@ def test_a_rolling_deploy_and_its_rollback(site: Deployment, queue: str, heartbe
     assert [(each.next_run, each.last_slot) for each in old_code.schedules()] == [(before.next_run, before.last_slot)]
 
 
-def test_the_first_run_after_a_move_has_the_interval_that_the_old_schedule_would_have_given(site: Deployment) -> None:
+def test_first_run_after_a_move_continues_the_old_schedules_interval(site: Deployment) -> None:
     site.begin_with(old := site.version("a"))
     (before,) = old.schedules()
     start(new := site.version("b"))
@@ -122,7 +124,7 @@ def test_the_first_run_after_a_move_has_the_interval_that_the_old_schedule_would
     assert (sent["since_ms"], sent["slot_ms"]) == (slot_ms - 3_600_000, slot_ms)
 
 
-def test_a_rollback_over_several_moves_continues_from_the_last(site: Deployment) -> None:
+def test_rollback_over_several_moves_continues_from_the_latest_state(site: Deployment) -> None:
     site.begin_with(first := site.version("a"))
     start(site.version("b"))
     start(last := site.version("c"))
@@ -136,7 +138,9 @@ def test_a_rollback_over_several_moves_continues_from_the_last(site: Deployment)
     [({"schedules": {}}, "b/n"), ({"host": socket.gethostname(), "pid": 2**30}, "b/n"), ({"schedules": 5}, "b/n")],
     ids=["not declared", "killed", "unreadable"],
 )
-def test_a_heartbeat_that_holds_nothing_up(site: Deployment, heartbeat: dict[str, Any], firing: str) -> None:
+def test_dead_unreadable_or_non_declaring_heartbeat_does_not_delay_handover(
+    site: Deployment, heartbeat: dict[str, Any], firing: str
+) -> None:
     site.begin_with(old := site.version("a"))
     Live(old, OLD, **heartbeat)
     Live(site.version("a", schedules=False))
@@ -144,7 +148,9 @@ def test_a_heartbeat_that_holds_nothing_up(site: Deployment, heartbeat: dict[str
     assert site.firing() == {firing: b"7"}
 
 
-def test_after_15_minutes_both_run_and_stay_separate(site: Deployment, caplog: pytest.LogCaptureFixture) -> None:
+def test_old_and_new_schedules_run_separately_after_15_minutes_of_overlap(
+    site: Deployment, caplog: pytest.LogCaptureFixture
+) -> None:
     site.begin_with(first := site.version("a"))
     one, two = Live(first, OLD), Live(site.version("b"), NEW)
     assert "n of queue b waits while workers with other code declare n of queue a" in caplog.text
@@ -159,7 +165,7 @@ def test_after_15_minutes_both_run_and_stay_separate(site: Deployment, caplog: p
     assert site.firing() == {"a/n": b"7", "b/n": b"8"}
 
 
-def test_the_wait_of_an_abandoned_deploy_does_not_count(site: Deployment) -> None:
+def test_handover_timeout_restarts_after_an_abandoned_deploy(site: Deployment) -> None:
     site.begin_with(old := site.version("a"))
     Live(old, OLD)
     Live(new := site.version("b"), NEW).stop()
@@ -170,7 +176,9 @@ def test_the_wait_of_an_abandoned_deploy_does_not_count(site: Deployment) -> Non
 
 @pytest.mark.parametrize(("source", "formerly"), [("", None), (OLD, False)], ids=["same code", "formerly=False"])
 @pytest.mark.parametrize("queue", ["a", "b"])
-def test_a_second_tenant_starts_afresh_at_once(site: Deployment, queue: str, source: str, formerly: Any) -> None:
+def test_second_tenant_gets_a_fresh_schedule_without_waiting(
+    site: Deployment, queue: str, source: str, formerly: Any
+) -> None:
     site.begin_with(first := site.version("a"))
     one = Live(first, source)
     first.schedule("n", queue="a").pause()
@@ -181,7 +189,7 @@ def test_a_second_tenant_starts_afresh_at_once(site: Deployment, queue: str, sou
     assert site.firing() == {"a/n": b"7", f"{queue}/ada": None}
 
 
-def test_formerly_false_ends_a_wait(site: Deployment) -> None:
+def test_formerly_false_starts_a_schedule_that_was_waiting_for_handover(site: Deployment) -> None:
     site.begin_with(first := site.version("a"))
     Live(first, OLD)
     start(site.version("b"))
@@ -190,7 +198,7 @@ def test_formerly_false_ends_a_wait(site: Deployment) -> None:
 
 
 @pytest.mark.parametrize("paused", [False, True])
-def test_a_tenant_that_was_down_continues_where_it_was(site: Deployment, paused: bool) -> None:
+def test_restarted_tenant_keeps_its_next_run_run_count_and_pause(site: Deployment, paused: bool) -> None:
     site.begin_with(first := site.version("a"))
     if paused:
         first.schedule("n", queue="a").pause()
@@ -205,7 +213,7 @@ def test_a_tenant_that_was_down_continues_where_it_was(site: Deployment, paused:
     assert site.stored() == {"a/n": b"7", "a/ada": b"9"}
 
 
-def test_a_tenant_outlasts_a_freeze(site: Deployment) -> None:
+def test_tenant_schedule_fires_again_after_its_frozen_worker_recovers(site: Deployment) -> None:
     site.begin_with(first := site.version("a"))
     frozen, other = Live(first), Live(site.version("a", Every(hours=1, name="ada")))
     both = {"a/n": b"7", "a/ada": None}
@@ -217,7 +225,7 @@ def test_a_tenant_outlasts_a_freeze(site: Deployment) -> None:
     assert site.firing() == both
 
 
-def test_the_first_tenant_lets_the_second_rest(site: Deployment) -> None:
+def test_second_tenants_schedule_stops_firing_when_its_worker_stops(site: Deployment) -> None:
     site.begin_with(first := site.version("a"))
     one = Live(first)
     Live(site.version("a", Every(hours=1, name="ada"))).stop()
@@ -225,7 +233,7 @@ def test_the_first_tenant_lets_the_second_rest(site: Deployment) -> None:
     assert site.firing() == {"a/n": b"7"}
 
 
-def test_pruning_spares_what_took_over_during_a_freeze(site: Deployment) -> None:
+def test_pruning_keeps_the_state_of_a_schedule_that_took_over_during_a_freeze(site: Deployment) -> None:
     site.begin_with(old_code := site.version("a"))
     first, new = Live(old_code, OLD), Live(site.version("a", Every(hours=1, name="m")), NEW)
     frozen = Live(old_code, OLD, prune=True)
@@ -237,7 +245,7 @@ def test_pruning_spares_what_took_over_during_a_freeze(site: Deployment) -> None
     assert site.stored() == {"a/n": b"8"}
 
 
-def test_of_several_that_fit_only_formerly_takes_one(site: Deployment) -> None:
+def test_ambiguous_predecessor_is_taken_over_only_with_formerly(site: Deployment) -> None:
     site.begin_with(site.version("a"))
     start(site.version("b", Every(hours=1, name="n", formerly=False)))
     start(site.version("c"))
@@ -247,7 +255,9 @@ def test_of_several_that_fit_only_formerly_takes_one(site: Deployment) -> None:
 
 
 @pytest.mark.parametrize("change", [{"args": ["some"]}, {"lane": "slow"}])
-def test_a_jobs_only_schedule_moves_whatever_else_changes(site: Deployment, change: dict[str, Any]) -> None:
+def test_sole_schedule_of_a_job_is_handed_over_even_if_its_options_change(
+    site: Deployment, change: dict[str, Any]
+) -> None:
     site.begin_with(old := site.version("a"))
     start(site.version("a", Every(hours=2, name="m", **change)))
     assert site.firing() == {"a/m": b"7"}
@@ -255,7 +265,7 @@ def test_a_jobs_only_schedule_moves_whatever_else_changes(site: Deployment, chan
     assert site.firing() == {"a/n": b"7"}
 
 
-def test_each_of_a_jobs_schedules_finds_its_own(site: Deployment) -> None:
+def test_multiple_schedules_of_a_job_each_inherit_from_their_match(site: Deployment) -> None:
     start(site.version("a", [Every(hours=1, name="n"), Every(hours=2, name="m"), Every(9, name="o", args=["o"])]))
     for runs, name in enumerate("nmo"):
         site.raw.execute("HSET", f"emq:{{a}}:cron:{name}", "runs", runs)
@@ -263,7 +273,7 @@ def test_each_of_a_jobs_schedules_finds_its_own(site: Deployment) -> None:
     assert site.firing() == {"a/o": b"2", "b/x": b"0", "b/y": b"1", "b/z": None}
 
 
-def test_a_count_that_would_end_it_is_inherited_only_with_the_same_limit(site: Deployment) -> None:
+def test_run_count_reaching_max_runs_is_inherited_only_if_max_runs_is_unchanged(site: Deployment) -> None:
     site.begin_with(site.version("a"))
     start(once := site.version("a", Every(hours=1, name="m", max_runs=1)))
     assert fire(once) == 1
@@ -271,7 +281,7 @@ def test_a_count_that_would_end_it_is_inherited_only_with_the_same_limit(site: D
     assert [(each.runs, each.over) for each in moved.schedules()] == [(1, True)]
 
 
-def test_it_never_fires_with_the_arguments_of_the_one_before(site: Deployment) -> None:
+def test_new_schedule_never_stores_the_old_arguments_during_handover(site: Deployment) -> None:
     site.begin_with(site.version("a", Every(hours=1, name="n", args=["theirs"])))
     for _ in steps(site.version("b", Every(hours=2, name="n", args=["ours"], overlap="wait"))):
         for kind in ("cron", "plans"):
@@ -281,7 +291,7 @@ def test_it_never_fires_with_the_arguments_of_the_one_before(site: Deployment) -
 
 @pytest.mark.parametrize("how", ["formerly", "aliases"])
 @pytest.mark.parametrize("source", ["", OLD], ids=["same code", "other code"])
-def test_a_stated_move_never_runs_side_by_side(site: Deployment, how: str, source: str) -> None:
+def test_move_by_formerly_or_aliases_never_runs_both_schedules(site: Deployment, how: str, source: str) -> None:
     site.begin_with(old_code := site.version("a", Every(hours=1), "n"))
     new_code = site.version("a", FORMERLY, "other") if how == "formerly" else site.version("a", Every(3600), "m", "n")
     old, new = Live(old_code, source), Live(new_code, source and NEW)
@@ -296,7 +306,7 @@ def test_a_stated_move_never_runs_side_by_side(site: Deployment, how: str, sourc
 
 
 @pytest.mark.parametrize("options", [{}, {"overlap": "skip"}], ids=["plain", "with options"])
-def test_formerly_takes_over_from_register(site: Deployment, options: dict[str, Any]) -> None:
+def test_formerly_takes_over_a_schedule_created_with_register(site: Deployment, options: dict[str, Any]) -> None:
     new = site.version("b", FORMERLY, prefix="staging", queues=["a"])
     before = new.jobs["report"].options(queue="a").every(hours=1, name="n", first_in=99, **options).register()
     start(new)
@@ -304,19 +314,19 @@ def test_formerly_takes_over_from_register(site: Deployment, options: dict[str, 
 
 
 @pytest.mark.parametrize("formerly", [True, "a", ("a",), ("a", "n", "x"), ("a", 5), ("a", ""), ("a b", "n"), 0])
-def test_a_wrong_formerly_is_refused_where_it_is_written(formerly: Any) -> None:
+def test_invalid_formerly_is_refused_at_declaration(formerly: Any) -> None:
     for make in (lambda: Every(1, formerly=formerly), lambda: Cron("@daily", formerly=formerly)):
         with pytest.raises(InvalidInputError, match=r"formerly|queue name"):
             make()
 
 
 @pytest.mark.parametrize("schedule", [Every(1, name="n", formerly=("a", "n")), [HOURLY, FORMERLY]])
-def test_formerly_cannot_name_what_is_still_declared(site: Deployment, schedule: Any) -> None:
+def test_formerly_cannot_name_a_schedule_that_is_still_declared(site: Deployment, schedule: Any) -> None:
     with pytest.raises(JobDefinitionError, match="names a schedule that job 'report' still declares"):
         site.version("a", schedule)
 
 
-def test_what_an_operator_does_to_a_resting_schedule_counts_when_it_runs(site: Deployment) -> None:
+def test_pause_or_resume_of_a_resting_schedule_applies_once_it_is_active(site: Deployment) -> None:
     site.begin_with(old := site.version("a"))
     own = old.schedule("n", queue="a")
     own.pause()
@@ -332,7 +342,7 @@ def test_what_an_operator_does_to_a_resting_schedule_counts_when_it_runs(site: D
     assert site.firing() == {}
 
 
-def test_a_name_that_is_used_again_runs_beside_its_successor(site: Deployment) -> None:
+def test_moved_schedule_and_its_redeclared_old_name_both_fire(site: Deployment) -> None:
     site.begin_with(site.version("a"))
     start(site.version("b", Every(hours=1, name="m")))
     start(site.version("a", [HOURLY, Every(hours=1, name="m", queue="b")]))
@@ -345,7 +355,7 @@ def test_a_name_that_is_used_again_runs_beside_its_successor(site: Deployment) -
     ids=["job", "tenant"],
 )
 @pytest.mark.parametrize("is_cancelled", [False, True])
-def test_another_may_use_the_place_that_it_has_left(
+def test_another_job_or_tenant_can_reuse_the_name_of_a_moved_schedule(
     site: Deployment, job: str, schedule: Any, is_cancelled: bool
 ) -> None:
     site.begin_with(old := site.version("a"))
@@ -357,7 +367,7 @@ def test_another_may_use_the_place_that_it_has_left(
     assert set(site.firing()) == {"a/n", "b/n"}
 
 
-def test_a_renamed_jobs_other_schedule_goes_on_during_the_deploy(site: Deployment) -> None:
+def test_explicitly_named_schedule_keeps_firing_while_its_job_is_renamed(site: Deployment) -> None:
     both = [Every(hours=2), HOURLY]
     old = Live(site.version("a", both, "old"), OLD)
     site.raw.execute("HSET", "emq:{a}:cron:old", "runs", 7)
@@ -376,7 +386,7 @@ def test_pruning_spares_a_schedule_until_it_is_handed_over(site: Deployment) -> 
     assert new.run(sync(new, ["a"], prune=True)).removed == (("a", "n"),)
 
 
-def test_it_yields_to_an_older_echomq_that_registers_the_old_one_again(site: Deployment) -> None:
+def test_new_schedule_rests_while_an_older_echomq_worker_runs_the_old_one(site: Deployment) -> None:
     site.begin_with(old := site.version("a"))
     new = Live(site.version("b"), NEW)
     site.raw.execute("HSET", "emq:{a}:cron:n", "owner", "support", "slot_ms", 5)
@@ -407,7 +417,7 @@ def move_as_older_echomq(site: Deployment, done: int) -> None:
 
 @pytest.mark.parametrize("then", ["a", "b"])
 @pytest.mark.parametrize("done", [1, 2, 3, 4])
-def test_a_move_of_an_older_echomq_is_finished(site: Deployment, done: int, then: str) -> None:
+def test_partial_move_by_an_older_echomq_is_completed(site: Deployment, done: int, then: str) -> None:
     site.begin_with(old := site.version("a"))
     (before,) = old.schedules()
     move_as_older_echomq(site, done)
@@ -417,7 +427,7 @@ def test_a_move_of_an_older_echomq_is_finished(site: Deployment, done: int, then
 
 
 @pytest.mark.parametrize("source", ["", NEW], ids=["a tenant", "a deploy"])
-def test_a_live_worker_gets_back_what_an_older_echomq_has_taken(site: Deployment, source: str) -> None:
+def test_live_worker_reclaims_a_schedule_moved_by_an_older_echomq(site: Deployment, source: str) -> None:
     site.begin_with(old := site.version("a"))
     owner = Live(old, source and OLD)
     move_as_older_echomq(site, 4)
@@ -433,7 +443,9 @@ def test_a_live_worker_gets_back_what_an_older_echomq_has_taken(site: Deployment
 
 
 @pytest.mark.parametrize("rule", [{"overlap": "skip"}, {"overlap": "wait"}, {"overlap": "cancel"}, {"after_end": True}])
-def test_overlap_sees_what_runs_in_the_old_queue(site: Deployment, rule: dict[str, Any]) -> None:
+def test_overlap_policy_accounts_for_a_run_still_active_in_the_old_queue(
+    site: Deployment, rule: dict[str, Any]
+) -> None:
     old, new = (site.version(queue, Every(milliseconds=10, name="n", **rule)) for queue in "ab")
     start(old)
     assert fire(old) == 1
@@ -455,7 +467,7 @@ def test_overlap_sees_what_runs_in_the_old_queue(site: Deployment, rule: dict[st
 
 
 @pytest.mark.parametrize("is_served", [False, True])
-def test_what_waits_in_the_old_queue_counts_only_if_that_has_workers(site: Deployment, is_served: bool) -> None:
+def test_pending_run_in_the_old_queue_blocks_only_if_that_queue_has_workers(site: Deployment, is_served: bool) -> None:
     old, new = (site.version(queue, Every(milliseconds=10, name="n", overlap="skip")) for queue in "ab")
     start(old)
     assert fire(old) == 1

@@ -41,7 +41,7 @@ def names(mq: EchoMQ) -> list[str]:
     return sorted(each.name for each in mq.schedules())
 
 
-def test_what_is_declared_is_registered_and_kept(server: Server, queue: str) -> None:
+def test_sync_registers_declared_schedules_and_is_idempotent(server: Server, queue: str) -> None:
     with app(server, queue, [Every(hours=1, overlap="skip"), Cron("@daily", name="nightly", args=("some",))]) as mq:
         first = synced(mq)
         assert {place: each.verdict for place, each in first.registered.items()} == {
@@ -57,7 +57,7 @@ def test_what_is_declared_is_registered_and_kept(server: Server, queue: str) -> 
         assert {each.kind for each in mq.schedules()} == {ScheduleKind.CRON}
 
 
-def test_a_declaration_that_has_come_to_its_end_keeps_no_worker_from_starting_and_is_said(
+def test_declared_schedule_past_its_end_is_logged_instead_of_raising(
     server: Server, queue: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     past = datetime.now(UTC) - HOUR
@@ -68,7 +68,7 @@ def test_a_declaration_that_has_come_to_its_end_keeps_no_worker_from_starting_an
         assert output.startswith(f"the schedule digest of queue {queue}, declared by job digest, never runs: no slot")
 
 
-def test_a_changed_declaration_changes_the_schedule(server: Server, queue: str) -> None:
+def test_sync_updates_a_changed_declaration_and_keeps_next_run(server: Server, queue: str) -> None:
     with app(server, queue, Every(hours=1, anchor=datetime(2026, 1, 1, tzinfo=UTC))) as mq:
         before = synced(mq).registered[queue, "digest"].next_run
     with app(server, queue, Every(hours=1, anchor=datetime(2026, 1, 1, tzinfo=UTC), args=("b",))) as mq:
@@ -90,7 +90,7 @@ def test_two_queues_may_each_have_a_schedule_of_the_same_name(server: Server, qu
         assert sorted(synced(mq, prune=True).removed) == [(queue, "digest"), (other, "digest")]
 
 
-def test_removed_names_are_removed_only_when_asked_for(server: Server, queue: str) -> None:
+def test_undeclared_schedules_are_removed_only_with_prune(server: Server, queue: str) -> None:
     with app(server, queue, [Every(hours=1), Cron("@daily", name="nightly")]) as mq:
         synced(mq)
         mq.jobs["digest"].every(hours=1, name="by hand", overlap="skip").register()
@@ -104,7 +104,7 @@ def test_removed_names_are_removed_only_when_asked_for(server: Server, queue: st
         assert synced(mq, prune=True).removed == ((queue, "digest"),)
 
 
-def test_what_another_app_declares_in_the_same_queue_is_left_alone(server: Server, queue: str) -> None:
+def test_prune_keeps_schedules_declared_by_another_app(server: Server, queue: str) -> None:
     with app(server, queue, Every(hours=1)) as mq:
         synced(mq)
     with EchoMQ(server.url, default_queue=queue) as other:
@@ -116,7 +116,7 @@ def test_what_another_app_declares_in_the_same_queue_is_left_alone(server: Serve
         assert {each.declared_by for each in other.schedules()} == {"tests", "shop"}
 
 
-async def test_workers_that_start_at_once_register_it_once(
+async def test_concurrently_starting_workers_register_a_schedule_once(
     server: Server, queue: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     apps = [app(server, queue, Cron("@yearly")) for _ in range(3)]
@@ -133,7 +133,7 @@ async def test_workers_that_start_at_once_register_it_once(
         await mq.aclose()
 
 
-async def test_a_worker_runs_what_is_declared_and_prunes_when_asked(
+async def test_worker_runs_declared_schedules_and_prunes_with_prune_schedules(
     server: Server, queue: str, working: Callable[..., Any]
 ) -> None:
     old = app(server, queue, Every(hours=1, name="old"))
@@ -155,7 +155,7 @@ async def test_a_worker_runs_what_is_declared_and_prunes_when_asked(
     await mq.aclose()
 
 
-async def test_a_worker_registers_for_the_queues_that_it_serves(server: Server, queue: str) -> None:
+async def test_worker_registers_schedules_only_for_queues_it_serves(server: Server, queue: str) -> None:
     mq = app(server, queue, Every(hours=1))
 
     @mq.job(queue=queue + "-other", name="other", schedule=Every(hours=1))
@@ -166,7 +166,7 @@ async def test_a_worker_registers_for_the_queues_that_it_serves(server: Server, 
     await mq.aclose()
 
 
-async def test_an_argument_that_cannot_be_sent_keeps_the_worker_from_starting(server: Server, queue: str) -> None:
+async def test_unserializable_schedule_argument_prevents_worker_start(server: Server, queue: str) -> None:
     def digest(whom: Later) -> None: ...  # type: ignore[name-defined]  # noqa: F821  (known once the worker starts)
 
     mq = EchoMQ(server.url, default_queue=queue)
@@ -178,7 +178,7 @@ async def test_an_argument_that_cannot_be_sent_keeps_the_worker_from_starting(se
 
 
 @pytest.mark.parametrize("first", [Every(hours=1, name="x"), [Every(hours=1), Every(hours=1, name="x")]])
-def test_no_two_jobs_of_a_queue_declare_one_name(first: ScheduleOption) -> None:
+def test_duplicate_schedule_name_in_a_queue_raises_job_definition_error(first: ScheduleOption) -> None:
     mq = EchoMQ("valkey://localhost:1", default_queue="a")
     mq.job(name="one", schedule=first)(lambda: None)
     with pytest.raises(JobDefinitionError, match="'one' and 'two' both declare a schedule 'x' in queue 'a'"):
@@ -187,13 +187,13 @@ def test_no_two_jobs_of_a_queue_declare_one_name(first: ScheduleOption) -> None:
     mq.job(name="three", schedule=Every(hours=2, name="x"), queue="b")(lambda: None)
 
 
-def test_a_schedule_that_is_named_as_its_job_is_one_name_with_that_of_no_name() -> None:
+def test_schedule_named_after_its_job_conflicts_with_the_unnamed_schedule() -> None:
     mq = EchoMQ("valkey://localhost:1", default_queue="a")
     with pytest.raises(JobDefinitionError, match="'one' has twice a schedule 'one'"):
         mq.job(name="one", schedule=[Every(hours=2), Cron("@daily", name="one")])(lambda: None)
 
 
-async def test_they_are_registered_as_soon_as_the_server_takes_them(
+async def test_registration_is_retried_until_the_server_accepts_writes(
     start_server: Callable[..., Server], caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.app.worker.schedule_watch._WATCH_S", 0.01)
@@ -212,7 +212,9 @@ async def test_they_are_registered_as_soon_as_the_server_takes_them(
     assert caplog.text.count("not brought up to date") == 1
 
 
-def test_one_that_went_from_the_code_is_named(server: Server, queue: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_schedule_removed_from_the_code_is_logged_with_the_remove_command(
+    server: Server, queue: str, caplog: pytest.LogCaptureFixture
+) -> None:
     with app(server, queue, Every(hours=1, name="my digest")) as mq:
         synced(mq)
     with app(server, queue, None, name="other") as mq:
@@ -236,7 +238,7 @@ def test_schedules_can_be_turned_off(server: Server, queue: str, monkeypatch: py
         EchoMQ(server.url)
 
 
-def test_a_calendar_is_read_at_each_start(server: Server, queue: str) -> None:
+def test_exclude_function_is_reevaluated_at_each_sync(server: Server, queue: str) -> None:
     closed: set[int] = set()
     yearly = Cron("@yearly", start=datetime(2070, 1, 1, tzinfo=UTC), exclude=lambda day: day.year in closed)
     with app(server, queue, yearly) as mq:

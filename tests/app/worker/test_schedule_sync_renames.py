@@ -47,7 +47,7 @@ def seen(mq: EchoMQ) -> dict[str, ScheduleInfo]:
 
 
 @pytest.mark.parametrize("schedule", [HOURLY, Cron("@daily"), Every(hours=1)])
-def test_a_schedule_goes_on_under_the_new_name_of_its_job(
+def test_schedule_keeps_its_state_under_the_new_job_name(
     server: Server, queue: str, raw: RawClient, schedule: ScheduleOption
 ) -> None:
     with app(server, queue, "old", schedule=schedule) as mq:
@@ -65,7 +65,7 @@ def test_a_schedule_goes_on_under_the_new_name_of_its_job(
         assert (again.changed, again.moved, again.removed) == (0, (), ())
 
 
-def test_a_pause_goes_along(server: Server, queue: str) -> None:
+def test_paused_schedule_stays_paused_after_a_job_rename(server: Server, queue: str) -> None:
     with app(server, queue, "old") as mq:
         synced(mq)
         mq.schedule("old").pause()
@@ -74,7 +74,7 @@ def test_a_pause_goes_along(server: Server, queue: str) -> None:
         assert {name: each.paused for name, each in seen(mq).items()} == {"new": True}
 
 
-def test_older_code_that_starts_beside_it_takes_it_back(server: Server, queue: str) -> None:
+def test_starting_older_code_moves_the_schedule_back_to_the_old_name(server: Server, queue: str) -> None:
     with app(server, queue, "old") as old, app(server, queue, "new", "old") as new:
         before = synced(old).registered[queue, "old"].next_run
         synced(new)
@@ -84,7 +84,7 @@ def test_older_code_that_starts_beside_it_takes_it_back(server: Server, queue: s
         assert set(seen(new)) == {"new"}
 
 
-def test_what_was_registered_by_hand_or_by_another_package_or_for_another_job_stays(server: Server, queue: str) -> None:
+def test_alias_does_not_move_manual_other_package_or_other_job_schedules(server: Server, queue: str) -> None:
     with app(server, queue, "hand", schedule=[]) as mq:
         mq.jobs["hand"].every(hours=1, name="hand", overlap="skip").register()
         mq.jobs["hand"].every(hours=1, name="plain").register()
@@ -98,7 +98,7 @@ def test_what_was_registered_by_hand_or_by_another_package_or_for_another_job_st
         assert set(seen(mq)) == {"new", "hand", "plain", "theirs", "other"}
 
 
-def test_a_job_that_has_moved_to_another_package_takes_it_along(server: Server, queue: str) -> None:
+def test_schedule_follows_a_job_moved_to_another_package(server: Server, queue: str) -> None:
     with app(server, queue, "shop.tasks.rep") as mq:
         synced(mq)
     with app(server, queue, "store.tasks.rep", "shop.tasks.rep", package="store") as mq:
@@ -106,7 +106,7 @@ def test_a_job_that_has_moved_to_another_package_takes_it_along(server: Server, 
         assert {name: each.declared_by for name, each in seen(mq).items()} == {"store.tasks.rep": "store"}
 
 
-def test_a_former_name_that_is_declared_as_a_schedule_of_its_own_stays(server: Server, queue: str) -> None:
+def test_schedule_still_declared_under_the_old_name_is_not_renamed(server: Server, queue: str) -> None:
     with app(server, queue, "old") as mq:
         synced(mq)
     with app(server, queue, "new", "old", schedule=[Every(hours=1), Every(hours=2, name="old")]) as mq:
@@ -115,7 +115,7 @@ def test_a_former_name_that_is_declared_as_a_schedule_of_its_own_stays(server: S
         assert set(seen(mq)) == {"old", "new"}
 
 
-async def test_of_many_that_start_at_once_one_takes_it_over(
+async def test_concurrent_syncs_rename_the_schedule_exactly_once(
     server: Server, queue: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     old = app(server, queue, "old")
@@ -130,7 +130,7 @@ async def test_of_many_that_start_at_once_one_takes_it_over(
         await mq.aclose()
 
 
-def test_a_turn_between_the_reading_and_the_renaming_is_not_undone(server: Server, queue: str, raw: RawClient) -> None:
+def test_run_fired_between_read_and_rename_is_preserved(server: Server, queue: str, raw: RawClient) -> None:
     registry = f"emq:{{{queue}}}:cron"
 
     def disturbed(plan: Plan[SyncReport]) -> Plan[SyncReport]:

@@ -32,7 +32,7 @@ def lines(mq: EchoMQ) -> list[str | None]:
     return [each.line for each in mq.schedules()]
 
 
-async def test_a_running_worker_mends_an_emptied_server_and_a_withdrawn_canary(
+async def test_running_worker_restores_a_schedule_after_data_loss_or_a_canary_deploy(
     site: Deployment, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.app.worker.schedule_watch._WATCH_S", 0.01)
@@ -51,7 +51,7 @@ async def test_a_running_worker_mends_an_emptied_server_and_a_withdrawn_canary(
 
 
 @pytest.mark.slow
-async def test_a_silent_primary_holds_up_only_its_own_schedules(
+async def test_unresponsive_primary_delays_only_its_own_schedules(
     start_cluster: Callable[..., ClusterServers], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.app.worker.schedule_watch._AFTER_OUTAGE_S", 0.01)
@@ -73,7 +73,7 @@ async def test_a_silent_primary_holds_up_only_its_own_schedules(
 
 
 @pytest.mark.parametrize("by_older", [False, True], ids=["this EchoMQ", "older EchoMQ"])
-def test_a_cancel_holds_until_a_worker_starts(site: Deployment, by_older: bool) -> None:
+def test_cancelled_schedule_stays_cancelled_until_a_worker_starts(site: Deployment, by_older: bool) -> None:
     worker = Live(mq := site.version("a"))
     if by_older:  # it has registered the schedule again on an emptied server
         site.raw.execute("DEL", "emq:{a}:declared")
@@ -85,7 +85,7 @@ def test_a_cancel_holds_until_a_worker_starts(site: Deployment, by_older: bool) 
     assert set(site.firing()) == {"a/n"}
 
 
-def test_it_comes_back_after_obliterate(site: Deployment) -> None:
+def test_declared_schedule_is_registered_again_after_obliterate(site: Deployment) -> None:
     worker = Live(mq := site.version("a"))
     mq.run(admin.pause_queue("a"))
     mq.run(admin.obliterate("a"))
@@ -94,7 +94,7 @@ def test_it_comes_back_after_obliterate(site: Deployment) -> None:
 
 
 @pytest.mark.parametrize("heartbeat", [{}, {"schedule_versions": {}}], ids=["this EchoMQ", "older EchoMQ"])
-def test_the_stored_version_stays_while_a_live_worker_declares_it(site: Deployment, heartbeat: dict[str, Any]) -> None:
+def test_stored_definition_is_kept_while_a_live_worker_declares_it(site: Deployment, heartbeat: dict[str, Any]) -> None:
     first = Live(mq := site.version("a", Every(hours=1, name="n", paused=False)))
     later = [Live(site.version("a", YEARLY), **heartbeat) for _ in range(2)]
     mq.schedule("n", queue="a").pause()
@@ -106,7 +106,7 @@ def test_the_stored_version_stays_while_a_live_worker_declares_it(site: Deployme
     assert [(each.line, each.paused) for each in mq.schedules()] == [(None, True)]
 
 
-def test_a_version_whose_workers_have_gone_is_replaced_once(site: Deployment) -> None:
+def test_stopped_workers_schedule_definition_is_replaced_without_flapping(site: Deployment) -> None:
     one, two, gone = (Live(site.version("a", Cron(f"0 {hour} * * *", name="n"))) for hour in range(3))
     gone.stop()
     for worker in (one, two, one, two):
@@ -115,7 +115,7 @@ def test_a_version_whose_workers_have_gone_is_replaced_once(site: Deployment) ->
 
 
 @pytest.mark.parametrize("damage", ["register", "corrupt", "unlisted"])
-def test_a_record_that_is_not_as_declared_is_reset(site: Deployment, damage: str) -> None:
+def test_overwritten_or_corrupt_record_is_reset_to_the_declaration(site: Deployment, damage: str) -> None:
     worker = Live(mq := site.version("a", YEARLY))
     if damage == "register":
         mq.jobs["report"].every(hours=1, name="n").register()
@@ -127,7 +127,7 @@ def test_a_record_that_is_not_as_declared_is_reset(site: Deployment, damage: str
     assert (lines(mq), set(site.firing())) == (["0 0 1 1 *"], {"a/n"})
 
 
-def test_pruning_waits_for_the_workers_that_declare_it(site: Deployment) -> None:
+def test_pruning_waits_until_no_live_worker_declares_the_schedule(site: Deployment) -> None:
     old, new = Live(site.version("a")), Live(site.version("a", []), prune=True)
     new.check()
     assert set(site.firing()) == {"a/n"}
@@ -137,7 +137,7 @@ def test_pruning_waits_for_the_workers_that_declare_it(site: Deployment) -> None
     assert set(site.firing()) == {"a/n"}
 
 
-def test_a_schedule_whose_whole_package_has_gone_is_named_and_pruned(
+def test_schedule_of_a_removed_package_is_logged_and_can_be_pruned(
     site: Deployment, caplog: pytest.LogCaptureFixture
 ) -> None:
     namespace: dict[str, Any] = {"__name__": "reports"}

@@ -15,7 +15,7 @@ from support.servers import Server, free_port
 @pytest.mark.parametrize(
     ("away", "first_use"), [("down", "claim"), ("down", "schedule"), ("down", "hook"), ("replica", "claim")]
 )
-async def test_it_waits_says_so_and_then_serves(
+async def test_worker_logs_that_it_is_waiting_and_serves_once_the_server_is_up(
     start_server, caplog: pytest.LogCaptureFixture, away: str, first_use: str
 ) -> None:
     server = start_server()
@@ -43,7 +43,7 @@ async def test_it_waits_says_so_and_then_serves(
         await serving
 
 
-async def test_a_stop_ends_the_wait(tmp_path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_stop_ends_the_wait_for_the_server(tmp_path, caplog: pytest.LogCaptureFixture) -> None:
     mq = EchoMQ(f"unix://{tmp_path}/none")
     mq.job(name="work")(lambda: None)
     worker = Worker(mq)
@@ -53,7 +53,7 @@ async def test_a_stop_ends_the_wait(tmp_path, caplog: pytest.LogCaptureFixture) 
     assert await serving is None
 
 
-async def test_it_does_not_wait_for_another_fence(mq: EchoMQ, server: Server) -> None:
+async def test_fence_mismatch_raises_instead_of_waiting(mq: EchoMQ, server: Server) -> None:
     await mq.aschedules()
     async with EchoMQ(server.url, fence="other") as other:
         other.job(name="work")(lambda: None)
@@ -61,7 +61,7 @@ async def test_it_does_not_wait_for_another_fence(mq: EchoMQ, server: Server) ->
             await Worker(other).serve()
 
 
-async def test_it_does_not_wait_with_a_wrong_password(start_server) -> None:
+async def test_wrong_password_raises_instead_of_waiting(start_server) -> None:
     async with EchoMQ(start_server(tcp=True).tcp_url.replace("://", "://nobody:wrong@")) as mq:
         mq.job(name="work")(lambda: None)
         with pytest.raises(errors.ConnectError, match="password"):

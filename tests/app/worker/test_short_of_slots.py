@@ -42,7 +42,7 @@ def hints(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 
 @pytest.mark.parametrize("other_queues", [0, 1])
-async def test_it_names_the_flag_and_a_number_once(
+async def test_saturated_worker_suggests_a_higher_concurrency_once(
     mq: EchoMQ, queue: str, working, looks, caplog: pytest.LogCaptureFixture, other_queues: int
 ) -> None:
     send(mq, 5)
@@ -54,7 +54,9 @@ async def test_it_names_the_flag_and_a_number_once(
     assert "use --concurrency auto, or try --concurrency 20 instead of 4" in hint
 
 
-async def test_it_says_so_for_short_jobs_too(mq: EchoMQ, working, looks, caplog: pytest.LogCaptureFixture) -> None:
+async def test_concurrency_hint_is_also_logged_for_short_jobs(
+    mq: EchoMQ, working, looks, caplog: pytest.LogCaptureFixture
+) -> None:
     @mq.job(name="naps")
     async def naps() -> None:
         await asyncio.sleep(0.005)
@@ -65,7 +67,7 @@ async def test_it_says_so_for_short_jobs_too(mq: EchoMQ, working, looks, caplog:
 
 
 @pytest.mark.parametrize("why", ["nothing waits", "a ceiling holds them", "the processor is busy"])
-async def test_it_is_silent_if_more_slots_would_not_help(
+async def test_no_concurrency_hint_if_more_slots_would_not_help(
     mq: EchoMQ, queue: str, working, looks, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, why: str
 ) -> None:
     begun = send(mq, 4 if why == "nothing waits" else 9)

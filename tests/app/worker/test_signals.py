@@ -96,7 +96,7 @@ def test_a_second_signal_ends_a_worker_whose_shutdown_hook_blocks_the_loop(
 
 
 @pytest.mark.parametrize("loop", ["", ASYNCIO], ids=["uvloop", "asyncio"])
-def test_a_job_that_blocks_the_loop_is_not_lost_by_it(
+def test_job_blocking_the_loop_still_completes_after_two_signals(
     start: Start, app: EchoMQ, queue: str, tmp_path: Path, loop: str
 ) -> None:
     process = start(tasks=loop + SHORT_WAIT + TASKS)
@@ -115,9 +115,7 @@ def test_a_job_that_blocks_the_loop_is_not_lost_by_it(
 # A supervisor
 
 
-def test_a_supervisor_that_is_stopped_for_a_while_costs_no_job(
-    start: Start, app: EchoMQ, queue: str, tmp_path: Path
-) -> None:
+def test_sigstop_of_the_supervisor_loses_no_jobs(start: Start, app: EchoMQ, queue: str, tmp_path: Path) -> None:
     process = start("--processes", "2", "--concurrency", "2")
     wait_until(lambda: process.log.count(f"serving {queue}") == len(process.workers()) == 2, what="both workers")
     work = app.jobs["work"]
@@ -145,7 +143,7 @@ def test_a_supervisor_that_is_stopped_for_a_while_costs_no_job(
     assert app.run(metrics.counts(queue)).completed == 100
 
 
-def test_a_stop_that_comes_while_a_supervisor_is_stopped_is_handled_when_it_resumes(
+def test_sigterm_sent_to_a_suspended_supervisor_is_handled_on_sigcont(
     start: Start, app: EchoMQ, queue: str, tmp_path: Path
 ) -> None:
     process = start("--processes", "2")
@@ -158,7 +156,7 @@ def test_a_stop_that_comes_while_a_supervisor_is_stopped_is_handled_when_it_resu
     assert app.run(metrics.state(queue, job.id)) is State.ABSENT
 
 
-def test_a_change_gives_running_jobs_their_grace_and_the_next_ones_the_new_code(
+def test_reload_gives_running_jobs_their_grace_and_then_runs_the_new_code(
     start: Start, app: EchoMQ, queue: str, tmp_path: Path
 ) -> None:
     process = start("--reload", "--concurrency", "2")

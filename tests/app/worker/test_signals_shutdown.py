@@ -115,7 +115,7 @@ def assert_handed_back(mq: EchoMQ, queue: str, job_id: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
 @pytest.mark.parametrize("name", ["coroutine", "plain", "apart"])
-def test_a_running_job_ends_within_the_grace(
+def test_first_signal_lets_the_running_job_finish_and_stops_claims(
     mq: EchoMQ, queue: str, tmp_path: Path, start, name: str, number: int
 ) -> None:
     running = send(mq, f"{name}-until")
@@ -145,7 +145,9 @@ def test_a_coroutine_that_outlasts_the_grace_is_cancelled_and_handed_back(mq: Ec
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["plain", "borrowed", "apart"])
-def test_a_function_that_outlasts_the_grace_ends_with_the_process(mq: EchoMQ, queue: str, start, name: str) -> None:
+def test_sync_function_outlasting_the_grace_is_handed_back_at_process_exit(
+    mq: EchoMQ, queue: str, start, name: str
+) -> None:
     job_id = send(mq, name, 60)
     worker = start("--grace", "0.2")
     worker.expect("started")
@@ -157,7 +159,7 @@ def test_a_function_that_outlasts_the_grace_ends_with_the_process(mq: EchoMQ, qu
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["coroutine", "plain", "apart"])
-def test_a_second_signal_hands_back_at_once(mq: EchoMQ, queue: str, start, name: str) -> None:
+def test_second_signal_hands_back_running_jobs_immediately(mq: EchoMQ, queue: str, start, name: str) -> None:
     job_id = send(mq, name, 60)
     worker = start("--grace", "600")
     worker.expect("started")
@@ -170,7 +172,7 @@ def test_a_second_signal_hands_back_at_once(mq: EchoMQ, queue: str, start, name:
 
 
 @pytest.mark.slow
-def test_an_idle_worker_ends_at_once(start) -> None:
+def test_idle_worker_exits_0_on_sigterm(start) -> None:
     worker = start()
     wait_until(lambda: "serving" in worker.log, seconds=40, what="the worker")
     worker.signal(signal.SIGTERM)
@@ -192,7 +194,7 @@ def test_a_worker_that_is_killed_leaves_its_job_active(mq: EchoMQ, queue: str, s
     [("plain", ">&-"), ("plain", ">&- 2>&-"), ("unflushed", "| exec sleep 0"), ("flood", "| exec sleep 60")],
     ids=["closed", "both closed", "broken", "full"],
 )
-def test_a_process_that_hands_back_ends_whatever_its_output_is(
+def test_worker_hands_back_and_exits_with_closed_broken_or_full_stdout(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path, name: str, out: str
 ) -> None:
     (tmp_path / "tasks.py").write_text(TASKS)

@@ -93,7 +93,7 @@ def serving(process: Process, mq: EchoMQ, queue: str, count: int) -> set[int]:
 
 
 @pytest.mark.slow
-def test_each_process_is_a_worker_of_its_own_and_all_end_with_one_signal(start: Start, app: EchoMQ, queue: str) -> None:
+def test_each_process_registers_as_a_worker_and_one_sigterm_stops_all(start: Start, app: EchoMQ, queue: str) -> None:
     process = start("--processes", "3")
     pids = serving(process, app, queue, 3)
     process.wait_for_log("worker 3 is process")
@@ -105,7 +105,7 @@ def test_each_process_is_a_worker_of_its_own_and_all_end_with_one_signal(start: 
 
 
 @pytest.mark.slow
-def test_one_that_is_killed_is_replaced(start: Start, app: EchoMQ, queue: str) -> None:
+def test_killed_worker_is_replaced(start: Start, app: EchoMQ, queue: str) -> None:
     process = start("--processes", "2")
     first, second = serving(process, app, queue, 2)
     os.kill(first, signal.SIGKILL)
@@ -116,7 +116,7 @@ def test_one_that_is_killed_is_replaced(start: Start, app: EchoMQ, queue: str) -
 
 
 @pytest.mark.slow
-def test_one_that_keeps_dying_is_started_ever_more_slowly(start: Start, tmp_path: Path) -> None:
+def test_repeatedly_crashing_worker_is_restarted_with_exponential_backoff(start: Start, tmp_path: Path) -> None:
     (tmp_path / "crash").touch()
     process = start("--processes", "2")
     wait_until(lambda: "another one is started in 2000 ms" in process.log, seconds=50, what="three deaths")
@@ -147,7 +147,7 @@ def test_a_first_signal_gives_jobs_their_grace_and_a_second_hands_them_back(
 
 
 @pytest.mark.slow
-def test_workers_end_when_their_supervisor_is_killed_and_finish_what_they_have(
+def test_workers_finish_their_jobs_and_exit_when_the_supervisor_is_killed(
     start: Start, app: EchoMQ, queue: str, tmp_path: Path
 ) -> None:
     process = start("--processes", "2")
@@ -170,7 +170,9 @@ def test_workers_end_when_their_supervisor_is_killed_and_finish_what_they_have(
         (("--url", "valkey://localhost:1", "--burst"), 1, "cannot connect to localhost:1"),
     ],
 )
-def test_what_no_worker_can_begin_with_is_said_once(start: Start, options, code: int, said: str) -> None:
+def test_worker_startup_error_is_printed_once_and_sets_the_exit_code(
+    start: Start, options, code: int, said: str
+) -> None:
     process = start("--processes", "3", "--log-level", "error", *options)
     assert process.wait() == code
     (line,) = process.log.strip().splitlines()
@@ -178,7 +180,7 @@ def test_what_no_worker_can_begin_with_is_said_once(start: Start, options, code:
 
 
 @pytest.mark.slow
-def test_a_burst_ends_when_all_have_found_nothing(start: Start, app: EchoMQ, tmp_path: Path) -> None:
+def test_burst_supervisor_exits_after_running_each_job_once(start: Start, app: EchoMQ, tmp_path: Path) -> None:
     for number in range(40):
         app.jobs["work"].enqueue(number, 0.05)
     assert start("--processes", "2", "--burst", "--concurrency", "2").wait() == 0
@@ -186,7 +188,7 @@ def test_a_burst_ends_when_all_have_found_nothing(start: Start, app: EchoMQ, tmp
 
 
 @pytest.mark.slow
-def test_a_worker_ends_after_its_jobs_and_is_replaced(start: Start, app: EchoMQ, tmp_path: Path) -> None:
+def test_worker_is_replaced_after_max_jobs(start: Start, app: EchoMQ, tmp_path: Path) -> None:
     for number in range(7):
         app.jobs["work"].enqueue(number, 0.01)
     assert start("--max-jobs", "3", "--burst").wait(50) == 0
@@ -215,7 +217,7 @@ def test_a_worker_with_too_much_memory_is_replaced_while_it_finishes_its_jobs(
 
 
 @pytest.mark.chaos
-def test_a_burst_runs_what_a_replaced_worker_sends_last(start: Start, app: EchoMQ, tmp_path: Path) -> None:
+def test_burst_runs_jobs_enqueued_late_by_a_replaced_worker(start: Start, app: EchoMQ, tmp_path: Path) -> None:
     app.jobs["held"].enqueue(0)
     app.jobs["work"].enqueue(1)
     process = start("--max-jobs", "2", "--burst")
@@ -226,7 +228,7 @@ def test_a_burst_runs_what_a_replaced_worker_sends_last(start: Start, app: EchoM
 
 
 @pytest.mark.chaos
-def test_even_one_slot_gets_a_successor_but_long_jobs_do_not_pile_up_workers(start: Start, app: EchoMQ) -> None:
+def test_long_jobs_with_max_jobs_1_start_only_one_replacement_worker(start: Start, app: EchoMQ) -> None:
     for number in range(3):
         app.jobs["held"].enqueue(number)
     process = start("--max-jobs", "1", "--concurrency", "1", "--grace", "0")
@@ -265,7 +267,7 @@ def test_sighup_replaces_the_workers_one_after_another(start: Start, app: EchoMQ
     assert any("serving" in line for line in process.log.splitlines()[replaced[0] : replaced[1]])
 
 
-def test_a_change_starts_the_workers_anew_and_a_mistake_waits_for_the_next(
+def test_reload_restarts_workers_on_change_and_survives_an_import_error(
     start: Start, app: EchoMQ, queue: str, tmp_path: Path
 ) -> None:
     process = start("--reload")
@@ -281,7 +283,7 @@ def test_a_change_starts_the_workers_anew_and_a_mistake_waits_for_the_next(
 
 @pytest.mark.chaos
 @pytest.mark.deadline(150)
-def test_sigterm_under_load_loses_nothing_runs_nothing_twice_and_spends_no_attempt(
+def test_sigterm_under_load_causes_no_lost_duplicated_or_failed_jobs(
     start: Start, app: EchoMQ, queue: str, tmp_path: Path
 ) -> None:
     jobs: list[Job[None]] = []
@@ -310,12 +312,12 @@ def test_sigterm_under_load_loses_nothing_runs_nothing_twice_and_spends_no_attem
         assert not row or (row.get("failures", b"0"), row.get("stalled", b"0")) == (b"0", b"0")
 
 
-def test_its_options_are_those_of_a_worker() -> None:
+def test_worker_options_dict_matches_the_worker_signature() -> None:
     own = set(signature(Worker).parameters) - {"mq", "address"}
     assert own == set(WorkerOptionsDict.__annotations__)
 
 
-def test_what_is_wrong_is_refused_where_it_is_written(mq: EchoMQ) -> None:
+def test_invalid_supervisor_arguments_are_refused_by_the_constructor(mq: EchoMQ) -> None:
     mq.job(name="work")(lambda: None)
     with pytest.raises(InvalidInputError, match="only as a global of a module"):
         Supervisor(mq)
@@ -325,7 +327,7 @@ def test_what_is_wrong_is_refused_where_it_is_written(mq: EchoMQ) -> None:
         Supervisor("tasks:mq", reload=True, burst=True)
 
 
-def test_in_a_program_it_is_stopped_from_any_thread(
+def test_supervisor_stop_works_from_another_thread(
     server: Server, app: EchoMQ, queue: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     name = "tasks_" + queue.replace("-", "_")

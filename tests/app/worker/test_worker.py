@@ -31,7 +31,7 @@ def other_client(mq: EchoMQ, queue: str, **members: Any) -> str:
     return job_id
 
 
-def test_every_kind_of_function_runs_with_its_arguments(mq: EchoMQ, queue: str) -> None:
+def test_sync_async_and_coroutine_returning_jobs_run_with_their_arguments(mq: EchoMQ, queue: str) -> None:
     seen: list[object] = []
 
     @mq.job
@@ -59,7 +59,7 @@ def test_every_kind_of_function_runs_with_its_arguments(mq: EchoMQ, queue: str) 
     assert counts(mq, queue) == Counts(0, 0, 0, 0, completed=3, failed=0)
 
 
-def test_a_burst_takes_what_its_jobs_send_and_leaves_what_is_for_later(mq: EchoMQ, queue: str) -> None:
+def test_burst_runs_jobs_enqueued_by_jobs_but_not_future_jobs(mq: EchoMQ, queue: str) -> None:
     seen: list[int] = []
 
     @mq.job
@@ -80,7 +80,9 @@ def test_a_burst_takes_what_its_jobs_send_and_leaves_what_is_for_later(mq: EchoM
 
 
 @pytest.mark.parametrize("error", [SystemExit, KeyboardInterrupt])
-def test_no_exit_of_a_job_ends_the_worker(mq: EchoMQ, dead_rows: Rows, error: type[BaseException]) -> None:
+def test_system_exit_from_a_job_or_its_exception_methods_does_not_end_the_worker(
+    mq: EchoMQ, dead_rows: Rows, error: type[BaseException]
+) -> None:
     class Riddle(Exception):  # noqa: N818
         @property
         def __class__(self) -> Any:
@@ -110,7 +112,7 @@ def test_no_exit_of_a_job_ends_the_worker(mq: EchoMQ, dead_rows: Rows, error: ty
     assert texts == sorted([name, name, *[f"Riddle: <its text raised {name}>"] * 2])
 
 
-async def test_a_job_that_ends_right_after_a_stop_is_not_replaced(mq: EchoMQ, queue: str, working) -> None:
+async def test_no_job_is_claimed_when_a_slot_frees_right_after_stop(mq: EchoMQ, queue: str, working) -> None:
     begun, go = asyncio.Event(), asyncio.Event()
 
     @mq.job
@@ -126,7 +128,7 @@ async def test_a_job_that_ends_right_after_a_stop_is_not_replaced(mq: EchoMQ, qu
     await mq.aclose()
 
 
-async def test_without_a_grace_a_cancelled_job_may_still_clean_up(mq: EchoMQ, working, monkeypatch) -> None:
+async def test_cancelled_job_can_clean_up_even_with_zero_grace(mq: EchoMQ, working, monkeypatch) -> None:
     monkeypatch.setattr("echomq.runtime.consumer.shutdown.CANCEL_S", 30.0)
     begun, states = asyncio.Event(), list[State]()
 
@@ -145,7 +147,7 @@ async def test_without_a_grace_a_cancelled_job_may_still_clean_up(mq: EchoMQ, wo
 
 
 @pytest.mark.slow
-def test_a_burst_over_nothing_ends_every_time(mq: EchoMQ, queue: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_burst_on_empty_queues_always_returns(mq: EchoMQ, queue: str, monkeypatch: pytest.MonkeyPatch) -> None:
     for module in ("listener", "bundle_waits"):  # a burst that waited for a blocking call to end would hang
         monkeypatch.setattr(f"echomq.runtime.wakes.{module}.BLOCK_S", 3_600)
 
@@ -160,7 +162,7 @@ def test_a_burst_over_nothing_ends_every_time(mq: EchoMQ, queue: str, monkeypatc
     assert counts(mq, queue) == Counts(0, 0, 0, 0, completed=0, failed=0)
 
 
-def test_only_the_queues_that_it_is_told(mq: EchoMQ, queue: str) -> None:
+def test_worker_serves_only_the_given_queues(mq: EchoMQ, queue: str) -> None:
     seen: list[str] = []
 
     @mq.job
@@ -192,7 +194,7 @@ def test_only_the_queues_that_it_is_told(mq: EchoMQ, queue: str) -> None:
         ({"lease": timedelta(0)}, "lease"),
     ],
 )
-def test_a_worker_that_is_set_up_wrongly_is_refused(options, why) -> None:
+def test_invalid_worker_options_raise_invalid_input_error(options, why) -> None:
     mq = EchoMQ("valkey://localhost:1")
     with pytest.raises(InvalidInputError, match="no jobs yet"):
         Worker(mq)
@@ -201,7 +203,7 @@ def test_a_worker_that_is_set_up_wrongly_is_refused(options, why) -> None:
         Worker(mq, **options)
 
 
-def test_an_annotation_that_no_job_can_serve_stops_the_worker_at_its_start(mq: EchoMQ) -> None:
+def test_unsupported_annotation_raises_job_definition_error_at_worker_start(mq: EchoMQ) -> None:
     def work(a: datetime | str) -> None: ...
 
     work.__annotations__["a"] = "Later"  # known only once the job is written
@@ -211,14 +213,14 @@ def test_an_annotation_that_no_job_can_serve_stops_the_worker_at_its_start(mq: E
         burst(mq)
 
 
-def test_a_server_that_is_not_there_is_told() -> None:
+def test_unreachable_server_raises_connect_error_in_burst_mode() -> None:
     mq = EchoMQ("valkey://localhost:1")
     mq.job(name="work")(lambda: None)
     with pytest.raises(errors.ConnectError, match="localhost:1"):
         burst(mq)
 
 
-async def test_a_failure_is_retried_by_the_jobs_own_rules(mq: EchoMQ, working, queue: str) -> None:
+async def test_failed_job_is_retried_with_its_own_backoff(mq: EchoMQ, working, queue: str) -> None:
     times: list[int] = []
 
     @mq.job(max_attempts=3, backoff=lambda failures: 20 * failures)
@@ -236,7 +238,7 @@ async def test_a_failure_is_retried_by_the_jobs_own_rules(mq: EchoMQ, working, q
 
 
 @pytest.mark.parametrize("kind", ["plain", "coroutine"])
-def test_the_last_failure_buries_with_its_text(mq: EchoMQ, dead_rows: Rows, kind: str) -> None:
+def test_last_failure_makes_the_job_dead_with_error_and_traceback(mq: EchoMQ, dead_rows: Rows, kind: str) -> None:
     if kind == "plain":
 
         @mq.job(max_attempts=1)
@@ -266,7 +268,9 @@ class Odd(BaseException):
     "error", [SystemExit(3), Odd("x"), asyncio.CancelledError(), StopIteration(1), GeneratorExit()]
 )
 @pytest.mark.parametrize("kind", ["plain", "coroutine"])
-def test_nothing_that_a_job_raises_ends_the_worker(mq: EchoMQ, dead_rows: Rows, queue: str, kind, error) -> None:
+def test_base_exception_in_a_job_fails_the_job_but_not_the_worker(
+    mq: EchoMQ, dead_rows: Rows, queue: str, kind, error
+) -> None:
     def plain() -> None:
         raise error
 
@@ -284,7 +288,9 @@ def test_nothing_that_a_job_raises_ends_the_worker(mq: EchoMQ, dead_rows: Rows, 
     assert counts(mq, queue).completed == 1
 
 
-def test_a_backoff_that_fails_does_not_lose_the_job(mq: EchoMQ, queue: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_invalid_backoff_delay_is_logged_and_the_job_still_retries(
+    mq: EchoMQ, queue: str, caplog: pytest.LogCaptureFixture
+) -> None:
     @mq.job(backoff=lambda failures: -1 if failures == 1 else 3_600_000)  # a slow burst runs it again
     def fails() -> None:
         raise ValueError
@@ -296,7 +302,7 @@ def test_a_backoff_that_fails_does_not_lose_the_job(mq: EchoMQ, queue: str, capl
 
 
 @pytest.mark.parametrize("kind", ["plain", "coroutine"])
-def test_a_snooze_is_a_delay_and_spends_no_attempt(mq: EchoMQ, queue: str, kind: str) -> None:
+def test_snooze_delays_the_job_without_using_an_attempt(mq: EchoMQ, queue: str, kind: str) -> None:
     def plain() -> None:
         raise Snooze(minutes=5)
 
@@ -317,7 +323,9 @@ def test_a_snooze_is_a_delay_and_spends_no_attempt(mq: EchoMQ, queue: str, kind:
     assert counts(mq, queue).schedule == 1
 
 
-def test_what_other_clients_set_in_the_envelope_counts(mq: EchoMQ, queue: str, dead_rows: Rows) -> None:
+def test_expiry_timeout_and_max_attempts_from_other_clients_are_honored(
+    mq: EchoMQ, queue: str, dead_rows: Rows
+) -> None:
     seen: list[str] = []
 
     @mq.job(name="work")
@@ -342,7 +350,7 @@ def test_what_other_clients_set_in_the_envelope_counts(mq: EchoMQ, queue: str, d
 
 @pytest.mark.parametrize("member", ["max_attempts", "timeout_ms"])
 @pytest.mark.parametrize("number", [2**53, 2**63, 10**300])
-def test_a_number_beyond_all_counting_does_not_cost_a_job_its_own_error(
+def test_huge_max_attempts_or_timeout_does_not_mask_the_jobs_error(
     mq: EchoMQ, queue: str, member: str, number: int
 ) -> None:
     @mq.job(name="work", max_attempts=2**53 - 1, backoff=3_600)
@@ -356,7 +364,9 @@ def test_a_number_beyond_all_counting_does_not_cost_a_job_its_own_error(
     assert (row["state"], row["failures"]) == (b"scheduled", b"1")
 
 
-def test_a_timeout_of_the_jobs_own_is_its_own(mq: EchoMQ, queue: str, dead_rows: Rows) -> None:
+def test_timeout_error_raised_by_the_job_is_not_reported_as_a_job_timeout(
+    mq: EchoMQ, queue: str, dead_rows: Rows
+) -> None:
     @mq.job(name="work", max_attempts=1)
     async def work() -> None:
         async with asyncio.timeout(0.01):
@@ -368,7 +378,7 @@ def test_a_timeout_of_the_jobs_own_is_its_own(mq: EchoMQ, queue: str, dead_rows:
     assert row["last_error"].startswith(b"TimeoutError\n")
 
 
-def test_context_variables_reach_threads(mq: EchoMQ) -> None:
+def test_worker_context_variables_are_visible_in_thread_jobs(mq: EchoMQ) -> None:
     seen: list[str] = []
     variable = contextvars.ContextVar("variable", default="unset")
 
@@ -383,7 +393,7 @@ def test_context_variables_reach_threads(mq: EchoMQ) -> None:
     assert seen == ["set"]
 
 
-async def test_jobs_of_a_queue_run_beside_each_other_up_to_the_limit(mq: EchoMQ, working) -> None:
+async def test_jobs_run_concurrently_up_to_the_concurrency_limit(mq: EchoMQ, working) -> None:
     running, most = 0, 0
     gate = asyncio.Event()
     full = asyncio.Event()
@@ -406,7 +416,7 @@ async def test_jobs_of_a_queue_run_beside_each_other_up_to_the_limit(mq: EchoMQ,
     assert most == 3
 
 
-def test_one_line_a_job_without_its_payload(mq: EchoMQ, caplog: pytest.LogCaptureFixture) -> None:
+def test_each_job_logs_one_line_without_its_arguments(mq: EchoMQ, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "echomq.worker")
 
     @mq.job(name="send")
@@ -420,7 +430,7 @@ def test_one_line_a_job_without_its_payload(mq: EchoMQ, caplog: pytest.LogCaptur
     assert "hush" not in caplog.text
 
 
-def test_a_worker_can_run_again(mq: EchoMQ, queue: str) -> None:
+def test_worker_run_can_be_called_twice(mq: EchoMQ, queue: str) -> None:
     @mq.job
     def work() -> None: ...
 
@@ -431,7 +441,7 @@ def test_a_worker_can_run_again(mq: EchoMQ, queue: str) -> None:
     assert counts(mq, queue).completed == 2
 
 
-async def test_it_bears_a_server_that_comes_and_goes(start_server, queue: str) -> None:
+async def test_worker_survives_a_server_restart(start_server, queue: str) -> None:
     server: Server = start_server(aof=True)
     seen: asyncio.Queue[int] = asyncio.Queue()
     mq = EchoMQ(server.url, default_queue=queue)

@@ -79,7 +79,7 @@ def sizes(folder: Path) -> list[int]:
     return [size for size, _ in noted(folder / "calls")]
 
 
-def test_a_job_process_calls_in_its_main_thread_and_halves_a_call_that_raises(mq, start, tmp_path) -> None:
+def test_job_process_runs_batches_in_its_main_thread_and_halves_failing_ones(mq, start, tmp_path) -> None:
     sent = [job for item in ("a", "raises", "b", "c") for tag in "12" for job in send(mq, "apart", [item], tag)]
     worker = start("--pool", "1")
     good = [job for place, job in enumerate(sent) if place // 2 != 1]
@@ -95,7 +95,7 @@ def test_a_job_process_calls_in_its_main_thread_and_halves_a_call_that_raises(mq
 
 
 @pytest.mark.slow
-def test_the_halves_in_a_job_process_get_their_items_as_they_were_sent(mq, start) -> None:
+def test_halved_calls_in_a_job_process_get_unmodified_items(mq, start) -> None:
     sent = send(mq, "divide", [{"price": price} for price in (5, 5, 5, 0)])
     start()
     assert [job.get(60) for job in sent[:3]] == [20] * 3
@@ -104,7 +104,9 @@ def test_the_halves_in_a_job_process_get_their_items_as_they_were_sent(mq, start
 @pytest.mark.chaos
 @pytest.mark.deadline(180)
 @pytest.mark.parametrize(("bad", "timeout", "words"), [("exits", None, "stalled"), ("hangs", 5, "process was killed")])
-def test_an_item_that_kills_or_blocks_its_process_dies_alone(mq, start, bad: str, timeout, words: str) -> None:
+def test_item_that_crashes_or_hangs_its_process_fails_only_its_own_job(
+    mq, start, bad: str, timeout, words: str
+) -> None:
     sent = send(mq, "apart", ["a", bad, "b", "c"], timeout=timeout)
     start()
     assert [sent[each].get(120)[0] for each in (0, 2, 3)] == ["a", "b", "c"]
@@ -113,7 +115,7 @@ def test_an_item_that_kills_or_blocks_its_process_dies_alone(mq, start, bad: str
 
 
 @pytest.mark.chaos
-def test_each_half_in_a_job_process_has_the_whole_timeout(mq, start, tmp_path) -> None:
+def test_each_halved_call_in_a_job_process_gets_the_full_timeout(mq, start, tmp_path) -> None:
     seconds = stretched(1)
     sent = send(mq, "apart", ["slow raises", "slow", "slow", "slow"], str(seconds), timeout=4 * seconds)
     start()
@@ -147,7 +149,7 @@ def test_after_the_grace_period_no_job_is_handed_back_while_its_call_runs(mq, st
 
 
 @pytest.mark.chaos
-def test_the_jobs_of_a_killed_worker_run_again_without_waiting_for_more(mq, start, tmp_path) -> None:
+def test_killed_workers_batch_jobs_rerun_without_waiting_for_a_full_batch(mq, start, tmp_path) -> None:
     (tmp_path / "hold").touch()
     short_lease = f"{TASKS}\nfrom echomq import Worker\nWorker.__init__.__kwdefaults__['lease'] = 3"
     sent, worker = send(mq, "plain", ["holds", *"abcde"]), start(tasks=short_lease)

@@ -60,7 +60,7 @@ def program(tmp_path: Path, server: Server, queue: str) -> Iterator[Process]:
 @pytest.mark.chaos
 @pytest.mark.deadline(90)
 @pytest.mark.parametrize("which", ["all", "main", "stop"])
-def test_a_job_that_cancels_the_workers_tasks_is_counted_and_dead(
+def test_job_that_cancels_worker_tasks_counts_as_stalled_and_ends_dead(
     mq: EchoMQ, queue: str, tmp_path: Path, program: Process, which: str
 ) -> None:
     for name in ("cancels", "beside"):
@@ -85,7 +85,7 @@ def test_a_job_that_cancels_the_workers_tasks_is_counted_and_dead(
     assert len(noted(tmp_path / "ran")) == 4
 
 
-async def test_a_worker_on_a_loop_of_somebody_elses_hands_back_when_that_is_cancelled(mq: EchoMQ, queue: str) -> None:
+async def test_cancelling_all_tasks_of_the_host_loop_hands_back_running_jobs(mq: EchoMQ, queue: str) -> None:
     begun = asyncio.Event()
 
     @mq.job(name="waits")

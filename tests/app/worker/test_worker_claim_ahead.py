@@ -81,7 +81,7 @@ class Jam:
         await until(lambda: len(self.ran) >= self.count and not self.active())
 
 
-async def test_the_concurrency_bounds_what_runs_and_the_order_holds(mq: EchoMQ, working) -> None:
+async def test_claim_ahead_respects_concurrency_and_job_order(mq: EchoMQ, working) -> None:
     jam = Jam(mq)
     async with working() as worker:
         await jam.is_full(worker)
@@ -107,7 +107,7 @@ async def test_one_busy_queue_among_idle_ones_claims_ahead_on_a_cluster(cluster:
     assert jam.ran == list(range(500))
 
 
-async def test_a_stop_hands_back_what_waits_before_the_running_jobs_end(mq: EchoMQ, queue: str, working) -> None:
+async def test_stop_hands_back_unstarted_jobs_before_running_jobs_end(mq: EchoMQ, queue: str, working) -> None:
     jam = Jam(mq)
     async with working(queues=[queue], grace=600) as worker:
         await jam.is_full(worker)
@@ -120,7 +120,7 @@ async def test_a_stop_hands_back_what_waits_before_the_running_jobs_end(mq: Echo
     assert (jam.ran, jam.attempts) == (list(range(500)), {1})
 
 
-async def test_a_pause_hands_back_what_waits_at_the_next_claim(mq: EchoMQ, queue: str, working) -> None:
+async def test_queue_pause_hands_back_unstarted_jobs_at_the_next_claim(mq: EchoMQ, queue: str, working) -> None:
     jam = Jam(mq)
     async with working(queues=[queue]) as worker:
         await jam.is_full(worker)
@@ -132,7 +132,7 @@ async def test_a_pause_hands_back_what_waits_at_the_next_claim(mq: EchoMQ, queue
     assert len(jam.ran) == 111
 
 
-async def test_a_waiting_job_that_is_cancelled_never_starts(mq: EchoMQ, queue: str, working) -> None:
+async def test_job_cancelled_after_being_claimed_ahead_never_starts(mq: EchoMQ, queue: str, working) -> None:
     jam = Jam(mq)
     async with working(queues=[queue]) as worker:
         await jam.is_full(worker)
@@ -143,7 +143,7 @@ async def test_a_waiting_job_that_is_cancelled_never_starts(mq: EchoMQ, queue: s
     assert (150 in jam.ran, jam.jobs[150].state()) == (False, "dead")
 
 
-async def test_a_stalled_job_never_starts_while_others_wait_in_the_worker(
+async def test_stalled_job_never_starts_while_other_jobs_are_claimed_ahead(
     mq: EchoMQ, server: Server, queue: str, working
 ) -> None:
     seen: list[tuple[int, int]] = []
@@ -163,7 +163,7 @@ async def test_a_stalled_job_never_starts_while_others_wait_in_the_worker(
     assert dict(seen)[500] == 0
 
 
-async def test_a_job_does_not_inherit_the_context_of_the_one_whose_slot_it_takes(mq: EchoMQ, working, ahead) -> None:
+async def test_job_does_not_inherit_context_vars_from_the_previous_job_in_its_slot(mq: EchoMQ, working, ahead) -> None:
     variable, seen = ContextVar("variable", default=-1), []
 
     @mq.job(name="note")
@@ -187,7 +187,7 @@ LIMITS = {
 
 
 @pytest.mark.parametrize("limit", LIMITS)
-async def test_nothing_is_claimed_ahead_under_a_limit_that_is_not_reached(
+async def test_rate_or_ceiling_disables_claim_ahead_even_when_not_reached(
     mq: EchoMQ, queue: str, working, ahead, limit: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.runtime.consumer.consumer.AFTER_LANE_RATE_S", 600)
@@ -218,7 +218,7 @@ async def test_a_limited_lane_does_not_keep_other_jobs_from_being_claimed_ahead(
         await jam.finish()
 
 
-async def test_the_first_job_of_a_lane_with_a_rate_never_waits_for_a_slot_and_spends_the_rate_once(
+async def test_rate_limited_lane_job_is_released_instead_of_held_and_counted_once(
     mq: EchoMQ, queue: str, working, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("echomq.runtime.consumer.consumer.AFTER_LANE_RATE_S", 600)
@@ -264,7 +264,7 @@ async def test_pause_lane_hands_back_the_waiting_jobs_of_that_lane_and_no_others
 
 
 @pytest.mark.parametrize("options", [{"claim_ahead": False}, {"concurrency": 1}, {"order": "strict"}])
-async def test_nor_for_those_who_ask_for_exact_order(
+async def test_claim_ahead_is_disabled_by_option_single_slot_or_strict_order(
     mq: EchoMQ, queue: str, working, ahead, options: dict[str, Any]
 ) -> None:
     jam = Jam(mq, 150)
@@ -273,7 +273,7 @@ async def test_nor_for_those_who_ask_for_exact_order(
     assert set(ahead) == {0}
 
 
-def test_nor_in_the_drain_of_a_test(ahead) -> None:
+def test_drain_does_not_claim_ahead(ahead) -> None:
     mq = EchoMQ()
     with mq.testing():
         jam = Jam(mq, 100)
@@ -281,7 +281,7 @@ def test_nor_in_the_drain_of_a_test(ahead) -> None:
     assert (len(jam.ran), set(ahead)) == (100, {0})
 
 
-async def test_max_jobs_is_exact(mq: EchoMQ, ahead) -> None:
+async def test_claim_ahead_does_not_exceed_max_jobs(mq: EchoMQ, ahead) -> None:
     jam = Jam(mq, 1_000)
     jam.go.set()
     await Worker(mq, max_jobs=800).serve()
@@ -290,7 +290,7 @@ async def test_max_jobs_is_exact(mq: EchoMQ, ahead) -> None:
 
 
 @pytest.mark.slow
-async def test_busy_queues_keep_their_weights(mq: EchoMQ, queue: str, working, ahead) -> None:
+async def test_claim_ahead_preserves_the_weights_of_busy_queues(mq: EchoMQ, queue: str, working, ahead) -> None:
     ran: list[str] = []
 
     @mq.job(name="note")
@@ -320,7 +320,7 @@ def jam(number):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("flags", "active"), [((), 2 + MAX_AHEAD), (("--no-claim-ahead",), 2)])
-def test_job_processes_get_it_unless_the_flag_says_no(
+def test_process_jobs_are_claimed_ahead_unless_no_claim_ahead_is_given(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path, flags: tuple[str, ...], active: int
 ) -> None:
     mq.enqueue_many(mq.remote("jam").s(number) for number in range(200))

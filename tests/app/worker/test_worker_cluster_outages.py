@@ -71,7 +71,7 @@ def own_cluster(start_cluster: Callable[..., ClusterServers], monkeypatch: pytes
 
 
 @pytest.mark.slow
-async def test_a_silent_primary_s_claim_gives_up_its_slots_and_never_overfills_them(
+async def test_claim_on_an_unresponsive_primary_frees_its_slots_without_exceeding_concurrency(
     own_cluster: ClusterServers,
 ) -> None:
     scene = Scene(own_cluster)
@@ -94,7 +94,7 @@ async def test_a_silent_primary_s_claim_gives_up_its_slots_and_never_overfills_t
 
 
 @pytest.mark.slow
-async def test_many_busy_queues_of_a_dead_primary_do_not_each_take_a_turn(own_cluster: ClusterServers) -> None:
+async def test_many_queues_on_a_dead_primary_do_not_starve_a_healthy_queue(own_cluster: ClusterServers) -> None:
     scene = Scene(own_cluster, far_queues=400)
     await scene.mq.aenqueue_many(scene.hold.options(queue=queue).s("far") for queue in scene.far_queues)
     async with scene.serving(order="strict"):
@@ -106,7 +106,7 @@ async def test_many_busy_queues_of_a_dead_primary_do_not_each_take_a_turn(own_cl
 
 
 @pytest.mark.slow
-async def test_leases_on_other_primaries_are_still_renewed(own_cluster: ClusterServers) -> None:
+async def test_leases_on_other_primaries_are_renewed_while_one_is_frozen(own_cluster: ClusterServers) -> None:
     scene = Scene(own_cluster)
     await scene.hold.options(queue=scene.far_queues[0]).aenqueue("far")
     job = await scene.hold.aenqueue("near")
@@ -123,7 +123,7 @@ async def test_leases_on_other_primaries_are_still_renewed(own_cluster: ClusterS
 
 
 @pytest.mark.slow
-async def test_other_primaries_are_told_that_the_worker_is_stopping(own_cluster: ClusterServers) -> None:
+async def test_stop_notice_reaches_other_primaries_when_one_is_dead(own_cluster: ClusterServers) -> None:
     scene = Scene(own_cluster)
     await scene.hold.options(queue=scene.far_queues[0]).aenqueue("far")
     job = await scene.hold.aenqueue("near")
@@ -134,7 +134,7 @@ async def test_other_primaries_are_told_that_the_worker_is_stopping(own_cluster:
         await until(lambda: scene.home.execute("HGET", keys(scene.near).job(job.id), "run") == b"1 stopping")
 
 
-async def test_a_starting_worker_serves_the_other_queues(own_cluster: ClusterServers) -> None:
+async def test_worker_starting_with_a_frozen_primary_serves_the_other_queues(own_cluster: ClusterServers) -> None:
     scene = Scene(own_cluster, far_queues=2)
     scene.mq.job(name="report", queue=scene.far_queues[0], schedule=Every(hours=1))(lambda: None)
     await scene.tick.aenqueue()

@@ -14,7 +14,7 @@ from support.servers import Server
 QUEUES = 3
 
 
-async def test_all_queues_share_the_concurrency_and_none_waits_for_another(server: Server, queue: str) -> None:
+async def test_queues_share_concurrency_and_a_backlog_starves_no_other_queue(server: Server, queue: str) -> None:
     mq = EchoMQ(server.url, default_queue=queue)
     running = most = 0
     lockstep, all_served = Lockstep(), asyncio.Event()
@@ -49,7 +49,7 @@ async def test_all_queues_share_the_concurrency_and_none_waits_for_another(serve
     await mq.aclose()
 
 
-async def test_a_coroutine_that_is_cancelled_ends_dead_and_is_published(server: Server, queue: str) -> None:
+async def test_cancelled_coroutine_ends_dead_and_publishes_cancelled_events(server: Server, queue: str) -> None:
     mq = EchoMQ(server.url, default_queue=queue)
     started = asyncio.Event()
 

@@ -47,14 +47,14 @@ async def served(url: str, sender_url: str = "") -> AsyncGenerator[None, None]:
         await asyncio.gather(mq.aclose(), sender.aclose())
 
 
-async def test_they_share_two_connections(server: Server) -> None:
+async def test_queues_share_two_connections_on_a_single_server(server: Server) -> None:
     with server.client() as raw:
         async with served(server.url):
             clients = raw.execute("CLIENT", "LIST")
             assert (clients.count(b":consumer"), clients.count(b":park")) == (1, 1)
 
 
-async def test_on_a_cluster_each_waits_by_itself_so_a_sender_needs_no_channels(cluster: ClusterServers) -> None:
+async def test_on_a_cluster_each_queue_blocks_separately_so_senders_need_no_pubsub(cluster: ClusterServers) -> None:
     def connections(role: bytes) -> int:
         return sum(node.execute("CLIENT", "LIST").count(role) for node in cluster.nodes)
 
@@ -66,7 +66,7 @@ async def test_on_a_cluster_each_waits_by_itself_so_a_sender_needs_no_channels(c
 
 
 @pytest.mark.slow
-async def test_so_they_do_on_a_sharded_service_that_passes_for_one_server(
+async def test_queues_are_woken_on_a_sharded_service_that_hides_its_cluster(
     start_cluster: Callable[..., ClusterServers],
 ) -> None:
     (node,) = start_cluster(shards=1).nodes

@@ -96,7 +96,7 @@ def returns(then: str) -> int:
 @pytest.mark.slow
 @pytest.mark.deadline(90)
 @pytest.mark.parametrize("before", ["", ASYNCIO, HOOKED], ids=["uvloop", "asyncio", "middleware"])
-def test_a_copy_of_a_worker_that_comes_back_from_a_job_ends(
+def test_forked_child_that_returns_from_the_job_exits_without_settling_it(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path, before: str
 ) -> None:
     tasks = before + TASKS if before == ASYNCIO else TASKS + before
@@ -149,7 +149,7 @@ uvloop.new_event_loop().run_until_complete(main())
 
 
 @pytest.mark.slow
-def test_a_copy_takes_no_wake_from_the_worker() -> None:
+def test_forked_child_does_not_consume_the_workers_event_loop_wakeup() -> None:
     done = python("-c", WAKES)
     assert done.returncode == 0, done.stderr
     assert done.stderr.count("came back from the job") == 1
@@ -157,7 +157,9 @@ def test_a_copy_takes_no_wake_from_the_worker() -> None:
 
 @pytest.mark.slow
 @pytest.mark.deadline(60)
-def test_a_child_that_ends_by_itself_is_left_alone(mq: EchoMQ, server: Server, queue: str, tmp_path: Path) -> None:
+def test_forked_child_that_exits_by_itself_triggers_no_warning(
+    mq: EchoMQ, server: Server, queue: str, tmp_path: Path
+) -> None:
     program = begun(mq, tmp_path, server, queue, TASKS + HOOKED)
     try:
         for kind in KINDS:

@@ -56,14 +56,14 @@ def texts(mq: EchoMQ, server: Server) -> Iterator[Texts]:
         yield Texts(mq)
 
 
-def test_during_takes_only_hours(mq: EchoMQ) -> None:
+def test_during_refuses_a_string_instead_of_hours(mq: EchoMQ) -> None:
     for give in (mq.job, Texts(mq).text.options):
         with pytest.raises(InvalidInputError, match="during must be like Hours"):
             give(during="09:00-17:00")
 
 
 @pytest.mark.slow
-def test_jobs_wait_for_the_opening_in_their_order_and_so_does_a_retry(texts: Texts) -> None:
+def test_jobs_and_retries_wait_for_their_hours_and_keep_their_order(texts: Texts) -> None:
     names = ["flaky", *map(str, range(150))]
     sent = texts.mq.enqueue_many(texts.text.s(each) for each in names)
     drained = texts.mq.drain_blocking()
@@ -74,14 +74,14 @@ def test_jobs_wait_for_the_opening_in_their_order_and_so_does_a_retry(texts: Tex
     assert texts.drain(hours=20.5) == ["flaky 2"]
 
 
-def test_the_hours_of_a_send_win_and_those_of_the_job_are_the_workers(texts: Texts) -> None:
+def test_per_send_hours_override_job_hours_which_stay_out_of_the_envelope(texts: Texts) -> None:
     texts.text.options(during=ALWAYS).enqueue("urgent")
     texts.text.options(during=hours_from_now(8, 10)).enqueue("late")
     assert "during" not in envelope(texts.mq, texts.text.enqueue("usual"))
     assert [texts.drain(hours) for hours in (0, 2.5, 6)] == [["urgent 1"], ["usual 1"], ["late 1"]]
 
 
-def test_why_and_the_log_name_the_hours_and_the_queue_is_healthy(
+def test_waiting_for_hours_shows_in_why_and_the_log_but_is_no_queue_problem(
     texts: Texts, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO, "echomq.worker.jobs")
@@ -95,25 +95,25 @@ def test_why_and_the_log_name_the_hours_and_the_queue_is_healthy(
     assert (record.outcome, record.getMessage().endswith(f": it is outside its hours ({words})")) == ("put off", True)
 
 
-def test_a_later_delay_is_not_blamed_on_the_hours(texts: Texts) -> None:
+def test_why_reports_a_later_retry_delay_instead_of_the_hours(texts: Texts) -> None:
     job = texts.text.enqueue("flaky")
     assert (texts.drain(), texts.drain(hours=2.5)) == ([], ["flaky 1"])
     assert job.info().why.startswith("its retry is not due")
 
 
-def test_promote_and_a_drain_with_retries_do_not_open_them(texts: Texts) -> None:
+def test_promote_and_drain_with_retries_do_not_bypass_hours(texts: Texts) -> None:
     job = texts.text.enqueue("ada")
     texts.drain()
     assert job.promote()
     assert (texts.mq.drain_blocking(retries=True).runs, job.state()) == ((), State.SCHEDULED)
 
 
-def test_a_job_expires_while_they_are_closed(texts: Texts) -> None:
+def test_job_expires_even_outside_its_hours(texts: Texts) -> None:
     job = texts.text.at(datetime.now(UTC) - timedelta(days=1)).options(expires=HOUR).enqueue("stale")
     assert (texts.drain(), job.state()) == ([], State.DEAD)
 
 
-def test_a_job_that_resumes_goes_on_only_within_them(texts: Texts) -> None:
+def test_waiting_job_resumes_only_within_its_hours(texts: Texts) -> None:
     naps, asks = texts.text.enqueue("naps"), texts.text.enqueue("asks")
     assert texts.drain(hours=2.5) == ["naps 1", "asks 1"]
     texts.mq.clock.advance(hours=3.5)
@@ -125,7 +125,7 @@ def test_a_job_that_resumes_goes_on_only_within_them(texts: Texts) -> None:
     assert {naps.state(), asks.state()} == {State.COMPLETED}
 
 
-def test_an_ordered_lane_waits_with_its_first_job(mq: EchoMQ, server: Server) -> None:
+def test_ordered_lane_is_blocked_while_its_first_job_is_outside_its_hours(mq: EchoMQ, server: Server) -> None:
     with mq.testing(server.url):
         texts = Texts(mq, lane="acme", lane_ordered=True)
         first, second = texts.text.enqueue("first"), texts.text.options(during=ALWAYS).enqueue("second")
@@ -135,7 +135,7 @@ def test_an_ordered_lane_waits_with_its_first_job(mq: EchoMQ, server: Server) ->
         assert texts.drain(hours=2.5) == ["first 1", "second 1"]
 
 
-def test_a_worker_that_lacks_the_zone_leaves_the_job_to_others(mq: EchoMQ, queue: str, caplog) -> None:
+def test_job_with_hours_in_an_unknown_time_zone_is_postponed_not_failed(mq: EchoMQ, queue: str, caplog) -> None:
     texts, job_id = Texts(mq), mint()
     mq.run(jobs.enqueue(queue, job_id, b'{"v":1,"job":"text","args":["ada"],"during":"09:00-17:00;*;Mars/Gale;"}'))
     burst(mq)
@@ -149,7 +149,7 @@ IN_JOB_PROCESS.job(name="apart", process=True)(len)
 
 
 @pytest.mark.slow
-def test_they_are_checked_again_when_a_job_process_is_ready(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hours_are_checked_again_when_the_job_process_is_ready(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
     TARGETS[mq] = f"{__name__}:IN_JOB_PROCESS"
     job = mq.job(name="apart", process=True, during=hours_from_now(-1, 1))(len).enqueue("ada")
     opening, later = start_rules.opening_ms, iter([0])
@@ -160,7 +160,7 @@ def test_they_are_checked_again_when_a_job_process_is_ready(mq: EchoMQ, monkeypa
     assert mq.run(queue_view.queue(job.queue)).rate_spent == 0
 
 
-async def test_a_job_that_was_claimed_ahead_does_not_start_after_they_close(
+async def test_job_claimed_ahead_does_not_start_after_its_hours_close(
     mq: EchoMQ, queue: str, working, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("WAIT_S", "_SLACK_S", "_MAX_AHEAD_S", "_CHECK_S"):
@@ -183,7 +183,7 @@ async def test_a_job_that_was_claimed_ahead_does_not_start_after_they_close(
     assert len(ran) == 110
 
 
-async def test_a_run_goes_on_after_they_close_but_does_not_start_again_after_a_stop(
+async def test_run_continues_after_hours_close_but_does_not_restart_after_a_stop(
     mq: EchoMQ, working, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     starts = list[int]()
@@ -203,7 +203,9 @@ async def test_a_run_goes_on_after_they_close_but_does_not_start_again_after_a_s
     assert (starts, (await job.ainfo()).failures) == ([1], 0)
 
 
-async def test_a_worker_on_a_cluster_starts_jobs_at_a_real_opening(cluster: ClusterServers, queue: str) -> None:
+async def test_cluster_worker_starts_jobs_when_their_hours_open_in_real_time(
+    cluster: ClusterServers, queue: str
+) -> None:
     """The hours are open in every other second, so some jobs wait for them whenever the test runs."""
     async with EchoMQ(cluster.url, default_queue=queue) as mq:
         hours = [Hours("00:00-24:00", tz="UTC", exclude=f"{first}-59/2 * * * * *") for first in (0, 1)]

@@ -53,7 +53,7 @@ if __name__ == "__main__":
 @pytest.mark.chaos
 @pytest.mark.deadline(150)
 @pytest.mark.parametrize("processes", ["1", "2"])
-def test_a_killer_dies_alone_and_its_neighbours_run_once(
+def test_job_that_kills_its_worker_dies_and_other_jobs_complete_once(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, processes: str
 ) -> None:
     for name in ("coroutine", "plain", "killer"):

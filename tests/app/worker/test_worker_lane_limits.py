@@ -26,7 +26,7 @@ Worker(mq).run()
 """
 
 
-async def test_lanes_rest_and_open_on_a_cluster_with_many_queues(cluster: ClusterServers, queue: str) -> None:
+async def test_lane_rate_and_pause_work_on_a_cluster_with_many_queues(cluster: ClusterServers, queue: str) -> None:
     queues = [f"{queue}-{n}" for n in range(10)]
     starts: dict[str, list[float]] = {name: [] for name in queues[:3]}
     async with EchoMQ(cluster.url, queues=queues, default_queue=queues[0]) as mq:
@@ -52,7 +52,7 @@ async def test_lanes_rest_and_open_on_a_cluster_with_many_queues(cluster: Cluste
     assert all(at - began > 0.1 * (n // 2) for each in starts.values() for n, at in enumerate(each))
 
 
-def test_a_killed_workers_job_keeps_its_place_and_counts_again_when_it_is_recovered(
+def test_killed_workers_job_holds_its_lane_limit_and_uses_rate_again_on_recovery(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path
 ) -> None:
     ran: list[int] = []

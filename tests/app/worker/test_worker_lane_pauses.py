@@ -21,7 +21,7 @@ def pending_and_active(mq: EchoMQ, lane: str) -> tuple[int, int]:
     return mq.lane(lane).depth(), mq.run(metrics.counts(mq.default_queue)).active
 
 
-async def test_jobs_that_wait_for_a_batch_are_handed_back_and_spend_no_rate(
+async def test_pause_lane_hands_back_jobs_awaiting_a_batch_and_refunds_their_rate(
     mq: EchoMQ, server: Server, queue: str, working
 ) -> None:
     calls: list[list[int]] = []
@@ -51,7 +51,7 @@ async def test_a_batch_that_pauses_its_lane_and_raises_is_still_halved(mq: EchoM
         await until(lambda: [job.state() for job in sent] == ["dead"] * 2)
 
 
-async def test_a_job_that_waits_for_a_dependency_is_handed_back(mq: EchoMQ, queue: str, working) -> None:
+async def test_pause_lane_hands_back_a_job_waiting_for_a_dependency(mq: EchoMQ, queue: str, working) -> None:
     loading, paused, ran = asyncio.Event(), asyncio.Event(), []
 
     async def model() -> str:
@@ -77,7 +77,7 @@ async def test_a_job_that_waits_for_a_dependency_is_handed_back(mq: EchoMQ, queu
     assert not ran
 
 
-async def test_a_job_that_is_claimed_after_the_pause_has_ended_runs(mq: EchoMQ, working) -> None:
+async def test_job_claimed_after_its_lane_resumes_runs_normally(mq: EchoMQ, working) -> None:
     @mq.job(name="pull", lane="acme")
     async def pull() -> None:
         if not paused:
@@ -109,7 +109,7 @@ def local():
 
 
 @pytest.mark.slow
-def test_a_job_process_makes_its_worker_hand_back_the_jobs_that_wait_for_a_process(
+def test_pause_lane_in_a_job_process_hands_back_jobs_waiting_for_a_process(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path
 ) -> None:
     pull = mq.remote("pull")

@@ -74,7 +74,7 @@ class Shop:
 
 
 @pytest.mark.slow
-async def test_queues_share_connections_and_threads_and_leave_nothing_behind(server: Server) -> None:
+async def test_queues_share_connections_and_threads_which_close_on_stop(server: Server) -> None:
     with server.client() as raw:
         async with Shop(server.url).serving() as shop:
             await shop.runs_jobs_in_every_queue()
@@ -87,7 +87,7 @@ async def test_queues_share_connections_and_threads_and_leave_nothing_behind(ser
         await until(lambda: not any(each.name.startswith("echomq queues") for each in threading.enumerate()))
 
 
-async def test_a_burst_ends_when_all_are_empty(server: Server) -> None:
+async def test_burst_ends_when_all_queues_are_empty(server: Server) -> None:
     shop = Shop(server.url, burst=True)
     await asyncio.gather(*(shop.touch.options(queue=queue).aenqueue() for queue in QUEUES[::2] * 4))
     await shop.worker.serve()
@@ -95,7 +95,7 @@ async def test_a_burst_ends_when_all_are_empty(server: Server) -> None:
     assert len(shop.ran) == 40
 
 
-async def test_a_running_job_is_cancelled(server: Server) -> None:
+async def test_cancel_interrupts_a_running_job_in_a_bundled_queue(server: Server) -> None:
     async with Shop(server.url).serving() as shop:
         job = await shop.forever.options(queue="q13").aenqueue()
         await until(lambda: shop.worker.consumers[13].in_hand == 1)
@@ -104,7 +104,7 @@ async def test_a_running_job_is_cancelled(server: Server) -> None:
 
 
 @pytest.mark.usefixtures("quick_beats")
-async def test_idle_queues_have_heartbeats_but_no_beats(server: Server) -> None:
+async def test_idle_queues_send_heartbeats_without_running_maintenance_beats(server: Server) -> None:
     with server.client() as raw:
         async with Shop(server.url).serving() as shop:
             key, consumer = keys("q7").workers, shop.worker.consumers[7]
@@ -119,7 +119,7 @@ async def test_idle_queues_have_heartbeats_but_no_beats(server: Server) -> None:
 
 @pytest.mark.usefixtures("quick_beats")
 @pytest.mark.parametrize(("state", "where"), [("pending", "pending"), ("scheduled", "schedule")])
-async def test_a_job_that_came_without_a_wake_runs(server: Server, state: str, where: str) -> None:
+async def test_job_added_without_a_wake_notification_still_runs(server: Server, state: str, where: str) -> None:
     k, job_id = keys("q15"), mint()
     with server.client() as raw:
         async with Shop(server.url).serving() as shop:
@@ -129,7 +129,7 @@ async def test_a_job_that_came_without_a_wake_runs(server: Server, state: str, w
 
 
 @pytest.mark.leaves_unsound("the keys stand for work that does not exist")
-def test_the_check_names_only_the_queues_that_need_something(server: Server) -> None:
+def test_check_queues_returns_only_queues_that_need_work(server: Server) -> None:
     shop = Shop(server.url)
     with server.client() as raw, shop.mq as mq:
         shop.touch.options(queue="q0").after(hours=1).enqueue()
@@ -149,7 +149,7 @@ def test_the_check_names_only_the_queues_that_need_something(server: Server) -> 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("quick_beats")
-async def test_it_goes_on_after_its_connections_are_cut(server: Server) -> None:
+async def test_worker_keeps_serving_after_its_connections_are_killed(server: Server) -> None:
     with server.client() as raw:
         async with Shop(server.url).serving() as shop:
             for line in raw.execute("CLIENT", "LIST").splitlines():
@@ -175,7 +175,9 @@ async def runs_a_job_without_a_wake(shop: Shop, server: Server, queue: str) -> N
 
 
 @pytest.mark.slow
-async def test_on_a_cluster_wakes_are_announced(cluster: ClusterServers, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_worker_is_woken_on_a_cluster_before_and_after_a_slot_migration(
+    cluster: ClusterServers, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.delattr(bundle, "JointWait")
     async with Shop(cluster.url).serving() as shop:
         await shop.runs_jobs_in_every_queue()
@@ -186,7 +188,7 @@ async def test_on_a_cluster_wakes_are_announced(cluster: ClusterServers, monkeyp
 
 
 @pytest.mark.slow
-async def test_on_a_cluster_a_user_without_channels_polls(cluster: ClusterServers) -> None:
+async def test_cluster_user_without_pubsub_access_falls_back_to_polling(cluster: ClusterServers) -> None:
     for node in cluster.nodes:
         node.execute("ACL", "SETUSER", "deaf", *NO_ADMIN, "resetchannels")
     await is_served(f"valkey://deaf:pw@{cluster.nodes[0].address}", per_call=1)
@@ -194,7 +196,7 @@ async def test_on_a_cluster_a_user_without_channels_polls(cluster: ClusterServer
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("quick_beats")
-async def test_a_queue_that_is_moving_does_not_hold_up_the_beats_of_others(cluster: ClusterServers) -> None:
+async def test_slot_migration_of_one_queue_does_not_block_polling_of_others(cluster: ClusterServers) -> None:
     async with Shop(cluster.url).serving() as shop:
         move = cluster.begin_move("q1")
         try:
@@ -206,7 +208,7 @@ async def test_a_queue_that_is_moving_does_not_hold_up_the_beats_of_others(clust
 
 
 @pytest.mark.slow
-async def test_on_a_cluster_node_that_serves_every_slot_or_passes_for_one_server(
+async def test_queues_are_served_on_a_single_node_or_hidden_cluster(
     start_server: Callable[..., Server], request: pytest.FixtureRequest
 ) -> None:
     node = start_server(tcp=True, options=("--cluster-enabled", "yes", "--cluster-port", str(free_port())))
@@ -222,7 +224,7 @@ async def test_on_a_cluster_node_that_serves_every_slot_or_passes_for_one_server
             await runs_a_job_without_a_wake(shop, node, "q5")
 
 
-async def test_as_a_user_who_may_touch_only_these_queues(start_server: Callable[..., Server]) -> None:
+async def test_queues_are_served_with_an_acl_limited_to_their_keys(start_server: Callable[..., Server]) -> None:
     own = start_server(tcp=True)
     allowed = ("+@read", "+@write", "+@scripting", "+@pubsub", "+@blocking", "+@connection", "+time", "+info")
     with own.client() as raw:
@@ -231,7 +233,7 @@ async def test_as_a_user_who_may_touch_only_these_queues(start_server: Callable[
 
 
 @pytest.mark.usefixtures("quick_beats")
-async def test_history_is_written_while_the_worker_goes_on(server: Server) -> None:
+async def test_history_is_written_for_all_queues_while_the_worker_runs(server: Server) -> None:
     with server.client() as raw:
         async with Shop(server.url).serving() as shop:
             await shop.runs_jobs_in_every_queue()

@@ -69,7 +69,7 @@ def books(mq: EchoMQ, server: Server) -> Iterator[Books]:
         yield Books(mq)
 
 
-def test_it_needs_a_lane_and_no_other_limit(mq: EchoMQ) -> None:
+def test_lane_ordered_requires_a_lane_and_refuses_lane_limit_above_1(mq: EchoMQ) -> None:
     for options, said in (
         ({}, "lane_ordered is the order of a lane, and the job has none"),
         ({"lane": "a", "lane_limit": 2}, "leave out lane_limit=2"),
@@ -86,7 +86,7 @@ def test_it_needs_a_lane_and_no_other_limit(mq: EchoMQ) -> None:
 
 
 @pytest.mark.parametrize("other", [{}, {"lane_limit": 1}])
-def test_jobs_that_share_lanes_must_agree(mq: EchoMQ, other: dict[str, Any]) -> None:
+def test_jobs_sharing_a_lane_must_agree_on_lane_ordered(mq: EchoMQ, other: dict[str, Any]) -> None:
     def refund(account: str) -> None: ...
 
     Books(mq)
@@ -99,7 +99,7 @@ def test_jobs_that_share_lanes_must_agree(mq: EchoMQ, other: dict[str, Any]) -> 
 
 
 @pytest.mark.parametrize("error", [OSError("busy"), Retry(after=HOUR), Snooze(HOUR)], ids=repr)
-def test_only_its_own_lane_waits(books: Books, error: Exception) -> None:
+def test_retry_or_snooze_blocks_only_its_own_ordered_lane(books: Books, error: Exception) -> None:
     books.once["bad"] = books.raises(error)
     books.blocked()
     books.book.enqueue("ada", "other")
@@ -109,20 +109,20 @@ def test_only_its_own_lane_waits(books: Books, error: Exception) -> None:
 
 
 @pytest.mark.parametrize("error", [OSError("busy"), Snooze(HOUR)], ids=repr)
-def test_it_waits_only_until_an_expiry_which_the_test_clock_does_not_move(books: Books, error: Exception) -> None:
+def test_lane_wait_is_capped_by_job_expiry_which_ignores_the_test_clock(books: Books, error: Exception) -> None:
     books.once["bad"] = books.raises(error)
     bad, _ = books.blocked(expires=HOUR / 4)
     assert bad.info().due < datetime.now(UTC) + timedelta(minutes=16)
     assert [books.drain(hours=0.4) for _ in range(3)] == [[], [], ["bad", "behind"]]
 
 
-def test_it_keeps_the_backoff_in_a_test_that_has_frozen_time_in_the_past(books: Books, monkeypatch) -> None:
+def test_backoff_still_blocks_the_lane_when_time_is_frozen_in_the_past(books: Books, monkeypatch) -> None:
     monkeypatch.setattr("echomq.app.client.server_clock.wall_clock_ms", lambda: 1_750_000_000_000)
     books.blocked(expires=2 * HOUR)
     assert books.drain(hours=1.1) == ["bad", "behind"]
 
 
-def test_it_does_not_wait_for_an_unknown_job_that_has_expired(mq: EchoMQ) -> None:
+def test_expired_unknown_job_does_not_block_the_lane(mq: EchoMQ) -> None:
     books, new = Books(mq), mq.remote("new", lane="acme", lane_ordered=True)
     stale = new.options(expires=HOUR).at(datetime.now(UTC) - timedelta(days=1)).enqueue()
     burst(mq)
@@ -131,7 +131,7 @@ def test_it_does_not_wait_for_an_unknown_job_that_has_expired(mq: EchoMQ) -> Non
     assert (books.ran, stale.info().error.startswith("expired")) == (["behind"], True)
 
 
-def test_it_waits_after_a_timeout(mq: EchoMQ, may_time_out) -> None:
+def test_timed_out_job_blocks_the_lane_until_its_retry(mq: EchoMQ, may_time_out) -> None:
     @mq.job(name="hang", lane="acme", lane_ordered=True, timeout=0.01, backoff=HOUR)
     async def hang() -> None:
         may_time_out.set()
@@ -142,7 +142,7 @@ def test_it_waits_after_a_timeout(mq: EchoMQ, may_time_out) -> None:
     assert (first.info().failures, second.info().attempts, acme(mq).waits_for) == (1, 0, first.id)
 
 
-def test_it_waits_for_a_job_that_this_worker_does_not_know(mq: EchoMQ, server: Server, queue: str) -> None:
+def test_job_unknown_to_the_worker_blocks_the_lane(mq: EchoMQ, server: Server, queue: str) -> None:
     books = Books(mq)
     with EchoMQ(server.url, default_queue=queue) as newer:
         new = newer.remote("new", lane="acme", lane_ordered=True).enqueue()
@@ -151,7 +151,7 @@ def test_it_waits_for_a_job_that_this_worker_does_not_know(mq: EchoMQ, server: S
     assert (books.ran, new.state(), new.info().attempts > 0) == ([], State.PENDING, True)
 
 
-def test_a_job_that_is_given_back_before_its_start_keeps_its_place(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_job_handed_back_before_starting_stays_first_in_its_lane(mq: EchoMQ, monkeypatch: pytest.MonkeyPatch) -> None:
     sort, late = stale_claims.ClaimCheck.sort, [math.inf]
     monkeypatch.setattr(stale_claims, "not_begun", lambda _: stale_claims.Later(HOUR * 1_000))
     monkeypatch.setattr(
@@ -163,7 +163,7 @@ def test_a_job_that_is_given_back_before_its_start_keeps_its_place(mq: EchoMQ, m
     assert (books.ran, acme(mq).waits_for) == ([], first.id)
 
 
-def test_the_job_its_lane_and_its_queue_say_why_and_are_healthy(books: Books, queue: str) -> None:
+def test_blocked_lane_is_explained_in_job_lane_and_queue_info_without_problems(books: Books, queue: str) -> None:
     bad, behind = books.blocked()
     info, lane, mq = bad.info(), acme(books.mq), books.mq
     assert (info.state, info.cause, info.due) == (State.PENDING, "OSError: busy", lane.opens)
@@ -188,13 +188,15 @@ def test_the_job_its_lane_and_its_queue_say_why_and_are_healthy(books: Books, qu
     ],
     ids=["cancel", "remove", "promote", "promote all", "resume"],
 )
-def test_an_operator_ends_the_wait(books: Books, act: Callable[..., object], then: list[str]) -> None:
+def test_cancel_remove_promote_or_resume_unblocks_the_lane(
+    books: Books, act: Callable[..., object], then: list[str]
+) -> None:
     bad, _ = books.blocked()
     assert act(books.mq, bad)
     assert books.drain() == then
 
 
-def test_what_happens_to_another_job_does_not_end_the_wait(books: Books) -> None:
+def test_promoting_or_cancelling_a_later_job_does_not_unblock_the_lane(books: Books) -> None:
     _, behind = books.blocked()
     books.book.enqueue("acme", "last")
     assert not behind.promote()
@@ -203,7 +205,7 @@ def test_what_happens_to_another_job_does_not_end_the_wait(books: Books) -> None
 
 
 @pytest.mark.parametrize("pauses_first", [True, False])
-def test_another_pause_keeps_its_end(books: Books, pauses_first: bool) -> None:
+def test_lane_pause_remains_after_the_blocking_job_is_cancelled(books: Books, pauses_first: bool) -> None:
     def pause_and_fail() -> None:
         current_job().pause_lane(minutes=30)
         raise OSError("429")
@@ -218,26 +220,26 @@ def test_another_pause_keeps_its_end(books: Books, pauses_first: bool) -> None:
     assert (books.drain(), books.drain(hours=0.6)) == ([], ["behind"])
 
 
-def test_a_dead_or_expired_job_lets_the_next_one_go(books: Books) -> None:
+def test_dead_or_expired_job_unblocks_the_lane(books: Books) -> None:
     books.book.options(max_attempts=1).enqueue("acme", "bad")
     stale = books.book.at(datetime.now(UTC) - timedelta(days=1)).options(expires=60).enqueue("acme", "stale")
     books.book.enqueue("acme", "behind")
     assert (books.drain(), stale.state()) == (["bad", "behind"], State.DEAD)
 
 
-def test_a_drain_with_retries_skips_the_wait(books: Books) -> None:
+def test_drain_with_retries_skips_the_backoff_and_keeps_lane_order(books: Books) -> None:
     books.book.enqueue("acme", "bad"), books.book.enqueue("acme", "behind")
     assert books.drain(retries=True) == ["bad", "bad", "behind"]
 
 
-def test_replace_gives_the_waiting_job_its_arguments_and_the_earlier_time(books: Books) -> None:
+def test_dedup_replace_updates_the_blocking_jobs_arguments_and_due_time(books: Books) -> None:
     key = Dedup("balance", replace=True)
     books.blocked(dedup=key)
     assert books.book.options(dedup=key).after(minutes=30).enqueue("acme", "newer").duplicate
     assert (books.drain(), books.drain(hours=0.6)) == ([], ["newer", "behind"])
 
 
-def test_a_replace_during_the_failing_run_reaches_its_retry(books: Books) -> None:
+def test_dedup_replace_during_a_failing_run_applies_to_its_retry(books: Books) -> None:
     replacing = books.book.options(dedup=Dedup("balance", replace=True))
 
     def replace_and_fail() -> None:
@@ -249,14 +251,14 @@ def test_a_replace_during_the_failing_run_reaches_its_retry(books: Books) -> Non
     assert books.drain()[:2] == ["bad", "newer"]
 
 
-def test_a_schedule_skips_no_slot_while_its_lane_waits(books: Books) -> None:
+def test_schedule_skips_no_runs_while_its_lane_is_blocked(books: Books) -> None:
     books.blocked()
     books.book.every(minutes=10, name="tick").register("acme", "tick")
     assert [books.drain(hours=0.17) for _ in range(3)] == [[]] * 3
     assert books.mq.lane("acme").depth() == 5
 
 
-def test_a_job_that_resumes_leaves_its_lane_while_it_waits_but_not_for_a_retry(books: Books) -> None:
+def test_sleeping_job_unblocks_its_lane_but_its_retry_blocks_it(books: Books) -> None:
     def naps() -> None:
         books.once["naps"] = lambda: (current_job().sleep("nap", HOUR), books.raises(OSError("busy"))())
         current_job().sleep("nap", HOUR)
@@ -269,7 +271,7 @@ def test_a_job_that_resumes_leaves_its_lane_while_it_waits_but_not_for_a_retry(b
     assert (books.drain(), books.drain(hours=1.1)) == ([], ["naps", "behind"])
 
 
-async def test_the_order_holds_on_a_cluster(cluster: ClusterServers, queue: str) -> None:
+async def test_lane_order_is_kept_across_retries_on_a_cluster(cluster: ClusterServers, queue: str) -> None:
     async with EchoMQ(cluster.url, default_queue=queue, queues=[f"{queue}-{n}" for n in range(10)]) as mq:
         books = Books(mq, backoff=0.02)
         books.once = {str(n): books.raises(OSError("busy") if n % 2 else Snooze(0.02)) for n in range(6)}
@@ -299,7 +301,7 @@ def book(number):
 
 
 @pytest.mark.slow
-def test_the_order_holds_in_job_processes_through_a_crash_a_stop_and_a_kill(
+def test_lane_order_of_process_jobs_survives_a_crash_a_stop_and_a_kill(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path
 ) -> None:
     def ran() -> list[int]:

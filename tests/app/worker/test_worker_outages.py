@@ -32,7 +32,7 @@ async def serving(mq: EchoMQ) -> AsyncGenerator[None, None]:
 
 
 @pytest.mark.parametrize("sender", ["blocking", "awaited", "another app"])
-async def test_readers_follow_a_writer_to_the_new_primary(
+async def test_reads_switch_to_the_new_primary_after_a_write_detects_failover(
     sender: str, server: Server, start_server: StartServer
 ) -> None:
     old = start_server()
@@ -51,7 +51,7 @@ async def test_readers_follow_a_writer_to_the_new_primary(
                 client.execute("REPLICAOF", "127.0.0.1", free_port())
 
 
-async def test_reports_during_an_outage_do_not_fail_a_job(
+async def test_progress_and_log_calls_during_an_outage_do_not_fail_the_job(
     start_server: StartServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = start_server(aof=True, options=("--appendfsync", "always"))
@@ -75,7 +75,7 @@ async def test_reports_during_an_outage_do_not_fail_a_job(
     assert caplog.text.count("are dropped") == 1
 
 
-async def test_pauses_do_not_grow_in_an_outage(
+async def test_consumer_retry_delay_does_not_grow_during_an_outage(
     start_server: StartServer, queue: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = start_server()
@@ -91,7 +91,7 @@ async def test_pauses_do_not_grow_in_an_outage(
 
 
 @pytest.mark.parametrize("queues", [1, 9])
-async def test_a_silent_parked_connection_is_replaced(
+async def test_unresponsive_blpop_connection_is_replaced(
     queues: int, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(listener, "BLOCK_S", 0.1)

@@ -32,7 +32,7 @@ def start(tmp_path: Path, server: Server, queue: str) -> Iterator[Start]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("names", "claimed"), [(["video"], 2), (["video", "audio"], 2), (["mixed"], 4)])
-def test_it_leaves_in_the_queues_what_it_cannot_start(
+def test_process_only_queues_claim_no_more_jobs_than_the_pool_size(
     start: Start, mq: EchoMQ, queue: str, tmp_path: Path, names: list[str], claimed: int
 ) -> None:
     jobs = [mq.remote(name, queue=queue + name).enqueue() for name in names for _ in range(4)]
@@ -45,7 +45,9 @@ def test_it_leaves_in_the_queues_what_it_cannot_start(
 
 
 @pytest.mark.slow
-def test_its_heartbeats_give_the_slots_that_each_queue_can_use(start: Start, mq: EchoMQ, queue: str) -> None:
+def test_heartbeat_reports_pool_size_as_concurrency_for_process_only_queues(
+    start: Start, mq: EchoMQ, queue: str
+) -> None:
     def slots(*name: str) -> list[int | None]:
         return [each.concurrency for each in mq.inspect.workers(*(queue + each for each in name))]
 

@@ -102,7 +102,7 @@ def run(mq: EchoMQ, kind: str, what: str) -> object:
     [("", ("--max-jobs", "1000")), ("import sys; sys.modules['uvloop'] = None\n", ())],
     ids=["uvloop, supervised", "asyncio"],
 )
-def test_nothing_of_it_harms_the_worker_or_a_later_job(
+def test_jobs_changing_signals_cwd_or_alarms_do_not_affect_worker_or_later_jobs(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path, before: str, options: tuple[str, ...]
 ) -> None:
     worker = Process(tmp_path, before + TASKS, server, queue, "--pool", "1", *options)
@@ -180,7 +180,7 @@ run_until(loop, end)
 """
 
 
-def test_a_handler_that_raises_while_the_loop_waits_does_not_end_it() -> None:
+def test_raising_signal_handler_does_not_end_the_idle_event_loop() -> None:
     done = python("-c", RAISING_HANDLER)
     assert done.returncode == 0, done.stderr
     assert "a signal handler raised outside its job" in done.stderr
@@ -216,7 +216,7 @@ def test_starting_a_process_does_not_wait_for_a_child_that_a_job_forks_meanwhile
     assert done.returncode == 0, done.stderr
 
 
-def test_as_pid_1_it_reaps_orphans_and_passes_signals_on(
+def test_worker_as_pid_1_reaps_orphans_and_forwards_signals(
     mq: EchoMQ, server: Server, queue: str, tmp_path: Path
 ) -> None:
     require_linux("PID namespaces")
@@ -235,9 +235,7 @@ def test_as_pid_1_it_reaps_orphans_and_passes_signals_on(
         worker.close()
 
 
-def test_an_app_keeps_its_embedded_server_when_the_folder_changes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_embedded_server_path_is_unchanged_by_chdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     connections = EchoMQ(home="data").backend.connections
     before = repr(connections.server.source())

@@ -17,7 +17,9 @@ def spent(mq: EchoMQ) -> int:
 
 
 @pytest.mark.parametrize("is_ordered", [False, True])
-def test_a_daily_lane_rate_is_whole_at_each_opening(mq: EchoMQ, server: Server, is_ordered: bool) -> None:
+def test_full_daily_lane_rate_is_available_each_time_the_hours_open(
+    mq: EchoMQ, server: Server, is_ordered: bool
+) -> None:
     text = mq.job(name="text", lane="sms", lane_rate="5/1d", lane_ordered=is_ordered, during=hours_from_now(2, 9))(len)
     with mq.testing(server.url):
         mq.enqueue_many(text.s("ada") for _ in range(12))
@@ -30,7 +32,9 @@ def test_a_daily_lane_rate_is_whole_at_each_opening(mq: EchoMQ, server: Server, 
 
 @pytest.mark.parametrize("where", ["server", pytest.param("cluster", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("options", [{}, {"lane": "sms", "lane_rate": "2/1h"}], ids=["no lane", "lane"])
-def test_closed_jobs_do_not_hold_up_an_open_one(where: str, options: dict, queue: str, request) -> None:
+def test_jobs_outside_their_hours_use_no_rate_and_block_no_other_job(
+    where: str, options: dict, queue: str, request
+) -> None:
     with EchoMQ(request.getfixturevalue(where).url, default_queue=queue) as mq:
         mq.queue(queue).set(rate="3/1h")
         text = mq.job(name="text", during=hours_from_now(2, 9), **options)(len)
@@ -40,7 +44,7 @@ def test_closed_jobs_do_not_hold_up_an_open_one(where: str, options: dict, queue
         assert spent(mq) == 1
 
 
-def test_neither_a_later_step_nor_a_resumed_job_spends_rate_outside_its_hours(mq: EchoMQ, server: Server) -> None:
+def test_chain_step_or_resumed_job_uses_no_rate_outside_its_hours(mq: EchoMQ, server: Server) -> None:
     @mq.job(name="naps", during=hours_from_now(-1, 1))
     def naps(hours: int) -> None:
         current_job().sleep("nap", hours * 3_600)
@@ -56,7 +60,7 @@ def test_neither_a_later_step_nor_a_resumed_job_spends_rate_outside_its_hours(mq
         assert ([job.info().why.startswith("it is outside") for job in (resumed, step)], spent(mq)) == ([True] * 2, 2)
 
 
-def test_a_snooze_and_an_unknown_job_still_count(mq: EchoMQ, queue: str) -> None:
+def test_snoozed_and_unknown_jobs_count_against_the_rate(mq: EchoMQ, queue: str) -> None:
     @mq.job(name="naps", lane="a", lane_ordered=True)
     def naps() -> None:
         raise Snooze(hours=1)
@@ -68,7 +72,9 @@ def test_a_snooze_and_an_unknown_job_still_count(mq: EchoMQ, queue: str) -> None
     assert spent(mq) == 2
 
 
-def test_items_count_if_their_hours_close_after_a_failed_call(mq: EchoMQ, queue: str, monkeypatch) -> None:
+def test_batch_items_count_against_the_rate_if_hours_close_after_a_failed_call(
+    mq: EchoMQ, queue: str, monkeypatch
+) -> None:
     @mq.batch(name="texts", queue=queue, size=4, wait=600, during=hours_from_now(-1, 1))
     def texts(numbers: list[int]) -> None:
         monkeypatch.setattr(mq, "ahead_ms", lambda: 7_200_000)
@@ -80,7 +86,7 @@ def test_items_count_if_their_hours_close_after_a_failed_call(mq: EchoMQ, queue:
     assert ([job.info().why.startswith("it is outside") for job in sent], spent(mq)) == ([True] * 4, 4)
 
 
-def test_a_callback_spends_only_the_rate_of_its_own_queue(mq: EchoMQ, queue: str, server: Server) -> None:
+def test_forwarded_callback_uses_no_rate_of_the_source_queue(mq: EchoMQ, queue: str, server: Server) -> None:
     heard, other = [], f"{queue}-other"
     listen = mq.job(name="listen")(lambda record: heard.append(record["id"]))
     work = mq.job(name="work", on_success=listen.options(queue=other))(len)

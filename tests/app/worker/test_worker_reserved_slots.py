@@ -64,7 +64,9 @@ class Studio:
 
 
 @pytest.mark.parametrize(("slots", "queues", "films"), [(2, 2, 1), (10, 3, 8), (10, 12, 5), (20, 2, 19)])
-async def test_a_mail_runs_beside_a_backlog_of_films(server: Server, slots: int, queues: int, films: int) -> None:
+async def test_short_jobs_run_in_a_reserved_slot_during_a_backlog_of_long_jobs(
+    server: Server, slots: int, queues: int, films: int
+) -> None:
     async with Studio(server, queues, concurrency=slots).serving() as studio:
         await studio.send("film", "q0", 25)
         await studio.settles_at(q0=films)
@@ -75,7 +77,7 @@ async def test_a_mail_runs_beside_a_backlog_of_films(server: Server, slots: int,
         await studio.completed(30)
 
 
-async def test_two_queues_of_films_leave_the_slot_of_the_third(server: Server) -> None:
+async def test_two_queues_of_long_jobs_leave_a_slot_for_the_third_queue(server: Server) -> None:
     async with Studio(server, 3, concurrency=6).serving() as studio:
         await studio.send("film", "q0", 8)
         await studio.settles_at(q0=4)
@@ -86,7 +88,7 @@ async def test_two_queues_of_films_leave_the_slot_of_the_third(server: Server) -
 
 
 @pytest.mark.parametrize(("name", "running"), [("mail", 4), ("film", 3)])
-async def test_only_the_name_that_was_quick_gets_every_slot(server: Server, name: str, running: int) -> None:
+async def test_only_job_names_known_to_be_short_can_use_every_slot(server: Server, name: str, running: int) -> None:
     async with Studio(server, 2, concurrency=4).serving() as studio:
         await studio.send("mail", "q0", wait=False)
         await studio.completed(1)
@@ -99,7 +101,9 @@ async def test_only_the_name_that_was_quick_gets_every_slot(server: Server, name
     assert not studio.worker.consumers[0].released_at_stop
 
 
-async def test_a_quick_name_counts_as_long_after_a_long_run(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_short_job_name_is_treated_as_long_after_one_long_run(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     now = reserved_slots.monotonic
     async with Studio(server, 2, concurrency=4).serving() as studio:
         await studio.send("mail", "q0", wait=False)
@@ -111,7 +115,7 @@ async def test_a_quick_name_counts_as_long_after_a_long_run(server: Server, monk
         await studio.settles_at(q0=3)
 
 
-async def test_a_strict_order_keeps_nothing_free(server: Server) -> None:
+async def test_strict_order_reserves_no_slots(server: Server) -> None:
     studio = Studio(server, 2)
     studio.worker = Worker(studio.mq, queues=["q0", "q1"], order="strict", concurrency=4)
     async with studio.serving():
@@ -119,7 +123,9 @@ async def test_a_strict_order_keeps_nothing_free(server: Server) -> None:
         await studio.settles_at(q0=4)
 
 
-async def test_one_slot_is_shared_and_the_log_says_so(server: Server, caplog: pytest.LogCaptureFixture) -> None:
+async def test_single_slot_is_not_reserved_and_sharing_is_logged(
+    server: Server, caplog: pytest.LogCaptureFixture
+) -> None:
     caplog.set_level(logging.INFO, "echomq.worker")
     async with Studio(server, 2, concurrency=1).serving() as studio:
         await studio.send("film", "q0", 2)

@@ -11,7 +11,9 @@ from echomq.protocol.verbs import jobs
 from support.apps import burst
 
 
-def test_one_job_that_did_not_run_is_told_in_the_singular(mq: EchoMQ, caplog: pytest.LogCaptureFixture) -> None:
+def test_burst_summary_uses_the_singular_for_one_job_that_did_not_run(
+    mq: EchoMQ, caplog: pytest.LogCaptureFixture
+) -> None:
     mq.job(name="greet")(lambda: None).enqueue()
     mq.run(jobs.enqueue(mq.default_queue, mint(), b"no envelope"))
     with caplog.at_level(logging.INFO, "echomq"):

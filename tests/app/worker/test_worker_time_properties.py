@@ -133,7 +133,7 @@ class Scenario:
 
 
 @pytest.mark.parametrize("seed", range(FIRST, LAST + 1))
-def test_on_the_test_clock(server: Server, queue: str, seed: int) -> None:
+def test_random_jobs_obey_timing_rules_and_limits_on_the_test_clock(server: Server, queue: str, seed: int) -> None:
     """With one queue: a worker with several may hand a job back unstarted, which counts towards rates."""
     with EchoMQ(server.url, default_queue=queue) as mq, mq.testing(server.url):
         Scenario(mq, OnTestClock(mq, server), seed).run()
@@ -149,7 +149,9 @@ def frozen(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Server, F
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(FIRST, LAST + 1))
-def test_on_a_server_whose_clock_is_set(frozen: tuple[Server, FrozenClock], queue: str, seed: int) -> None:
+def test_random_jobs_obey_timing_rules_and_limits_on_a_controlled_server_clock(
+    frozen: tuple[Server, FrozenClock], queue: str, seed: int
+) -> None:
     server, clock = frozen
     with EchoMQ(server.url, default_queue=queue) as mq, server.client() as client:
         Scenario(mq, OnServerClock(mq, clock), seed).run()

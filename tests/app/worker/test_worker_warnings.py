@@ -26,7 +26,7 @@ def logged(caplog, text):
 
 
 @pytest.mark.parametrize("cause", ["skip", "dedup", pytest.param("wait", marks=pytest.mark.slow)])
-def test_a_schedule_behind_a_hung_run_is_reported_until_the_run_ends(mq, queue, caplog, monkeypatch, cause):
+def test_schedule_blocked_by_a_hung_run_is_reported_until_the_run_ends(mq, queue, caplog, monkeypatch, cause):
     monkeypatch.setattr(blocked_warning, "_CHECK_S", 0)
     may_end = threading.Event()
     poll = mq.job(name="poll")(lambda: may_end.wait(60))
@@ -64,7 +64,7 @@ def test_scheduled_runs_behind_a_backlog_get_one_warning(mq, caplog, monkeypatch
 
 
 @pytest.mark.parametrize("way", ["get", "result", "stream"])
-def test_jobs_that_wait_long_for_a_job_get_one_warning_and_their_result(mq, caplog, monkeypatch, way):
+def test_jobs_blocking_on_another_job_log_one_deadlock_warning_and_get_the_result(mq, caplog, monkeypatch, way):
     monkeypatch.setattr(wait_in_job, "AFTER_S", 0.02)
     monkeypatch.setattr(wait_in_job, "_warned", set())
     waits, wait = [], ResultWaiter.wait
@@ -117,7 +117,7 @@ def test_a_completion_is_retried_four_times_after_an_unknown_error(mq, caplog, m
 
 
 @pytest.mark.slow
-def test_a_schedule_behind_a_sleeping_run_is_reported_on_a_cluster_unless_paused(cluster, queue, caplog):
+def test_schedule_blocked_by_a_sleeping_run_is_reported_on_a_cluster_unless_paused(cluster, queue, caplog):
     with EchoMQ(cluster.url, default_queue=queue) as mq:
         nap = mq.job(name="nap")(lambda: current_job().sleep("long", hours=1))
         nap.every(seconds=0.05, name="naps", overlap="skip").register()
